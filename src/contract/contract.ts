@@ -22,6 +22,7 @@
  * | ROUTES_INVALIDATE | match → each mqtt | tenant, u32 n, n × filter | u8 STATUS |
  * | ROUTES_SYNCED | mqtt → match | | |
  * | ROUTES_STORED | inbox → match | u8 STORED_PART, Changes | |
+ * | ROUTES_RANGE | inbox ↔ match | see contract/range-sets.ts | |
  * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
  * | ROUTES_RELAY … | match ↔ match | see contract/match-replica.ts | |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
@@ -104,6 +105,10 @@ export const OP = {
   INTEREST_SEEN: 93,
   INTEREST_BEAT: 94,
   INTEREST_BEAT_ACK: 95,
+  /** These frames carry the filters of a range from its leader to all match threads (contract/range-sets.ts). */
+  INTEREST_RANGE: 96,
+  INTEREST_ASK: 97,
+  ROUTES_RANGE: 98,
 
   /** The STORE frames pass between the store threads of different nodes (contract/stores.ts). */
   STORE_FRAME: 100,

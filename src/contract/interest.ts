@@ -16,7 +16,8 @@ import { FRAME_VERSION } from './hosts.js';
  * | INTEREST_BEAT, INTEREST_BEAT_ACK | f64 clock of the heartbeat's sender |
  *
  * Changes repeats (text tenant, u32 n, n × Want) until the end of the frame. A Want is text filter, u8 wants, and with
- * the bit GROUP also text group, u8 ordered, u32 weight. Wants of 0 withdraw the filter.
+ * the bit GROUP also text group, u8 ordered, u32 weight, or with the bit WEIGHTED u32 weight. Wants of 0 withdraw the
+ * filter. contract/range-sets.ts has the frames for the filters of stored sessions.
  */
 export function beginInterest(writer: ByteWriter, op: number, version = FRAME_VERSION): ByteWriter {
   return writer.reset().u8(op).u32(0).u8(version);
@@ -33,44 +34,55 @@ export const WANTS = {
   LIVE: 1,
   /** The node has live subscribers that must have QoS 1 and 2 messages queued before the publisher is acknowledged. */
   QUEUED: 2,
-  /** Stored sessions of any node subscribe, so QoS 1 and 2 messages must also go to the cluster's session ranges. */
+  /**
+   * Stored sessions subscribe, so QoS 1 and 2 messages must also go to the cluster's session ranges. The bit of a live
+   * route counts only below range version 7 (routes/stored.ts).
+   */
   STORED: 4,
   /** Marks the interest of a shared group. The bit appears only in frames. */
   GROUP: 8,
   /** The node has connected stored sessions, which get QoS 0 messages over the link. */
   ONLINE: 16,
+  /** Marks an ordinary filter with a weight above 1. The bit appears only in the frames of range sets. */
+  WEIGHTED: 32,
 } as const;
 
 /** A filter and a node's interest in it. One object is reused for filter after filter. */
 export class Want {
   filter = '';
-  /** The interest as bits of {@link WANTS}, without GROUP. It is 0 when the interest is withdrawn. */
+  /** The interest as bits of {@link WANTS}, without GROUP and WEIGHTED. It is 0 when the interest is withdrawn. */
   wants = 0;
   /** The name of the shared group, or '' for ordinary subscriptions. */
   group = '';
   ordered = false;
-  /** The number of a shared group's live members on the node that have capacity for more messages. */
+  /**
+   * The number of a shared group's live members on the node that have capacity for more messages. In a range set it is
+   * the approximate number of subscribers or members, and 0 stands for 1.
+   */
   weight = 0;
 }
 
 function writeWant(writer: ByteWriter, want: Want): void {
-  const { group, wants } = want;
-  writer.text(want.filter).u8(group === '' ? wants : wants | WANTS.GROUP);
+  const { group, wants, weight } = want;
+  writer.text(want.filter);
   if (group !== '')
     writer
+      .u8(wants | WANTS.GROUP)
       .text(group)
       .u8(want.ordered ? 1 : 0)
-      .u32(want.weight);
+      .u32(weight);
+  else if (weight > 1) writer.u8(wants | WANTS.WEIGHTED).u32(weight);
+  else writer.u8(wants);
 }
 
 function readWant(reader: ByteReader, want: Want): Want {
   want.filter = reader.text();
   const bits = reader.u8();
-  want.wants = bits & ~WANTS.GROUP;
+  want.wants = bits & ~(WANTS.GROUP | WANTS.WEIGHTED);
   const isGroup = (bits & WANTS.GROUP) !== 0;
   want.group = isGroup ? reader.text() : '';
   want.ordered = isGroup && reader.u8() === 1;
-  want.weight = isGroup ? reader.u32() : 0;
+  want.weight = isGroup || (bits & WANTS.WEIGHTED) !== 0 ? reader.u32() : 0;
   return want;
 }
 

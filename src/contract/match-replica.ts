@@ -25,6 +25,10 @@ export const INDEX_CHANGE = {
   HOST_GONE: 6,
   /** The index is complete enough to answer queries. */
   OPEN: 7,
+  /** The u32 source of a range set and a RangePart follow (contract/range-sets.ts). */
+  RANGE: 8,
+  /** The u32 number of a host whose range sets get no more changes follows. */
+  RANGES_ENDED: 9,
 } as const;
 
 /** The size of op, call id and peer, after which the inner frame of a ROUTES_RELAY begins. */

@@ -1,4 +1,5 @@
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { type ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
+import type { EncodedSpans } from './spans.js';
 import { readFilters, writeFilters } from './subscription.js';
 
 /**
@@ -69,6 +70,8 @@ export interface HostRoute {
   weight: number;
   /** The node's name, which unlike its host number is the same on all nodes. */
   name: string;
+  /** The spans of a route to STORE_HOST, unless they are the whole tenant. */
+  spans?: EncodedSpans;
 }
 
 /** The pseudo-host of a route to stored sessions. */
@@ -80,6 +83,8 @@ export const STORED_PART = {
   FIRST: 1,
   /** The set is complete, so no stored session wants an unannounced filter. Until then every topic may be wanted. */
   COMPLETE: 2,
+  /** The store reports no more, because range sets are in use. The u53 genesis of its ranges follows, and no Changes. */
+  RANGE_SETS: 4,
 } as const;
 
 function writeHostRoute(writer: ByteWriter, route: HostRoute): void {
@@ -90,16 +95,23 @@ function writeHostRoute(writer: ByteWriter, route: HostRoute): void {
       .u8(route.ordered ? 1 : 0)
       .u32(route.weight)
       .text(route.name);
+  if (route.host === STORE_HOST) writer.blob(route.spans ?? NO_BYTES);
 }
 
 function readHostRoute(reader: ByteReader): HostRoute {
   const host = reader.u32();
   const wants = reader.u8();
   const group = reader.text();
-  if (group === '') return { host, wants, group, filter: '', ordered: false, weight: 0, name: '' };
-  const filter = reader.text();
-  const ordered = reader.u8() === 1;
-  return { host, wants, group, filter, ordered, weight: reader.u32(), name: reader.text() };
+  const route: HostRoute = { host, wants, group, filter: '', ordered: false, weight: 0, name: '' };
+  if (group !== '') {
+    route.filter = reader.text();
+    route.ordered = reader.u8() === 1;
+    route.weight = reader.u32();
+    route.name = reader.text();
+  }
+  const spansBytes = host === STORE_HOST ? reader.u32() : 0;
+  if (spansBytes > 0) route.spans = new Uint8Array(reader.raw(spansBytes));
+  return route;
 }
 
 // -- ROUTES_MATCH ------------------------------------------------------------------------------------------------

@@ -68,7 +68,8 @@ import { RangeTally } from './state/tallies.js';
  * | service/replicated-delivery.ts | the steps of such a message below range version 7 |
  * | service/dispatcher.ts, service/pull-server.ts | pushing queued messages to local connections and to other gateways |
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
- * | service/stored-filters.ts | telling match threads which filters stored sessions subscribe to |
+ * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
+ * | service/stored-filters.ts | reporting all filters from a store that holds all ranges |
  * | service/session-reader.ts | an operator's questions about sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
  *

@@ -1,4 +1,5 @@
 import type { Addressee } from '../contract/inbox-messages.js';
+import type { EncodedSpans } from '../contract/spans.js';
 import { OPTION } from '../contract/subscription.js';
 import { TopicEntry, TopicTable } from '../topic/cache.js';
 import type { HashKeys } from '../topic/hash.js';
@@ -74,6 +75,8 @@ export function merge(parts: readonly Subscription[]): Subscription {
 export interface InboxTarget extends Addressee {
   /** The consumer of a group member that was chosen for its free capacity, against which the message now counts. */
   readonly inboxConsumer?: InboxConsumer;
+  /** The spans that hold the stored members of the group, if one of them is to be drawn. */
+  readonly spans?: EncodedSpans;
 }
 
 /** Another node that has subscribers of a topic. Several topics may share one instance. */
@@ -110,10 +113,10 @@ export class Topic extends TopicEntry {
   /** The other nodes with subscribers. Each node finds its own subscribers. */
   hosts: readonly HostTarget[] = NONE;
   /**
-   * True if stored sessions may subscribe. QoS 1 and 2 messages then go to the inbox's range, which finds those
-   * sessions.
+   * The keys of the stored sessions that may subscribe, or null if there are none. QoS 1 and 2 messages go to the
+   * ranges of these keys, which find the sessions.
    */
-  isStored = false;
+  spans: EncodedSpans | null = null;
   groups: readonly TopicGroup[] = NONE;
   /** Set if `shards`, `hosts` and `groups` are shared with other topics. Otherwise `answerBytes` is their cost. */
   answer: SharedMatch | null = null;

@@ -274,7 +274,7 @@ class Node {
     this.connectionsFitting = connectionsThatFit(this.plan.mqtt);
     this.limitConnections();
     // Listeners open only after the match thread has learned the subscriptions of other nodes.
-    const known = cluster && this.threadsOf('match')[0]?.next('open');
+    const known = cluster && this.plan.mqtt > 0 ? this.threadsOf('match')[0]!.next('open') : undefined;
     await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
@@ -341,7 +341,7 @@ class Node {
     const pool = this.openPool(role, count);
     this.pools.push(pool);
     for (let i = 0; i < count; i++) {
-      const working = role === 'apply' ? groupsOf(this.config).length : this.plan.mqtt;
+      const working = role === 'apply' ? groupsOf(this.config).length : Math.max(1, this.plan.mqtt);
       const thread = new Thread(role, i, firstPeer + i, pool, this.log, i < working);
       this.threads.push(thread);
       const { linkedAs } = thread;

@@ -1,10 +1,8 @@
 import { ByteWriter } from '../base/bytes.js';
+import { Fifo } from '../base/fifo.js';
 import { OP } from '../contract/contract.js';
 import { writeInvalidation } from '../contract/routes.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
-
-/** Changed filters by tenant. */
-export type ChangedFilters = ReadonlyMap<string, readonly string[]>;
 
 /**
  * Sends changed filters to this node's mqtt threads, which drop the matching topics from their caches, and tracks when
@@ -14,6 +12,8 @@ export class CacheRounds {
   private readonly peers: readonly number[];
   private readonly send: FrameSender;
   private readonly rounds = new Map<number, Round>();
+  /** The rounds in the order of their start, from the oldest open one on. */
+  private readonly started = new Fifo<Round>();
   private lastId: number;
   private readonly frame = new ByteWriter(1024);
 
@@ -28,7 +28,11 @@ export class CacheRounds {
    * there is nobody to wait for. The peer `alone` is not waited for, because its next frame follows the invalidation.
    * Pass -1 to wait for every peer.
    */
-  invalidate(changed: ChangedFilters, alone: number, done: (() => void) | null): void {
+  invalidate(
+    changed: ReadonlyMap<string, readonly string[]>,
+    alone: number,
+    done: (() => void) | null,
+  ): void {
     if (changed.size === 0) return done?.();
     const id = done === null ? 0 : (this.lastId = (this.lastId % 0x7fff_ffff) + 1);
     const waiting = new Map<number, number>();
@@ -45,8 +49,17 @@ export class CacheRounds {
       }
     }
     if (done === null) return;
-    if (waiting.size === 0) done();
-    else this.rounds.set(id, { waiting, done });
+    if (waiting.size === 0) return done();
+    const round = { waiting, done, followers: [] };
+    this.rounds.set(id, round);
+    this.started.push(round);
+  }
+
+  /** Calls `done` when all rounds that are open now have ended. */
+  afterAll(done: () => void): void {
+    const last = this.started.at(this.started.length - 1);
+    if (last === undefined) done();
+    else last.followers.push(done);
   }
 
   /** Makes all threads drop their whole cache, without waiting for them. */
@@ -76,6 +89,8 @@ export class CacheRounds {
     if (round.waiting.size > 0) return;
     this.rounds.delete(id);
     round.done();
+    const { started } = this;
+    while (started.at(0)?.waiting.size === 0) for (const done of started.shift()!.followers) done();
   }
 }
 
@@ -86,4 +101,6 @@ interface Round {
   /** The number of outstanding replies of each thread. */
   readonly waiting: Map<number, number>;
   readonly done: () => void;
+  /** The callbacks that wait for this round and all earlier ones. */
+  readonly followers: (() => void)[];
 }

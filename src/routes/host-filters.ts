@@ -2,116 +2,141 @@ import type { RemoteHost } from '../contract/hosts.js';
 import type { Want } from '../contract/interest.js';
 import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { TopicTrie } from '../topic/trie.js';
+import { type Entry, FilterSet, FilterTrie } from './filter-trie.js';
 
-/** The interest of a shared group's members on one node. */
-class GroupWant {
-  readonly filter: string;
-  readonly group: string;
-  readonly ordered: boolean;
-  readonly wants: number;
-  readonly weight: number;
+type Host = Pick<RemoteHost, 'number' | 'name'>;
 
-  constructor({ filter, group, ordered, wants, weight }: Want) {
-    this.filter = filter;
-    this.group = group;
-    this.ordered = ordered;
-    this.wants = wants;
-    this.weight = weight;
+class HostSet extends FilterSet {
+  readonly owner: AnnouncedFilters;
+
+  constructor(owner: AnnouncedFilters) {
+    super();
+    this.owner = owner;
+  }
+
+  isTwinOf(other: this): boolean {
+    return this.owner === other.owner;
   }
 }
 
-/**
- * The filters that one other node has announced, by tenant. The interest of an ordinary filter is a small number, so it
- * needs no object and costs 70 to 110 bytes in the pages of a trie (test/topic/memory.test.ts). Each node has its own
- * set, which is dropped as a whole when the node leaves. Matching a topic against ten nodes takes ten short walks.
- */
+/** The filter set of another node. While the node resends its set, both the previous and the new one are matched. */
+export class AnnouncedFilters {
+  readonly host: Host;
+  private readonly trie: FilterTrie<HostSet>;
+  private current = new HostSet(this);
+  next: HostSet | null = null;
+  /** The union of the node's interests in the topic that is being matched. It is 0 between two matches. */
+  matchedWants = 0;
+
+  constructor(trie: FilterTrie<HostSet>, host: Host) {
+    this.trie = trie;
+    this.host = host;
+  }
+
+  get isReceivingSet(): boolean {
+    return this.next !== null;
+  }
+
+  /** Starts receiving a new set. */
+  begin(): void {
+    this.abandon();
+    this.next = new HostSet(this);
+  }
+
+  /** Replaces the set with the one that has just been completed. */
+  complete(): void {
+    if (this.next === null) return;
+    this.trie.drop(this.current);
+    this.current = this.next;
+    this.next = null;
+  }
+
+  /** Drops a new set that will never be completed. */
+  abandon(): void {
+    if (this.next !== null) this.trie.drop(this.next);
+    this.next = null;
+  }
+
+  /** Drops both sets, because the node has left. The caller empties all topic caches. */
+  close(): void {
+    if (this.next !== null) this.trie.drop(this.next, true);
+    this.trie.drop(this.current, true);
+  }
+
+  /** Applies one announced filter. Returns true if the topics that it matches may have other receivers now. */
+  put(tenant: string, want: Want): boolean {
+    return this.trie.put(this.next ?? this.current, tenant, want);
+  }
+}
+
+/** The filters that the other nodes have announced for their live subscriptions. */
 export class HostFilters {
-  private readonly keys: HashKeys;
-  private readonly tenants = new Map<string, TopicTrie<number | GroupWant>>();
+  readonly trie: FilterTrie<HostSet>;
+  private readonly hosts = new Map<number, AnnouncedFilters>();
+  private readonly matched: Entry<HostSet>[] = [];
 
   constructor(keys: HashKeys) {
-    this.keys = keys;
+    this.trie = new FilterTrie(keys);
   }
 
-  /** The number of filters of all tenants. */
-  get size(): number {
-    let size = 0;
-    for (const { sizeFilters } of this.tenants.values()) size += sizeFilters;
-    return size;
+  /** Returns the filters of a node, which are empty if it is new. */
+  of(host: Host): AnnouncedFilters {
+    let filters = this.hosts.get(host.number);
+    if (filters === undefined) this.hosts.set(host.number, (filters = new AnnouncedFilters(this.trie, host)));
+    return filters;
   }
 
-  /** Returns whether exactly this interest is already recorded. */
-  has(tenant: string, want: Want): boolean {
-    const trie = this.tenants.get(tenant);
-    const existing = trie === undefined ? undefined : existingOf(trie, want);
-    if (existing === undefined) return want.wants === 0;
-    return isSame(existing, want);
+  remove(number: number): void {
+    this.hosts.get(number)?.close();
+    this.hosts.delete(number);
   }
 
-  /** Records the current interest in a filter. Returns false if nothing changed. */
-  put(tenant: string, want: Want): boolean {
-    let trie = this.tenants.get(tenant);
-    if (trie === undefined) {
-      if (want.wants === 0) return false;
-      this.tenants.set(tenant, (trie = new TopicTrie(this.keys)));
+  /**
+   * Appends the nodes that want a topic to `out`, and returns the union of their interests in its ordinary
+   * subscriptions. Equal receivers come in the same order, so that topics can share them (mqtt/routing/topic-cache.ts).
+   */
+  match(tenant: string, topic: string, out: HostRoute[]): number {
+    const { matched } = this;
+    this.trie.match(tenant, topic, matched);
+    if (matched.length === 0) return 0;
+    const owners: AnnouncedFilters[] = [];
+    let groups: Map<string, HostRoute> | undefined;
+    for (const entry of matched) {
+      const { owner } = entry.set;
+      if (entry.group !== '') addGroup((groups ??= new Map()), entry);
+      else if (owner.matchedWants === 0) owners.push(owner);
+      if (entry.group === '') owner.matchedWants |= entry.wants;
     }
-    const existing = existingOf(trie, want);
-    if (existing === undefined ? want.wants === 0 : isSame(existing, want)) return false;
-    if (existing !== undefined) trie.remove(want.filter, existing);
-    if (want.wants !== 0) trie.add(want.filter, want.group === '' ? want.wants : new GroupWant(want));
-    else if (trie.sizeFilters === 0) this.tenants.delete(tenant);
-    return true;
-  }
-
-  /** Appends the host's interest in a topic to `out`, merging it with any entry that the host already has there. */
-  match(
-    tenant: string,
-    topic: string,
-    { number: host, name }: Pick<RemoteHost, 'number' | 'name'>,
-    out: HostRoute[],
-  ): void {
-    const trie = this.tenants.get(tenant);
-    if (trie === undefined) return;
-    MATCHED.length = 0;
-    trie.match(topic, MATCHED);
-    let wants = 0;
-    for (const want of MATCHED) {
-      if (typeof want === 'number') wants |= want;
-      else putGroup(out, { host, name, ...want });
+    matched.length = 0;
+    let all = 0;
+    for (const owner of owners.sort(byNumber)) {
+      const { host, matchedWants: wants } = owner;
+      out.push({
+        host: host.number,
+        wants,
+        group: '',
+        filter: '',
+        ordered: false,
+        weight: 0,
+        name: host.name,
+      });
+      all |= wants;
+      owner.matchedWants = 0;
     }
-    MATCHED.length = 0;
-    if (wants === 0) return;
-    const known = out.find(route => route.host === host && route.group === '');
-    if (known !== undefined) known.wants |= wants;
-    else out.push({ host, wants, group: '', filter: '', ordered: false, weight: 0, name });
+    if (groups !== undefined) for (const key of [...groups.keys()].sort()) out.push(groups.get(key)!);
+    return all;
   }
 }
 
-const MATCHED: (number | GroupWant)[] = [];
-
-function existingOf(trie: TopicTrie<number | GroupWant>, want: Want): number | GroupWant | undefined {
-  for (const existing of trie.get(want.filter)) {
-    if (typeof existing === 'number' ? want.group === '' : isOfGroup(existing, want)) return existing;
-  }
-  return undefined;
+function byNumber(one: AnnouncedFilters, other: AnnouncedFilters): number {
+  return one.host.number - other.host.number;
 }
 
-function isOfGroup(existing: GroupWant, { group, ordered }: Want): boolean {
-  return existing.group === group && existing.ordered === ordered;
-}
-
-function isSame(existing: number | GroupWant, { wants, weight }: Want): boolean {
-  return typeof existing === 'number'
-    ? existing === wants
-    : existing.wants === wants && existing.weight === weight;
-}
-
-function putGroup(out: HostRoute[], route: HostRoute): void {
-  const at = out.findIndex(
-    ({ host, group, filter, ordered }) =>
-      host === route.host && group === route.group && filter === route.filter && ordered === route.ordered,
-  );
-  if (at < 0) out.push(route);
-  else out[at] = route;
+/** Adds a node's interest in a shared group. A set that is being received overrides the previous one. */
+function addGroup(groups: Map<string, HostRoute>, entry: Entry<HostSet>): void {
+  const { set, wants, group, filter, ordered, weight } = entry;
+  const { host, next } = set.owner;
+  const key = `${host.number}\0${ordered}\0${group}\0${filter}`;
+  if (set === next || !groups.has(key))
+    groups.set(key, { host: host.number, wants, group, filter, ordered, weight, name: host.name });
 }

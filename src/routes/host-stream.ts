@@ -1,7 +1,17 @@
-import { FRAME_VERSION, type RemoteHost } from '../contract/hosts.js';
-import type { HashKeys } from '../topic/hash.js';
-import { AnnouncedFilters } from './announced-filters.js';
+import { FRAME_VERSION, MODULE, type RemoteHost } from '../contract/hosts.js';
+import type { AnnouncedFilters } from './host-filters.js';
 import type { Announced } from './origin.js';
+
+/** The links to the match threads of other nodes. */
+export interface InterestWire {
+  /** Sends a frame. Returns false if the link did not accept it. */
+  send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
+  congested(peer: number): boolean;
+}
+
+/** A filter set is sent in parts of about this size, of which PARTS_MAX may be unconfirmed. */
+export const PART_BYTES = 32 * 1024;
+const PARTS_MAX = 8;
 
 /** A frame from another node whose changes are in the index, but may not have reached all topic caches yet. */
 interface Arrival {
@@ -68,10 +78,19 @@ export class HostStream {
   /** The timestamp of our latest BEAT that the host has answered. */
   confirmedMs = Number.NEGATIVE_INFINITY;
 
-  constructor(peer: number, host: RemoteHost, keys: HashKeys) {
+  constructor(peer: number, host: RemoteHost, filters: AnnouncedFilters) {
     this.peer = peer;
     this.host = host;
-    this.filters = new AnnouncedFilters(keys, host);
+    this.filters = filters;
+  }
+
+  /** False for a host without clients. It announces the ranges that it leads, and needs no filters itself. */
+  get isReceiver(): boolean {
+    return (this.host.modules & MODULE.MQTT) !== 0;
+  }
+
+  get isWindowFull(): boolean {
+    return this.parts - this.partsConfirmed >= PARTS_MAX;
   }
 
   /**
@@ -110,17 +129,17 @@ export class HostStream {
     return arrival;
   }
 
-  /** Removes the leading arrivals for which all caches are clean, and returns the last of them, if any. */
-  takeClean(): Arrival | undefined {
-    let last: Arrival | undefined;
-    let count = 0;
+  /** Removes the leading arrivals for which all caches are clean, and returns their highest numbers. */
+  takeClean(): { readonly seq: number; readonly part: number } {
+    let [seq, part, count] = [0, 0, 0];
     for (const arrival of this.arrivals) {
       if (!arrival.isClean) break;
-      last = arrival;
+      seq = Math.max(seq, arrival.seq);
+      part = Math.max(part, arrival.part);
       count++;
     }
     if (count > 0) this.arrivals.splice(0, count);
-    return last;
+    return { seq, part };
   }
 }
 

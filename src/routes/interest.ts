@@ -12,10 +12,13 @@ import {
   readHello,
   writeHello,
 } from '../contract/interest.js';
-import type { HashKeys } from '../topic/hash.js';
-import type { AnnouncedFilters } from './announced-filters.js';
-import { commonVersion, HostStream, type Laggard } from './host-stream.js';
+import { RANGE_SETS_FRAME_VERSION } from '../contract/range-sets.js';
+import { ChangedFilters } from './filter-trie.js';
+import type { HostFilters } from './host-filters.js';
+import { commonVersion, HostStream, type InterestWire, type Laggard, PART_BYTES } from './host-stream.js';
 import type { Origin } from './origin.js';
+import type { OwnSet } from './own-set.js';
+import { RangeSender } from './range-sender.js';
 import type { ReplicaFeed } from './replica-feed.js';
 
 /**
@@ -33,7 +36,9 @@ import type { ReplicaFeed } from './replica-feed.js';
  * | HELLO | first, to a new host or a replaced match thread; every second to an active host whose set is missing | A second HELLO means that the sender has lost our set, which is then resent. |
  * | SET | in parts of 32 KiB, with 8 in flight | The previous incarnation's set stays in use until the last part arrives. |
  * | CHANGE | once per turn, the same to all | It enters the index at once, and the mqtt threads drop the topics that it matches. |
- * | SEEN | when all mqtt threads have done that | It confirms each SET and CHANGE, in order. |
+ * | RANGE | for the ranges of sessions that the node leads (range-sender.ts) | It enters the index like a CHANGE. |
+ * | ASK | when the thread is open, after each SET | The host sends its whole range sets. |
+ * | SEEN | when all mqtt threads have dropped the topics | It confirms each SET, CHANGE and RANGE, in order. |
  * | BEAT, BEAT_ACK | every 250 ms, and at once after a stall | A BEAT is acknowledged once its sender has been sent all changes. |
  *
  * A SUBACK is sent when every listed host has confirmed the announcement with SEEN, or at once if all had seen the
@@ -60,7 +65,7 @@ import type { ReplicaFeed } from './replica-feed.js';
  * it is needed. That is not shown for one rule: that BEAT_ACK waits until all changes have been sent
  * (`answers-behind`).
  *
- * Limits: a full link is sent no changes, and gets the whole set again when it drains. Each node's set costs 70 to 110
+ * Limits: a full link is sent no changes, and gets the whole set again when it drains. Each node's set costs 80 to 120
  * bytes per filter here, and 8 at its origin. A filter is withdrawn 30 s after its last subscriber has left.
  *
  * Difference from BifroMQ: its routes are in a replicated store, and a SUBACK says nothing about the caches of other
@@ -68,6 +73,7 @@ import type { ReplicaFeed } from './replica-feed.js';
  */
 export class Interest {
   readonly streams = new Map<number, HostStream>();
+  readonly ranges: RangeSender;
   /** The number of SUBACKs that were sent without the confirmation of a host that lagged for 5 s. */
   overdue = 0;
   /** True once this node's mqtt threads have reported all their routes. */
@@ -85,11 +91,11 @@ export class Interest {
   private resumedMs = Number.NEGATIVE_INFINITY;
   private resumedTick = 0;
   private readonly env: Env;
-  private readonly keys: HashKeys;
   private readonly origin: Origin;
   private readonly wire: InterestWire;
   private readonly caches: InterestCaches;
-  private readonly index: Map<number, AnnouncedFilters>;
+  private readonly index: HostFilters;
+  private readonly rangeIndex: RangeIndex;
   private readonly replicas: ReplicaFeed;
   /**
    * The SUBACKs that wait until all hosts have seen announcement `requiredSeq`, each with the tick at which it began to
@@ -100,13 +106,14 @@ export class Interest {
   private readonly changes = new ChangesWriter(this.frame);
   private readonly reader = new ByteReader();
 
-  constructor({ env, keys, origin, wire, caches, index, replicas }: InterestOptions) {
+  constructor({ env, origin, wire, caches, index, rangeIndex, replicas }: InterestOptions) {
     this.env = env;
-    this.keys = keys;
     this.origin = origin;
     this.wire = wire;
     this.caches = caches;
     this.index = index;
+    this.rangeIndex = rangeIndex;
+    this.ranges = new RangeSender(wire, this.streams);
     this.replicas = replicas;
     this.checkedMs = env.clock.monotonicMs();
   }
@@ -123,7 +130,8 @@ export class Interest {
     for (const { peer, host } of this.streams.values()) {
       if (peers.has(peer)) continue;
       this.streams.delete(peer);
-      this.index.delete(host.number);
+      this.index.remove(host.number);
+      this.rangeIndex.endRanges(host.number);
       this.replicas.hostGone(host.number);
     }
     for (const host of hosts) {
@@ -133,9 +141,8 @@ export class Interest {
         known.host = host;
         continue;
       }
-      const stream = new HostStream(peer, host, this.keys);
+      const stream = new HostStream(peer, host, this.index.of(host));
       this.streams.set(peer, stream);
-      this.index.set(host.number, stream.filters);
       this.greet(stream);
     }
     if (!this.isListed) this.listedTick = this.ticks;
@@ -148,6 +155,7 @@ export class Interest {
     const stream = this.streams.get(peer);
     if (stream === undefined) return;
     stream.reset();
+    this.rangeIndex.endRanges(stream.host.number);
     this.greet(stream);
     this.updateReadiness();
   }
@@ -179,22 +187,25 @@ export class Interest {
 
   /** Starts sending the whole filter set to a host. */
   private sendSet(stream: HostStream): void {
-    stream.entries = this.origin.entries();
+    stream.entries = stream.isReceiver ? this.origin.entries() : [].values();
     stream.getsChanges = true;
     stream.isSetSent = false;
     stream.isBehind = false;
     stream.seen = -1;
     stream.partsConfirmed = stream.parts;
     if (stream.behindSinceMs < 0) stream.behindSinceMs = this.checkedMs;
+    this.ranges.restart(stream);
+    if (stream.isBehind) return;
     this.sendPart(stream, PLACE.FIRST);
     this.pump(stream);
   }
 
   private pump(stream: HostStream): void {
-    while (stream.entries !== null && stream.parts - stream.partsConfirmed < PARTS_MAX) {
-      if (this.wire.congested(stream.peer)) return;
+    while (stream.entries !== null && !stream.isWindowFull) {
+      if (stream.isBehind || this.wire.congested(stream.peer)) return;
       this.sendPart(stream, 0);
     }
+    this.ranges.pump(stream);
   }
 
   private sendPart(stream: HostStream, place: number): void {
@@ -221,6 +232,12 @@ export class Interest {
     else if (stream.isSetSent) this.acknowledgeBeat(stream);
   }
 
+  /** Makes the next `flush` an announcement, and returns its number. A host that has seen it has all earlier frames. */
+  nextSeq(): number {
+    this.origin.isForced = true;
+    return this.origin.seq + 1;
+  }
+
   /** Announces the changes of this turn. */
   flush(): void {
     if (!this.origin.hasChanges) return;
@@ -230,7 +247,7 @@ export class Interest {
     this.origin.takeChanges((tenant, want) => this.changes.add(tenant, want));
     this.changes.end();
     for (const stream of this.streams.values()) {
-      if (!stream.getsChanges || stream.isBehind) continue;
+      if (!stream.isReceiver || !stream.getsChanges || stream.isBehind) continue;
       if (stream.behindSinceMs < 0) stream.behindSinceMs = this.checkedMs;
       if (this.wire.congested(stream.peer) || !this.send(stream)) stream.isBehind = true;
     }
@@ -252,8 +269,16 @@ export class Interest {
     return true;
   }
 
+  /** Returns whether every host has confirmed all parts of a range set or need not be waited for. */
+  hasWhole(set: OwnSet): boolean {
+    return this.ranges.isTransferred(
+      set,
+      ({ isHolding, quietTicks }) => !isHolding && quietTicks < OVERDUE_TICKS,
+    );
+  }
+
   private isLacking(stream: HostStream, seq: number): boolean {
-    if (stream.seen >= seq || stream.isHolding) return false;
+    if (stream.seen >= seq || stream.isHolding || !stream.isReceiver) return false;
     return stream.hasAll ? !this.isSilent(stream) : stream.quietTicks < OVERDUE_TICKS;
   }
 
@@ -288,7 +313,7 @@ export class Interest {
     const out: Laggard[] = [];
     for (const stream of this.streams.values()) {
       const forMs = stream.behindSinceMs < 0 ? 0 : this.checkedMs - stream.behindSinceMs;
-      if (forMs < LAG_MS_MIN) continue;
+      if (forMs < LAG_MS_MIN || !stream.isReceiver) continue;
       const isWaitedFor = first !== undefined && this.isLacking(stream, first.requiredSeq);
       out.push({ host: stream.host.name, forMs, isWaitedFor });
     }
@@ -319,6 +344,12 @@ export class Interest {
         this.apply(stream, reader, stream.hasFullSet ? seq : 0, 0);
         return;
       }
+      case OP.INTEREST_RANGE: {
+        const done = this.confirmation(stream, 0, reader.u32());
+        return this.rangeIndex.takeRange(stream.host.number, reader, done);
+      }
+      case OP.INTEREST_ASK:
+        return this.ranges.asked(stream);
       case OP.INTEREST_SEEN:
         return this.onSeen(stream, reader.u53(), reader.u32());
       case OP.INTEREST_BEAT:
@@ -359,6 +390,7 @@ export class Interest {
     if ((place & PLACE.FIRST) !== 0) {
       stream.hasFullSet = false;
       stream.filters.begin();
+      this.rangeIndex.endRanges(stream.host.number);
     } else if (!stream.filters.isReceivingSet) return;
     this.replicas.hostChanged(stream.host, place, reader);
     const isLast = (place & PLACE.LAST) !== 0;
@@ -366,26 +398,35 @@ export class Interest {
     if (!isLast) return;
     stream.filters.complete();
     stream.hasFullSet = true;
+    if (this.open) this.askForRanges(stream);
     this.updateReadiness();
+  }
+
+  private askForRanges(stream: HostStream): void {
+    if (!this.rangeIndex.needsRanges || stream.host.frameVersion < RANGE_SETS_FRAME_VERSION) return;
+    beginInterest(this.frame, OP.INTEREST_ASK);
+    this.send(stream);
   }
 
   /** Applies a host's changes to the index, and replies SEEN when the caches have dropped all affected topics. */
   private apply(stream: HostStream, reader: ByteReader, seq: number, part: number): void {
-    const changed = new Map<string, string[]>();
+    const changed = new ChangedFilters();
     readChanges(reader, (tenant, want) => {
-      if (!stream.filters.put(tenant, want)) return;
-      const filters = changed.get(tenant);
-      if (filters === undefined) changed.set(tenant, [want.filter]);
-      else filters.push(want.filter);
+      if (stream.filters.put(tenant, want)) changed.add(tenant, want.filter);
     });
+    this.caches.drop(changed, this.confirmation(stream, seq, part));
+  }
+
+  /** Notes the arrival of a frame, and returns the function to call when it has reached all caches. */
+  private confirmation(stream: HostStream, seq: number, part: number): () => void {
     const arrival = stream.arrived(seq, part);
-    this.caches.drop(changed, () => {
+    return () => {
       arrival.isClean = true;
       const clean = stream.takeClean();
-      if (clean === undefined) return;
+      if (clean.seq === 0 && clean.part === 0) return;
       beginInterest(this.frame, OP.INTEREST_SEEN).u53(clean.seq).u32(clean.part);
       this.send(stream);
-    });
+    };
   }
 
   private onSeen(stream: HostStream, seq: number, part: number): void {
@@ -479,16 +520,10 @@ export class Interest {
       if (missing.length > 0)
         this.env.log.warn({ missing }, 'this node begins without knowing the subscriptions of all others');
       this.open = true;
+      for (const stream of this.streams.values()) if (stream.hasFullSet) this.askForRanges(stream);
     }
     if (this.open && this.hasCaughtUp) this.caches.onCurrent();
   }
-}
-
-/** The links to the match threads of other nodes. */
-export interface InterestWire {
-  /** Sends a frame. Returns false if the link did not accept it. */
-  send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
-  congested(peer: number): boolean;
 }
 
 /** The mqtt threads of this node. */
@@ -502,15 +537,24 @@ export interface InterestCaches {
   onCurrent(): void;
 }
 
+/** The part of this node's index that holds range sets. */
+export interface RangeIndex {
+  /** False on a node without clients. */
+  readonly needsRanges: boolean;
+  /** Applies a host's RangePart. Calls `done` when no topic cache contradicts the index any more. */
+  takeRange(host: number, part: ByteReader, done: () => void): void;
+  /** Records that the range sets which a host has sent so far get no more changes. */
+  endRanges(host: number): void;
+}
+
 export interface InterestOptions {
   readonly env: Env;
   readonly counters: CounterBlock;
-  readonly keys: HashKeys;
   readonly origin: Origin;
   readonly wire: InterestWire;
   readonly caches: InterestCaches;
-  /** The part of the index that holds the filters of each host, by host number. */
-  readonly index: Map<number, AnnouncedFilters>;
+  readonly index: HostFilters;
+  readonly rangeIndex: RangeIndex;
   readonly replicas: ReplicaFeed;
 }
 
@@ -526,7 +570,5 @@ const OPEN_TICKS = 40;
 /** A starting thread waits this many ticks for a host that other nodes know and this node does not. */
 const UNKNOWN_TICKS = 6;
 const LAG_MS_MIN = 500;
-const PART_BYTES = 32 * 1024;
-const PARTS_MAX = 8;
 /** The size of a frame's header: op, call id and frame version. */
 const HEADER_BYTES = 6;

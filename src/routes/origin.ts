@@ -58,6 +58,8 @@ export class Origin {
   seq = 0;
   /** The newest announcement on which any route depends that was added since the caller reset this field to 0. */
   requiredSeq = 0;
+  /** True if the next announcement is due even without changes, because its confirmation is awaited. */
+  isForced = false;
   private routes: OwnRoutes | null = null;
   private changes = new Map<string, Map<string, number>>();
   private readonly changedGroups = new Set<OwnGroup>();
@@ -143,7 +145,7 @@ export class Origin {
   // -- announcements -----------------------------------------------------------------------------------------
 
   get hasChanges(): boolean {
-    return this.changes.size > 0 || this.changedGroups.size > 0;
+    return this.isForced || this.changes.size > 0 || this.changedGroups.size > 0;
   }
 
   /** Passes every pending change to `emit`, and clears the changes. */
@@ -152,6 +154,7 @@ export class Origin {
     for (const [tenant, filters] of this.changes)
       for (const [filter, wants] of filters) emit(tenant, plain(want, filter, wants));
     this.changes = new Map();
+    this.isForced = false;
     for (const group of this.changedGroups) {
       emit(group.tenant, this.weighed(want, group));
       if (group.wants === 0) this.groups.delete(keyOf(group.tenant, group));

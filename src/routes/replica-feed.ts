@@ -53,6 +53,14 @@ export class ReplicaFeed {
     if (this.begin(INDEX_CHANGE.HOST_GONE)?.u32(number)) this.broadcast();
   }
 
+  rangeChanged(source: number, part: ByteReader): void {
+    if (this.begin(INDEX_CHANGE.RANGE)?.u32(source)) this.broadcast(part);
+  }
+
+  rangesEnded(host: number): void {
+    if (this.begin(INDEX_CHANGE.RANGES_ENDED)?.u32(host)) this.broadcast();
+  }
+
   open(): void {
     if (this.begin(INDEX_CHANGE.OPEN)) this.broadcast();
   }

@@ -3,7 +3,7 @@ import { OP, STATUS } from '../contract/contract.js';
 import { PLACE, readChanges } from '../contract/interest.js';
 import { beginRelay, INDEX_CHANGE } from '../contract/match-replica.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
-import { AnnouncedFilters } from './announced-filters.js';
+import { ChangedFilters } from './filter-trie.js';
 import { type IndexOptions, RouteIndex } from './route-index.js';
 
 export interface ReplicaOptions extends IndexOptions {
@@ -112,14 +112,20 @@ export class RoutesReplica {
         routes.change(change === INDEX_CHANGE.ADD, body, this.frame.reset());
         return;
       case INDEX_CHANGE.STORED:
-        stored.take(body.u16(), body);
+        stored.takeReport(body.u16(), body);
+        return;
+      case INDEX_CHANGE.RANGE:
+        stored.takeRange(body.u32(), body);
+        return;
+      case INDEX_CHANGE.RANGES_ENDED:
+        stored.endRanges(body.u32());
         return;
       case INDEX_CHANGE.PEER_LOST:
         return this.applyLoss(body.u16());
       case INDEX_CHANGE.HOST_FILTERS:
         return this.applyHostFilters(body);
       case INDEX_CHANGE.HOST_GONE:
-        hosts.delete(body.u32());
+        hosts.remove(body.u32());
         return;
       case INDEX_CHANGE.OPEN:
         this.isOpen = true;
@@ -135,14 +141,19 @@ export class RoutesReplica {
   }
 
   private applyHostFilters(body: ByteReader): void {
-    const { hosts } = this.index;
-    const host = { number: body.u32(), name: body.text() };
+    const filters = this.index.hosts.of({ number: body.u32(), name: body.text() });
     const place = body.u8();
-    const filters = hosts.get(host.number) ?? new AnnouncedFilters(this.options.keys, host);
-    hosts.set(host.number, filters);
     if ((place & PLACE.FIRST) !== 0) filters.begin();
     readChanges(body, (tenant, want) => filters.put(tenant, want));
     if ((place & PLACE.LAST) !== 0) filters.complete();
+  }
+
+  /** Ends a turn. Returns true if another is needed even if no frame arrives. */
+  endTurn(): boolean {
+    const { index } = this;
+    // The primary's own sweep invalidates the caches.
+    if (index.hasGarbage) index.sweep(new ChangedFilters());
+    return index.hasGarbage;
   }
 
   /** Reports the death of a served mqtt thread to the primary, behind the frames that were relayed from it. */

@@ -1,8 +1,10 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { WANTS } from '../contract/interest.js';
 import { type HostRoute, readMatch, writeMatchedHosts } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isLocal, isReserved } from '../topic/topic.js';
-import type { AnnouncedFilters } from './announced-filters.js';
+import type { ChangedFilters } from './filter-trie.js';
+import { HostFilters } from './host-filters.js';
 import type { Origin } from './origin.js';
 import { Routes } from './routes.js';
 import { StoredSubscriptions } from './stored.js';
@@ -12,7 +14,7 @@ export interface IndexOptions {
   readonly groupMembersMax: number;
   /** Mesh index of each mqtt shard, by shard number. */
   readonly shardPeers: readonly number[];
-  /** The mesh peers of the store threads, which report the filters of stored sessions. */
+  /** The mesh peers of the store threads that report the filters of stored sessions (stored.ts). */
   readonly storePeers: readonly number[];
 }
 
@@ -20,23 +22,34 @@ export interface IndexOptions {
 export class RouteIndex {
   readonly routes: Routes;
   readonly stored: StoredSubscriptions;
-  /** The filters of the other nodes, by host number. */
-  readonly hosts = new Map<number, AnnouncedFilters>();
+  readonly hosts: HostFilters;
   private readonly matched: HostRoute[] = [];
 
   constructor({ keys, groupMembersMax, storePeers }: IndexOptions, origin: Origin | null) {
     this.routes = new Routes(keys, groupMembersMax, origin);
     this.stored = new StoredSubscriptions(keys, storePeers);
+    this.hosts = new HostFilters(keys);
   }
 
   /** Reads a ROUTES_MATCH, and writes the receivers of its topic. */
   match(request: ByteReader, reply: ByteWriter): void {
     const { matched } = this;
     const { tenant, topic } = readMatch(request);
-    this.routes.match(tenant, topic, reply);
-    if (!isReserved(topic)) this.stored.match(tenant, topic, matched);
-    if (!isLocal(topic)) for (const filters of this.hosts.values()) filters.match(tenant, topic, matched);
+    let wants = this.routes.match(tenant, topic, reply);
+    if (!isLocal(topic)) wants |= this.hosts.match(tenant, topic, matched);
+    if (!isReserved(topic)) this.stored.match(tenant, topic, (wants & WANTS.STORED) !== 0, matched);
     writeMatchedHosts(reply, matched);
     matched.length = 0;
+  }
+
+  /** True while `sweep` has work. */
+  get hasGarbage(): boolean {
+    return this.hosts.trie.hasGarbage || this.stored.trie.hasGarbage;
+  }
+
+  /** Removes some entries of dropped filter sets, and adds the filters that caches must forget to `changed`. */
+  sweep(changed: ChangedFilters): void {
+    this.hosts.trie.sweep(changed);
+    this.stored.trie.sweep(changed);
   }
 }

@@ -25,14 +25,14 @@ import { RouteTable } from './route-table.js';
  * | interest.ts | the protocol by which nodes exchange their filters |
  * | origin.ts | the filters that this node announces |
  * | host-stream.ts | the protocol state of each other node |
- * | announced-filters.ts, host-filters.ts | the filters of each other node |
- * | stored.ts | the filters of the cluster's stored sessions |
+ * | filter-trie.ts | one trie for many filter sets |
+ * | host-filters.ts | the filters of the other nodes |
+ * | stored.ts, topic-spans.ts | the filters of the cluster's stored sessions, and the spans of keys that want a topic |
+ * | range-sets.ts | the filters of each range of sessions, and the rules by which they are kept |
+ * | own-ranges.ts, own-set.ts, range-sender.ts | the range sets that this node announces, and their barrier |
  * | service.ts | queries and changes from the mqtt threads, and the barrier before a SUBACK |
  * | cache-rounds.ts | invalidation of the mqtt threads' topic caches |
  * | replica.ts, replica-feed.ts | a replica, and the primary's side of it |
- *
- * This node's store has a replica of the stored sessions and reports their filters (inbox/service/stored-filters.ts).
- * Until that report is complete, every topic is assumed to have a stored subscriber.
  *
  * Invariants
  * - The tables hold exactly the routes that the live mqtt threads have reported.
@@ -68,13 +68,16 @@ export class Routes implements OwnRoutes {
     return size;
   }
 
-  /** Writes the routes of a topic. */
-  match(tenant: string, topic: string, output: ByteWriter): void {
+  /** Writes the routes of a topic, and returns the union of their WANTS bits. Shared groups have none. */
+  match(tenant: string, topic: string, output: ByteWriter): number {
     const { matched } = this;
     matched.length = 0;
     this.tables.get(tenant)?.match(topic, matched);
     writeMatchedRoutes(output, matched);
+    let wants = 0;
+    for (const route of matched) wants |= route.wants;
     matched.length = 0;
+    return wants;
   }
 
   /** Applies ROUTES_ADD or ROUTES_REMOVE, writes the reply, and sets `changed`. Returns the tenant. */

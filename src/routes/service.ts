@@ -3,8 +3,11 @@ import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import type { HostList } from '../contract/hosts.js';
 import { FrameBatch, type FrameSender } from '../kv/coprocessor/frame-batch.js';
-import { CacheRounds, type ChangedFilters } from './cache-rounds.js';
-import { Interest, type InterestCaches, type InterestOptions } from './interest.js';
+import { CacheRounds } from './cache-rounds.js';
+import { ChangedFilters } from './filter-trie.js';
+import { Interest, type InterestCaches, type InterestOptions, type RangeIndex } from './interest.js';
+import { OwnRanges } from './own-ranges.js';
+import { OWN_NODE } from './range-sets.js';
 import { ReplicaFeed } from './replica-feed.js';
 import { type IndexOptions, RouteIndex } from './route-index.js';
 
@@ -20,7 +23,10 @@ export interface RoutesOptions extends IndexOptions {
   readonly cluster?: RoutesCluster | undefined;
 }
 
-export type RoutesCluster = Omit<InterestOptions, 'caches' | 'keys' | 'index' | 'replicas'>;
+export type RoutesCluster = Omit<InterestOptions, 'caches' | 'index' | 'rangeIndex' | 'replicas'>;
+
+/** The listeners of a starting node wait at most this long for the filters of stored sessions. */
+const STORED_SECONDS_MAX = 10;
 
 /** A ROUTES_MATCH or ROUTES_CONFIRM that cannot be answered yet. */
 interface Query {
@@ -41,14 +47,17 @@ interface Query {
  * Queries for the receivers of a topic are parked while this thread's knowledge may be stale: at its start, and after a
  * stall.
  */
-export class RoutesService implements InterestCaches {
+export class RoutesService implements InterestCaches, RangeIndex {
   /** The exchange of filters with other nodes, or null without a cluster. */
   readonly interest: Interest | null;
   private readonly options: RoutesOptions;
   readonly index: RouteIndex;
   private readonly replicas: ReplicaFeed;
+  private readonly ownRanges: OwnRanges;
+  readonly needsRanges: boolean;
   private isOpen = false;
-  private changes = new Map<string, string[]>();
+  private openSeconds = 0;
+  private changes = new ChangedFilters();
   /** The change requests of the current turn, or null if there are none. */
   private adds: Adds | null = null;
   private readonly caches: CacheRounds;
@@ -60,16 +69,31 @@ export class RoutesService implements InterestCaches {
   private readonly out = new FrameBatch();
 
   constructor(options: RoutesOptions) {
-    const { keys, shardPeers, replicaOf = new Map(), send, callIdSeed, cluster } = options;
+    const { shardPeers, replicaOf = new Map(), send, callIdSeed, cluster } = options;
     const replicas = new ReplicaFeed(replicaOf, send);
     this.options = options;
     this.replicas = replicas;
     this.index = new RouteIndex(options, cluster?.origin ?? null);
     this.caches = new CacheRounds(shardPeers, replicas.send, callIdSeed);
     const index = this.index.hosts;
+    this.needsRanges = shardPeers.length > 0;
     this.interest =
-      cluster === undefined ? null : new Interest({ ...cluster, keys, caches: this, index, replicas });
+      cluster === undefined
+        ? null
+        : new Interest({ ...cluster, caches: this, index, rangeIndex: this, replicas });
+    this.ownRanges = new OwnRanges({
+      interest: this.interest,
+      send,
+      apply: part => this.takeRange(OWN_NODE, part, () => undefined),
+      whenClean: done => this.caches.afterAll(done),
+    });
     if (cluster === undefined) this.onCurrent();
+    else if (shardPeers.length === 0) this.interest!.onRoutesSynced();
+  }
+
+  /** True once the node may open its listeners, because the subscriptions of all nodes and ranges are known. */
+  get isReady(): boolean {
+    return this.isOpen && (this.openSeconds >= STORED_SECONDS_MAX || this.index.stored.isKnown);
   }
 
   /** The number of routes of this node's threads. */
@@ -96,8 +120,10 @@ export class RoutesService implements InterestCaches {
         return this.onShardSynced(peer);
       case OP.ROUTES_STORED:
         return this.onStored(peer, body);
+      case OP.ROUTES_RANGE:
+        return this.ownRanges.handle(peer, body);
       case OP.BACKEND_LOST:
-        return this.storeLost(peer);
+        return this.reportLost(peer);
       case OP.ROUTES_SHARD_LOST:
         return this.shardLost(body.u16());
     }
@@ -131,7 +157,7 @@ export class RoutesService implements InterestCaches {
   }
 
   /** Invalidates the cached topics that match the filters. Until this thread has answered a query, no cache has any. */
-  drop(changed: ChangedFilters, done: () => void): void {
+  drop(changed: ReadonlyMap<string, readonly string[]>, done: () => void): void {
     if (this.interest?.isOpen === false) done();
     else this.caches.invalidate(changed, -1, done);
   }
@@ -151,21 +177,30 @@ export class RoutesService implements InterestCaches {
   }
 
   private noteChanges(tenant: string, filters: readonly string[]): void {
-    if (filters.length === 0) return;
-    const known = this.changes.get(tenant);
-    if (known === undefined) this.changes.set(tenant, [...filters]);
-    else for (const filter of filters) known.push(filter);
+    for (const filter of filters) this.changes.add(tenant, filter);
   }
 
-  /**
-   * Applies changes to the filters of stored sessions. A subscriber waits for them through its own thread's route
-   * change.
-   */
+  /** Applies a store's report. A subscriber waits for its filters through its own thread's route change. */
   private onStored(store: number, body: ByteReader): void {
+    if (!this.needsRanges) return;
     this.replicas.storedChanged(store, body);
-    const changed = this.index.stored.take(store, body);
-    if (changed === undefined) this.caches.invalidateAll();
+    const changed = new ChangedFilters();
+    if (this.index.stored.takeReport(store, body, changed)) this.caches.invalidateAll();
     else for (const [tenant, filters] of changed) this.noteChanges(tenant, filters);
+  }
+
+  takeRange(source: number, part: ByteReader, done: () => void): void {
+    if (!this.needsRanges) return done();
+    this.replicas.rangeChanged(source, part);
+    const changed = new ChangedFilters();
+    if (this.index.stored.takeRange(source, part, changed)) this.caches.invalidateAll();
+    // A filter that changes nothing may still be on its way to the caches for the set of an earlier leader.
+    this.drop(changed, () => this.caches.afterAll(done));
+  }
+
+  endRanges(host: number): void {
+    this.replicas.rangesEnded(host);
+    if (this.index.stored.endRanges(host)) this.caches.invalidateAll();
   }
 
   /** Records that an mqtt thread has reported all its routes, or has died. */
@@ -174,12 +209,18 @@ export class RoutesService implements InterestCaches {
     if (this.options.shardPeers.every(shard => this.syncedShards.has(shard))) this.interest?.onRoutesSynced();
   }
 
+  /** True if the thread needs another turn even if no frame arrives. */
+  get isPending(): boolean {
+    return this.index.hasGarbage;
+  }
+
   /** Ends a turn: announces its changes to other nodes, and invalidates the local caches. */
   endTurn(): void {
-    this.interest?.flush();
-    const { adds, changes } = this;
+    this.ownRanges.endTurn();
+    const { adds, changes, index } = this;
+    if (index.hasGarbage) index.sweep(changes);
     if (adds === null && changes.size === 0) return;
-    this.changes = new Map();
+    this.changes = new ChangedFilters();
     this.adds = null;
     if (adds === null) this.caches.invalidate(changes, -1, null);
     else this.caches.invalidate(changes, adds.onlyRequester, () => this.settle(adds));
@@ -227,10 +268,12 @@ export class RoutesService implements InterestCaches {
   /** Runs periodic work. The caller invokes it about once a second. */
   tick(): void {
     this.options.cluster?.origin.second();
+    this.ownRanges.second();
+    if (this.isOpen) this.openSeconds++;
   }
 
-  /** Marks the filters of a lost store as incomplete until its replacement has reported them all again. */
-  private storeLost(store: number): void {
+  /** Marks the report of a lost store as incomplete until its replacement has reported again. */
+  private reportLost(store: number): void {
     if (!this.index.stored.lost(store)) return;
     this.replicas.peerLost(store);
     this.caches.invalidateAll();
@@ -238,8 +281,10 @@ export class RoutesService implements InterestCaches {
 
   /** Handles the death of another thread. A replica reports that of its own mqtt threads, behind their last frames. */
   peerLost(peer: number): void {
-    if (!this.options.shardPeers.includes(peer)) this.storeLost(peer);
-    else if (!this.replicas.serves(peer)) this.shardLost(peer);
+    if (!this.options.shardPeers.includes(peer)) {
+      this.ownRanges.storeLost(peer);
+      this.reportLost(peer);
+    } else if (!this.replicas.serves(peer)) this.shardLost(peer);
   }
 
   /** Removes the routes of an mqtt thread that died, before its replacement reports any. */

@@ -1,101 +1,173 @@
 import type { ByteReader } from '../base/bytes.js';
-import { readChanges, WANTS } from '../contract/interest.js';
+import { readChanges } from '../contract/interest.js';
 import { PLACEMENT_FILTER } from '../contract/placement.js';
-import { type HostRoute, STORE_HOST, STORED_PART } from '../contract/routes.js';
+import { type HostRoute, STORED_PART } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { HostFilters } from './host-filters.js';
+import { ChangedFilters, type Entry, FilterTrie } from './filter-trie.js';
+import { ALL_SESSIONS, RangeSets, StoredSet } from './range-sets.js';
+import { addStoredRoutes } from './topic-spans.js';
 
-const STORE = { number: STORE_HOST, name: '' };
-
-/** The filters that one store thread has reported. */
-interface StoreFilters {
-  filters: HostFilters;
+/** The state of the report of one store thread. */
+class Report {
+  filters: StoredSet | undefined;
   /**
    * The previous filter set, which is matched until `filters` is complete. A shared group gets only the messages that
    * are known to match it.
    */
-  previous?: HostFilters | undefined;
+  previous: StoredSet | undefined;
   /** True once the store has reported all its filters. */
-  isComplete: boolean;
+  isComplete = false;
+  /** The key space whose range sets have taken the place of the report, or 0 while the store reports. */
+  genesis = 0;
   /** For each tenant that has been moved, whether this store serves it. */
-  readonly serves: Map<string, boolean>;
+  readonly serves = new Map<string, boolean>();
 }
 
-/** Holds the filters of the cluster's stored sessions, as this node's store threads report them. */
-export class StoredSubscriptions {
-  private readonly keys: HashKeys;
-  private readonly byStore: ReadonlyMap<number, StoreFilters>;
+const EVERYWHERE = [ALL_SESSIONS];
 
-  /** `stores` are the mesh peers of the store threads. */
+/**
+ * Holds the filters of the cluster's stored sessions. They come in two ways.
+ *
+ * From range version 7 on, the leader of each range announces them as a range set (range-sets.ts).
+ *
+ * Below that version, and on a lone node with one store, each store of this node has replicas of all its ranges and
+ * reports all their filters (inbox/service/stored-filters.ts). Until its report is complete, every topic counts as
+ * stored. So does a topic whose live route says WANTS.STORED, because a SUBACK then waits only for that route.
+ *
+ * At the change-over both count. A store ends its report by naming its key space, whose unknown keys then want every
+ * topic. The report is kept for its shared groups until no key is unknown. When all stores have ended their reports,
+ * WANTS.STORED is ignored: a subscription is either older than the version, and thus in every complete set, or it has
+ * passed the barrier of its range's leader.
+ *
+ * The methods that return a boolean tell whether any topic may have other receivers now.
+ */
+export class StoredSubscriptions {
+  readonly trie: FilterTrie<StoredSet>;
+  private readonly ranges: RangeSets;
+  private readonly reports: ReadonlyMap<number, Report>;
+  private readonly matched: Entry<StoredSet>[] = [];
+
+  /** `stores` are the mesh peers of the store threads that report. */
   constructor(keys: HashKeys, stores: readonly number[]) {
-    this.keys = keys;
-    this.byStore = new Map(
-      stores.map(peer => [peer, { filters: new HostFilters(keys), isComplete: false, serves: new Map() }]),
-    );
+    this.trie = new FilterTrie(keys);
+    this.ranges = new RangeSets(this.trie);
+    this.reports = new Map(stores.map(peer => [peer, new Report()]));
   }
 
-  /** Applies ROUTES_STORED. Returns the changed filters by tenant, or undefined if any topic may be affected. */
-  take(store: number, body: ByteReader): Map<string, string[]> | undefined {
-    const reported = this.byStore.get(store)!;
+  /** True if the filters of all stored sessions are known. */
+  get isKnown(): boolean {
+    return this.ranges.unknown.length === 0 && [...this.reports.values()].every(isSufficient);
+  }
+
+  // -- Reports -------------------------------------------------------------------------------------------------
+
+  /** Applies ROUTES_STORED. */
+  takeReport(store: number, body: ByteReader, changed = new ChangedFilters()): boolean {
+    const report = this.reports.get(store);
+    if (report === undefined) return false;
     const part = body.u8();
+    if (part === STORED_PART.RANGE_SETS) return this.endReport(report, body.u53());
     const isFirst = (part & STORED_PART.FIRST) !== 0;
-    if (isFirst) {
-      reported.previous ??= reported.filters;
-      reported.filters = new HostFilters(this.keys);
-      reported.isComplete = false;
-      reported.serves.clear();
-    }
-    const changed = new Map<string, string[]>();
+    if (isFirst) this.beginReport(report);
+    const filters = (report.filters ??= new StoredSet(ALL_SESSIONS));
     let isMoved = false;
     readChanges(body, (tenant, want) => {
       if (want.filter === PLACEMENT_FILTER) {
-        reported.serves.set(tenant, want.wants !== 0);
+        report.serves.set(tenant, want.wants !== 0);
         isMoved = true;
-        return;
-      }
-      if (!reported.filters.put(tenant, want)) return;
-      const filters = changed.get(tenant);
-      if (filters === undefined) changed.set(tenant, [want.filter]);
-      else filters.push(want.filter);
+      } else if (this.trie.put(filters, tenant, want)) changed.add(tenant, want.filter);
     });
-    const completes = (part & STORED_PART.COMPLETE) !== 0 && !reported.isComplete;
-    if (completes) Object.assign(reported, { isComplete: true, previous: undefined });
-    return isFirst || completes || isMoved ? undefined : changed;
+    if ((part & STORED_PART.COMPLETE) === 0 || report.isComplete) return isFirst || isMoved;
+    if (report.previous !== undefined) this.trie.drop(report.previous, true);
+    report.previous = undefined;
+    report.isComplete = true;
+    return true;
   }
 
-  /**
-   * Marks a dead store's filters as incomplete until its replacement reports them. Returns false if the peer is no
-   * store.
-   */
+  private beginReport(report: Report): void {
+    if (report.previous === undefined) report.previous = report.filters;
+    else if (report.filters !== undefined) this.trie.drop(report.filters, true);
+    report.filters = undefined;
+    report.isComplete = false;
+    report.genesis = 0;
+    report.serves.clear();
+  }
+
+  private endReport(report: Report, genesis: number): boolean {
+    if (report.genesis === genesis) return false;
+    report.genesis = genesis;
+    report.serves.clear();
+    this.dropObsolete();
+    return true;
+  }
+
+  /** Marks a dead store's report as incomplete until its replacement has reported again. */
   lost(store: number): boolean {
-    const reported = this.byStore.get(store);
-    if (reported !== undefined) reported.isComplete = false;
-    return reported !== undefined;
+    const report = this.reports.get(store);
+    if (report === undefined || report.genesis !== 0) return false;
+    report.isComplete = false;
+    return true;
+  }
+
+  /** Drops the reports that range sets have replaced, and the key spaces that no store uses. */
+  private dropObsolete(): void {
+    const geneses: number[] = [];
+    for (const report of this.reports.values()) {
+      geneses.push(report.genesis);
+      if (report.genesis === 0 || !this.ranges.isKnown(report.genesis)) continue;
+      for (const set of [report.filters, report.previous]) if (set !== undefined) this.trie.drop(set, true);
+      report.filters = report.previous = undefined;
+    }
+    if (!geneses.includes(0)) this.ranges.retain(geneses);
+  }
+
+  // -- Range sets ----------------------------------------------------------------------------------------------
+
+  /** Applies a RangePart from `source`, which is a host number or OWN_NODE. */
+  takeRange(source: number, part: ByteReader, changed = new ChangedFilters()): boolean {
+    const { unknown } = this.ranges;
+    if (this.ranges.take(source, part, changed) !== 0) this.dropObsolete();
+    return this.ranges.unknown !== unknown;
+  }
+
+  /** Records that the range sets of a host get no more changes. */
+  endRanges(host: number): boolean {
+    const { unknown } = this.ranges;
+    this.ranges.end(host);
+    this.dropObsolete();
+    return this.ranges.unknown !== unknown;
+  }
+
+  // -- Matching ------------------------------------------------------------------------------------------------
+
+  /** Appends the stored receivers of a topic to `out`. `hasStoredRoute` is true if a live route says WANTS.STORED. */
+  match(tenant: string, topic: string, hasStoredRoute: boolean, out: HostRoute[]): void {
+    const { matched } = this;
+    const unknown = this.mayLack(tenant, hasStoredRoute) ? EVERYWHERE : this.ranges.unknown;
+    this.trie.match(tenant, topic, matched);
+    if (matched.length + unknown.length === 0) return;
+    addStoredRoutes(tenant, matched, unknown, out);
+    matched.length = 0;
   }
 
   /**
-   * Returns whether a tenant has left one store and not fully arrived in the next, so that its subscriptions are
-   * unknown.
+   * Returns whether the reports may lack a subscription to a topic. That includes a tenant that has left one store and
+   * not fully arrived in the next.
    */
-  private isBeingMoved(tenant: string): boolean {
+  private mayLack(tenant: string, hasStoredRoute: boolean): boolean {
     let hasLeft = false;
-    for (const { serves } of this.byStore.values()) {
-      const isServed = serves.get(tenant);
-      if (isServed === true) return false;
-      if (isServed === false) hasLeft = true;
+    let isServed = false;
+    for (const { genesis, isComplete, serves } of this.reports.values()) {
+      if (genesis !== 0) continue;
+      if (!isComplete || hasStoredRoute) return true;
+      const isHere = serves.get(tenant);
+      if (isHere === true) isServed = true;
+      if (isHere === false) hasLeft = true;
     }
-    return hasLeft;
+    return hasLeft && !isServed;
   }
+}
 
-  match(tenant: string, topic: string, out: HostRoute[]): void {
-    let isComplete = !this.isBeingMoved(tenant);
-    for (const reported of this.byStore.values()) {
-      reported.previous?.match(tenant, topic, STORE, out);
-      reported.filters.match(tenant, topic, STORE, out);
-      if (!reported.isComplete) isComplete = false;
-    }
-    if (isComplete || out.some(({ host, group }) => host === STORE_HOST && group === '')) return;
-    const { STORED: wants } = WANTS;
-    out.push({ host: STORE_HOST, wants, group: '', filter: '', ordered: false, weight: 0, name: '' });
-  }
+function isSufficient({ isComplete, genesis }: Report): boolean {
+  return isComplete || genesis !== 0;
 }

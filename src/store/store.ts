@@ -86,10 +86,7 @@ export interface StoreRangesOptions {
   /** The shared filter of the clients that have stored state. It is omitted in a cluster. */
   readonly stored?: StoredClients | undefined;
   readonly mqttPeers: readonly number[];
-  /**
-   * The match thread to which stored filters are announced. It is undefined if another store serves that thread or
-   * there is none.
-   */
+  /** The match thread to which stored filters are announced, or undefined if there is none. */
   readonly matchPeer: number | undefined;
   /** The services whose ranges this store replicates. The default is all of {@link FULLY_REPLICATED}. */
   readonly services?: ReadonlySet<number>;
@@ -110,6 +107,8 @@ export interface StoreRangesOptions {
   readonly clusterView?: () => ClusterView | undefined;
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
+  /** True if other stores of this node share the ranges of sessions with this one. */
+  readonly hasSiblings?: boolean;
   /** Overrides of timings and limits. A node sets only those of the journal. */
   readonly tuning?: StoreTuning;
 }
@@ -153,6 +152,7 @@ export class StoreRanges {
     this.inbox = new InboxService({
       ...options,
       journal: this.journal,
+      isOnlyStore: options.isLone && options.hasSiblings !== true,
       seed,
       log: env.log,
       limits: limits.inbox,
@@ -160,7 +160,6 @@ export class StoreRanges {
       chunkSessions: tuning?.chunkSessions,
       monotonicMs: () => env.clock.monotonicMs(),
     });
-    if (matchPeer !== undefined) this.inbox.filters.join(matchPeer);
     this.retain = new RetainService({
       engine,
       send,
@@ -190,6 +189,8 @@ export class StoreRanges {
     const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
     this.proposers = [sessions, retained];
     const { services = FULLY_REPLICATED } = options;
+    // Without the service, another node's store reports to the match thread through the proxy.
+    if (matchPeer !== undefined && services.has(SERVICE.SESSIONS)) this.inbox.filters.join(matchPeer);
     this.replicated = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
@@ -319,6 +320,7 @@ export class StoreRanges {
     const op = body.u8();
     const callId = body.u32();
     if (op === OP.REPLY) return this.inbox.answered(peer, callId, body);
+    if (op === OP.ROUTES_RANGE) return this.inbox.rangeFilters.handle(body);
     this.requests++;
     if (this.inbox.owns(op)) this.inbox.handle(peer, op, callId, body);
     else if (this.retain.owns(op)) this.retain.handle(peer, op, callId, body);
@@ -400,6 +402,7 @@ export class StoreRanges {
   peerLost(peer: number): void {
     const { inbox } = this;
     // A restarted match thread needs all stored filters again.
+    inbox.rangeFilters.peerLost(peer);
     if (inbox.filters.has(peer)) inbox.filters.join(peer);
     else inbox.peerLost(peer);
     this.retain.peerLost(peer);

@@ -82,6 +82,15 @@ export class TopicTrie<V> {
     return out;
   }
 
+  /** Returns the number of values at exactly this filter. */
+  countAt(filter: string): number {
+    const field = this.fieldOf(filter, false);
+    const index = field < 0 ? 0 : this.tree.nodes.get(field);
+    if (index === 0) return 0;
+    const held = this.held.get(index);
+    return held instanceof Bag ? held.items.length : 1;
+  }
+
   /** Appends the values of all filters that match `topic`. A value found under two filters comes twice. */
   match(topic: string, out: V[]): void {
     const length = TEXT.encode(topic);
@@ -136,13 +145,37 @@ export class TopicTrie<V> {
       for (let word = VALUE; word <= VALUE_BELOW; word++) {
         const index = tree.nodes.get((id << STRIDE_SHIFT) + word);
         if (index === 0) continue;
-        const path = tree.pathOf(id);
-        const filter = word === VALUE ? path : id === 0 ? '#' : `${path}/#`;
+        const filter = this.filterAt(id, word);
         values.length = 0;
         this.emit(index, values);
         for (const value of values) yield [filter, value];
       }
     }
+  }
+
+  /**
+   * Takes one step of a scan, which starts at the cursor 0. It visits up to `nodesMax` nodes, and appends each filter
+   * that has a wanted value. Returns the cursor of the next step, or 0 at the end. The trie may change between two steps;
+   * a filter that exists throughout is visited once.
+   */
+  listFilters(cursor: number, nodesMax: number, isWanted: (value: V) => boolean, out: string[]): number {
+    const { tree } = this;
+    const end = Math.min(cursor + nodesMax, tree.nodeEnd);
+    for (let id = cursor; id < end; id++) {
+      for (let word = VALUE; word <= VALUE_BELOW; word++) {
+        const index = tree.nodes.get((id << STRIDE_SHIFT) + word);
+        if (index === 0) continue;
+        const held = this.held.get(index);
+        if (held instanceof Bag ? held.items.some(isWanted) : isWanted(held))
+          out.push(this.filterAt(id, word));
+      }
+    }
+    return end === tree.nodeEnd ? 0 : end;
+  }
+
+  private filterAt(id: number, word: number): string {
+    const path = this.tree.pathOf(id);
+    return word === VALUE ? path : id === 0 ? '#' : `${path}/#`;
   }
 
   private emit(index: number, out: V[]): void {

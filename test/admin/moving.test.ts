@@ -200,12 +200,12 @@ describe('a tenant that is moved', () => {
     const stores = [cluster.old.store, cluster.young.store];
     const known = new StoredSubscriptions(hashKeys(7), [0, 1]);
     const hear = (at: number) => {
-      for (const { body } of stores[at]!.take(OP.ROUTES_STORED)) known.take(at, new ByteReader(body));
+      for (const { body } of stores[at]!.take(OP.ROUTES_STORED)) known.takeReport(at, new ByteReader(body));
     };
     const stored = () =>
       ['t', 'other'].filter(topic => {
         const routes: never[] = [];
-        known.match(TENANT, topic, routes);
+        known.match(TENANT, topic, false, routes);
         return routes.length > 0;
       });
     subscribe(stores[0]!, attach(stores[0]!, { clientId: 'c' }).attachment, to('t'));

@@ -10,6 +10,7 @@ import { contains } from '../../src/kv/kv.js';
 import type { RetainLimits } from '../../src/retain/retain.js';
 import { StoreRanges, type StoreRangesOptions } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
+import { passBarrier } from '../routes/instant-barrier.js';
 
 /** A frame that the store sent, taken apart up to its body. */
 export interface Sent {
@@ -112,7 +113,9 @@ export class StoreHarness {
   private keep(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const reader = new ByteReader(Buffer.from(bytes.subarray(start, end)));
     const [op, callId] = [reader.u8(), reader.u32()];
-    this.sent.push({ peer, op, callId, body: Buffer.from(reader.raw(reader.remaining)) });
+    const body = Buffer.from(reader.raw(reader.remaining));
+    if (op === OP.ROUTES_RANGE) passBarrier(this.ranges, peer, body);
+    else this.sent.push({ peer, op, callId, body });
     return true;
   }
 

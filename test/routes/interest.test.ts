@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { CounterBlock } from '../../src/base/metrics.js';
-import { HOST_PEER, type HostList } from '../../src/contract/hosts.js';
+import { HOST_PEER, type HostList, MODULE } from '../../src/contract/hosts.js';
 import { WANTS } from '../../src/contract/interest.js';
 import {
   type HostRoute,
@@ -49,7 +49,6 @@ class Machine {
     this.interest = new Interest({
       env: { clock, random: { u32: () => 1 }, log: NO_LOG },
       counters: new CounterBlock(),
-      keys: KEYS,
       origin: this.origin,
       wire: {
         send: (peer, bytes, start, end) => {
@@ -67,6 +66,7 @@ class Machine {
         onCurrent: () => undefined,
       },
       index: this.index.hosts,
+      rangeIndex: { needsRanges: true, takeRange: () => undefined, endRanges: () => undefined },
       replicas: new ReplicaFeed(new Map(), () => false),
     });
     this.interest.onRoutesSynced();
@@ -83,6 +83,7 @@ class Machine {
       matchPort: 1,
       mqttPorts: [1],
       storePort: 1,
+      modules: MODULE.MQTT,
       frameVersion: 1,
     }));
     const list: HostList = { kind: 'hosts', self: { id: this.id, name: `n${this.id}` }, newest: 9, hosts };

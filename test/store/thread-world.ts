@@ -173,7 +173,7 @@ export class ThreadNode {
         const bytes = Buffer.from(reader.blob());
         this.published.set(key, isThere ? bytes : undefined);
       }
-    } else if (op !== OP.ROUTES_STORED) {
+    } else if (op !== OP.ROUTES_STORED && op !== OP.ROUTES_RANGE) {
       const caller = op === OP.REPLY ? callId : reader.u32();
       this.heard.push({ op, caller, body: Buffer.from(reader.raw(reader.remaining)) });
     }

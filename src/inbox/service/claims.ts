@@ -2,6 +2,7 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
 import { NOT_ATTACHED, readAttach, readAttached, WILL, writeAttached } from '../../contract/inbox.js';
+import type { Subscription } from '../../contract/subscription.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
@@ -13,12 +14,14 @@ import { type Client, InboxKeys } from '../state/keys.js';
 import { ATTACH } from '../state/lifecycle.js';
 import { nameOf, type Sessions } from '../state/sessions.js';
 import type { Attachments, Connection } from './attachments.js';
+import type { RangeFilters } from './range-filters.js';
 import { READ } from './read-kinds.js';
 
 export interface ClaimsContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   readonly reads: RangeReads;
   readonly attachments: Attachments;
+  readonly rangeFilters: RangeFilters;
   readonly engine: KvReader;
   store(): number;
   sessions(): Sessions;
@@ -136,9 +139,10 @@ export class Claims {
   ): void {
     const { context } = this;
     const start = output.position;
-    const { attachment, sessionPresent } = output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
+    const { attachment, sessionPresent, subscriptions } = output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
     const reply = output.bytes.subarray(start, attachment === 0 ? output.end : output.position);
-    if (peer !== NO_CALLER) context.reply(peer, callId, reply);
+    const mustWait = subscriptions.length > 0 && context.rangeFilters.isInUse;
+    if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
     if (attachment === 0) return;
     const connection = {
       tenant,
@@ -151,6 +155,17 @@ export class Claims {
     context.attachments.add(peer, connection);
     // The caller is gone. This ATTACH discarded any will of an existing session, so keep the new will in its place.
     if (peer === NO_CALLER) context.detachOrphan(connection, sessionPresent ? WILL.KEEP : WILL.DISCARD);
+    else if (mustWait) this.resume(peer, callId, connection, subscriptions, Buffer.from(reply));
+  }
+
+  /** Replies once a session's subscriptions are in effect. The client relies on them, even if it missed a SUBACK. */
+  private resume(peer: number, callId: number, connection: Connection, subscriptions: readonly Subscription[], reply: Buffer): void {
+    const { context } = this;
+    context.rangeFilters.whenInEffect(peer, connection, subscriptions, isInEffect => {
+      const isOwner = context.attachments.get(connection.attachment) !== undefined;
+      context.reply(peer, callId, isOwner && isInEffect ? reply : UNAVAILABLE);
+      if (isOwner && !isInEffect) context.detachOrphan(connection, WILL.KEEP);
+    });
   }
 
   peerLost(peer: number): void {

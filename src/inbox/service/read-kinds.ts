@@ -6,6 +6,10 @@ export const READ = {
   WILL_PUBLISHED: 2,
   /** Asks for the sessions of a store's earlier incarnations (restart.ts). Body: u53 incarnation [u8 any, u8 isAlone]. */
   EARLIER: 3,
+  /** Waits until all nodes have filters of the range. Layout: tenant and filters, or nothing for all filters. */
+  ANNOUNCE: 10,
+  /** Asks the range's leader who it is [RangeSetId]. */
+  LEADER: 11,
   /** Chooses a member of a shared group. Layout: tenant, text group, u32 draw, u8 QoS, u8 retain [optional Target]. */
   MEMBER: 20,
   /** Cuts a topic's subscribers into chunks. Layout: tenant, topic, u32 chunk size [any number of client ids]. */

@@ -9,7 +9,8 @@ import { WILL, writeDetach } from '../../contract/inbox.js';
 import { PullReader, writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
-import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
+import { readSubscriptions } from '../../contract/subscription.js';
+import { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
 import {
   DELAYED_REFUSALS_MAX,
@@ -17,7 +18,8 @@ import {
   type Placements,
 } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
-import { onlyKey } from '../../kv/kv.js';
+import { copyOf } from '../../kv/keys.js';
+import { type Boundary, onlyKey } from '../../kv/kv.js';
 import type { GatewayWire } from '../../kv/propose/gateway-wire.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
@@ -42,13 +44,14 @@ import { serveMember } from './group-members.js';
 import { serveNote } from './note-sweep.js';
 import { waitsForRanges } from './patience.js';
 import { PullServer } from './pull-server.js';
+import { RangeFilters, type RangeFiltersOptions } from './range-filters.js';
 import { RangeRouter } from './range-router.js';
 import { READ } from './read-kinds.js';
 import { Restart } from './restart.js';
 import { StoredFilters } from './stored-filters.js';
 import { Sweeper } from './sweeper.js';
 
-export interface InboxServiceOptions {
+export interface InboxServiceOptions extends RangeFiltersOptions {
   /** The storage engine that holds the local replicas. */
   readonly engine: SnapshotEngine;
   readonly journal: QueueJournal;
@@ -63,9 +66,6 @@ export interface InboxServiceOptions {
   readonly mqttPeers: readonly number[];
   /** A random number that is new each time this thread starts. */
   readonly seed: number;
-  /** Sends a frame to another thread of this node. */
-  readonly send: FrameSender;
-  readonly congested: (peer: number) => boolean;
   /** Returns true if a store of the cluster is known to be gone. */
   readonly isGone: (store: number) => boolean;
   /** The shared filter that tells mqtt threads which clients have nothing stored. It is omitted in a cluster. */
@@ -108,6 +108,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   proposer!: RangeProposer<InboxCoprocessor>;
   reads!: RangeReads;
   attachments!: Attachments;
+  rangeFilters!: RangeFilters;
   private claims!: Claims;
   private numbers!: AttachmentNumbers;
   private pullServer!: PullServer;
@@ -195,8 +196,10 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.pullServer = pullServer;
     this.attachments = attachments;
     this.numbers = new AttachmentNumbers(proposer, options.monotonicMs);
+    this.rangeFilters = new RangeFilters(options, directory, reads, this.memory, sessions);
     this.claims = new Claims({
       ...options,
+      rangeFilters: this.rangeFilters,
       proposer,
       reads,
       attachments,
@@ -281,6 +284,11 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     values[QUEUED_BYTES] = this.proposer.coprocessors.reduce((sum, { tally }) => sum + tally.total.bytes, 0);
   }
 
+  /** Calls `done` with true when all nodes have the filters of the ranges in `span`, and with false after a time-out. */
+  announceAll(span: Boundary, done: (isDone: boolean) => void): void {
+    this.rangeFilters.announceAll(span, done);
+  }
+
   // -- Requests ------------------------------------------------------------------------------------------------
 
   owns(op: number): boolean {
@@ -331,7 +339,18 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { bytes, position, end } = output;
     // The tenant is moving, or has moved, to another store group.
     if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
+    else if (kind === INBOX_COMMAND.SUBSCRIBE && bytes[position] === STATUS.OK && this.rangeFilters.isInUse)
+      this.subscribed(peer, callId, command, copyOf(bytes, position, end));
     else this.out.reply(peer, callId, bytes, position, end);
+  }
+
+  /** Replies to a SUBSCRIBE that has been applied, once all nodes send its messages. */
+  private subscribed(peer: number, callId: number, command: ByteReader, reply: Uint8Array): void {
+    const client = this.attachments.get(command.u53());
+    if (client === undefined) return this.reply(peer, callId, STATUS.GONE);
+    this.rangeFilters.whenInEffect(peer, client, readSubscriptions(command), isInEffect =>
+      this.replyWith(peer, callId, isInEffect ? reply : Uint8Array.of(STATUS.NO_QUORUM)),
+    );
   }
 
   private refuseLater(peer: number, callId: number): void {
@@ -424,7 +443,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.dispatcher.settled(sessions, options.engine);
     this.claims.turned(sessions);
     this.sweeper.publish(sessions, options.engine, out);
-    this.filters.flush(this.proposer.coprocessors[0]);
+    this.filters.flush(this.proposer.coprocessors[0], this.rangeFilters.genesis);
+    this.rangeFilters.turned();
     if (out.count > 0) out.sendAll(options.send);
     // A connection must have the reply to its ATTACH before it can understand this.
     if (this.lost.length > 0) this.notifyLost(sessions);
@@ -467,6 +487,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       this.lost.length > 0 ||
       this.fanout.behind ||
       this.sweeper.behind ||
+      this.rangeFilters.isPending ||
       this.out.count > 0
     );
   }
@@ -490,6 +511,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { options } = this;
     const nowMs = options.nowMs();
     this.dispatcher.nowMs = nowMs;
+    this.rangeFilters.tick();
     this.refused.refuseOverdue(options.monotonicMs());
     if (this.hasStarted) this.restart.second();
     if (this.proposer.isBehind) return;

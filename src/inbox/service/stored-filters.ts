@@ -15,6 +15,8 @@ class Listener {
   private isOpen = false;
   /** True if the match thread needs the full set of filters, which makes single changes unnecessary. */
   needsFullSet = true;
+  /** The key space that the match thread has been named, or 0. */
+  private genesis = 0;
 
   constructor(peer: number, send: FrameSender) {
     this.peer = peer;
@@ -45,6 +47,27 @@ class Listener {
     this.send(this.peer, this.frame.bytes, 0, this.frame.length);
   }
 
+  /** Ends the report, because the range sets of this key space take its place. */
+  refer(genesis: number): void {
+    if (genesis === this.genesis) return;
+    this.end();
+    this.needsFullSet = true;
+    this.genesis = genesis;
+    const { bytes, length } = this.frame
+      .reset()
+      .u8(OP.ROUTES_STORED)
+      .u32(0)
+      .u8(STORED_PART.RANGE_SETS)
+      .u53(genesis);
+    this.send(this.peer, bytes, 0, length);
+  }
+
+  beginFullSet(): void {
+    this.needsFullSet = false;
+    this.genesis = 0;
+    this.open(STORED_PART.FIRST);
+  }
+
   complete(): void {
     this.end();
     this.open(STORED_PART.COMPLETE);
@@ -53,9 +76,12 @@ class Listener {
 }
 
 /**
- * Tells match threads which filters the cluster's stored sessions subscribe to. It serves this node's match thread and
- * those of nodes that store no sessions. A thread gets the full set when it starts or when a local replica is reloaded.
- * After that it hears of each filter's first and last subscription, in the turn that applies the change.
+ * Reports the filters of all stored sessions from a store that has replicas of all ranges: below range version 7, and on
+ * a lone node with one store. It serves this node's match thread and those of nodes that store no sessions. A thread
+ * gets the full set when it starts or when a local replica is reloaded. After that it hears of each filter's first and
+ * last subscription, in the turn that applies the change.
+ *
+ * Once range sets are in use (range-filters.ts), the threads are only told which key space this store serves.
  */
 export class StoredFilters {
   private readonly send: FrameSender;
@@ -91,15 +117,21 @@ export class StoredFilters {
       for (const listener of this.listeners.values()) if (!listener.needsFullSet) listener.add(tenant, want);
   }
 
-  /** Sends the buffered changes at the end of a turn. `all` is undefined while a range has no local replica. */
-  flush(all: { announceFilters(): void } | undefined): void {
+  /**
+   * Sends the buffered changes at the end of a turn. `all` is undefined while a range has no local replica. `genesis` is
+   * the key space whose range sets are in use, or 0.
+   */
+  flush(all: { announceFilters(): void } | undefined, genesis: number): void {
     for (const listener of this.listeners.values()) {
+      if (genesis !== 0) {
+        listener.refer(genesis);
+        continue;
+      }
       if (!listener.needsFullSet || all === undefined) {
         listener.end();
         continue;
       }
-      listener.needsFullSet = false;
-      listener.open(STORED_PART.FIRST);
+      listener.beginFullSet();
       this.only = listener;
       all.announceFilters();
       this.only = undefined;

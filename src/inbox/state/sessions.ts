@@ -44,6 +44,8 @@ export class Sessions {
   readonly attached = new Map<number, Session>();
   /** The clients whose wills are deferred after an orderly stop, by {@link nameOf}. */
   readonly deferredWills = new Map<string, Client>();
+  /** Is told of each subscription that has entered the index (`by` is 1) or has left it (-1). */
+  onSubscription: ((client: Client, filter: string, by: number) => void) | undefined;
   /** A shared scratch buffer for encoding values. Each use overwrites the previous one. */
   readonly value = new ByteWriter(1024);
   readonly reader = new ByteReader();
@@ -264,6 +266,7 @@ export class Sessions {
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers ??= new Subscribers(tenant, this.hashKeys, this.want, this.onFilter);
     tenantState.subscribers.add(clientId, subscription);
+    this.onSubscription?.(session, subscription.filter, 1);
   }
 
   unsubscribed(session: Session, subscription: Subscription): void {
@@ -271,6 +274,7 @@ export class Sessions {
     this.tallies.of(session).subscriptions--;
     const tenantState = this.tenantStateOf(tenant);
     tenantState.subscribers?.remove(clientId, subscription);
+    this.onSubscription?.(session, subscription.filter, -1);
     if (tenantState.subscribers?.isEmpty) tenantState.subscribers = undefined;
   }
 

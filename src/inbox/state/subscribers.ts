@@ -135,6 +135,35 @@ export class Subscribers {
       this.announce(filter, WANTS.STORED, { kind: 'shared', filter, group, ordered });
   }
 
+  /** A measure of the work of listing all filters. */
+  get nodeCount(): number {
+    return this.trie.nodeCount + this.groups.size;
+  }
+
+  /**
+   * Lists the keys of the shared groups, and the filters to which a wanted client subscribes, in steps of at most `count`
+   * groups or nodes of the trie. Subscriptions may change between two steps.
+   */
+  *listFilters(count: number, isWanted?: ClientTest): Generator<readonly string[]> {
+    const keys = [...this.groups.keys()];
+    for (let at = 0; at < keys.length; at += count) yield keys.slice(at, at + count);
+    let cursor = 0;
+    do {
+      const filters: string[] = [];
+      cursor = this.trie.listFilters(cursor, count, text => isWanted?.(clientOf(text)) !== false, filters);
+      yield filters;
+    } while (cursor !== 0);
+  }
+
+  /** Counts the subscriptions to a filter or the members of a group. Without `isWanted` it takes constant time. */
+  count(filter: string, isShared: boolean, isWanted?: ClientTest): number {
+    const members = isShared ? (this.groups.get(filter)?.members ?? NO_MEMBERS) : undefined;
+    if (isWanted === undefined) return members?.size ?? this.trie.countAt(filter);
+    let count = 0;
+    for (const text of members?.values() ?? this.trie.get(filter)) if (isWanted(clientOf(text))) count++;
+    return count;
+  }
+
   /**
    * Estimates cheaply whether a topic could match `count` subscriptions. If nearly every filter has a single
    * subscriber, that happens only by chance, and the result is false.
@@ -268,9 +297,12 @@ function boundsOf(texts: readonly string[], count: number): readonly string[] {
 /** Receives a change in the stored sessions' interest in a filter. `want` is valid only during the call. */
 export type FilterSink = (tenant: string, want: Want) => void;
 
+export type ClientTest = (clientId: string) => boolean;
+
 type Shared = Extract<ParsedFilter, { kind: 'shared' }>;
 
 const NONE: readonly never[] = [];
+const NO_MEMBERS: ReadonlyMap<string, string> = new Map();
 
 /** The four low option bits of a subscription and its OWN_COPY are encoded as one character, counted from `@`. */
 const OPTIONS_AT = 0x40;

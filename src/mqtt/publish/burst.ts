@@ -28,7 +28,7 @@ export function allowsBursts(topic: Topic, qos: number): boolean {
   if (topic.groups.length > 0 || qos === 2) return false;
   return (
     qos === 0 ||
-    (topic.localSubscribers.length + topic.shards.length === 0 && topic.resolved && !topic.isStored)
+    (topic.localSubscribers.length + topic.shards.length === 0 && topic.resolved && topic.spans === null)
   );
 }
 

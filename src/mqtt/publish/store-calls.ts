@@ -3,6 +3,7 @@ import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
 import { DISK_FULL, STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import { readInserted } from '../../contract/inbox-messages.js';
+import type { EncodedSpans } from '../../contract/spans.js';
 import { REASON } from '../codec/packet.js';
 import type { DropReason } from '../monitor/drop-reasons.js';
 import type { Call } from '../peers/caller.js';
@@ -140,14 +141,20 @@ const NO_TARGETS: readonly never[] = [];
 export class InsertCall extends AckCall {
   /** The attachment in whose session the QoS 2 packet id is marked as received, or 0. */
   readonly mark: number;
-  /** True if the message goes to every stored session with a matching non-shared subscription. */
-  readonly isForAll: boolean;
+  /** The keys within which the message goes to every stored session with a matching non-shared subscription, or null. */
+  readonly spans: EncodedSpans | null;
   targets: readonly InboxTarget[] = NO_TARGETS;
 
-  constructor(router: Router, publication: Publication, publisher: Source, mark: number, isForAll: boolean) {
+  constructor(
+    router: Router,
+    publication: Publication,
+    publisher: Source,
+    mark: number,
+    spans: EncodedSpans | null,
+  ) {
     super(router, publication, publisher);
     this.mark = mark;
-    this.isForAll = isForAll;
+    this.spans = spans;
   }
 
   /** Adds a session that is addressed by name. It must be called before `send`. */

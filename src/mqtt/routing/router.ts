@@ -25,6 +25,7 @@ import {
   writeMatch,
 } from '../../contract/routes.js';
 import { writePackets, writePublish } from '../../contract/shard.js';
+import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { groupKey } from '../../topic/topic.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
@@ -238,21 +239,15 @@ export class Router {
     for (const route of routes) {
       const peer = this.links.shards[route.shard]!;
       if (route.group !== '') this.groupOf(groups, route).add(peer, route.members);
-      else {
-        if ((route.wants & WANTS.STORED) !== 0) topic.isStored = true;
-        if (route.shard !== this.links.shard && !shards.includes(peer)) shards.push(peer);
-      }
+      else if (route.shard !== this.links.shard && !shards.includes(peer)) shards.push(peer);
     }
     const targets: HostTarget[] = [];
     for (const route of hosts) {
       const { host, group, wants } = route;
-      if (group !== '') {
-        if (host === STORE_HOST) this.groupOf(groups, route).isStored = true;
-        else this.groupOf(groups, route).addHost(HOST_PEER + host, route);
-        continue;
-      }
-      if ((wants & WANTS.STORED) !== 0) topic.isStored = true;
-      if ((wants & ~WANTS.STORED) !== 0) targets.push(new HostTarget(HOST_PEER + host, wants));
+      if (host === STORE_HOST)
+        (group === '' ? topic : this.groupOf(groups, route)).spans = route.spans ?? WHOLE_TENANT;
+      else if (group !== '') this.groupOf(groups, route).addHost(HOST_PEER + host, route);
+      else if ((wants & ~WANTS.STORED) !== 0) targets.push(new HostTarget(HOST_PEER + host, wants));
     }
     if (targets.length > 0) topic.hosts = targets;
     if (shards.length > 0) topic.shards = shards;
@@ -363,7 +358,7 @@ export class Router {
     // it.
     const isDeferred = publication.isBehind || (publication.markAttachment !== 0 && publication.waits > 0);
     if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, topic, publisher, isDeferred);
-    if (publication.receivers === 0 && !topic.isReserved && !topic.isStored) {
+    if (publication.receivers === 0 && !topic.isReserved && topic.spans === null) {
       this.counters.values[DROPS + DROP.NO_RECEIVER]! += publication.count;
       this.monitor?.droppedFrom(publisher, publication, 'no_receiver');
     }
@@ -404,14 +399,14 @@ export class Router {
   /** Inserts a message for the stored sessions that subscribe to its topic or were chosen by shared groups. */
   private insertAll(
     publication: Publication,
-    { isStored }: Topic,
+    { spans }: Topic,
     publisher: Source,
     isDeferred: boolean,
   ): void {
     const mark = publication.markAttachment;
     const { chosen } = this;
-    if (!isStored && mark === 0 && chosen.length === 0) return;
-    const call = new InsertCall(this, publication, publisher, mark, isStored);
+    if (spans === null && mark === 0 && chosen.length === 0) return;
+    const call = new InsertCall(this, publication, publisher, mark, spans);
     while (chosen.length > 0) call.add(chosen.shift()!);
     if (isDeferred) publication.deferredInsert = call;
     else this.insert(call, publication);
@@ -443,11 +438,11 @@ export class Router {
 
   /** Inserts a message into one inbox, for a shared group or as a retained message. */
   insertOne(publication: Publication, publisher: Source, target: InboxTarget): void {
-    this.insert(new InsertCall(this, publication, publisher, 0, false).add(target), publication);
+    this.insert(new InsertCall(this, publication, publisher, 0, null).add(target), publication);
   }
 
   sendInsert(publication: Publication, call: InsertCall): void {
-    const { mark, source: attachment, isForAll, targets, sourceName } = call;
+    const { mark, source: attachment, spans, targets, sourceName } = call;
     const writer = this.caller.begin(OP.INBOX_INSERT, call);
     const packetId = mark === 0 ? 0 : publication.packetId;
     const { name, store } = publication.topic!.tenant;
@@ -457,10 +452,12 @@ export class Router {
       attachment,
       packetId,
       sourceName,
-      isForAll,
+      spans !== null,
       publication.toMessage(this.message),
     );
-    if (!call.waits || targets.length > 0) writeAddressees(writer, targets, publication.willNumber);
+    const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
+    if (!call.waits || hasSpans || targets.length > 0) writeAddressees(writer, targets, publication.willNumber, hasSpans);
+    if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
     if (call.waits) writer.u8(WAITS);
     this.storeCalls++;
     this.caller.send(store);

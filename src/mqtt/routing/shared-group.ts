@@ -3,6 +3,7 @@ import { rendezvousPick } from '../../base/rendezvous.js';
 import { WANTS } from '../../contract/interest.js';
 import { type GroupOffer, TAKE } from '../../contract/remote.js';
 import type { HostRoute } from '../../contract/routes.js';
+import type { EncodedSpans } from '../../contract/spans.js';
 import type { Source } from '../publish/publisher.js';
 import { canDeliverNow } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
@@ -184,8 +185,8 @@ export class TopicGroup {
   readonly key: string;
   readonly keyBytes: Buffer;
   readonly ordered: boolean;
-  /** True if the group has persistent members, online or not. */
-  isStored = false;
+  /** The keys of the group's persistent members, online or not, or null if it has none. */
+  spans: EncodedSpans | null = null;
   private readonly offers: Offer[] = [];
   private readonly destinations: Destination[] = [];
   /** Names of the other nodes, by peer. */
@@ -210,6 +211,10 @@ export class TopicGroup {
     this.keyBytes = Buffer.from(key, 'utf8');
     this.ordered = ordered;
     this.turn = turn;
+  }
+
+  get isStored(): boolean {
+    return this.spans !== null;
   }
 
   /** Returns the key that identifies a publisher. For an ordered group it is the same on all nodes. */

@@ -163,10 +163,11 @@ export class SharedRouter {
 
   private deliverOffline(publication: Publication, group: TopicGroup, publisher: Source): void {
     if (publication.isRemote) publication.refuse(STATUS.LIMIT);
-    else if (group.isStored && publication.qos > 0) {
+    else if (group.spans !== null && publication.qos > 0) {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
-      this.router.insertShared(publication, publisher, addressee({ group: group.key, draw }));
+      const member = { ...addressee({ group: group.key, draw }), spans: group.spans };
+      this.router.insertShared(publication, publisher, member);
     } else {
       this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
       this.router.monitor?.droppedFrom(publisher, publication, 'no_receiver');

@@ -1,3 +1,4 @@
+import { type EncodedSpans, WHOLE_TENANT } from '../../contract/spans.js';
 import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
 import type { HostTarget, Subscription, Topic } from '../tenant.js';
 import type { TopicGroup } from './shared-group.js';
@@ -17,7 +18,7 @@ export interface SharedMatch extends Interned {
   readonly frame: Buffer;
   readonly shards: readonly number[];
   readonly hosts: readonly HostTarget[];
-  readonly isStored: boolean;
+  readonly spans: EncodedSpans | null;
   readonly groups: readonly TopicGroup[];
 }
 
@@ -35,6 +36,7 @@ const SHARED_LOCALS_MIN = 16;
 const TOPIC_BYTES = 700;
 const GROUP_BYTES = 600;
 const COMMON_BYTES = 200;
+const SPANS_BYTES = 200;
 const LOCAL_BYTES = 8;
 const MERGED_BYTES = 200;
 
@@ -92,7 +94,7 @@ export class TopicCache {
     if (answer === undefined || answer.frame.compare(frame, start, end) !== 0) return false;
     topic.shards = answer.shards;
     topic.hosts = answer.hosts;
-    topic.isStored = answer.isStored;
+    topic.spans = answer.spans;
     topic.groups = answer.groups;
     if (topic.slot < 0) return true;
     answer.topics++;
@@ -103,8 +105,9 @@ export class TopicCache {
   /** Counts the lists that were built from this reply, and makes them available for sharing if the reply is large. */
   keepAnswer(topic: Topic, frame: Uint8Array, start: number, end: number): void {
     if (topic.slot < 0) return;
-    const { shards, hosts, isStored, groups } = topic;
-    let bytes = groups.length * GROUP_BYTES;
+    const { shards, hosts, spans, groups } = topic;
+    let bytes = bytesOf(spans);
+    for (const group of groups) bytes += GROUP_BYTES + bytesOf(group.spans);
     if (end - start < SHARED_FRAME_BYTES_MIN) {
       topic.answerBytes = bytes;
       this.count(bytes);
@@ -114,7 +117,7 @@ export class TopicCache {
     copy.set(frame.subarray(start, end));
     const hash = hashBytes(this.keys, frame, start, end);
     bytes += COMMON_BYTES + copy.length;
-    topic.answer = { hash, bytes, topics: 1, frame: copy, shards, hosts, isStored, groups };
+    topic.answer = { hash, bytes, topics: 1, frame: copy, shards, hosts, spans, groups };
     this.answers.set(hash, topic.answer);
     this.count(bytes);
   }
@@ -126,7 +129,7 @@ export class TopicCache {
     if (topic.answer !== null) this.drop(this.answers, topic.answer);
     topic.answer = null;
     topic.shards = topic.hosts = topic.groups = NONE;
-    topic.isStored = false;
+    topic.spans = null;
   }
 
   // -- sessions of this shard ----------------------------------------------------------------------------------
@@ -182,6 +185,10 @@ export class TopicCache {
 /** Returns the fixed cost of a topic, whose name is held three times: as a string, in the table and in the index. */
 function baseBytes({ topicBytes }: Topic): number {
   return TOPIC_BYTES + topicBytes.length * 3;
+}
+
+function bytesOf(spans: EncodedSpans | null): number {
+  return spans === null || spans === WHOLE_TENANT ? 0 : SPANS_BYTES + spans.length;
 }
 
 function hashOf(subscriptions: readonly Subscription[]): number {

@@ -110,8 +110,8 @@ abstract class Control extends Step {
  * Handles a SUBSCRIBE. The shard's index changes at once. SUBACK is sent when the route is in effect for every
  * publisher and, for a persistent session, the inbox has stored the subscription. Retained messages follow.
  *
- * While a persistent session is connected, this thread registers its stored subscriptions with the match thread. By the
- * time the session disconnects, each node's store has registered them itself (inbox/service/stored-filters.ts).
+ * The routes of a persistent session serve its live messages. The inbox replies when all nodes send it the others
+ * (routes/range-sets.ts). Below range version 7 the routes say that too, until every store has (routes/stored.ts).
  */
 export class Subscribing extends Control {
   private readonly packet: SubscribePacket;

@@ -1,8 +1,6 @@
-import { performance } from 'node:perf_hooks';
 import { SteadyClock } from '../../base/io/steady-clock.js';
-import { CounterBlock, MATCH_SECONDS } from '../../base/metrics.js';
+import { CounterBlock } from '../../base/metrics.js';
 import type { Scope } from '../../base/scope.js';
-import { OP } from '../../contract/contract.js';
 import { INTEREST_TICK_MS } from '../../routes/interest.js';
 import { RoutesReplica } from '../../routes/replica.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
@@ -12,6 +10,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { everyTick } from './every-tick.js';
+import { timingLookUps } from './match-timing.js';
 import { post, type StoreControl, type StoreWorkerInput } from './store-control.js';
 
 /**
@@ -37,13 +36,11 @@ export function runMatchReplica(input: StoreWorkerInput, scope: Scope): Promise<
     send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
     monotonicMs: () => clock.elapsedMs(),
   });
+  const handle = timingLookUps(counters, replica);
   let fail: (error: unknown) => void;
   const onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     try {
-      if (bytes[start] !== OP.ROUTES_MATCH) return replica.handleFrame(peer, bytes, start, end);
-      const startedMs = performance.now();
-      replica.handleFrame(peer, bytes, start, end);
-      counters.observe(MATCH_SECONDS, (performance.now() - startedMs) / 1000);
+      handle(peer, bytes, start, end);
     } catch (error) {
       fail(error);
     }
@@ -51,7 +48,7 @@ export function runMatchReplica(input: StoreWorkerInput, scope: Scope): Promise<
   const isHeld = (peer: number): boolean =>
     peer !== input.matchPeer && mesh.port(input.matchPeer)?.congested === true;
   const mesh: Mesh = scope.own(new Mesh(part, new AsyncBell(part), onFrame, { isHeld }));
-  const loop = scope.own(new TurnLoop(mesh, () => undefined));
+  const loop: TurnLoop = scope.own(new TurnLoop(mesh, () => replica.endTurn() && loop.schedule()));
   mesh.onDrained = loop.schedule;
   scope.own(
     everyTick(INTEREST_TICK_MS, () => {

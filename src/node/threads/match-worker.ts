@@ -1,11 +1,11 @@
-import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import { SteadyClock } from '../../base/io/steady-clock.js';
-import { CounterBlock, MATCH_SECONDS, ROUTES } from '../../base/metrics.js';
+import { CounterBlock, ROUTES } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
 import { OP } from '../../contract/contract.js';
 import { type HostList, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
 import { RELAY_HEADER_BYTES } from '../../contract/match-replica.js';
+import { RANGE_SETS_FRAME_VERSION } from '../../contract/range-sets.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { INTEREST_TICK_MS } from '../../routes/interest.js';
 import { Origin } from '../../routes/origin.js';
@@ -13,12 +13,14 @@ import { RoutesService } from '../../routes/service.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { Mesh } from '../../shard/mesh.js';
+import type { PeerFrameHandler } from '../../shard/shard.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import { runMatchReplica } from './match-replica-worker.js';
+import { timingLookUps } from './match-timing.js';
 import {
   envOf,
   idle,
@@ -34,6 +36,8 @@ const TICK_MS = 1000;
 const POLL_FRAMES_MAX = 1024;
 /** A limit so high that `drain` reads every frame that is in the ring. */
 const ALL = 0x7fff_ffff;
+/** The primary stalls when a replica has this many bytes to read. */
+const REPLICA_LAG_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
  * Runs a match thread, which finds the subscribers of topics, until it is told to stop. Rejects if an invariant is
@@ -52,18 +56,27 @@ export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
   }
 }
 
-/** The primary match thread. */
+/**
+ * The primary match thread.
+ *
+ * Every source of changes feeds all replicas. If one of them falls far behind, the primary therefore stalls until it has
+ * caught up: it reads no ring and no link, and sends no heartbeat. To the other threads and nodes that is like any other
+ * stall (routes/interest.ts).
+ */
 class MatchWorker {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
   private readonly counters: CounterBlock;
   private readonly mesh: Mesh;
   private readonly storePeers: readonly number[];
+  private readonly replicaPeers: readonly number[];
   private readonly routes: RoutesService;
+  private readonly handle: PeerFrameHandler;
   private readonly links: ThreadLinks | undefined;
   private readonly loop: TurnLoop;
   private hasLaggards = false;
   private isOpen = false;
+  private isStalled = false;
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
 
@@ -78,8 +91,11 @@ class MatchWorker {
       this.fail = reject;
     });
     scope.own(this.port);
-    const mesh = new Mesh(part, new AsyncBell(part), this.onFrame, {
-      holdCongested: true,
+    this.replicaPeers = [...new Set(input.replicaOf.values())];
+    // A store is read even while its ring is full, because it may be waiting for this thread in the same way.
+    const askers = new Set([...mqttPeers, ...this.replicaPeers]);
+    const mesh: Mesh = new Mesh(part, new AsyncBell(part), this.onFrame, {
+      isHeld: peer => this.isStalled || (mesh.port(peer)?.congested === true && askers.has(peer)),
       pollFramesMax: POLL_FRAMES_MAX,
     });
     this.mesh = scope.own(mesh);
@@ -98,6 +114,7 @@ class MatchWorker {
       send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
       cluster: origin && { env, counters: this.counters, origin, wire: this.links!.deliverer },
     });
+    this.handle = timingLookUps(this.counters, this.routes);
     this.loop = scope.own(new TurnLoop(mesh, this.endTurn));
     if (this.routes.interest !== null) scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
     scope.own(everyTick(TICK_MS, this.guard(this.tick)));
@@ -153,14 +170,20 @@ class MatchWorker {
       // removed.
       if (bytes[start] === OP.ROUTES_REMOVE)
         for (const store of this.storePeers) this.mesh.port(store)?.drain(ALL, ALL);
-      if (bytes[start] !== OP.ROUTES_MATCH) return this.routes.handleFrame(peer, bytes, start, end);
-      const startedMs = performance.now();
-      this.routes.handleFrame(peer, bytes, start, end);
-      this.counters.observe(MATCH_SECONDS, (performance.now() - startedMs) / 1000);
+      this.handle(peer, bytes, start, end);
     } catch (error) {
       this.fail(error);
     }
   };
+
+  private checkReplicas(): void {
+    const { mesh, isStalled: wasStalled } = this;
+    this.isStalled = this.replicaPeers.some(peer => {
+      const port = mesh.port(peer);
+      return port?.congested === true && (wasStalled || port.depthBytes > REPLICA_LAG_BYTES_MAX);
+    });
+    if (this.isStalled || wasStalled) this.links?.deliverer.holdIncoming(this.isStalled);
+  }
 
   private readonly endTurn = (): void => {
     try {
@@ -171,13 +194,15 @@ class MatchWorker {
       return;
     }
     this.links?.deliverer.flush();
-    if (this.isOpen || this.routes.interest?.isOpen !== true) return;
+    if (this.replicaPeers.length > 0) this.checkReplicas();
+    if (this.routes.isPending && !this.isStalled) this.loop.schedule();
+    if (this.isOpen || this.routes.interest === null || !this.routes.isReady) return;
     this.isOpen = true;
     post(this.port, { kind: 'open' });
   };
 
   private readonly tickInterest = (): void => {
-    this.routes.interest!.tick();
+    if (!this.isStalled) this.routes.interest!.tick();
     this.loop.schedule();
   };
 
@@ -195,7 +220,7 @@ class MatchWorker {
     if (control.kind === 'stop') return this.stop();
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control);
-      if (control.kind === 'hosts') this.routes.hosts(withMatchThread(control));
+      if (control.kind === 'hosts') this.routes.hosts(withMatchThread(control, this.routes.needsRanges));
     } else {
       this.guard(() => this.routes.peerLost(control.peer))();
       if (control.kind === 'peer-replaced') this.mesh.replace(control.peer, control.link);
@@ -205,7 +230,15 @@ class MatchWorker {
   };
 }
 
-/** Keeps only the hosts that serve MQTT, because the other hosts have no match thread. */
-function withMatchThread(list: HostList): HostList {
-  return { ...list, hosts: list.hosts.filter(({ modules }) => (modules & MODULE.MQTT) !== 0) };
+/**
+ * Keeps the hosts that exchange filters with this node. A node that only stores sessions has a match thread to announce
+ * its ranges, but hosts of older releases neither have such a thread nor talk to one.
+ */
+function withMatchThread(list: HostList, hasClients: boolean): HostList {
+  const hosts = list.hosts.filter(({ modules, frameVersion }) =>
+    frameVersion >= RANGE_SETS_FRAME_VERSION
+      ? (modules & (MODULE.MQTT | MODULE.INBOX)) !== 0
+      : hasClients && (modules & MODULE.MQTT) !== 0,
+  );
+  return { ...list, hosts };
 }

@@ -35,7 +35,8 @@ const BYTES_PER_CPU = 84 * 1024 * 1024;
  * By default each worker is pinned to its own CPU, if there are enough CPUs and no quota implies that they are shared.
  * The main thread handles no messages and is never pinned.
  *
- * `modules` holds MODULE bits. A node without the mqtt module needs no match thread. A node with it has a store thread
+ * `modules` holds MODULE bits. A node that only stores sessions has one match thread, which announces their filters. A
+ * node with the mqtt module has a store thread
  * even if it stores nothing, to proxy requests to other nodes (store/proxy/client.ts). `stores` is the number of store
  * groups, each of which has one thread.
  */
@@ -53,7 +54,7 @@ export function planThreads(
   const forClients = whole - CPUS_RESERVED;
   const forMatching = Math.max(1, Math.floor(count(threads.mqtt, forClients) / THREADS_PER_MATCH));
   const mqtt = serves ? count(threads.mqtt, Math.max(1, forClients - forMatching)) : 0;
-  const match = serves ? count(threads.match, forMatching) : 0;
+  const match = serves ? count(threads.match, forMatching) : Number((modules & MODULE.INBOX) !== 0);
   const apply = isBusy ? Math.max(count(threads.apply, 1), stores) : 0;
   const hash = Math.max(1, Math.round(whole / Math.max(1, mqtt)));
   const { pin } = threads;

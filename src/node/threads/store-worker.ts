@@ -257,7 +257,7 @@ class StoreWorker {
       rings: mesh,
       proxiedWrites: storeProxy,
       mqttPeers: storeProxy?.publishers ?? mqttPeers,
-      matchPeer: matchPeer !== 0 && services.has(SERVICE.SESSIONS) ? matchPeer : undefined,
+      matchPeer: matchPeer !== 0 ? matchPeer : undefined,
       nowMs: () => time.nowMs(),
       limits: {
         inbox: limits,

@@ -80,6 +80,7 @@ export class SimLinks {
     this.carry(from, match, to, end, () => {
       const number = to.numberOf(from);
       if (number !== undefined) end.service.interest!.onFrame(peerOf(number), frame, 0, frame.length);
+      if (to.store !== undefined) end.schedule();
     });
     return true;
   }

@@ -4,20 +4,22 @@ import { OP } from '../../../src/contract/contract.js';
 import { ChangesWriter } from '../../../src/contract/interest.js';
 import { RELAY_HEADER_BYTES } from '../../../src/contract/match-replica.js';
 import { STORED_PART } from '../../../src/contract/routes.js';
-import { INTEREST_TICK_MS, type InterestWire } from '../../../src/routes/interest.js';
+import type { InterestWire } from '../../../src/routes/host-stream.js';
+import { INTEREST_TICK_MS } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
 import { RoutesReplica } from '../../../src/routes/replica.js';
 import { RoutesService } from '../../../src/routes/service.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import type { SimMqtt } from './mqtt-thread.js';
 import type { SimNode } from './node.js';
+import type { SimStore } from './store-thread.js';
 import type { SimThread } from './thread.js';
 
 const KEYS = hashKeys(7);
 const COUNTERS = new CounterBlock();
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
-/** The peer number of the store. Nothing is stored here, so only live subscriptions count. */
-const STORE_PEER = 99;
+export const STORE_PEER = 99;
+/** The report of a node without a store thread, on which only live subscriptions count. */
 const NOTHING_STORED = (() => {
   const writer = new ByteWriter(64)
     .u8(OP.ROUTES_STORED)
@@ -95,6 +97,7 @@ class SimReplica extends MatchEndpoint {
 
   onFrame(peer: number, frame: Buffer): void {
     this.replica.handleFrame(peer, frame, 0, frame.length);
+    this.replica.endTurn();
   }
 
   peerLost(peer: number): void {
@@ -106,6 +109,8 @@ class SimReplica extends MatchEndpoint {
 export class SimMatch extends MatchEndpoint {
   readonly service: RoutesService;
   readonly replica: SimReplica | undefined;
+  /** The store thread whose frames this thread reads. */
+  store: SimStore | undefined;
   private isTurnDue = false;
   private seconds = 0;
 
@@ -125,7 +130,7 @@ export class SimMatch extends MatchEndpoint {
       callIdSeed: node.random.u32(),
       cluster: { env, counters: COUNTERS, origin, wire },
     });
-    this.onFrame(STORE_PEER, NOTHING_STORED);
+    if (node.world.ranges === undefined) this.onFrame(STORE_PEER, NOTHING_STORED);
     thread.every(INTEREST_TICK_MS, () => {
       this.service.interest!.tick();
       if (++this.seconds % 4 === 0) this.service.tick();
@@ -136,6 +141,7 @@ export class SimMatch extends MatchEndpoint {
   private readonly send = (peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
     const frame = Buffer.from(bytes.subarray(start, end));
     if (peer === REPLICA_PEER) this.node.betweenMatchThreads(this.replica!, PRIMARY_PEER, frame);
+    else if (peer === STORE_PEER) this.node.toStore(this, frame);
     else this.toMqtt(peer, frame);
     return true;
   };
@@ -160,7 +166,7 @@ export class SimMatch extends MatchEndpoint {
     this.schedule();
   }
 
-  private schedule(): void {
+  schedule(): void {
     if (this.isTurnDue) return;
     this.isTurnDue = true;
     this.node.world.time.after(0.05, () => this.thread.run('ring', () => this.endTurn()));
@@ -169,5 +175,6 @@ export class SimMatch extends MatchEndpoint {
   private endTurn(): void {
     this.isTurnDue = false;
     this.service.endTurn();
+    if (this.service.isPending) this.schedule();
   }
 }

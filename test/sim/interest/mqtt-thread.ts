@@ -150,6 +150,7 @@ export class SimMqtt {
     const hosts = new Set(topic!.hosts.map(({ peer }) => peer - HOST_PEER));
     const shards = new Set(topic!.shards.map(peer => peer - 1));
     if (this.tenant.routes.has(published.topic)) shards.add(this.peer - 1);
+    this.node.world.ranges?.dispatched(this.node, published, topic!.spans);
     this.node.world.dispatched(this.node, this, published, hosts, shards);
   }
 }

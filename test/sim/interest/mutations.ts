@@ -1,6 +1,6 @@
 import { edit, type Mutation } from '../mutation.js';
 
-/** Mutants that each drop one rule of routes/interest.ts, routes/replica.ts or mqtt/routing/cache-lease.ts. */
+/** Mutants that each drop one rule of interest.ts, range-sets.ts or replica.ts in routes/, or of the cache lease. */
 export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'suback-unawaited',
@@ -106,9 +106,9 @@ export const MUTATIONS: readonly Mutation[] = [
     caught: { scenario: 'interest-restarts', seed: 1 },
     edits: [
       edit(
-        'src/routes/announced-filters',
-        'this.filters.match(tenant, topic, this.host, out);',
-        'if (this.next === null) this.filters.match(tenant, topic, this.host, out);',
+        'src/routes/host-filters',
+        'this.next = new HostSet(this);',
+        'this.trie.drop(this.current, true), (this.current = new HostSet(this)), (this.next = new HostSet(this));',
       ),
     ],
   },

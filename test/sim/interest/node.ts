@@ -1,7 +1,8 @@
-import { HOST_PEER, type HostList } from '../../../src/contract/hosts.js';
+import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/contract/hosts.js';
 import type { SeededRandom } from '../random.js';
-import { type MatchEndpoint, SimMatch } from './match-thread.js';
+import { type MatchEndpoint, SimMatch, STORE_PEER } from './match-thread.js';
 import { SimMqtt } from './mqtt-thread.js';
+import { SimStore } from './store-thread.js';
 import { SimThread } from './thread.js';
 import type { InterestWorld } from './world.js';
 
@@ -15,8 +16,8 @@ const RING_MS = 0.02;
 const RESTART_MS = 200;
 
 /**
- * One incarnation of a node with a main thread, one or two match threads and two mqtt threads, which pause together or
- * separately.
+ * One incarnation of a node with a main thread, one or two match threads and two mqtt threads and perhaps a store
+ * thread, which pause together or separately.
  */
 export class SimNode {
   readonly world: InterestWorld;
@@ -25,6 +26,7 @@ export class SimNode {
   readonly shardPeers: readonly number[] = Array.from({ length: SHARDS }, (_, shard) => shard + 1);
   readonly main: SimThread;
   match: SimMatch;
+  store: SimStore | undefined;
   readonly mqtt: SimMqtt[] = [];
   isDead = false;
   /** True once the node has joined the cluster, or if it is the first node. */
@@ -51,6 +53,7 @@ export class SimNode {
     this.clock = { rate: this.random.between(1 - DRIFT, 1 + DRIFT), offsetMs: this.random.between(0, 1e6) };
     this.main = this.thread('main');
     this.match = this.startMatch();
+    this.startStore();
     for (const peer of this.shardPeers) {
       const mqtt = this.startMqtt(peer);
       this.mqtt.push(mqtt);
@@ -63,7 +66,8 @@ export class SimNode {
   }
 
   get threads(): readonly SimThread[] {
-    return [this.main, ...[...this.match.endpoints, ...this.mqtt].map(({ thread }) => thread)];
+    const stores = this.store === undefined ? [] : [this.store];
+    return [this.main, ...[...this.match.endpoints, ...this.mqtt, ...stores].map(({ thread }) => thread)];
   }
 
   private thread(name: string): SimThread {
@@ -82,6 +86,11 @@ export class SimNode {
     const replica = this.world.hasReplicas ? this.thread('replica') : undefined;
     const match: SimMatch = new SimMatch(this, thread, wire, replica);
     return match;
+  }
+
+  private startStore(): void {
+    const { ranges } = this.world;
+    this.store = ranges && new SimStore(this, this.thread('store'), ranges);
   }
 
   private startMqtt(peer: number): SimMqtt {
@@ -107,6 +116,21 @@ export class SimNode {
 
   toMatch(to: MatchEndpoint, from: SimMqtt, frame: Buffer): void {
     this.world.time.after(RING_MS, () => to.thread.run('ring', () => to.take(from, frame)));
+  }
+
+  /** Delivers a frame of the store. Frames share a source with the notice of its death, which they never overtake. */
+  fromStore(to: SimMatch, from: SimStore, frame: Buffer): void {
+    this.world.time.after(RING_MS, () =>
+      to.thread.run('store ring', () => {
+        to.store = from;
+        to.onFrame(STORE_PEER, frame);
+      }),
+    );
+  }
+
+  toStore(from: SimMatch, frame: Buffer): void {
+    const to = from.store;
+    this.world.time.after(RING_MS, () => to?.thread.run('ring', () => to.onFrame(from, frame)));
   }
 
   // -- Main thread -------------------------------------------------------------------------------------------
@@ -152,7 +176,8 @@ export class SimNode {
       matchPort: 1,
       mqttPorts: [1],
       storePort: 0,
-      level: 1,
+      modules: MODULE.MQTT,
+      frameVersion: FRAME_VERSION,
     }));
     return { kind: 'hosts', self: { id: this.id, name: this.label }, newest: this.numbers.size, hosts };
   }
@@ -205,6 +230,8 @@ export class SimNode {
         match.attach(mqtt);
         mqtt.thread.run('port', () => mqtt.matchLost(match));
       }
+      const { store, match } = this;
+      store?.thread.run('port', () => store.matchReplaced(match));
       this.tellHosts();
       this.world.matchReplaced(this);
     });
@@ -224,6 +251,17 @@ export class SimNode {
           endpoint.attach(mqtt);
         });
       this.disturb(0);
+    });
+  }
+
+  crashStore(): void {
+    const { thread } = this.store!;
+    if (thread.isDead) return;
+    thread.isDead = true;
+    this.whenMainRuns(() => {
+      const { match } = this;
+      match.thread.run('store ring', () => match.peerLost(STORE_PEER));
+      this.startStore();
     });
   }
 

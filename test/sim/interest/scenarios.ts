@@ -93,6 +93,18 @@ const restartMqtt: Fault = world => {
   node.crashMqtt(shard);
 };
 
+const restartStore: Fault = world => {
+  const node = some(world);
+  world.note(node.store!.thread.label, 'dies');
+  node.crashStore();
+};
+
+/** Replaces a node by a new one. */
+const replace: Fault = world => {
+  kill(world);
+  join(world);
+};
+
 interface InterestScenario {
   readonly name: string;
   readonly about: string;
@@ -104,6 +116,8 @@ interface InterestScenario {
    */
   readonly longFilters?: number;
   readonly hasReplicas?: boolean;
+  /** If set, the subscriptions are stored ones, and ranges change their leaders or shapes about this often. */
+  readonly reshapeMs?: number;
 }
 
 export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
@@ -153,6 +167,28 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
     name: 'interest-chaos',
     about: 'all faults at once',
     faults: [freeze, freezeThread, stagger, hiccups, cut, late, join, kill, restartMatch, restartMqtt],
+  },
+  {
+    name: 'interest-leaders',
+    about: 'ranges of stored sessions split, merge and lose their leaders, and threads pause',
+    faults: [freeze, freezeThread, hiccups, late, restartStore],
+    longFilters: 0,
+    reshapeMs: 400,
+  },
+  {
+    name: 'interest-range-starts',
+    about: 'nodes and match threads start and die while ranges change',
+    faults: [replace, replace, restartMatch, late],
+    longFilters: 10,
+    reshapeMs: 100,
+  },
+  {
+    name: 'interest-range-chaos',
+    about: 'all faults at once, with stored sessions and two match threads',
+    faults: [freeze, freezeThread, stagger, cut, late, join, kill, restartMatch, restartMqtt, restartStore],
+    longFilters: 10,
+    hasReplicas: true,
+    reshapeMs: 600,
   },
 ];
 
@@ -217,6 +253,29 @@ class Topic {
   }
 }
 
+/** Plays a topic with one or two stored subscriptions, which get messages for as long as they last. */
+function playStored(world: InterestWorld, name: string): void {
+  const { time, ranges } = world;
+  const { random } = time;
+  const subscribe = () =>
+    ranges!.subscribe(name, subscription => {
+      const lastsMs = random.between(10, 12_000);
+      for (const delayMs of [0.01, 0.5, 3, 30, 300, 1200]) publishSoon(world, name, random.between(delayMs / 2, delayMs));
+      for (let n = 0; n < 12; n++) publishSoon(world, name, random.between(0, lastsMs));
+      if (random.chance(0.9)) time.after(lastsMs, () => ranges!.unsubscribe(subscription));
+    });
+  for (let n = random.below(4); n > 0; n--) publishSoon(world, name, 0);
+  for (let n = 1 + random.below(2); n > 0; n--) time.after(random.between(5, 20), subscribe);
+}
+
+/** Changes the leaders and shapes of the ranges until `untilMs`. */
+function reshape(world: InterestWorld, everyMs: number, untilMs: number): void {
+  const { time, ranges } = world;
+  if (time.nowMs >= untilMs) return;
+  ranges![time.random.pick(['changeLeader', 'changeLeader', 'split', 'merge'] as const)]();
+  time.after(time.random.between(0, 2 * everyMs), () => reshape(world, everyMs, untilMs));
+}
+
 function publishSoon(world: InterestWorld, topic: string, afterMs: number): void {
   const { time } = world;
   time.after(afterMs, () => {
@@ -238,13 +297,15 @@ export interface InterestSettings {
 const FOR_MS = 30_000;
 const EVERY_MS = 40;
 const AWAY_MS_MAX = 2_000;
+/** After this long without new faults or clients, all nodes know exactly which ranges want which topics. */
+const CALM_MS = 30_000;
 
 export function playInterest(
-  { faults, awayMsMax = AWAY_MS_MAX, longFilters, hasReplicas }: InterestScenario,
+  { faults, awayMsMax = AWAY_MS_MAX, longFilters, hasReplicas, reshapeMs }: InterestScenario,
   { seed, nodes, forMs = FOR_MS }: InterestSettings,
   follow?: (line: string) => void,
 ): Outcome {
-  const world = new InterestWorld(seed, longFilters, hasReplicas);
+  const world = new InterestWorld(seed, longFilters, hasReplicas, reshapeMs !== undefined);
   const { time } = world;
   time.trace.follow = follow;
   const { random } = time;
@@ -256,16 +317,21 @@ export function playInterest(
     const lastsMs = forMs + awayMsMax;
     const everyMs = (EVERY_MS * lastsMs) / (forMs + AWAY_MS_MAX);
     const clients = () => {
-      new Topic(world, `t/${topics++}`, awayMsMax).begin();
+      if (time.nowMs > lastsMs) return;
+      if (reshapeMs === undefined) new Topic(world, `t/${topics++}`, awayMsMax).begin();
+      else playStored(world, `t/${topics++}`);
       time.after(random.between(0, 2 * everyMs), clients);
     };
     time.after(2_000, clients);
     const trouble = () => {
+      if (time.nowMs > lastsMs) return;
       random.pick(faults)(world);
       time.after(random.between(200, 3_000), trouble);
     };
     if (faults.length > 0) time.after(2_500, trouble);
-    time.run(lastsMs);
+    if (reshapeMs !== undefined) time.after(1_000, () => reshape(world, reshapeMs, lastsMs));
+    time.run(lastsMs + (reshapeMs === undefined ? 0 : CALM_MS));
+    world.ranges?.checkExact();
     return [
       { what: 'checked', text: `${world.checked}` },
       { what: 'excused', text: `${world.excused}` },

@@ -48,7 +48,7 @@ export function playWide({ seed, nodes }: WideSettings, follow?: (line: string) 
     const { streams } = one.match.service.interest!;
     for (const other of others) one.learn(other);
     const isKnown = () =>
-      streams.size === others.length && [...streams.values()].every(({ isWhole }) => isWhole);
+      streams.size === others.length && [...streams.values()].every(({ hasFullSet }) => hasFullSet);
     const knownMs = time.runUntil(isKnown, KNOWN_MS_MAX);
     if (knownMs === undefined) fail('a node does not know the filters of all others after a minute');
     time.run(LISTED_MS);
@@ -68,7 +68,8 @@ export function playWide({ seed, nodes }: WideSettings, follow?: (line: string) 
     const newBytes = bytes() - beforeBytes;
 
     const withStreams = usedBytes();
-    streams.clear();
+    one.match.service.hosts({ kind: 'hosts', self: { id: one.id, name: one.label }, newest: nodes, hosts: [] });
+    while (one.match.service.isPending) one.match.service.endTurn();
     const heldBytes = withStreams - usedBytes();
     return [
       { what: 'filters of all others known after', text: seconds(knownMs) },

@@ -4,6 +4,7 @@ import { SimLinks } from './links.js';
 import type { SimMatch } from './match-thread.js';
 import type { Published, SimMqtt } from './mqtt-thread.js';
 import { SimNode } from './node.js';
+import { SimRanges } from './ranges.js';
 
 /** A subscription whose client has received the SUBACK. */
 export interface Subscribed {
@@ -46,6 +47,8 @@ export class InterestWorld {
   readonly longFilters: number;
   /** True if each node has a second match thread. */
   readonly hasReplicas: boolean;
+  /** The ranges of stored sessions, if the nodes have stores. */
+  readonly ranges: SimRanges | undefined;
   nodes: SimNode[] = [];
   readonly subscribed: Subscribed[] = [];
   checked = 0;
@@ -55,11 +58,12 @@ export class InterestWorld {
   slowestMs = 0;
   private lastId = 0;
 
-  constructor(seed: number, longFilters = LONG_FILTERS, hasReplicas = false) {
+  constructor(seed: number, longFilters = LONG_FILTERS, hasReplicas = false, hasStores = false) {
     this.hasReplicas = hasReplicas;
     this.time = new World(seed);
     this.longFilters = longFilters;
     this.links = new SimLinks(this.time);
+    this.ranges = hasStores ? new SimRanges(this) : undefined;
   }
 
   get live(): readonly SimNode[] {
@@ -164,6 +168,18 @@ export class InterestWorld {
           Math.min(nowMs, untilMs) > sinceMs + LAGGING_MS && untilMs + 2 * this.slowestMs > askedMs,
       );
     return new Set(this.nodes.filter(node => nowMs - askedMs > LAGGING_MS || hasLagged(node)));
+  }
+
+  /** Returns the nodes that a barrier of `from`, which ends now, need not have reached: they lag or are cut off. */
+  unreached(from: SimNode, askedMs: number): ReadonlySet<SimNode> {
+    const nodes = new Set(this.laggards(askedMs));
+    for (const cut of this.links.cuts) {
+      if (cut.untilMs + SETTLED_MS < askedMs) continue;
+      if (cut.from === from) nodes.add(cut.to);
+      if (cut.to === from) nodes.add(cut.from);
+    }
+    nodes.delete(from);
+    return nodes;
   }
 
   ended(subscribed: Subscribed): void {

@@ -3,10 +3,8 @@ import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { configSchema } from '../../../src/config/schema.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
-import { WANTS } from '../../../src/contract/interest.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../../src/contract/retain.js';
-import { STORE_HOST, writeMatchedHosts, writeMatchedRoutes } from '../../../src/contract/routes.js';
 import { REASON } from '../../../src/mqtt/codec/packet.js';
 import { Shard } from '../../../src/mqtt/shard.js';
 import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
@@ -15,6 +13,7 @@ import { hashKeys } from '../../../src/topic/hash.js';
 import { FakePeer } from '../../mqtt/fake-peer.js';
 import { fail } from '../underlay/checkers.js';
 import type { Link, Packet } from './link.js';
+import { MatchThread } from './match.js';
 import { fromMqtt, toMqtt } from './mqtt.js';
 import type { StoreNode } from './node.js';
 
@@ -31,11 +30,11 @@ const { limits, features } = configSchema.parse({});
 type Look = Extract<Packet, { kind: 'look' }>;
 
 /**
- * The product's mqtt thread of one node, with simulated links as sockets. Its match thread is a stub that reports
- * stored sessions for every topic (the suite `interest` covers the real one), and client ids are known only within the
- * node.
+ * The product's mqtt thread and match thread of one node, with simulated links as sockets. Client ids are known only
+ * within the node.
  */
 export class Front {
+  readonly match: MatchThread;
   readonly #at: StoreNode;
   readonly #toStore: (from: number, frame: Buffer) => void;
   readonly #shard: Shard;
@@ -49,6 +48,9 @@ export class Front {
   constructor(at: StoreNode, env: Env, toStore: (from: number, frame: Buffer) => void) {
     this.#at = at;
     this.#toStore = toStore;
+    this.match = new MatchThread(at, env, (peer, frame) =>
+      peer === PEER.STORE ? toStore(PEER.MATCH, frame) : this.#answer(PEER.MATCH, frame),
+    );
     this.#dict = new SessionDict((_, bytes, start, end) =>
       this.#answer(PEER.MAIN, Buffer.from(bytes.subarray(start, end))),
     );
@@ -56,7 +58,7 @@ export class Front {
       const frame = Buffer.from(bytes.subarray(start, end));
       if (peer === PEER.STORE) toStore(PEER.MQTT, frame);
       else if (peer === PEER.MAIN) this.#dict.onFrame(PEER.MQTT, frame, 0, frame.length);
-      else this.#match(frame);
+      else this.match.frame(PEER.MQTT, frame);
       return true;
     };
     this.#shard = new Shard({
@@ -83,19 +85,24 @@ export class Front {
         this.#isDue = true;
       },
     });
+    this.#shard.router.cacheLease.watch(env.clock.monotonicMs);
+    this.#shard.router.cacheLease.check(env.clock.monotonicMs());
   }
 
   died(): void {
+    this.match.died();
     for (const link of this.#sockets.keys()) link.break();
   }
 
   tick(): void {
+    this.match.tick();
     this.#shard.tick();
   }
 
   /** Runs turns until the thread would sleep. */
   turn(): void {
-    while (this.#isDue || this.#later.length > 0) {
+    while (this.#isDue || this.#later.length > 0 || this.match.isDue) {
+      this.match.turn();
       this.#isDue = false;
       for (const call of this.#later.splice(0)) call();
       this.#shard.flushTurn();
@@ -112,18 +119,9 @@ export class Front {
     });
   }
 
-  #match(frame: Buffer): void {
-    const callId = frame.readUInt32LE(1);
-    if (callId === 0) return;
-    const reply = new ByteWriter(32).u8(OP.REPLY).u32(callId).u8(STATUS.OK);
-    writeMatchedRoutes(reply, []);
-    if (frame[0] === OP.ROUTES_MATCH)
-      writeMatchedHosts(reply, [{ host: STORE_HOST, wants: WANTS.STORED, group: '' }]);
-    this.#answer(PEER.MATCH, reply.copy());
-  }
-
   /** Receives a frame from the store thread. */
   frame(to: number, frame: Buffer): void {
+    if (to === PEER.MATCH) return this.match.frame(PEER.STORE, frame);
     if (to === PEER.MQTT) return this.#answer(PEER.STORE, frame);
     const reader = new ByteReader(frame, 1);
     const callId = reader.u32();

@@ -25,6 +25,7 @@ export type Parcel =
   | { readonly kind: 'gossip'; readonly entries: readonly GossipEntry[] }
   | { readonly kind: 'fence'; readonly from: number; readonly round: number }
   | { readonly kind: 'fenced'; readonly from: number; readonly round: number; readonly marks: Marks }
+  | { readonly kind: 'match'; readonly run: () => void }
   | { readonly kind: 'packet'; readonly link: Link; readonly packet: Packet };
 
 const TICK_MS = 100;
@@ -116,7 +117,7 @@ export class StoreNode implements Process {
       mqttPeers: [PEER.MQTT],
       matchPeer: PEER.MATCH,
       send: (peer, bytes, start, end) => {
-        if (peer !== PEER.MATCH) this.#toFront.push([peer, Buffer.from(bytes.subarray(start, end))]);
+        this.#toFront.push([peer, Buffer.from(bytes.subarray(start, end))]);
         return true;
       },
       congested: () => false,
@@ -215,6 +216,7 @@ export class StoreNode implements Process {
     else if (parcel.kind === 'gossip') this.gossip.hear(parcel.entries);
     else if (parcel.kind === 'fence') writeBarrier.asked(parcel.from, parcel.round);
     else if (parcel.kind === 'fenced') writeBarrier.answered(parcel.from, parcel.round, parcel.marks);
+    else if (parcel.kind === 'match') parcel.run();
     else this.front.packet(parcel.link, parcel.packet);
   }
 

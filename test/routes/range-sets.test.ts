@@ -1,0 +1,232 @@
+import { beforeEach, describe, expect, it } from 'vitest';
+import { ByteReader } from '../../src/base/bytes.js';
+import { OP } from '../../src/contract/contract.js';
+import { WANTS, Want } from '../../src/contract/interest.js';
+import { RANGE_EVENT, type RangeSetId } from '../../src/contract/range-sets.js';
+import { STORE_HOST, STORED_PART } from '../../src/contract/routes.js';
+import { readSpans } from '../../src/contract/spans.js';
+import { RangeAnnouncer } from '../../src/inbox/service/range-announcer.js';
+import { InboxKeys } from '../../src/inbox/state/keys.js';
+import { Subscribers } from '../../src/inbox/state/subscribers.js';
+import { ALL_SESSIONS, keysOf } from '../../src/routes/range-sets.js';
+import { filtersOf, KEYS, MatchThread, STORE_PEER, shardRoute, TENANT } from './route-calls.js';
+
+const GENESIS = 5;
+
+const keyOf = (clientId: string) => Buffer.from(new InboxKeys().client(TENANT, clientId));
+
+/** `words` are the first client ids of the range and of the next one, such as `c-m`. Either may be empty. */
+function range(words: string, epoch = 1, term = 1, genesis = GENESIS): RangeSetId {
+  const [from, to] = words.split('-');
+  const boundary = { start: from ? keyOf(from) : ALL_SESSIONS.start, end: to ? keyOf(to) : ALL_SESSIONS.end };
+  return { genesis, epoch, term, boundary };
+}
+
+/** The match thread of a node, and the announcer of its store. */
+class Node {
+  readonly thread = new MatchThread();
+  readonly subscribers = new Subscribers(TENANT, KEYS, new Want(), () => undefined);
+  isConfirming = true;
+  invalidated: string[] = [];
+  readonly announcer = new RangeAnnouncer({
+    send: ({ bytes, length }) => this.thread.service.handleFrame(STORE_PEER, bytes, 0, length),
+    congested: () => false,
+    tenants: () => new Map([[TENANT, { span: keysOf(TENANT), subscribers: this.subscribers }]]),
+    confirm: (_, done) => done(this.isConfirming),
+  });
+
+  nameKeySpace(genesis = GENESIS): void {
+    this.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writer.u8(STORED_PART.RANGE_SETS).u53(genesis));
+  }
+
+  lead(...ids: RangeSetId[]): void {
+    this.announcer.lead(ids);
+    this.settle();
+  }
+
+  subscribe(filter: string, clientIds: readonly string[], by = 1): void {
+    for (const clientId of clientIds) {
+      this.subscribers[by > 0 ? 'add' : 'remove'](clientId, { filter, options: 1, subscriptionId: 0 });
+      this.announcer.changed({ tenant: TENANT, clientId }, filter, by);
+    }
+    this.settle();
+  }
+
+  settle(): void {
+    const { thread, announcer } = this;
+    for (let hasWork = true; hasWork; ) {
+      announcer.flush();
+      thread.service.endTurn();
+      const frames = thread.take(OP.ROUTES_RANGE);
+      for (const { body } of frames) announcer.handle(new ByteReader(body));
+      const asked = thread.answerInvalidations();
+      for (const frame of asked.filter(({ peer }) => peer === 1))
+        this.invalidated.push(...(filtersOf(frame).length === 0 ? ['everything'] : filtersOf(frame)));
+      hasWork = frames.length + asked.length > 0 || announcer.isPending || thread.service.isPending;
+    }
+  }
+
+  /** Describes the spans of a topic's ordinary subscribers, or of one shared group. */
+  spans(topic: string, group = ''): string | undefined {
+    const route = this.thread.match(topic).hosts.find(one => one.host === STORE_HOST && one.group === group);
+    if (route?.spans === undefined) return route && 'whole tenant';
+    const words = (key: Uint8Array) => Buffer.from(key).toString('latin1', keyOf('').length);
+    return readSpans(new ByteReader(route.spans))
+      .map(({ start, end, weight }) => `${words(start)}-${words(end)} ${weight}`)
+      .join(', ');
+  }
+}
+
+const clients = (letter: string, count: number) => Array.from({ length: count }, (_, n) => `${letter}${n}`);
+const THREE = ['-c', 'c-m', 'm-'].map(words => range(words, 3));
+
+let node: Node;
+beforeEach(() => {
+  node = new Node();
+});
+
+describe('the spans of a topic', () => {
+  beforeEach(() => node.nameKeySpace());
+
+  it('are the ranges with subscribers, with neighbours joined', () => {
+    node.subscribe('before', ['a', 'x']);
+    node.lead(...THREE);
+    node.subscribe('t/+', ['d']);
+    node.subscribe('t/1', ['x']);
+    node.subscribe('all', ['a', 'd', 'x']);
+    expect(['before', 't/1', 't/2', 'all', 'other'].map(topic => node.spans(topic))).toEqual([
+      '-c 1, m- 1',
+      'c- 2',
+      'c-m 1',
+      'whole tenant',
+      undefined,
+    ]);
+    node.subscribe('all', ['d'], -1);
+    expect(node.spans('all')).toBe('-c 1, m- 1');
+  });
+
+  it('are not named for a tenant in one range, unless the topic has many subscribers', () => {
+    node.lead(range('-'));
+    node.subscribe('t', clients('a', 255));
+    expect(node.spans('t')).toBe('whole tenant');
+    node.subscribe('t', clients('b', 900));
+    expect(node.spans('t')).toBe('- 1024');
+  });
+
+  it('follow the count of a filter that has many subscribers in other ranges', () => {
+    node.lead(...THREE);
+    node.subscribe('t', [...clients('a', 600), 'x', 'y']);
+    node.subscribe('t', [...clients('a', 300), 'x'], -1);
+    expect(node.spans('t')).toBe('-c 256, m- 1');
+    node.subscribe('t', ['y'], -1);
+    expect(node.spans('t')).toBe('-c 256');
+  });
+
+  it('are one for each range with members of a shared group, weighted by them', () => {
+    node.subscribe('$share/g/t', clients('a', 3));
+    node.lead(...THREE);
+    node.subscribe('$share/g/t', clients('d', 101));
+    expect([node.spans('t', 'g'), node.spans('t')]).toEqual(['-c 3, c-m 96', undefined]);
+  });
+
+  it('include the keys that no complete set has covered', () => {
+    node.lead(THREE[0]!);
+    node.isConfirming = false;
+    node.lead(THREE[0]!, THREE[1]!);
+    expect([node.spans('t'), node.thread.service.isReady]).toEqual(['c- 1', false]);
+    node.isConfirming = true;
+    node.announcer.tick();
+    node.lead(...THREE);
+    expect([node.spans('t'), node.thread.service.isReady]).toEqual([undefined, true]);
+  });
+
+  it('list every filter of a large range', () => {
+    for (let n = 0; n < 3000; n++) node.subscribers.add('d', { filter: `t/${n}`, options: 1, subscriptionId: 0 });
+    node.lead(...THREE);
+    expect(node.thread.service.index.stored.trie.size).toBe(3000);
+  });
+});
+
+describe('a new range set', () => {
+  beforeEach(() => {
+    node.nameKeySpace();
+    node.lead(range('-'));
+    node.subscribe('a', ['a']);
+    node.subscribe('x', ['x']);
+  });
+
+  it('of a new leader invalidates only the topics whose spans change', () => {
+    node.lead();
+    node.subscribe('x', ['x'], -1);
+    node.subscribe('new', ['x']);
+    node.invalidated = [];
+    node.lead(range('-', 1, 2));
+    expect(node.invalidated).toEqual(['new', 'x']);
+    expect(node.thread.service.index.stored.trie.size).toBe(2);
+  });
+
+  it('replaces the set of a split range only together with its sibling', () => {
+    node.lead(range('-m', 2));
+    expect([node.spans('a'), node.spans('x')]).toEqual(['whole tenant', 'whole tenant']);
+    node.lead(range('-m', 2), range('m-', 2));
+    expect([node.spans('a'), node.spans('x')]).toEqual(['-m 1', 'm- 1']);
+  });
+
+  it('counts even if its term has fallen, as after a restore of all stores', () => {
+    node.lead(range('-', 1, 9));
+    node.lead(range('-', 1, 2));
+    node.subscribe('new', ['x']);
+    expect(node.spans('new')).toBe('whole tenant');
+  });
+
+  it('of another bootstrap replaces the old sets once the store uses it', () => {
+    node.subscribe('x', ['x'], -1);
+    node.lead();
+    node.subscribe('a', ['a'], -1);
+    node.lead(range('-', 1, 1, GENESIS + 1));
+    expect(node.spans('a')).toBe('whole tenant');
+    node.nameKeySpace(GENESIS + 1);
+    expect(node.spans('a')).toBeUndefined();
+  });
+});
+
+describe('a barrier', () => {
+  it.each([[['t']], [undefined]])('for the filters %j ends when all caches have dropped their topics', filters => {
+    const { thread, announcer } = node;
+    node.nameKeySpace();
+    node.lead(range('-'));
+    node.subscribers.add('c', { filter: 't', options: 1, subscriptionId: 0 });
+    announcer.changed({ tenant: TENANT, clientId: 'c' }, 't', 1);
+    announcer.whenSeen(range('-'), TENANT, filters, () => undefined);
+    thread.service.endTurn();
+    expect(thread.take(OP.ROUTES_RANGE)).toEqual([]);
+    expect(thread.answerInvalidations().map(filtersOf)).toEqual([['t'], ['t']]);
+    expect(thread.take(OP.ROUTES_RANGE).map(({ body }) => body[0])).toEqual([RANGE_EVENT.SEEN]);
+  });
+});
+
+describe('the change-over from the report of a store', () => {
+  beforeEach(() => {
+    node.thread.store(STORED_PART.FIRST | STORED_PART.COMPLETE, { filter: 'old', group: 'g' });
+    node.thread.add(shardRoute('live', 0, { wants: WANTS.ONLINE | WANTS.STORED }));
+    node.subscribe('$share/g/old', ['d']);
+    node.subscribe('live', ['x']);
+  });
+
+  it('keeps every topic and group until all ranges have announced theirs', () => {
+    const spans = () => [node.spans('old', 'g'), node.spans('live'), node.spans('other')];
+    expect(spans()).toEqual(['whole tenant', 'whole tenant', undefined]);
+    node.nameKeySpace();
+    expect(spans()).toEqual(['whole tenant', 'whole tenant', 'whole tenant']);
+    node.lead(...THREE);
+    expect(spans()).toEqual(['c-m 1', 'm- 1', undefined]);
+  });
+
+  it('counts a range set on a node whose store has not seen the new version yet', () => {
+    node.lead(THREE[1]!);
+    node.subscribe('new', ['d']);
+    expect(node.spans('new')).toBe('whole tenant');
+    node.lead(...THREE);
+    expect([node.spans('new'), node.spans('live')]).toEqual(['c-m 1', 'whole tenant']);
+  });
+});

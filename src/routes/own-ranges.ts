@@ -171,7 +171,7 @@ export class OwnRanges {
       set.changes = new Weights();
       set.changedSeq = interest!.nextSeq();
     }
-    this.changed.clear();
+    if (this.changed.size > 0) this.changed.clear();
     interest?.flush();
     if (this.verified.length > 0) for (const go of this.verified.splice(0)) go();
     if (isOpen && this.incomplete.length > 0) for (const led of this.incomplete.splice(0)) this.complete(led);

@@ -185,12 +185,13 @@ function without(all: readonly Boundary[], removed: Boundary): readonly Boundary
   });
 }
 
+const KEY = new ByteWriter(256);
 let lastTenant: { readonly name: string; readonly keys: Boundary } | undefined;
 
 /** Returns the interval that holds the session keys of a tenant. */
 export function keysOf(name: string): Boundary {
   if (lastTenant?.name === name) return lastTenant.keys;
-  const start = rawText(new ByteWriter(64).u8(SERVICE.SESSIONS), name).u8(0).copy();
+  const start = new Uint8Array(rawText(KEY.reset().u8(SERVICE.SESSIONS), name).u8(0).view());
   lastTenant = { name, keys: { start, end: prefixEnd(start) } };
   return lastTenant.keys;
 }

@@ -5,7 +5,7 @@ import { type EncodedSpans, NOTABLE_WEIGHT, type Span, writeSpans } from '../con
 import { compareKeys } from '../kv/keys.js';
 import { type Boundary, covers, intersection, overlap } from '../kv/kv.js';
 import type { Entry } from './filter-trie.js';
-import { keysOf, type StoredSet } from './range-sets.js';
+import { ALL_SESSIONS, keysOf, type StoredSet } from './range-sets.js';
 
 /** Turns the entries of stored sets that match a topic into routes with spans (contract/spans.ts). */
 
@@ -24,11 +24,8 @@ export function addStoredRoutes(
   unknown: readonly Boundary[],
   out: HostRoute[],
 ): void {
+  if (isWholeTenant(tenant, matched, unknown)) return void out.push(routeOf(ORDINARY, undefined));
   const keys = keysOf(tenant);
-  if (unknown.length === 0 && matched.length === 1 && matched[0]!.weight < NOTABLE_WEIGHT) {
-    const [only] = matched as [Matched];
-    if (covers(only.set.boundary, keys)) return void out.push(routeOf(only, undefined));
-  }
   const weights = new Map<Boundary, number>();
   const groups = new Map<string, Matched[]>();
   for (const boundary of unknown) if (overlap(boundary, keys)) weights.set(boundary, 1);
@@ -49,6 +46,21 @@ export function addStoredRoutes(
     const spans = entries.map(entry => spanOf(entry.set.boundary, keys, weightOf(entry)));
     out.push(routeOf(entries[0]!, encode(distinct(spans), keys, Number.POSITIVE_INFINITY)));
   }
+}
+
+/** Returns true in the common case of a tenant in one range, whose topic has few subscribers and no shared group. */
+function isWholeTenant(tenant: string, matched: readonly Matched[], unknown: readonly Boundary[]): boolean {
+  let weight = 0;
+  for (const entry of matched) {
+    if (entry.group !== '' || !holdsAll(entry.set.boundary, tenant)) return false;
+    weight += weightOf(entry);
+  }
+  for (const boundary of unknown) if (!holdsAll(boundary, tenant)) return false;
+  return weight < NOTABLE_WEIGHT;
+}
+
+function holdsAll(boundary: Boundary, tenant: string): boolean {
+  return covers(boundary, ALL_SESSIONS) || covers(boundary, keysOf(tenant));
 }
 
 const ORDINARY = { group: '', filter: '', ordered: false };

@@ -72,7 +72,7 @@ it('the SUBACK of a persistent session means that every later message from every
         const topic = unique('trial/');
         await writer.publish(topic, 'enters the cache', { qos: 1 });
         await reader.subscribe(topic, { qos: 1 });
-        writer.post(topic, 'x', { qos: 1 });
+        await writer.publish(topic, 'x', { qos: 1 });
         await reader.receive({ topic, payload: 'x' });
       }
     }),

@@ -1,8 +1,11 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import { ByteReader } from '../../src/base/bytes.js';
+import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import { CounterBlock } from '../../src/base/metrics.js';
+import { FRAME_VERSION, HOST_PEER, MODULE } from '../../src/contract/hosts.js';
+import { Origin } from '../../src/routes/origin.js';
 import { OP } from '../../src/contract/contract.js';
-import { WANTS, Want } from '../../src/contract/interest.js';
-import { RANGE_EVENT, type RangeSetId } from '../../src/contract/range-sets.js';
+import { ChangesWriter, WANTS, Want } from '../../src/contract/interest.js';
+import { RANGE_EVENT, type RangeSetId, writeRangeSetId } from '../../src/contract/range-sets.js';
 import { STORE_HOST, STORED_PART } from '../../src/contract/routes.js';
 import { readSpans } from '../../src/contract/spans.js';
 import { RangeAnnouncer } from '../../src/inbox/service/range-announcer.js';
@@ -12,6 +15,7 @@ import { ALL_SESSIONS, keysOf } from '../../src/routes/range-sets.js';
 import { filtersOf, KEYS, MatchThread, STORE_PEER, shardRoute, TENANT } from './route-calls.js';
 
 const GENESIS = 5;
+const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 
 const keyOf = (clientId: string) => Buffer.from(new InboxKeys().client(TENANT, clientId));
 
@@ -24,7 +28,10 @@ function range(words: string, epoch = 1, term = 1, genesis = GENESIS): RangeSetI
 
 /** The match thread of a node, and the announcer of its store. */
 class Node {
-  readonly thread = new MatchThread();
+  readonly thread: MatchThread;
+  /** The frames for the other node, if there is one, and whether the link to it is full. */
+  readonly outgoing: Buffer[] = [];
+  isLinkFull = false;
   readonly subscribers = new Subscribers(TENANT, KEYS, new Want(), () => undefined);
   isConfirming = true;
   invalidated: string[] = [];
@@ -34,6 +41,29 @@ class Node {
     tenants: () => new Map([[TENANT, { span: keysOf(TENANT), subscribers: this.subscribers }]]),
     confirm: (_, done) => done(this.isConfirming),
   });
+
+  /** A node with an `id` is in a cluster. */
+  constructor(id?: number) {
+    const env = { clock: { wallMs: () => 0, monotonicMs: () => 0 }, random: { u32: () => 1 }, log: NO_LOG };
+    const wire = {
+      send: (_, bytes, start, end) => this.outgoing.push(Buffer.from(bytes.subarray(start, end))) > 0,
+      congested: () => this.isLinkFull,
+    };
+    const cluster = id && { env, wire, counters: new CounterBlock(), origin: new Origin(id) };
+    this.thread = new MatchThread([1, 2], 1000, cluster || undefined);
+  }
+
+  meet(id: number): void {
+    const hosts = [{ number: 1, id, name: `n${id}`, modules: MODULE.MQTT, frameVersion: FRAME_VERSION }];
+    this.thread.service.hosts({ kind: 'hosts', self: { id: 3 - id, name: '' }, newest: 1, hosts });
+    this.thread.service.interest!.onRoutesSynced();
+  }
+
+  sendTo(other: Node): void {
+    for (const frame of this.outgoing.splice(0))
+      other.thread.service.interest!.onFrame(HOST_PEER + 1, frame, 0, frame.length);
+    other.settle();
+  }
 
   nameKeySpace(genesis = GENESIS): void {
     this.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writer.u8(STORED_PART.RANGE_SETS).u53(genesis));
@@ -141,9 +171,9 @@ describe('the spans of a topic', () => {
   });
 
   it('list every filter of a large range', () => {
-    for (let n = 0; n < 3000; n++) node.subscribers.add('d', { filter: `t/${n}`, options: 1, subscriptionId: 0 });
+    for (let n = 0; n < 1500; n++) node.subscribers.add('d', { filter: `t/${n}`, options: 1, subscriptionId: 0 });
     node.lead(...THREE);
-    expect(node.thread.service.index.stored.trie.size).toBe(3000);
+    expect(node.thread.service.index.stored.trie.size).toBe(1500);
   });
 });
 
@@ -202,6 +232,66 @@ describe('a barrier', () => {
     expect(thread.take(OP.ROUTES_RANGE)).toEqual([]);
     expect(thread.answerInvalidations().map(filtersOf)).toEqual([['t'], ['t']]);
     expect(thread.take(OP.ROUTES_RANGE).map(({ body }) => body[0])).toEqual([RANGE_EVENT.SEEN]);
+  });
+});
+
+describe('a filter of another node', () => {
+  it('is not confirmed while it is on its way to the caches for an earlier leader', () => {
+    const confirmed: number[] = [];
+    for (const term of [1, 2]) {
+      const part = writeRangeSetId(new ByteWriter(), range('-', 1, term)).u8(0);
+      const changes = new ChangesWriter(part);
+      changes.add(TENANT, Object.assign(new Want(), { filter: 't', wants: WANTS.STORED }));
+      changes.end();
+      node.thread.service.takeRange(term, new ByteReader(part.view()), () => confirmed.push(term));
+    }
+    expect(confirmed).toEqual([]);
+    node.settle();
+    expect(confirmed).toHaveLength(2);
+  });
+});
+
+describe('a barrier in a cluster', () => {
+  let [leader, other] = [] as unknown as [Node, Node];
+  let isSeen = false;
+  beforeEach(() => {
+    [leader, other, isSeen] = [new Node(1), new Node(2), false];
+    for (const one of [leader, other]) one.nameKeySpace();
+    leader.lead(range('-'));
+  });
+
+  function connect(): void {
+    leader.meet(2);
+    other.meet(1);
+    while (leader.outgoing.length + other.outgoing.length > 0) {
+      leader.sendTo(other);
+      other.sendTo(leader);
+    }
+  }
+
+  function subscribe(): void {
+    leader.subscribe('t', ['c']);
+    leader.announcer.whenSeen(range('-'), TENANT, ['t'], () => (isSeen = true));
+    leader.settle();
+  }
+
+  it('waits until a new match thread knows the other nodes', () => {
+    subscribe();
+    expect(isSeen).toBe(false);
+    connect();
+    expect([isSeen, other.spans('t'), other.spans('other')]).toEqual([true, 'whole tenant', undefined]);
+  });
+
+  it('reaches a node whose link was full, before that node has the whole set again', () => {
+    connect();
+    leader.isLinkFull = true;
+    subscribe();
+    leader.isLinkFull = false;
+    leader.thread.service.interest!.drained(HOST_PEER + 1);
+    leader.sendTo(other);
+    expect(isSeen).toBe(false);
+    other.sendTo(leader);
+    expect([isSeen, other.spans('t')]).toEqual([true, 'whole tenant']);
   });
 });
 

@@ -11,7 +11,7 @@ import {
   writeMatch,
   writeRouteChange,
 } from '../../src/contract/routes.js';
-import { RoutesService } from '../../src/routes/service.js';
+import { type RoutesCluster, RoutesService } from '../../src/routes/service.js';
 import { hashKeys } from '../../src/topic/hash.js';
 
 export const TENANT = 'acme';
@@ -36,14 +36,14 @@ export interface Matched {
   readonly hosts: HostRoute[];
 }
 
-/** The match thread of a node without others; a test plays its mqtt threads and its store. */
+/** The match thread of a node; a test plays its mqtt threads and its store. */
 export class MatchThread {
   readonly sent: Sent[] = [];
   readonly absentPeers = new Set<number>();
   readonly service: RoutesService;
   private callId = 0;
 
-  constructor(shardPeers: readonly number[] = [1, 2], groupMembersMax = 1000) {
+  constructor(shardPeers: readonly number[] = [1, 2], groupMembersMax = 1000, cluster?: RoutesCluster) {
     const send = (peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
       const reader = new ByteReader(Buffer.from(bytes.subarray(start, end)));
       const [op, callId] = [reader.u8(), reader.u32()];
@@ -57,6 +57,7 @@ export class MatchThread {
       storePeers: [STORE_PEER],
       send,
       callIdSeed: 0,
+      cluster,
     });
   }
 

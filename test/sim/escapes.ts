@@ -42,6 +42,9 @@ const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
 
 /** Unit tests hold the rules of these mutants. No scenario is known to catch them, and none simulates drains. */
 const UNIT_TESTED: Readonly<Record<string, Escape>> = {
+  'awaited-not-resent': { test: 'test/routes/range-sets.test.ts' },
+  'barrier-before-open': { test: 'test/routes/range-sets.test.ts' },
+  'twin-is-clean': { test: 'test/routes/range-sets.test.ts' },
   'restore-unnoticed': { test: 'test/kv/replicated/restore.test.ts' },
   'restored-campaigns': { test: 'test/kv/replicated/restore.test.ts' },
   'restored-never-count': { test: 'test/kv/replicated/restore.test.ts' },

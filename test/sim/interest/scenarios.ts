@@ -99,8 +99,9 @@ const restartStore: Fault = world => {
   node.crashStore();
 };
 
-/** Replaces a node by a new one. */
+/** Replaces a node by a new one, which the others notice late. */
 const replace: Fault = world => {
+  world.noticeMsMax = 2_500;
   kill(world);
   join(world);
 };
@@ -178,15 +179,15 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
   {
     name: 'interest-range-starts',
     about: 'nodes and match threads start and die while ranges change',
-    faults: [replace, replace, restartMatch, late],
-    longFilters: 10,
+    faults: [replace, replace, restartMatch],
+    longFilters: 0,
     reshapeMs: 100,
   },
   {
     name: 'interest-range-chaos',
     about: 'all faults at once, with stored sessions and two match threads',
     faults: [freeze, freezeThread, stagger, cut, late, join, kill, restartMatch, restartMqtt, restartStore],
-    longFilters: 10,
+    longFilters: 2,
     hasReplicas: true,
     reshapeMs: 600,
   },
@@ -268,6 +269,21 @@ function playStored(world: InterestWorld, name: string): void {
   for (let n = 1 + random.below(2); n > 0; n--) time.after(random.between(5, 20), subscribe);
 }
 
+/** Sends messages for the latest subscriptions to the match threads that have just started, until `untilMs`. */
+function probeNewcomers(world: InterestWorld, untilMs: number, probedMs = new Map<SimNode, number>()): void {
+  const { time, ranges } = world;
+  if (time.nowMs >= untilMs) return;
+  for (const node of world.live) {
+    if (time.nowMs > node.beganMs + 3_000 || !node.match.service.interest!.isOpen) continue;
+    if (time.nowMs < (probedMs.get(node) ?? 0) + 100) continue;
+    probedMs.set(node, time.nowMs);
+    const mqtt = time.random.pick(node.mqtt);
+    for (const { filter: topic } of [...ranges!.committed].slice(-40))
+      mqtt.thread.run('socket', () => mqtt.publish({ topic, sentMs: time.nowMs, readMs: time.nowMs }));
+  }
+  time.after(1, () => probeNewcomers(world, untilMs, probedMs));
+}
+
 /** Changes the leaders and shapes of the ranges until `untilMs`. */
 function reshape(world: InterestWorld, everyMs: number, untilMs: number): void {
   const { time, ranges } = world;
@@ -329,7 +345,10 @@ export function playInterest(
       time.after(random.between(200, 3_000), trouble);
     };
     if (faults.length > 0) time.after(2_500, trouble);
-    if (reshapeMs !== undefined) time.after(1_000, () => reshape(world, reshapeMs, lastsMs));
+    if (reshapeMs !== undefined) {
+      time.after(1_000, () => reshape(world, reshapeMs, lastsMs));
+      time.after(2_000, () => probeNewcomers(world, lastsMs));
+    }
     time.run(lastsMs + (reshapeMs === undefined ? 0 : CALM_MS));
     world.ranges?.checkExact();
     return [

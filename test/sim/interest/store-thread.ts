@@ -105,8 +105,9 @@ export class SimStore {
   catchUp(id: RangeSetId): boolean {
     if (!this.ranges.isLedBy(id, this)) return false;
     const { committed } = this.ranges;
-    for (const one of new Set([...this.applied, ...committed])) {
-      if (committed.has(one) === this.applied.has(one) || !contains(id.boundary, one.key)) continue;
+    const removed = [...this.applied].filter(one => !committed.has(one));
+    for (const one of [...removed, ...[...committed].filter(added => !this.applied.has(added))]) {
+      if (!contains(id.boundary, one.key)) continue;
       const subscription = { filter: one.filter, options: 1, subscriptionId: 0 };
       const isRemoved = this.applied.delete(one);
       if (isRemoved) this.subscribers.remove(one.clientId, subscription);

@@ -29,6 +29,7 @@ const STARTUP_MS = 10_400;
 /** After a pause, a node waits at most this long for silent nodes, plus their delay. */
 const CAUGHT_UP_MS = 2_200;
 const JOIN_AGAIN_MS = 500;
+const GOSSIP_MS_MAX = 400;
 const LONG_FILTERS = 50;
 /** A lookup within a node takes less than this. */
 const HELD_MS = 20;
@@ -56,6 +57,8 @@ export class InterestWorld {
   longestAckMs = 0;
   /** The longest delay one way that any node has had. */
   slowestMs = 0;
+  /** The longest time until a node learns of one that has joined. */
+  noticeMsMax = GOSSIP_MS_MAX;
   private lastId = 0;
 
   constructor(seed: number, longFilters = LONG_FILTERS, hasReplicas = false, hasStores = false) {
@@ -98,9 +101,9 @@ export class InterestWorld {
         node.isJoined = true;
         for (const other of [seed, ...seed.hosts]) node.learn(other);
         for (const other of this.nodes) {
-          const delayMs = () => (other === seed ? 0 : node.random.between(1, 400));
-          this.time.after(delayMs(), () => other.learn(node));
-          this.time.after(delayMs(), () => node.learn(other));
+          const delayMs = (max: number) => (other === seed ? 0 : node.random.between(1, max));
+          this.time.after(delayMs(this.noticeMsMax), () => other.learn(node));
+          this.time.after(delayMs(GOSSIP_MS_MAX), () => node.learn(other));
         }
       }),
     );

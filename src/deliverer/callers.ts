@@ -117,7 +117,9 @@ export class Callers implements AcceptorOwner {
   /** Stops or resumes reading from all present links. */
   hold(isHeld: boolean): void {
     for (const callers of this.byHost.values())
-      for (const { link } of callers.values()) if (isHeld) link?.hold(); else link?.release();
+      for (const { link } of callers.values())
+        if (isHeld) link?.hold();
+        else link?.release();
   }
 
   /** Closes and returns the links of a host that is gone. */

@@ -29,7 +29,8 @@ import type { ReplicaFeed } from './replica-feed.js';
  * Each node is the origin of one filter set: the filters of its live subscriptions (origin.ts). It sends the whole set
  * to each other node once, in parts, and every change from the moment at which it starts sending. A late part does no
  * harm, because the last statement about a filter is always the current one. A node may announce too much but never too
- * little, because the receiver of a message matches it again.
+ * little, because the receiver of a message matches it again. A node without clients takes part only to announce the
+ * ranges that it leads. It is sent an empty set and no changes, and no SUBACK waits for it.
  *
  * | message | is sent | effect |
  * | --- | --- | --- |

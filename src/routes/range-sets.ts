@@ -73,6 +73,9 @@ class KeySpace {
  *    those of a live subscription (own-ranges.ts). Any later leader has them in its set from the start.
  *
  * test/sim/interest breaks each rule in turn.
+ *
+ * Limits: the exceptions of the barrier apply (interest.ts). A node that a barrier has not reached lacks the filter until
+ * it hears from a leader of the range. A leader's node holds a set twice, because it must be able to list it.
  */
 export class RangeSets {
   private readonly trie: FilterTrie<StoredSet>;
@@ -167,7 +170,8 @@ function setOf({ sets }: KeySpace, id: RangeSetId, source: number): RangeSet {
   const current = same.find(set => set.source === source);
   if (current !== undefined) return current;
   const last = same.at(-1);
-  if (same.length >= ATTEMPTS_MAX && last?.source === ENDED && !last.isComplete) return Object.assign(last, { source, hasFirstPart: false });
+  if (same.length >= ATTEMPTS_MAX && last?.source === ENDED && !last.isComplete)
+    return Object.assign(last, { source, hasFirstPart: false });
   const set = new RangeSet(id, source);
   sets.push(set);
   return set;

@@ -20,8 +20,8 @@ const cpu = allowed!.match(/^\d+/)![0];
 describe('threads.match', LONG, () => {
   const broker = useBroker({ set: { 'threads.mqtt': 4, 'threads.match': 4, 'sys.intervalSeconds': 0 } });
 
-  it('gives each match thread exactly the look-ups of its mqtt thread', async () => {
-    const clients = await Promise.all(Array.from({ length: 200 }, () => connect(broker, { version: 5 })));
+  it('gives each match thread exactly the look-ups of its mqtt thread, and none more than 40 %', async () => {
+    const clients = await Promise.all(Array.from({ length: 800 }, () => connect(broker, { version: 5 })));
     const byThread = async (name: string) => {
       const { body } = await get(broker.metricsPort, '/metrics');
       return [...body.matchAll(new RegExp(`^shoalmq_${name}-\\d"} (\\d+)$`, 'gm'))].map(([, value]) =>
@@ -31,6 +31,7 @@ describe('threads.match', LONG, () => {
     await Promise.all(clients.map(client => client.publish(unique('t'), 'x', { qos: 1 })));
     const lookUps = await byThread('match_seconds_count{thread="match');
     expect(lookUps).toHaveLength(4);
+    expect(Math.max(...lookUps) / clients.length).toBeLessThanOrEqual(0.4);
     await eventually(async () =>
       expect(await byThread('connections{transport="tcp",thread="mqtt')).toEqual(lookUps),
     );

@@ -14,7 +14,8 @@ const LETTERS = ['a', 'c', 'm', 't'];
 const MESSAGES = 200;
 
 const hosts = useCluster({ 'threads.mqtt': 2, 'threads.match': 2 });
-const client = (at: number, options = {}) => connect(hosts[at % hosts.length]!.broker, { version: 5, ...options });
+const client = (at: number, options = {}) =>
+  connect(hosts[at % hosts.length]!.broker, { version: 5, ...options });
 const persistent = (letter: string) => ({ clientId: unique(letter), clean: false, expiry: 600 });
 
 async function sessionRanges() {
@@ -41,27 +42,33 @@ beforeAll(async () => {
     await eventually(async () => {
       const ranges = await sessionRanges();
       if (ranges.length === at)
-        await hosts[0]!.ask('POST', '/kv/split', { range: ranges.at(-1)!.id, key: `${DEFAULT_TENANT}/${letter}` });
+        await hosts[0]!.ask('POST', '/kv/split', {
+          range: ranges.at(-1)!.id,
+          key: `${DEFAULT_TENANT}/${letter}`,
+        });
       expect(ranges.length).toBeGreaterThan(at);
     });
   await expectReplicated(hosts);
 });
 
 describe('a stored message', () => {
-  it.each([1, 2, 4])('takes one entry in each of the %i ranges with subscribers, and none in the others', async count => {
-    const topic = unique('counted/');
-    const sessions = LETTERS.map(persistent);
-    for (const [at, session] of sessions.entries()) {
-      const subscriber = await client(at, session);
-      await subscriber.subscribe(at < count ? topic : `${topic}/other`, { qos: 1 });
-      await subscriber.disconnect();
-    }
-    const [writer, before] = [await client(1), await entriesAtRest(0)];
-    for (let n = 0; n < MESSAGES; n++) await writer.publish(topic, `${n}`, { qos: 1 });
-    const after = await entriesAtRest(before + count * MESSAGES);
-    expect(Math.round((after - before) / MESSAGES)).toBe(count);
-    for (const session of sessions.slice(0, count)) await (await client(2, session)).receiveTexts(MESSAGES);
-  });
+  it.each([1, 2, 4])(
+    'takes one entry in each of the %i ranges with subscribers, and none in the others',
+    async count => {
+      const topic = unique('counted/');
+      const sessions = LETTERS.map(persistent);
+      for (const [at, session] of sessions.entries()) {
+        const subscriber = await client(at, session);
+        await subscriber.subscribe(at < count ? topic : `${topic}/other`, { qos: 1 });
+        await subscriber.disconnect();
+      }
+      const [writer, before] = [await client(1), await entriesAtRest(0)];
+      for (let n = 0; n < MESSAGES; n++) await writer.publish(topic, `${n}`, { qos: 1 });
+      const after = await entriesAtRest(before + count * MESSAGES);
+      expect(Math.round((after - before) / MESSAGES)).toBe(count);
+      for (const session of sessions.slice(0, count)) await (await client(2, session)).receiveTexts(MESSAGES);
+    },
+  );
 });
 
 it('the SUBACK of a persistent session means that every later message from every node is stored', async () => {

@@ -1,9 +1,8 @@
 import { beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { CounterBlock } from '../../src/base/metrics.js';
-import { FRAME_VERSION, HOST_PEER, MODULE } from '../../src/contract/hosts.js';
-import { Origin } from '../../src/routes/origin.js';
 import { OP } from '../../src/contract/contract.js';
+import { FRAME_VERSION, HOST_PEER, MODULE } from '../../src/contract/hosts.js';
 import { ChangesWriter, WANTS, Want } from '../../src/contract/interest.js';
 import { RANGE_EVENT, type RangeSetId, writeRangeSetId } from '../../src/contract/range-sets.js';
 import { STORE_HOST, STORED_PART } from '../../src/contract/routes.js';
@@ -11,6 +10,7 @@ import { readSpans } from '../../src/contract/spans.js';
 import { RangeAnnouncer } from '../../src/inbox/service/range-announcer.js';
 import { InboxKeys } from '../../src/inbox/state/keys.js';
 import { Subscribers } from '../../src/inbox/state/subscribers.js';
+import { Origin } from '../../src/routes/origin.js';
 import { ALL_SESSIONS, keysOf } from '../../src/routes/range-sets.js';
 import { filtersOf, KEYS, MatchThread, STORE_PEER, shardRoute, TENANT } from './route-calls.js';
 
@@ -171,7 +171,8 @@ describe('the spans of a topic', () => {
   });
 
   it('list every filter of a large range', () => {
-    for (let n = 0; n < 1500; n++) node.subscribers.add('d', { filter: `t/${n}`, options: 1, subscriptionId: 0 });
+    for (let n = 0; n < 1500; n++)
+      node.subscribers.add('d', { filter: `t/${n}`, options: 1, subscriptionId: 0 });
     node.lead(...THREE);
     expect(node.thread.service.index.stored.trie.size).toBe(1500);
   });
@@ -221,18 +222,21 @@ describe('a new range set', () => {
 });
 
 describe('a barrier', () => {
-  it.each([[['t']], [undefined]])('for the filters %j ends when all caches have dropped their topics', filters => {
-    const { thread, announcer } = node;
-    node.nameKeySpace();
-    node.lead(range('-'));
-    node.subscribers.add('c', { filter: 't', options: 1, subscriptionId: 0 });
-    announcer.changed({ tenant: TENANT, clientId: 'c' }, 't', 1);
-    announcer.whenSeen(range('-'), TENANT, filters, () => undefined);
-    thread.service.endTurn();
-    expect(thread.take(OP.ROUTES_RANGE)).toEqual([]);
-    expect(thread.answerInvalidations().map(filtersOf)).toEqual([['t'], ['t']]);
-    expect(thread.take(OP.ROUTES_RANGE).map(({ body }) => body[0])).toEqual([RANGE_EVENT.SEEN]);
-  });
+  it.each([[['t']], [undefined]])(
+    'for the filters %j ends when all caches have dropped their topics',
+    filters => {
+      const { thread, announcer } = node;
+      node.nameKeySpace();
+      node.lead(range('-'));
+      node.subscribers.add('c', { filter: 't', options: 1, subscriptionId: 0 });
+      announcer.changed({ tenant: TENANT, clientId: 'c' }, 't', 1);
+      announcer.whenSeen(range('-'), TENANT, filters, () => undefined);
+      thread.service.endTurn();
+      expect(thread.take(OP.ROUTES_RANGE)).toEqual([]);
+      expect(thread.answerInvalidations().map(filtersOf)).toEqual([['t'], ['t']]);
+      expect(thread.take(OP.ROUTES_RANGE).map(({ body }) => body[0])).toEqual([RANGE_EVENT.SEEN]);
+    },
+  );
 });
 
 describe('a filter of another node', () => {

@@ -139,7 +139,8 @@ export class Claims {
   ): void {
     const { context } = this;
     const start = output.position;
-    const { attachment, sessionPresent, subscriptions } = output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
+    const { attachment, sessionPresent, subscriptions } =
+      output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
     const reply = output.bytes.subarray(start, attachment === 0 ? output.end : output.position);
     const mustWait = subscriptions.length > 0 && context.rangeFilters.isInUse;
     if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
@@ -159,7 +160,13 @@ export class Claims {
   }
 
   /** Replies once a session's subscriptions are in effect. The client relies on them, even if it missed a SUBACK. */
-  private resume(peer: number, callId: number, connection: Connection, subscriptions: readonly Subscription[], reply: Buffer): void {
+  private resume(
+    peer: number,
+    callId: number,
+    connection: Connection,
+    subscriptions: readonly Subscription[],
+    reply: Buffer,
+  ): void {
     const { context } = this;
     context.rangeFilters.whenInEffect(peer, connection, subscriptions, isInEffect => {
       const isOwner = context.attachments.get(connection.attachment) !== undefined;

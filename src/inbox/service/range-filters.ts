@@ -78,7 +78,9 @@ export class RangeFilters {
    * Calls `done` with true when all nodes send a client's range the messages for these subscriptions, which the range has
    * stored, and with false after a time-out. It is not called if the thread `peer` dies first.
    */
-  whenInEffect(peer: number, client: Client,
+  whenInEffect(
+    peer: number,
+    client: Client,
     subscriptions: readonly Subscription[],
     done: (isInEffect: boolean) => void,
   ): void {
@@ -92,8 +94,8 @@ export class RangeFilters {
     const named = this.writer.length > NAMED_BYTES_MAX ? {} : { body: this.writer.copy() };
     const deaths = this.deaths.get(peer);
     this.reads.ask({ kind: READ.ANNOUNCE, span, atLeader: true, ...named }, answer => {
- if (this.deaths.get(peer) === deaths) done(answer !== undefined);
-});
+      if (this.deaths.get(peer) === deaths) done(answer !== undefined);
+    });
   }
 
   /** True if `whenInEffect` may have to wait. */

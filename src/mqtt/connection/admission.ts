@@ -1,7 +1,7 @@
 /**
  * Limits the connections and the CONNECT rate of the whole node, in memory that all mqtt threads share. Dividing a
- * limit among the threads would not work: the kernel gives connections to whichever thread is free, so one thread may
- * get all of them, and a thread's share of a small limit may be less than one.
+ * limit among the threads would not work: the kernel gives connections to whichever thread is free, so their numbers
+ * differ, and a thread's share of a small limit may be less than one.
  *
  * **Connections.** Each thread counts its connections in its own word. A new connection is counted first, and withdrawn
  * if the sum of all words then exceeds the limit. The limit is therefore never exceeded, though two connections that

@@ -4,6 +4,8 @@ import { type ConnectionSlots, SLOT, type Slot } from './transport.js';
 /** The words that each thread has in a listener's memory. They fill a cache line. */
 const WORDS = 8;
 const [OPEN, ADMITTED, REFUSED] = [0, 1, 2];
+/** A thread is above its share with more than this many times the average, and this many connections on top. */
+const [SHARE_MAX, SURPLUS_MAX] = [1.125, 8];
 
 /** The connections of one listener on all threads. */
 export interface ListenerCounts {
@@ -42,6 +44,13 @@ export class ListenerSlots implements ConnectionSlots {
     this.own = thread * WORDS;
     // The connections of the thread's previous incarnation are gone.
     Atomics.store(this.words, this.own + OPEN, 0n);
+  }
+
+  get isAboveShare(): boolean {
+    const { words, own } = this;
+    if (words.length === WORDS) return false;
+    const mean = sum(words, OPEN) / (words.length / WORDS);
+    return Number(Atomics.load(words, own + OPEN)) > mean * SHARE_MAX + SURPLUS_MAX;
   }
 
   take(): Slot {

@@ -159,6 +159,8 @@ export type Slot = (typeof SLOT)[keyof typeof SLOT];
  * for it.
  */
 export interface ConnectionSlots {
+  /** True if this thread has clearly more of the listener's connections than the average thread. */
+  readonly isAboveShare?: boolean;
   take(): Slot;
   /** Releases the slot of a closed socket. It is called once for each `take` that did not return NONE. */
   release(slot: Slot): void;

@@ -2,6 +2,7 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
 import { type Listener, type ListenerCounters, SLOT, type TransportName } from '../connection/transport.js';
+import { AcceptPacer, type WatchedHandle } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
 import { ProxyHeaderParser, type ProxySource } from './proxy-protocol.js';
@@ -29,6 +30,7 @@ export class NetListener implements Listener, NetPeerOwner {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   #port: number;
+  #pacer: AcceptPacer | undefined = undefined;
   #closed: Promise<void> | undefined = undefined;
   #destroyed: Promise<void> | undefined = undefined;
   #whenEmpty: (() => void) | undefined = undefined;
@@ -48,8 +50,11 @@ export class NetListener implements Listener, NetPeerOwner {
   }
 
   get fd(): number {
-    const handle = (this.#server as unknown as { _handle?: { fd?: number } | null })._handle;
-    return handle?.fd ?? -1;
+    return this.#handle?.fd ?? -1;
+  }
+
+  get #handle(): (WatchedHandle & { fd?: number }) | null | undefined {
+    return (this.#server as unknown as { _handle?: WatchedHandle | null })._handle;
   }
 
   get connections(): number {
@@ -73,6 +78,8 @@ export class NetListener implements Listener, NetPeerOwner {
     });
     // Later errors are failed accepts; libuv goes on accepting after them.
     this.#server.on('error', () => this.counters.acceptErrors++);
+    const handle = this.#handle;
+    if (typeof handle?.readStop === 'function') this.#pacer = new AcceptPacer(handle, this.#options.slots);
     const bound = this.#server.address();
     if (bound !== null && typeof bound === 'object') this.#port = bound.port;
   }
@@ -80,6 +87,7 @@ export class NetListener implements Listener, NetPeerOwner {
   close(): Promise<void> {
     // The callback of net's close waits for all connections, so it is not what is awaited here.
     this.#closed ??= new Promise(resolve => {
+      this.#pacer?.close();
       this.#server.close();
       setImmediate(resolve);
     });
@@ -111,6 +119,7 @@ export class NetListener implements Listener, NetPeerOwner {
       socket.destroy();
       return;
     }
+    this.#pacer?.accepted();
     // A WebSocket is counted after its handshake instead.
     if (this.transport === 'tcp' || this.transport === 'tls') this.counters.accepted++;
     this.#sockets.add(socket);

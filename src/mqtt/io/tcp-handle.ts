@@ -4,6 +4,7 @@ import { getSystemErrorName } from 'node:util';
 import { assert } from '../../base/assert.js';
 import { listenError } from '../../base/listen-error.js';
 import { type Accept, type Listener, type ListenerCounters, SLOT } from '../connection/transport.js';
+import { AcceptPacer } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { ProxyHeaderParser } from './proxy-protocol.js';
 import type { TcpListenOptions } from './tcp.js';
@@ -27,6 +28,7 @@ export class HandleListener implements Listener {
   readonly #handle: TcpHandle;
   readonly #options: TcpListenOptions;
   readonly #accept: Accept;
+  readonly #pacer: AcceptPacer;
   #first: HandlePeer | undefined = undefined;
   #closed: Promise<void> | undefined = undefined;
   #whenEmpty: (() => void) | undefined = undefined;
@@ -36,6 +38,7 @@ export class HandleListener implements Listener {
     this.#handle = handle;
     this.#options = options;
     this.#accept = accept;
+    this.#pacer = new AcceptPacer(handle, options.slots);
     this.host = options.host;
     this.port = port;
     this.endTimeoutMs = options.endTimeoutMs;
@@ -64,6 +67,7 @@ export class HandleListener implements Listener {
       return;
     }
     this.counters.accepted++;
+    this.#pacer.accepted();
     if (!INHERITS) setSocketOptions(client, this.#options);
     const peer = new HandlePeer(client, this, slot);
     this.#remember(peer);
@@ -89,6 +93,7 @@ export class HandleListener implements Listener {
   }
 
   close(): Promise<void> {
+    this.#pacer.close();
     this.#closed ??= new Promise(resolve => this.#handle.close(() => resolve()));
     return this.#closed;
   }

@@ -456,7 +456,8 @@ export class Router {
       publication.toMessage(this.message),
     );
     const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
-    if (!call.waits || hasSpans || targets.length > 0) writeAddressees(writer, targets, publication.willNumber, hasSpans);
+    if (!call.waits || hasSpans || targets.length > 0)
+      writeAddressees(writer, targets, publication.willNumber, hasSpans);
     if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
     if (call.waits) writer.u8(WAITS);
     this.storeCalls++;

@@ -84,7 +84,8 @@ describe('the match worker', () => {
     stop = worker.stop;
     const [frames, frameBytes] = [400, 30_000];
     const tenant = 't'.repeat(frameBytes);
-    for (let n = 0; n < frames; n++) tell(STORE, OP.ROUTES_STORED, writer => writer.u8(0).text(tenant).u32(0));
+    for (let n = 0; n < frames; n++)
+      tell(STORE, OP.ROUTES_STORED, writer => writer.u8(0).text(tenant).u32(0));
     const turn = async () => {
       await new Promise(setImmediate);
       store.flush();

@@ -240,14 +240,22 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a leader completes its range set without a linearizable read',
     scenario: 'interest-range-starts',
     caught: { scenario: 'interest-range-starts', seed: 2, forMs: 12_000 },
-    edits: [edit('src/inbox/service/range-announcer', 'if (!isLeader) return void set.unverified.push(...tickets);', '')],
+    edits: [
+      edit(
+        'src/inbox/service/range-announcer',
+        'if (!isLeader) return void set.unverified.push(...tickets);',
+        '',
+      ),
+    ],
   },
   {
     name: 'set-goes-with-leader',
     about: 'a range set is dropped as soon as it gets no more changes',
     scenario: 'interest-leaders',
     caught: { scenario: 'interest-leaders', seed: 1, forMs: 12_000 },
-    edits: [edit('src/routes/range-sets', 'if (left.length === 0) this.trie.drop(set);', 'this.trie.drop(set);')],
+    edits: [
+      edit('src/routes/range-sets', 'if (left.length === 0) this.trie.drop(set);', 'this.trie.drop(set);'),
+    ],
   },
   {
     name: 'replaced-at-first-part',
@@ -261,7 +269,13 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a range set is replaced when a later one covers some of its keys',
     scenario: 'interest-leaders',
     caught: { scenario: 'interest-leaders', seed: 1, forMs: 12_000 },
-    edits: [edit('src/routes/range-sets', 'left = without(left, boundary);', 'left = overlap(boundary, set.boundary) ? [] : left;')],
+    edits: [
+      edit(
+        'src/routes/range-sets',
+        'left = without(left, boundary);',
+        'left = overlap(boundary, set.boundary) ? [] : left;',
+      ),
+    ],
   },
   {
     name: 'replaced-by-earlier',
@@ -282,7 +296,9 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a starting node asks for range sets before all hosts wait for it',
     scenario: 'interest-range-starts',
     caught: { scenario: 'interest-range-starts', seed: 2, forMs: 12_000 },
-    edits: [edit('src/routes/interest', 'if (this.open) this.askForRanges(stream);', 'this.askForRanges(stream);')],
+    edits: [
+      edit('src/routes/interest', 'if (this.open) this.askForRanges(stream);', 'this.askForRanges(stream);'),
+    ],
   },
   {
     name: 'stored-suback-unawaited',
@@ -314,6 +330,12 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'awaited-not-resent',
     about: 'a stream that starts anew confirms range filters that the host has missed',
     scenario: 'interest-leaders',
-    edits: [edit('src/routes/range-sender', 'const entries = awaitedOf(set);', 'const entries = NO_FILTERS.entries();')],
+    edits: [
+      edit(
+        'src/routes/range-sender',
+        'const entries = awaitedOf(set);',
+        'const entries = NO_FILTERS.entries();',
+      ),
+    ],
   },
 ];

@@ -95,7 +95,10 @@ export class SimRanges {
     const store = wanted !== undefined && stores.includes(wanted) ? wanted : this.random.pick(stores);
     const id = { genesis: GENESIS, epoch: range.epoch, term: ++range.term, boundary: range.boundary };
     range.leader = { store, id };
-    this.world.note(store.thread.label, `leads ${wordsOf(range.boundary)} at epoch ${id.epoch}, term ${id.term}`);
+    this.world.note(
+      store.thread.label,
+      `leads ${wordsOf(range.boundary)} at epoch ${id.epoch}, term ${id.term}`,
+    );
     store.elected(id);
   }
 
@@ -119,7 +122,8 @@ export class SimRanges {
     const key = keyOf(this.random.pick(CLIENTS));
     const parent = this.rangeOf(key);
     const { boundary, epoch, term, leader } = parent;
-    if (leader === undefined || this.ranges.length >= RANGES_MAX || compareKeys(key, boundary.start) === 0) return;
+    if (leader === undefined || this.ranges.length >= RANGES_MAX || compareKeys(key, boundary.start) === 0)
+      return;
     const lower = new Range({ start: boundary.start, end: key }, epoch + 1, term - 1);
     this.replace([parent], [lower, new Range({ start: key, end: boundary.end }, epoch + 1)]);
     this.elect(lower, leader.store);
@@ -150,7 +154,8 @@ export class SimRanges {
   /** Commits a subscription of some client to `filter`, if its range has a leader, and calls `acked` at its SUBACK. */
   subscribe(filter: string, acked: (subscription: StoredSubscription) => void): void {
     const subscription = new StoredSubscription(this.random.pick(CLIENTS), filter);
-    const isSame = (one: StoredSubscription) => one.filter === filter && one.clientId === subscription.clientId;
+    const isSame = (one: StoredSubscription) =>
+      one.filter === filter && one.clientId === subscription.clientId;
     if (this.rangeOf(subscription.key).leader === undefined || [...this.committed].some(isSame)) return;
     this.committed.add(subscription);
     this.apply(subscription);
@@ -198,15 +203,19 @@ export class SimRanges {
   /** Checks that the index of each node says exactly which ranges have subscribers, once all has been calm for a while. */
   checkExact(): void {
     const wanted = new Map<string, Set<Range>>();
-    for (const { filter, key } of this.committed) wanted.set(filter, (wanted.get(filter) ?? new Set()).add(this.rangeOf(key)));
+    for (const { filter, key } of this.committed)
+      wanted.set(filter, (wanted.get(filter) ?? new Set()).add(this.rangeOf(key)));
     const entries = [...wanted.values()].reduce((sum, { size }) => sum + size, 0);
     for (const node of this.world.live) {
       const { size } = node.match.service.index.stored.trie;
       if (size !== entries) fail(`${node.label} has ${size} entries for ${entries} filters of ranges`);
       for (const [filter, ranges] of [...wanted, ['other', new Set<Range>()] as const]) {
         const spans = lookUp(node, filter);
-        const wrong = CLIENTS.find(one => includes(spans, keyOf(one)) !== ranges.has(this.rangeOf(keyOf(one))));
-        if (wrong !== undefined) fail(`${node.label} is still wrong about ${wrong} and ${filter.slice(0, 20)}`);
+        const wrong = CLIENTS.find(
+          one => includes(spans, keyOf(one)) !== ranges.has(this.rangeOf(keyOf(one))),
+        );
+        if (wrong !== undefined)
+          fail(`${node.label} is still wrong about ${wrong} and ${filter.slice(0, 20)}`);
       }
     }
   }

@@ -261,7 +261,8 @@ function playStored(world: InterestWorld, name: string): void {
   const subscribe = () =>
     ranges!.subscribe(name, subscription => {
       const lastsMs = random.between(10, 12_000);
-      for (const delayMs of [0.01, 0.5, 3, 30, 300, 1200]) publishSoon(world, name, random.between(delayMs / 2, delayMs));
+      for (const delayMs of [0.01, 0.5, 3, 30, 300, 1200])
+        publishSoon(world, name, random.between(delayMs / 2, delayMs));
       for (let n = 0; n < 12; n++) publishSoon(world, name, random.between(0, lastsMs));
       if (random.chance(0.9)) time.after(lastsMs, () => ranges!.unsubscribe(subscription));
     });

@@ -16,7 +16,12 @@ import type { SimThread } from './thread.js';
 const TURN_MS = 0.05;
 /** A linearizable read takes at most this long. */
 const READ_MS_MAX = 10;
-const NAMES_KEY_SPACE = new ByteWriter(16).u8(OP.ROUTES_STORED).u32(0).u8(STORED_PART.RANGE_SETS).u53(GENESIS).copy();
+const NAMES_KEY_SPACE = new ByteWriter(16)
+  .u8(OP.ROUTES_STORED)
+  .u32(0)
+  .u8(STORED_PART.RANGE_SETS)
+  .u53(GENESIS)
+  .copy();
 
 /**
  * One incarnation of a store thread, with the product's index of subscriptions and its announcer. It applies commands

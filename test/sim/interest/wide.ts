@@ -68,7 +68,12 @@ export function playWide({ seed, nodes }: WideSettings, follow?: (line: string) 
     const newBytes = bytes() - beforeBytes;
 
     const withStreams = usedBytes();
-    one.match.service.hosts({ kind: 'hosts', self: { id: one.id, name: one.label }, newest: nodes, hosts: [] });
+    one.match.service.hosts({
+      kind: 'hosts',
+      self: { id: one.id, name: one.label },
+      newest: nodes,
+      hosts: [],
+    });
     while (one.match.service.isPending) one.match.service.endTurn();
     const heldBytes = withStreams - usedBytes();
     return [

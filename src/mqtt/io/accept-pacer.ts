@@ -1,0 +1,62 @@
+import type { ConnectionSlots } from '../connection/transport.js';
+
+/** The calls of a listening handle with which libuv starts and stops to watch its descriptor. */
+export interface WatchedHandle {
+  readStart(): number;
+  readStop(): number;
+}
+
+const PAUSE_MS = 20;
+/** Between two pauses, a thread accepts for this long, and at most this many connections. */
+const WINDOW_MS = 1;
+const WINDOW_CONNECTIONS = 4;
+
+/**
+ * Keeps a thread from taking much more than its share of a listener's connections. All threads accept from one socket,
+ * and the kernel gives a connection to the first that asks. A thread that is running therefore takes a whole burst of
+ * clients while the others wait for a CPU, and the clients stay on it for good.
+ *
+ * A thread above its share stops watching the socket. It still looks fifty times a second, so that clients get in while
+ * all other threads are stuck. libuv has no call that pauses a listener, but `readStop` after `readStart` has that effect
+ * on a handle that was opened from a descriptor. On any other handle both calls do nothing.
+ */
+export class AcceptPacer {
+  private readonly handle: WatchedHandle;
+  private readonly slots: ConnectionSlots;
+  private timer: NodeJS.Timeout | undefined;
+  private windowLeft = 0;
+
+  constructor(handle: WatchedHandle, slots: ConnectionSlots) {
+    this.handle = handle;
+    this.slots = slots;
+  }
+
+  /** Must be called after each accepted connection has taken its slot. */
+  accepted(): void {
+    if (--this.windowLeft <= 0) this.pauseIfAboveShare();
+  }
+
+  private readonly pauseIfAboveShare = (): void => {
+    this.windowLeft = 0;
+    if (this.slots.isAboveShare !== true) return;
+    this.handle.readStart();
+    this.handle.readStop();
+    this.schedule(this.resume, PAUSE_MS);
+  };
+
+  private readonly resume = (): void => {
+    this.handle.readStart();
+    this.windowLeft = WINDOW_CONNECTIONS;
+    this.schedule(this.pauseIfAboveShare, WINDOW_MS);
+  };
+
+  private schedule(work: () => void, afterMs: number): void {
+    clearTimeout(this.timer);
+    this.timer = setTimeout(work, afterMs).unref();
+  }
+
+  /** Must be called before the handle is closed. */
+  close(): void {
+    clearTimeout(this.timer);
+  }
+}

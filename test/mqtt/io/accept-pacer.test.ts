@@ -1,0 +1,32 @@
+import { afterEach, describe, expect, it, vi } from 'vitest';
+import { openSharedPort } from '../../../src/mqtt/io/shared-port.js';
+import { listenTcp } from '../../../src/mqtt/io/tcp.js';
+import { until } from '../../contract/transport.contract.js';
+import { connectBytes } from './byte-client.js';
+import { tcpOptions } from './options.js';
+
+const HANDLER = new Proxy({}, { get: () => () => undefined });
+
+afterEach(() => vi.useRealTimers());
+
+describe.each(['handle', 'net'] as const)(
+  'a thread above its share of the connections (%s)',
+  implementation => {
+    it('leaves new ones in the kernel for a moment, and then takes them itself', async () => {
+      const shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
+      const slots = { take: () => 1, release: () => undefined, isAboveShare: true };
+      const options = { ...tcpOptions(), slots, fd: await shared.descriptor() };
+      const listener = await listenTcp(options, () => HANDLER, implementation);
+      vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+      const clients = await Promise.all([1, 2, 3].map(() => connectBytes({ port: shared.port })));
+      for (let turns = 0; turns < 10 || listener.connections === 0; turns++) await new Promise(setImmediate);
+      expect(listener.connections).toBe(1);
+      vi.advanceTimersToNextTimer();
+      vi.useRealTimers();
+      await until(() => listener.connections === 3, 'the other connections');
+      for (const { socket } of clients) socket.destroy();
+      await listener.destroy();
+      await shared.close();
+    });
+  },
+);

@@ -141,7 +141,7 @@ const SESSIONS: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({
       scenario: name,
-      seeds: name === 'session-squall' ? 101 : 1,
+      seeds: name.endsWith('-squall') ? 60 : 1,
       brief: { forMs: 15_000 },
     })),
   runsPerRound: 1,

@@ -93,9 +93,9 @@ class MatchWorker {
     scope.own(this.port);
     this.replicaPeers = [...new Set(input.replicaOf.values())];
     // A store is read even while its ring is full, because it may be waiting for this thread in the same way.
-    const askers = new Set([...mqttPeers, ...this.replicaPeers]);
+    const callers = new Set([...mqttPeers, ...this.replicaPeers]);
     const mesh: Mesh = new Mesh(part, new AsyncBell(part), this.onFrame, {
-      isHeld: peer => this.isStalled || (mesh.port(peer)?.congested === true && askers.has(peer)),
+      isHeld: peer => this.isStalled || (mesh.port(peer)?.congested === true && callers.has(peer)),
       pollFramesMax: POLL_FRAMES_MAX,
     });
     this.mesh = scope.own(mesh);

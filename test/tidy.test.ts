@@ -38,6 +38,7 @@ const RANKS: Readonly<Record<string, number>> = {
   contract: 4,
   config: 4,
   kv: 5,
+  tenants: 5,
   deliverer: 6,
   clients: 6,
   records: 6,

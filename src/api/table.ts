@@ -32,6 +32,7 @@ import { recordRoutes } from './routes/records.js';
 import { type Reload, reloadRoutes } from './routes/reload.js';
 import { type ServiceControl, serviceRoutes } from './routes/services.js';
 import { sessionRoutes } from './routes/session.js';
+import { type TenantSources, tenantRoutes } from './routes/tenants.js';
 import { traceRoutes } from './routes/trace.js';
 
 /** The interfaces through which the routes reach the node. node/api-sources.ts provides them. */
@@ -44,6 +45,7 @@ export interface ApiSources {
   readonly records: Records;
   readonly dashboard: DashboardSource;
   readonly stats: StatsSource;
+  readonly usage: TenantSources['usage'];
   readonly traces: Traces;
   /** Undefined on a standalone node. */
   readonly cluster: (Membership & ServiceControl) | undefined;
@@ -74,6 +76,7 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...sessionRoutes(sources.gate, sources.env),
     ...dashboardRoutes(sources.dashboard),
     ...keyRoutes(sources.keys, sources.env),
+    ...tenantRoutes(sources),
     ...banRoutes(sources),
     ...userRoutes(sources),
     ...ruleRoutes(sources),

@@ -27,6 +27,7 @@ import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addReloadCommand } from './commands/reload.js';
 import { addServiceCommands } from './commands/services.js';
+import { addTenantCommands } from './commands/tenants.js';
 import { addTraceCommand } from './commands/trace.js';
 import { addUserCommands } from './commands/users.js';
 import { askTwice, readLine } from './prompt.js';
@@ -205,6 +206,7 @@ export function commandLine(): Command {
   addBackupCommands(program, { withConfig, configOf });
   addImportCommand(program, { withConfig, configOf });
   addBridgesCommand(program, { withConfig, configOf });
+  addTenantCommands(program, { withConfig, configOf });
   addBanCommands(program, { withConfig, configOf });
   addUserCommands(program, { withConfig, configOf });
   addAccessCommands(program, { withConfig, configOf });

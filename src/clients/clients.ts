@@ -62,6 +62,8 @@ export interface Clients {
   getRetained(topic: TopicName): Promise<MessageView>;
   /** Deletes the retained messages that match a topic or filter, without telling subscribers. Returns their number. */
   deleteRetained(request: Scope & { readonly filter: string }): Promise<number>;
+  /** Deletes all retained messages of a tenant, including those whose topics begin with `$`. Returns their number. */
+  clearRetained(scope: Scope): Promise<number>;
   /** Lists the levels directly below `parent` in the tree of retained topics, or the first levels without a parent. */
   retainedChildren(
     query: Scope & Paging & Preview & { readonly parent?: string | undefined },
@@ -325,8 +327,8 @@ export interface NewMessage {
 }
 
 /**
- * `refused` means that a queue is full or the store has no majority, and `failed` that a thread or node was lost. Some
- * receivers may have the message in both cases.
+ * `refused` means that a queue is full, a setting or quota of the tenant forbids it or the store has no majority, and
+ * `failed` that a thread or node was lost. Some receivers may have the message in both cases.
  */
 export type PublishResult = 'published' | 'no-subscribers' | 'refused' | 'failed';
 

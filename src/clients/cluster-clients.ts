@@ -1,3 +1,4 @@
+import { EVERY_TOPIC } from '../contract/retain.js';
 import {
   checkClientFilter,
   checkCount,
@@ -140,6 +141,8 @@ function messaging(surroundings: Surroundings): Omit<Clients, Reading | Steering
       demand(!request.filter.startsWith('$SYS/'), 'only the broker changes the topics below $SYS/');
       return deleteRetained(begin(surroundings, request), request);
     },
+    clearRetained: async scope =>
+      deleteRetained(begin(surroundings, scope), { ...scope, filter: EVERY_TOPIC }),
     async retainedChildren(query) {
       // The first level of a topic may be empty, although a whole topic may not.
       if (query.parent) checkTopic(query.parent, limits, 'the parent');

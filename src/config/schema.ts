@@ -339,6 +339,18 @@ const limits = z.strictObject({
   retainedMessagesMax: whole(10_000_000, 0, 1_000_000_000, 'retained messages, whole cluster'),
   retainedBytesMax: whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages, whole cluster'),
   willBytesMax: whole(65_535, 0, 65_535, 'largest will payload'),
+  clientMessagesPerSecondMax: whole(
+    0,
+    0,
+    1_000_000_000,
+    'messages per second from one client before it is read more slowly; 0 for no limit',
+  ),
+  clientBytesPerSecondMax: whole(
+    0,
+    0,
+    64 * GIB,
+    'bytes of PUBLISH packets per second from one client before it is read more slowly; 0 for no limit',
+  ),
   topicCacheEntriesMax: whole(
     65_536,
     16,
@@ -493,6 +505,12 @@ export const configSchema = z.strictObject({
       enabled: flag(true, 'serve /metrics, /healthz and /readyz'),
       host: text.default('127.0.0.1').describe('address to bind'),
       port: port(9464),
+      tenantsMax: whole(
+        100,
+        0,
+        100_000,
+        'tenants with series of their own in /metrics; the others are summed',
+      ),
     })
     .prefault({}),
   cluster: cluster.prefault({}),

@@ -15,7 +15,7 @@
  *   request: tenant, client id, u8 cleanStart, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
- *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending)
+ *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending), [u8 1 if it has QueueLimits]
  * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
  *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
@@ -34,8 +34,9 @@
  *   it never follows the client's new messages.
  *
  * INBOX_SUBSCRIBE
- *   request: u53 attachment, u32 n, n × Subscription
+ *   request: u53 attachment, u32 n, n × Subscription, [QueueLimits]
  *   reply:   u8 STATUS, [u53 sequence number of the next message to be queued]
+ * - QueueLimits stay with the session until another request replaces them.
  *
  * INBOX_UNSUBSCRIBE
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)
@@ -86,6 +87,7 @@
  *
  * | type | layout |
  * | --- | --- |
+ * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest), u53 messages, u53 bytes |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
  * | Will | u32 delaySeconds, Message |
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery; bit 1, in queue entries only: for a shared group), u8 s, s × u32 subscription id |
@@ -169,6 +171,8 @@ export interface Attached {
   readonly nextSeq: number;
   readonly sentSeq: number;
   readonly owed: readonly number[];
+  /** True if the session has queue limits of its own. Only then does the reply end with a byte 1. */
+  readonly hasQueueLimits?: boolean;
 }
 
 /** The reply to an ATTACH that neither found nor created a session. */
@@ -190,6 +194,7 @@ export function writeAttached(writer: ByteWriter, attached: Attached): void {
   for (const packetId of received) writer.u16(packetId);
   writer.u53(nextSeq).u53(sentSeq).u32(owed.length);
   for (const seq of owed) writer.u53(seq);
+  if (attached.hasQueueLimits) writer.u8(1);
 }
 
 export function readAttached(reader: ByteReader): Attached {
@@ -202,7 +207,30 @@ export function readAttached(reader: ByteReader): Attached {
   const sentSeq = reader.u53();
   const owed: number[] = [];
   for (let left = reader.u32(); left > 0; left--) owed.push(reader.u53());
-  return { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, owed };
+  const attached = { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, owed };
+  return reader.remaining > 0 && reader.u8() === 1 ? { ...attached, hasQueueLimits: true } : attached;
+}
+
+/** The limits of one session's queue, which its tenant has set. Ranges below version 7 ignore them. */
+export interface QueueLimits {
+  readonly queueMessagesMax: number;
+  readonly queueBytesMax: number;
+  readonly queueDropPolicy: 'newest' | 'oldest';
+}
+
+export function writeQueueLimits(writer: ByteWriter, limits: QueueLimits | undefined): void {
+  if (limits === undefined) return void writer.u8(0);
+  writer
+    .u8(limits.queueDropPolicy === 'newest' ? 1 : 2)
+    .u53(limits.queueMessagesMax)
+    .u53(limits.queueBytesMax);
+}
+
+export function readQueueLimits(reader: ByteReader): QueueLimits | undefined {
+  const policy = reader.u8();
+  if (policy === 0) return undefined;
+  const queueDropPolicy = policy === 1 ? 'newest' : 'oldest';
+  return { queueMessagesMax: reader.u53(), queueBytesMax: reader.u53(), queueDropPolicy };
 }
 
 export interface DetachRequest {

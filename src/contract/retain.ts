@@ -1,16 +1,18 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
 import { type Message, writeMessage } from './message.js';
-import { writeWillNumber } from './will.js';
+import { readWillNumber, writeWillNumber } from './will.js';
 
 /**
  * Defines the requests for retained messages, of which there is one per tenant and topic.
  *
  * RETAIN_SET
- *   request: text tenant, Message (contract/message.ts), [u53 will number (contract/will.ts)]
- *   reply:   u8 STATUS
+ *   request: text tenant, Message (contract/message.ts), [u53 will number (contract/will.ts),
+ *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant]]
+ *   reply:   u8 STATUS, [u8 the exceeded quota]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A will with a number is set only once.
- * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached.
+ * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
+ *   or a quota. Older releases ignore the quotas.
  *
  * RETAIN_LOOKUP
  *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
@@ -26,9 +28,46 @@ import { writeWillNumber } from './will.js';
  * - Each node keeps its own `$SYS/` topics, so either all filters of a lookup are below `$SYS/` or none is.
  */
 
-export function writeRetain(writer: ByteWriter, tenant: string, message: Message, will = 0): void {
+/** No client can send this filter. In a lookup it matches every topic, including those that begin with `$`. */
+export const EVERY_TOPIC = '##';
+
+export interface RetainQuotas {
+  readonly retainedMessagesMax?: number;
+  readonly retainedBytesMax?: number;
+}
+
+const QUOTAS = ['retainedMessages', 'retainedBytes'] as const;
+export type RetainQuota = (typeof QUOTAS)[number];
+
+export function writeRetain(
+  writer: ByteWriter,
+  tenant: string,
+  message: Message,
+  will = 0,
+  quotas?: RetainQuotas,
+): void {
   writeMessage(writer.text(tenant), message);
-  writeWillNumber(writer, will);
+  if (quotas?.retainedMessagesMax === undefined && quotas?.retainedBytesMax === undefined)
+    return writeWillNumber(writer, will);
+  const { retainedMessagesMax = Number.MAX_SAFE_INTEGER, retainedBytesMax = Number.MAX_SAFE_INTEGER } =
+    quotas;
+  writer.u53(will).u53(retainedMessagesMax).u53(retainedBytesMax);
+}
+
+/** Reads the rest of a RETAIN_SET after its Message. */
+export function readRetainQuotas(reader: ByteReader): Required<RetainQuotas> | undefined {
+  readWillNumber(reader);
+  if (reader.remaining === 0) return undefined;
+  return { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
+}
+
+export function writeExceededQuota(writer: ByteWriter, quota: RetainQuota): void {
+  writer.u8(QUOTAS.indexOf(quota));
+}
+
+/** Reads the rest of a reply with the status LIMIT. Returns undefined if a limit of the whole cluster was reached. */
+export function readExceededQuota(reader: ByteReader): RetainQuota | undefined {
+  return reader.remaining > 0 ? QUOTAS[reader.u8()] : undefined;
 }
 
 export interface LookupRequest {

@@ -11,8 +11,10 @@ import { KeysPage } from './pages/keys.js';
 import { MqttClientPage } from './pages/mqtt-client.js';
 import { OverviewPage } from './pages/overview.js';
 import { RetainedPage } from './pages/retained.js';
+import { TenantsPage } from './pages/tenants.js';
 import { TopicsPage } from './pages/topics.js';
 import { TracePage } from './pages/trace.js';
+import { UsersPage } from './pages/users.js';
 import { logOut } from './requests.js';
 import { type PageProps, SessionContext } from './session.js';
 import { Empty } from './widgets/layout.js';
@@ -66,6 +68,20 @@ const PAGES: readonly PageEntry[] = [
     View: TracePage,
     isFor: views,
     icon: 'M4 10.5a6.5 6.5 0 1 0 13 0 6.5 6.5 0 1 0-13 0M15.5 15.5 21 21',
+  },
+  {
+    name: 'tenants',
+    title: 'Tenants',
+    View: TenantsPage,
+    isFor: views,
+    icon: 'M3 21h18M5 21V4h9v17m0-12h5v12M8 8h3m-3 4h3m-3 4h3',
+  },
+  {
+    name: 'users',
+    title: 'Users',
+    View: UsersPage,
+    isFor: views,
+    icon: 'M8 8a4 4 0 1 0 8 0 4 4 0 1 0-8 0M4 21a8 6 0 0 1 16 0',
   },
   {
     name: 'bans',

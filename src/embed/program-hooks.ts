@@ -156,7 +156,7 @@ export class ProgramHooks implements Embedder {
       };
     return {
       connected: emitter('connect'),
-      disconnected: emitter('disconnect'),
+      disconnected: identity => emitter('disconnect')(identity),
       subscribed: emitter('subscribe'),
       unsubscribed: emitter('unsubscribe'),
       published: (identity, topic, payload, qos, retain) => {

@@ -1,6 +1,7 @@
 import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
+import { readQueueLimits } from '../contract/inbox.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
 import { ImportProgress } from '../kv/coprocessor/import-progress.js';
 import type { Placements } from '../kv/coprocessor/placements.js';
@@ -14,7 +15,7 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
+import { QUEUE_LIMITS_VERSION, SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { INBOX_COMMAND } from './state/commands.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
@@ -222,6 +223,9 @@ export class InboxCoprocessor implements Coprocessor {
       writer.put(key, sessions.value.reset().u8(options).u32(subscriptionId).view());
       sessions.subscribed(session, subscription);
     }
+    if (input.remaining === 0 || this.meta.version < QUEUE_LIMITS_VERSION) return;
+    session.queueLimits = readQueueLimits(input);
+    sessions.touch(session);
   }
 
   private unsubscribe(input: ByteReader, writer: KvWriter, output: ByteWriter): void {

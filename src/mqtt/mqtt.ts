@@ -10,6 +10,7 @@
  * | codec/ | decoding and encoding of packets |
  * | connection/ | admission, one connection's packet order, time-outs and pauses, and output (one write per turn) |
  * | auth/ | authentication and ACL checks |
+ * | tenants/ | the settings, quotas and rates of tenants, and the measuring of their usage (tenants/tenants.ts) |
  * | session/ | CONNECT and DISCONNECT, subscriptions, both directions of PUBLISH, retained messages and wills |
  * | publish/ | a message inside the shard, and the order of one source's messages |
  * | routing/ | the receivers of a topic, their cache, and shared groups |
@@ -87,6 +88,7 @@ import type { HashKeys } from '../topic/hash.js';
 import type { Wire } from './peers/caller.js';
 import type { Remote } from './peers/remote.js';
 import type { Links } from './peers/thread-peers.js';
+import type { TenantOptions } from './tenants/shard-tenants.js';
 
 /** The settings that the data path obeys; the meaning and the bounds of each are in the configuration's schema. */
 export interface Limits {
@@ -113,6 +115,8 @@ export interface Limits {
   readonly pendingPublishMax: number;
   readonly pendingPublishBytesMax: number;
   readonly willBytesMax: number;
+  readonly clientMessagesPerSecondMax: number;
+  readonly clientBytesPerSecondMax: number;
   readonly topicCacheEntriesMax: number;
   readonly topicCacheBytesMax: number;
 }
@@ -147,6 +151,7 @@ export interface ShardOptions {
   readonly authenticator: Authenticator;
   readonly authorizer: Authorizer;
   readonly observer: Observer | null;
+  readonly tenants?: TenantOptions;
   /** Counts a CONNECT against the node's rate limit. Returns false if the limit is reached. */
   readonly takeConnect: () => boolean;
   /** Schedules `flushTurn` for the end of the turn. It may be called many times per turn. */

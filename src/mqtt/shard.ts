@@ -37,6 +37,7 @@ import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
 import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
+import { ShardTenants } from './tenants/shard-tenants.js';
 
 /**
  * The state of one mqtt thread: its connections, its sessions, and the objects that they share. The thread drives it by
@@ -67,6 +68,7 @@ export class Shard {
   readonly router: Router;
   readonly flusher: Flusher;
   readonly broker: BrokerPublisher;
+  readonly tenants: ShardTenants;
   /** The object that is refilled for each PUBLISH, as long as no message has to wait. */
   reusablePublication = new Publication();
   private readonly env: Env;
@@ -137,6 +139,7 @@ export class Shard {
     this.frames = new FrameDispatcher(this, this.ingress);
     this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());
     this.broker = new BrokerPublisher(this.router);
+    this.tenants = new ShardTenants(this, options.tenants);
   }
 
   // -- connections -------------------------------------------------------------------------------------------
@@ -221,6 +224,7 @@ export class Shard {
     for (const access of this.listeners) access.refresh();
     const part = this.ticks++ % TICKS_PER_ROUND;
     this.connections.sweep(part, nowMs);
+    this.tenants.tick(nowMs, part === TICKS_PER_ROUND - 1);
     if (part === 0) this.readGauges();
     this.egress?.tick();
     this.flusher.tick();

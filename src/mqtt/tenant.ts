@@ -11,6 +11,7 @@ import type { LocalGroup, TopicGroup } from './routing/shared-group.js';
 import { NONE, type SharedMatch, type SharedSubscribers, TopicCache } from './routing/topic-cache.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import type { Session } from './session/session.js';
+import type { TenantAccount } from './tenants/account.js';
 
 /** One filter of a connected session or, if `parts` is set, several of its filters that match the same topic. */
 export class Subscription {
@@ -143,6 +144,8 @@ export class Tenant {
   readonly nameBytes: Buffer;
   /** The mesh peer of the store thread that holds this tenant's data. */
   store = 0;
+  /** The tenant's usage and quotas. Null until a client, the API or a stored will has needed them on this shard. */
+  account: TenantAccount | null = null;
   readonly topics: TopicTable<Topic>;
   readonly cache: TopicCache;
   /** Ordinary subscriptions of this shard's sessions, by filter. */

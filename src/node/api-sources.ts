@@ -46,6 +46,7 @@ export function serveApi(
     records: control.records,
     dashboard: { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) },
     stats: control.stats,
+    usage: control.usage.exchange,
     traces: control.traces.hub,
     cluster: control.cluster,
     examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],

@@ -25,6 +25,7 @@ import { RulesFile } from './cluster/rules-file.js';
 import { StoreGroups } from './cluster/store-groups.js';
 import { StoredData } from './cluster/stored-data.js';
 import { TenantMover } from './cluster/tenant-mover.js';
+import { TenantUsage } from './cluster/tenant-usage.js';
 import { TraceAccess } from './cluster/trace-access.js';
 import { EventRelay } from './metrics/event-relay.js';
 import { ClusterStats, type StatsOptions } from './metrics/stats.js';
@@ -76,6 +77,7 @@ export class ControlPlane implements Closable {
   readonly traces: TraceAccess;
   readonly reloads: Reloads;
   readonly bridges: BridgeControl;
+  readonly usage: TenantUsage;
   readonly questions = new ThreadQuestions();
   private readonly clientAccess: ClientAccess;
   /** Undefined on a standalone node. */
@@ -131,6 +133,7 @@ export class ControlPlane implements Closable {
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
     this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
+    this.usage = scope.own(new TenantUsage(env.log, mqtt));
     this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost);
   }
 
@@ -198,6 +201,7 @@ export class ControlPlane implements Closable {
           this.stats,
           this.traces,
           this.bridges,
+          this.usage,
         ],
         data: this.data,
         fullDisk: this.options.fullDisk,

@@ -351,6 +351,7 @@ class Node {
         else if (report.kind === 'link-states') this.control.remote.setLinkStates(linkedAs, report.states);
         else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
         else if (report.kind === 'answer') this.control.questions.onAnswer(report);
+        else if (report.kind === 'usage') this.control.usage.onReport(thread, report);
         else if (report.kind === 'traced') this.control.traces.hub.onBatch(report);
         else if (report.kind === 'events') this.control.events.onBatch(thread, report);
         else if (report.kind === 'bridge-statuses') this.control.bridges.onReport(thread, report.statuses);
@@ -457,16 +458,18 @@ class Node {
     const { openMetricsServer } = await import('./metrics/server.js');
     const { kvMetrics } = await import('./metrics/kv.js');
     const { bridgeMetrics } = await import('./metrics/bridges.js');
-    const { host, port } = this.config.metrics;
+    const { tenantMetrics } = await import('./metrics/tenants.js');
+    const { host, port, tenantsMax } = this.config.metrics;
     const threads = () => [
       { thread: 'main', block: this.block },
       ...this.threads.map(({ name, block }) => ({ thread: name, block })),
     ];
-    const { cluster, groups } = this.control;
+    const { cluster, groups, usage, records } = this.control;
     const { listenerMetrics } = await import('./metrics/listeners.js');
     const more = listenerMetrics(this.listeners, this.config);
     if (cluster !== undefined) more.push(...cluster.metrics, ...kvMetrics(...groups.all));
     more.push(...bridgeMetrics(this.control));
+    more.push(...tenantMetrics(usage.exchange, records, tenantsMax));
     return openMetricsServer({ host, port, threads, status: () => this.status(), more });
   }
 

@@ -5,7 +5,16 @@
  */
 import type { Env, Log } from '../base/env.js';
 import { LimitedLog } from '../base/limited-log.js';
-import type { AuthDecision, Authenticator, Authorizer, Hooks, Observer } from './plugin.js';
+import type {
+  AuthDecision,
+  Authenticator,
+  Authorizer,
+  Balancer,
+  Hooks,
+  Observer,
+  Redirection,
+  TenantProvider,
+} from './plugin.js';
 
 /** The longest string or binary data in an MQTT packet. */
 const FIELD_BYTES_MAX = 65_535;
@@ -27,18 +36,21 @@ export const OBSERVER_EVENTS = [
   'subscribed',
   'unsubscribed',
   'published',
+  'dropped',
 ] as const;
 
 type Report = (hook: string, thrown: unknown) => void;
 
-/** Returns hooks that keep to their types. Only `authenticate` and `continue` can still throw, and only an Error. */
+/** Returns hooks that keep to their types. Only `authenticate`, `continue` and `settingsOf` can still throw, and only an Error. */
 export function guardHooks(hooks: Hooks, env: Pick<Env, 'clock' | 'log'>): Omit<Hooks, 'close'> {
-  const { authenticator, authorizer, observer } = hooks;
+  const { authenticator, authorizer, observer, tenants, balancer } = hooks;
   const report = reporter(env);
   return {
     ...(authenticator && { authenticator: guardAuthenticator(authenticator, report) }),
     ...(authorizer && { authorizer: guardAuthorizer(authorizer, report) }),
     ...(observer && { observer: guardObserver(observer, report) }),
+    ...(tenants && { tenants: guardTenants(tenants, report) }),
+    ...(balancer && { balancer: guardBalancer(balancer, report) }),
   };
 }
 
@@ -231,6 +243,52 @@ function guardObserver(inner: Observer, report: Report): Observer {
     };
   }
   return guarded;
+}
+
+// -- tenants and balancer ----------------------------------------------------------------------------------------
+
+/** The answer is copied as plain data. Its keys and values are checked where the settings are defined. */
+function guardTenants(inner: TenantProvider, report: Report): TenantProvider {
+  const version = versionReader('tenants.version', inner, report);
+  return {
+    get version() {
+      return version();
+    },
+    settingsOf(tenant) {
+      try {
+        const answer: unknown = inner.settingsOf(tenant);
+        if (!isGiven(answer)) return undefined;
+        if (!isObject(answer) || isThenable(answer)) throw wrongType(answer, 'an object or undefined');
+        return JSON.parse(JSON.stringify(answer, (_, value) => (Number.isNaN(value) ? 'NaN' : value)));
+      } catch (thrown) {
+        throw errorOf(thrown);
+      }
+    },
+  };
+}
+
+function guardBalancer(inner: Balancer, report: Report): Balancer {
+  const version = versionReader('balancer.version', inner, report);
+  return {
+    get version() {
+      return version();
+    },
+    redirect(identity) {
+      try {
+        return redirectionOf(inner.redirect(identity));
+      } catch (thrown) {
+        report('redirect', thrown);
+        return undefined;
+      }
+    },
+  };
+}
+
+function redirectionOf(answer: unknown): Redirection | undefined {
+  if (!isGiven(answer)) return undefined;
+  if (!isObject(answer) || isThenable(answer)) throw wrongType(answer, '{ serverReference } or undefined');
+  const serverReference = textOf('serverReference', answer.serverReference);
+  return { serverReference, isPermanent: answer.isPermanent === true };
 }
 
 // -- values ------------------------------------------------------------------------------------------------------

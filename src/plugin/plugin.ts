@@ -5,6 +5,8 @@
  * | --- | --- | --- | --- |
  * | `Authenticator` | who is this client, and to which tenant does it belong? | {@link acceptAll} | password file, SCRAM-SHA-256 |
  * | `Authorizer` | may this client publish or subscribe there? | {@link permitAll} | ACL file |
+ * | `TenantProvider` | which limits, features and quotas does this tenant have? | those of the node | settings stored in the cluster |
+ * | `Balancer` | should another server have this client? | no | |
  * | `Observer` | none: it is notified of what clients do | none | |
  *
  * The chains `auth.login` and `auth.rights` (`chain/login-chain.ts`, `chain/rights-chain.ts`) are hooks that ask several
@@ -230,12 +232,68 @@ export interface Observer {
   /** Called when the session is open, just before CONNACK is sent. */
   connected?(identity: Identity): void;
   /** Called when the connection has ended, whichever side closed it. */
-  disconnected?(identity: Identity): void;
+  disconnected?(identity: Identity, reason: DisconnectReason): void;
   /** Called after SUBACK with the granted filters, including any `$share/group/` prefix. */
   subscribed?(identity: Identity, filters: readonly string[]): void;
   unsubscribed?(identity: Identity, filters: readonly string[]): void;
   /** Called for each accepted message. `payload` is valid during the call only. */
   published?(identity: Identity, topic: string, payload: Uint8Array, qos: number, retain: boolean): void;
+  /** Called for each message that the broker refuses from a client, or does not deliver to one. */
+  dropped?(drop: Drop): void;
+}
+
+export interface DisconnectReason {
+  /** `takeover` means that another connection took the client id. */
+  readonly by: 'client' | 'server' | 'network' | 'takeover';
+  /** The MQTT 5 reason code, whatever the client's version. It is undefined if there is none. */
+  readonly reasonCode: number | undefined;
+  readonly reason: string;
+}
+
+export interface Drop {
+  readonly tenant: string;
+  /** The receiver or, if the drop concerns no single receiver, the publisher. It is undefined for the broker itself. */
+  readonly clientId: string | undefined;
+  readonly topic: string;
+  /** The name that the event `dropped` has for the reason, such as `queue_full`, or `no_receiver`. */
+  readonly reason: string;
+  /** Consecutive messages to one topic may be reported together. */
+  readonly count: number;
+}
+
+/** A tenant's settings, with the keys that the API has for them (docs/tenants.md). */
+export interface TenantSettings {
+  readonly quotas?: Readonly<Record<string, number>>;
+  readonly limits?: Readonly<Record<string, number | string>>;
+  readonly features?: Readonly<Record<string, boolean>>;
+}
+
+/** Gives tenants their settings. A setting that is stored in the cluster takes precedence. */
+export interface TenantProvider {
+  /**
+   * Called for a tenant's first client on this thread, and again within two seconds after `version` has changed. It
+   * must answer alike on all threads and nodes. While it throws or its answer is invalid, the tenant's new clients are
+   * refused.
+   */
+  settingsOf(tenant: string): TenantSettings | undefined;
+  readonly version?: number;
+}
+
+export interface Redirection {
+  /** `host:port`, or several separated by spaces. Only MQTT 5 clients learn it. */
+  readonly serverReference: string;
+  /** True sends "server moved" (0x9D) instead of "use another server" (0x9C). */
+  readonly isPermanent?: boolean;
+}
+
+/** Sends clients to other servers. */
+export interface Balancer {
+  /**
+   * Called after each login, and for every connected client within two seconds after `version` has changed. The client
+   * stays if the hook returns undefined or fails.
+   */
+  redirect(identity: Identity): Redirection | undefined;
+  readonly version?: number;
 }
 
 /** The object that a plugin module exports as `hooks`. Every member is optional. */
@@ -243,6 +301,8 @@ export interface Hooks {
   readonly authenticator?: Authenticator;
   readonly authorizer?: Authorizer;
   readonly observer?: Observer;
+  readonly tenants?: TenantProvider;
+  readonly balancer?: Balancer;
   /** Called once when the thread stops. */
   close?(): void | Promise<void>;
 }

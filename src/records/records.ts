@@ -8,6 +8,7 @@
  * | replication.ts | keeps the copy equal to the cluster's map |
  * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
  * | access.ts | the kinds `user` and `rules`, for logins and rights |
+ * | tenants.ts | the kind `tenant`: a tenant's state and settings |
  * | io/journal.ts | the file in the data directory that holds the copy |
  *
  * A record is a JSON value with a kind and an id. In a cluster, the map (kv/map) is the authority, and has the record
@@ -28,6 +29,8 @@ export const RECORD_PREFIX = '$records/';
 
 /** Every node and every mqtt thread keeps the records in memory, so their number is limited. */
 export const RECORDS_MAX = 200_000;
+/** The limit on the size of all records, with their keys. */
+export const RECORDS_BYTES_MAX = 128 * 2 ** 20;
 
 export interface RecordKind<Value> {
   /** The name consists of lower-case letters. */
@@ -80,6 +83,11 @@ export function readRecord<Value>(kind: RecordKind<Value>, text: string | undefi
   }
 }
 
+/** Returns the size of a record as the limits count it, which is 0 for an absent one. */
+export function bytesOf(key: string, text: string | undefined): number {
+  return text === undefined ? 0 : Buffer.byteLength(key) + Buffer.byteLength(text);
+}
+
 export class Records {
   /** Receives every change of the copy. */
   onChange: (change: RecordChange) => void = () => undefined;
@@ -90,12 +98,14 @@ export class Records {
   private readonly log: Log;
   private lastCommit: Promise<unknown> = Promise.resolve();
   private hasSaveFailed = false;
+  private bytes = 0;
 
   /** Without a journal, the copy is kept in memory only. */
   constructor(journal: Journal | undefined, log: Log) {
     this.journal = journal;
     this.log = log;
     this.copy = new Map(journal?.initial);
+    for (const [key, { text }] of this.copy) this.bytes += bytesOf(key, text);
   }
 
   /** All records of all kinds, by key. */
@@ -148,6 +158,12 @@ export class Records {
         throw new RecordsError('invalid', `a record has ${MAP_VALUE_BYTES_MAX} bytes at most`);
       if (text === undefined && this.copy.size >= RECORDS_MAX)
         throw new RecordsError('full', `there are ${RECORDS_MAX} records already: delete some first`);
+      const growth = bytesOf(key, next) - bytesOf(key, text);
+      if (growth > 0 && this.bytes + growth > RECORDS_BYTES_MAX)
+        throw new RecordsError(
+          'full',
+          `all records together have ${RECORDS_BYTES_MAX / 2 ** 20} MiB at most: delete some first`,
+        );
       return next;
     });
   }
@@ -190,6 +206,7 @@ export class Records {
   }
 
   private apply(key: string, record: StoredRecord | undefined): void {
+    this.bytes += bytesOf(key, record?.text) - bytesOf(key, this.copy.get(key)?.text);
     if (record === undefined) this.copy.delete(key);
     else this.copy.set(key, record);
     this.onChange([key, record?.text]);

@@ -35,6 +35,7 @@ import {
 } from '../kv/kv.js';
 import { ONCE_VERSION, SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
 import { Scan } from './scan.js';
+import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
 /**
@@ -103,6 +104,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly wills: WillDedup;
   messages = 0;
   bytes = 0;
+  readonly tenants = new TenantTotals();
   private countsDirty = false;
   private boundary = wholeService(SERVICE.RETAINED);
   private version = 0;
@@ -165,7 +167,7 @@ export class RetainCoprocessor implements Coprocessor {
       const due = this.dueOf(previous);
       this.remove(key, writer);
       if (due >= 0) this.remove(this.dueKey(tenant, due, message.topic), writer);
-      this.count(-1, -previousBytes);
+      this.countTopic(tenant, key, -1, -previousBytes);
       return STATUS.OK;
     }
     const newBytes = key.length + (messageEnd - messageAt);
@@ -180,7 +182,7 @@ export class RetainCoprocessor implements Coprocessor {
     if (previousDue >= 0 && previousDue !== due)
       this.remove(this.dueKey(tenant, previousDue, message.topic), writer);
     if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
-    this.count(previous === undefined ? 1 : 0, newBytes - previousBytes);
+    this.countTopic(tenant, key, previous === undefined ? 1 : 0, newBytes - previousBytes);
     return STATUS.OK;
   }
 
@@ -224,7 +226,7 @@ export class RetainCoprocessor implements Coprocessor {
     const due = this.dueOf(value);
     if (due < 0 || compareKeys(this.dueKey(tenant, due, topic), kept) !== 0) return;
     this.remove(key, writer);
-    this.count(-1, -bytes);
+    this.countTopic(tenant, key, -1, -bytes);
   }
 
   /**
@@ -249,7 +251,7 @@ export class RetainCoprocessor implements Coprocessor {
       const due = dueOf(message);
       keys.push(copyOf(key));
       if (due >= 0) keys.push(copyOf(this.dueKey(tenant, due, message.topic)));
-      this.count(-1, -(key.length + value.length));
+      this.countTopic(tenant, key, -1, -(key.length + value.length));
       return --left > 0;
     });
     for (const key of keys) this.remove(key, writer);
@@ -267,6 +269,11 @@ export class RetainCoprocessor implements Coprocessor {
 
   private dueKey(tenant: string, dueMs: number, topic: Uint8Array): Uint8Array {
     return dueKey(this.due, tenant, dueMs, topic).view();
+  }
+
+  private countTopic(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
+    this.count(messages, bytes);
+    this.tenants.change(tenant, key, messages, bytes);
   }
 
   private count(messages: number, bytes: number): void {
@@ -290,6 +297,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.bytes = bytes;
     this.boundary = boundary;
     this.sample.reset(boundary);
+    this.tenants.reset(boundary);
     this.importProgress.reset();
     this.placements.reset(reader);
   }

@@ -5,7 +5,7 @@ import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { type Placement, writePlacement } from '../contract/placement.js';
-import { readLookup } from '../contract/retain.js';
+import { type RetainQuota, readLookup, readRetainQuotas, writeExceededQuota } from '../contract/retain.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import { STEP_END, stepsInAll, writeStep } from '../kv/coprocessor/import-progress.js';
 import {
@@ -175,13 +175,41 @@ export class RetainService implements RangeProposerOwner {
   private set(peer: number, callId: number, body: ByteReader): void {
     const { proposer, message } = this;
     const at = body.position;
-    body.text();
+    const tenant = body.text();
+    const messageAt = body.position;
     if (isSys(readMessage(body, message).topic)) this.setSys(peer, callId, body, at);
     else if (proposer.isFull) this.reply(peer, callId, STATUS.NO_QUORUM);
     else {
+      const quota = this.exceededQuota(tenant, body.position - messageAt, body);
+      if (quota !== undefined) return this.reply(peer, callId, STATUS.LIMIT, quota);
       this.beginSet(proposer.begin(peer, callId)).raw(body.bytes, at, body.end);
       proposer.end();
     }
+  }
+
+  /**
+   * Returns the tenant's quota that `this.message` would exceed. The local replicas decide, so the messages that are
+   * proposed and not applied yet do not count.
+   */
+  private exceededQuota(tenant: string, messageBytes: number, rest: ByteReader): RetainQuota | undefined {
+    const quotas = readRetainQuotas(rest);
+    const { topic, payload } = this.message;
+    if (quotas === undefined || payload.length === 0) return undefined;
+    const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, topic).view();
+    const previous = this.options.engine.get(key);
+    const growth = previous === undefined ? key.length + messageBytes : messageBytes - previous.length;
+    let [messages, bytes] = [0, 0];
+    for (const { tenants } of this.proposer.coprocessors) {
+      messages += tenants.byTenant.get(tenant)?.messages ?? 0;
+      bytes += tenants.byTenant.get(tenant)?.bytes ?? 0;
+    }
+    if (previous === undefined && messages >= quotas.retainedMessagesMax) return 'retainedMessages';
+    return growth > 0 && bytes + growth > quotas.retainedBytesMax ? 'retainedBytes' : undefined;
+  }
+
+  /** Continues to count the messages of each tenant in ranges that have just opened. */
+  countTenants(): void {
+    for (const { tenants } of this.proposer.coprocessors) tenants.step(this.options.engine);
   }
 
   route(rangeRequest: RangeRequest): void {
@@ -263,10 +291,11 @@ export class RetainService implements RangeProposerOwner {
     this.refused.push({ peer, callId, dueMs: this.options.clock.monotonicMs() + waitMs });
   }
 
-  private reply(peer: number, callId: number, status: number): void {
+  private reply(peer: number, callId: number, status: number, quota?: RetainQuota): void {
     if (callId === 0) return;
-    const { bytes, length } = this.frame.reset().u8(OP.REPLY).u32(callId).u8(status);
-    this.options.send(peer, bytes, 0, length);
+    const frame = this.frame.reset().u8(OP.REPLY).u32(callId).u8(status);
+    if (quota !== undefined) writeExceededQuota(frame, quota);
+    this.options.send(peer, frame.bytes, 0, frame.length);
   }
 
   /** Proposes an import step for a retained message, which never replaces a newer message. */

@@ -1,4 +1,5 @@
 import type { ByteWriter } from '../base/bytes.js';
+import { EVERY_TOPIC } from '../contract/retain.js';
 import { copyOf, tenantKey } from '../kv/keys.js';
 
 /**
@@ -27,6 +28,7 @@ const SLASH = 0x2f;
 const PLUS = 0x2b;
 const POUND = 0x23;
 const DOLLAR = 0x24;
+const EVERY_TOPIC_BYTES = Buffer.from(EVERY_TOPIC);
 
 /**
  * Matches a filter against topic keys in key order. For each key it reports whether the key matches, and the lowest key
@@ -43,7 +45,11 @@ export class FilterWalk {
   seek: Uint8Array = new Uint8Array(256);
   seekLength = 0;
 
-  constructor(filter: Uint8Array) {
+  private readonly matchesDollar: boolean;
+
+  constructor(given: Uint8Array) {
+    this.matchesDollar = Buffer.compare(given, EVERY_TOPIC_BYTES) === 0;
+    const filter = this.matchesDollar ? Uint8Array.of(POUND) : given;
     let at = 0;
     for (let i = 0; i <= filter.length; i++) {
       if (i < filter.length && filter[i] !== SLASH) continue;
@@ -70,7 +76,7 @@ export class FilterWalk {
    * can match.
    */
   matches(key: Uint8Array, at: number, end: number): boolean {
-    if (key[at] === DOLLAR && end > at && this.kinds[0] !== LITERAL) {
+    if (key[at] === DOLLAR && end > at && this.kinds[0] !== LITERAL && !this.matchesDollar) {
       // Skip all topics whose first level begins with $ [MQTT-4.7.2-1].
       this.seek[0] = DOLLAR + 1;
       this.seekLength = 1;

@@ -127,7 +127,10 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     await connect(brokerOf(), { version: 5, clientId: KNOWN, clean: false, expiry: 600 });
     const kept = all.filter(({ route }) => !skipped.includes(nameOf(route)));
     for (let round = 0; round < cases(1); round++)
-      for (const { route, operation } of random.sample(kept, kept.length))
-        await send(api, route, odd.request(operation));
+      for (const { route, operation } of random.sample(kept, kept.length)) {
+        const [line, body] = odd.request(operation);
+        // Later tests need the default tenant, so it is neither limited nor deleted.
+        await send(api, route, [line.replace('/tenants/default', '/tenants/other'), body]);
+      }
   });
 }

@@ -6,6 +6,7 @@
  *
  * Mesh: main 0, mqtt shards 1…n, match n + 1, store n + 2, as in a node.
  */
+
 import { expect } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { ShoalError } from '../../src/base/errors.js';
@@ -33,12 +34,15 @@ import {
   type Authenticator,
   type Authorizer,
   acceptAll,
+  type Hooks,
   type Observer,
   permitAll,
 } from '../../src/plugin/plugin.js';
 import { RoutesService } from '../../src/routes/service.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 import { StoreRanges } from '../../src/store/store.js';
+import { StoredUsage } from '../../src/store/stored-usage.js';
+import { UsageExchange } from '../../src/tenants/exchange.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { InlineMesh } from '../shard/inline-mesh.js';
 import { FakePeer } from './fake-peer.js';
@@ -66,6 +70,7 @@ export interface BrokerOptions {
   readonly authenticator?: Authenticator;
   readonly authorizer?: Authorizer;
   readonly observer?: Observer;
+  readonly tenantHooks?: Pick<Hooks, 'tenants' | 'balancer'>;
   /** Frames that a turn handles; 1 makes each delivery a step of its own. */
   readonly pollFramesMax?: number;
   readonly ringBytes?: number;
@@ -129,6 +134,11 @@ export class Broker {
   hasDiskSpace = true;
   wallMs = 1_700_000_000_000;
   monotonicMs = 1000;
+  readonly usage = new UsageExchange({
+    toThread: (shard, rows) => this.shards[Number(shard)].tenants.setOthers(rows),
+    toNode: () => true,
+  });
+  private readonly storedUsage = new StoredUsage(report => this.usage.fromThread('store', report, false));
   private readonly count: number;
   private readonly admission: SharedArrayBuffer;
   /** Records which clients have a stored session. A single node does not ask the store about the others. */
@@ -228,6 +238,10 @@ export class Broker {
       authenticator: this.options.authenticator ?? acceptAll,
       authorizer: this.options.authorizer ?? permitAll,
       observer: this.options.observer ?? null,
+      tenants: {
+        ...this.options.tenantHooks,
+        report: report => this.usage.fromThread(`${shard}`, report, true),
+      },
       takeConnect: new Admission(
         this.admission,
         shard,
@@ -392,6 +406,8 @@ export class Broker {
       for (const shard of this.shards) shard.tick();
       this.store.raft.tick();
       this.store.tick();
+      this.storedUsage.tick(this.store);
+      this.usage.flush();
       if (i % 10 === 9 || i === steps - 1) {
         this.routesService.tick();
         this.store.second();

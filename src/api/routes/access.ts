@@ -13,7 +13,7 @@ import {
   userFault,
   userId,
 } from '../../records/access.js';
-import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
+import { bytesOf, prefixOf, type RecordKind, type Records } from '../../records/records.js';
 import { type ApiRequest, NO_CONTENT, type Route, route } from '../api.js';
 
 /**
@@ -229,7 +229,7 @@ function overLimit(
   for (const [key, { text }] of stored) {
     if (!key.startsWith(prefix) || key === prefixOf(kind) + id) continue;
     count++;
-    length += text.length;
+    length += bytesOf(key, text);
   }
   if (count < TENANT_RECORDS_MAX && length < TENANT_MEBIBYTES_MAX * 2 ** 20) return undefined;
   const limit = `${TENANT_RECORDS_MAX} of these or ${TENANT_MEBIBYTES_MAX} MiB`;

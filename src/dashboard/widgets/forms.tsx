@@ -58,6 +58,7 @@ interface InputProps extends FieldProps {
   readonly type?: 'password' | 'number';
   readonly placeholder?: string;
   readonly required?: boolean;
+  readonly autocomplete?: 'new-password';
 }
 
 export function Input({ label, value, type, ...input }: InputProps): VNode {
@@ -92,6 +93,15 @@ export function Select({ label, name, value, options }: FieldProps & { readonly 
           </option>
         ))}
       </select>
+    </label>
+  );
+}
+
+export function TextArea({ label, value, ...area }: FieldProps & { readonly placeholder: string }): VNode {
+  return (
+    <label class="field grow">
+      <span>{label}</span>
+      <textarea {...area} key={value} defaultValue={value ?? ''} rows={5} spellcheck={false} required />
     </label>
   );
 }

@@ -161,6 +161,7 @@ export class SessionLifecycle {
       nextSeq,
       sentSeq,
       owed,
+      hasQueueLimits: session.queueLimits !== undefined,
     };
     writeAttached(output.u8(STATUS.OK), attached);
     output.u53(session.instance).u53(session.lastAttachment);

@@ -1,7 +1,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
-import { INSERT_RESULT } from '../../contract/inbox.js';
+import { INSERT_RESULT, type QueueLimits } from '../../contract/inbox.js';
 import {
   type Addressee,
   type InsertReader,
@@ -17,11 +17,7 @@ import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
-export interface InboxLimits {
-  readonly queueMessagesMax: number;
-  readonly queueBytesMax: number;
-  readonly queueDropPolicy: 'newest' | 'oldest';
-}
+export type InboxLimits = QueueLimits;
 
 /** Receives each message that is queued for an attached session. The bytes are valid only during the call. */
 export type QueuedSink = (
@@ -88,7 +84,7 @@ export class Queue {
   /** Appends the value in `sessions.value`. It bypasses the journal unless the offset of its Message is given. */
   private appendValue(session: Session, writer: KvWriter, messageAt?: number): number {
     const { value, journal } = this.sessions;
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = this.limits;
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session.queueLimits ?? this.limits;
     const bytes = value.length;
     let result: number = INSERT_RESULT.QUEUED;
     while (session.queueMessages >= queueMessagesMax || session.queueBytes + bytes > queueBytesMax) {

@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
 import type { Tail } from './tail.js';
 
 /** The record of a persistent session in its range. All times are milliseconds since 1970. */
@@ -40,6 +41,8 @@ export class Session {
   sentSeq = 0;
   queueMessages = 0;
   queueBytes = 0;
+  /** The limits that the session's tenant has set in place of those of the node. */
+  queueLimits: QueueLimits | undefined;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
   source = 0;
   /** Caches the session's tail. Only the journal uses it. */
@@ -93,6 +96,7 @@ export class Session {
     this.queueMessages = reader.u32();
     this.queueBytes = reader.u53();
     if ((flags & IS_IMPORTED) !== 0) this.source = reader.u53();
+    this.queueLimits = (flags & HAS_QUEUE_LIMITS) === 0 ? undefined : readQueueLimits(reader);
     return this;
   }
 
@@ -101,7 +105,8 @@ export class Session {
       (this.isNew ? IS_NEW : 0) |
         (this.hasWill ? HAS_WILL : 0) |
         (this.isWillDeferred ? WILL_DEFERRED : 0) |
-        (this.source === 0 ? 0 : IS_IMPORTED),
+        (this.source === 0 ? 0 : IS_IMPORTED) |
+        (this.queueLimits === undefined ? 0 : HAS_QUEUE_LIMITS),
     );
     writer.u53(this.instance).u53(this.attachment);
     if (this.isAttached) writer.u53(this.store).u53(this.storeIncarnation).u32(this.claim);
@@ -109,6 +114,7 @@ export class Session {
     writer.u53(this.detachedAtMs).u53(this.willDueMs).u53(this.nextSeq).u53(this.sentSeq);
     writer.u32(this.queueMessages).u53(this.queueBytes);
     if (this.source !== 0) writer.u53(this.source);
+    if (this.queueLimits !== undefined) writeQueueLimits(writer, this.queueLimits);
   }
 }
 
@@ -117,3 +123,4 @@ const IS_NEW = 1;
 const HAS_WILL = 2;
 const WILL_DEFERRED = 4;
 const IS_IMPORTED = 8;
+const HAS_QUEUE_LIMITS = 128;

@@ -53,6 +53,8 @@ export const RECORDS_VERSION = 2;
 export const RANGE_VERSION = 7;
 /** From this range version on, a store without a replica uses a range of sessions through its leader. */
 export const GATEWAY_VERSION = 7;
+/** From this range version on, a session can have queue limits of its own. */
+export const QUEUE_LIMITS_VERSION = 7;
 export const COPIES_VERSION = 7;
 /** From this range version on, a QoS 2 message for several ranges has a number (inbox/service/delivery.ts). */
 export const NUMBERED_VERSION = 7;

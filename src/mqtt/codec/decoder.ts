@@ -68,7 +68,8 @@ export class Decoder {
   version: ProtocolVersion | 0 = 0;
   /** Length of the packet that the sink is being told of, fixed header included; for counting. */
   packetBytes = 0;
-  private readonly limits: DecoderLimits;
+  /** The limits may be replaced between two packets. */
+  limits: DecoderLimits;
   private publish: PublishView | null = null;
   /** The beginning of a packet whose end has not arrived. */
   private partial: Buffer | null = null;

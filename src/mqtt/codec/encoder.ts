@@ -4,6 +4,7 @@ import {
   connackReturnCode,
   PINGRESP,
   type ProtocolVersion,
+  PUBACK,
   PUBREL,
   REASON,
   SUBACK,
@@ -188,6 +189,22 @@ function acknowledgeFilters(
   return bytes;
 }
 
+/** Encodes a PUBACK or PUBREC of MQTT 5 with a Reason String, which is omitted if it does not fit. */
+export function encodeExplainedAck(
+  type: number,
+  packetId: number,
+  explanation: { readonly reasonCode: number; readonly reasonString: string },
+  bytesMax: number,
+): Buffer | null {
+  const cmd = type === PUBACK ? 'puback' : 'pubrec';
+  return generateWithin(
+    { cmd, messageId: packetId, reasonCode: explanation.reasonCode },
+    {},
+    explanation,
+    bytesMax,
+  );
+}
+
 /** Property identifier (MQTT 5, 2.2.2.2). */
 const REASON_STRING = 0x1f;
 
@@ -235,6 +252,7 @@ interface Explanation {
 
 type Generated =
   | { cmd: 'connack'; reasonCode: number; sessionPresent: boolean }
+  | { cmd: 'puback' | 'pubrec'; messageId: number; reasonCode: number }
   | { cmd: 'disconnect'; reasonCode: number }
   | { cmd: 'auth'; reasonCode: number };
 

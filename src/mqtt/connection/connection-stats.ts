@@ -1,3 +1,5 @@
+import type { Throttle } from '../tenants/throttle.js';
+
 /**
  * The figures of one connection that operators can see. `Connection` inherits them, so that counting a message touches
  * no further object.
@@ -18,6 +20,13 @@ export class ConnectionStats {
   receivedQos1 = 0;
   receivedQos2 = 0;
   receivedDropped = 0;
+  /** The part of the traffic that the tenant's usage includes already. */
+  meteredMessagesIn = 0;
+  meteredBytesIn = 0;
+  meteredMessagesOut = 0;
+  meteredBytesOut = 0;
+  /** Null unless the client or its tenant has a rate limit. */
+  throttle: Throttle | null = null;
   connectedAtMs = 0;
   /** The time at which the kernel last stopped taking output. */
   blockedAtMs = 0;
@@ -27,6 +36,7 @@ export class ConnectionStats {
 
   countMessagesSent(qos: number, count: number, bytes: number): void {
     this.sentBytes += bytes;
+    if (this.throttle !== null) this.throttle.sent(count, bytes);
     if (qos === 0) this.sentQos0 += count;
     else if (qos === 1) this.sentQos1 += count;
     else this.sentQos2 += count;

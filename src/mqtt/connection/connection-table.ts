@@ -58,7 +58,7 @@ export class ConnectionTable {
   /** Checks the time-outs and permissions of the connections whose id modulo `TICKS_PER_ROUND` is `part`. */
   sweep(part: number, nowMs: number): void {
     const { list } = this;
-    const { limits, bans } = this.shard;
+    const { limits, bans, tenants } = this.shard;
     const checksBans = bans.takeSweep();
     // The loop runs backwards, because closing a connection moves the last one into its position.
     for (let i = list.length - 1; i >= 0; i--) {
@@ -67,7 +67,7 @@ export class ConnectionTable {
       if (checksBans && bans.closeIfBanned(connection)) continue;
       const silentMs = nowMs - connection.lastReceivedMs;
       const { session } = connection;
-      if (session !== null && closeIfExpired(session)) continue;
+      if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) continue;
       const { versions } = connection.access;
       if (session !== null && session.authVersions !== versions) recheck(session, versions);
       if (session === null) {

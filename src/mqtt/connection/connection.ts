@@ -8,6 +8,7 @@ import {
   VIOLATION,
   VIOLATIONS,
 } from '../../base/metrics.js';
+import type { DisconnectReason } from '../../plugin/plugin.js';
 import { continueAuthentication } from '../auth/authentication.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { reauthenticate } from '../auth/reauthentication.js';
@@ -41,6 +42,8 @@ import { receiveAck, resumeSending } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import { Subscribing, Unsubscribing } from '../session/subscribe.js';
 import type { Shard } from '../shard.js';
+import type { TenantAccount } from '../tenants/account.js';
+import type { Policy } from '../tenants/policy.js';
 import type { ClientName } from './client-log.js';
 import { ConnectionStats } from './connection-stats.js';
 import type { Extent } from './outbox.js';
@@ -49,11 +52,25 @@ import type { Receiver } from './sender.js';
 import type { CloseCause, Gatherer, Peer, PeerHandler } from './transport.js';
 
 /** The reasons for which reading from a client is paused. Reading resumes when no bit is set. */
-const PAUSE = { PUBLISHING: 1, RING: 2, CONNECTING: 4, CONTROL: 8, OUTPUT: 16, DECIDING: 32 } as const;
+const PAUSE = {
+  PUBLISHING: 1,
+  RING: 2,
+  CONNECTING: 4,
+  CONTROL: 8,
+  OUTPUT: 16,
+  DECIDING: 32,
+  RATE: 64,
+} as const;
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
 const CONTROLS_MAX = 64;
 /** Deliveries stop at connectionBufferBytesMax; answers to the client's own packets may add as much again. */
 const BUFFERS_MAX = 2;
+
+const UNEXPLAINED: DisconnectReason = Object.freeze({
+  by: 'server',
+  reasonCode: undefined,
+  reason: 'the server closed the connection',
+});
 
 /**
  * One client's connection: input passes through the decoder, and output through the outbox. It enforces the order of
@@ -72,6 +89,12 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   aliases: Map<string, number> | null = null;
   aliasMax = 0;
   wantsProblems = true;
+  /** The settings in force: those of the node until the login, and then those of the tenant. */
+  policy: Policy;
+  /** Null until the tenant's quota of connections has admitted the client. */
+  account: TenantAccount | null = null;
+  /** The reason why the connection ends, for the observer. */
+  ending: DisconnectReason = UNEXPLAINED;
   session: Session | null = null;
   connect: Connect | null = null;
   /** The connection's position in the list of the `ConnectionTable`. */
@@ -97,8 +120,14 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.access = access;
     this.peer = this.remote = peer;
     this.id = id;
+    this.policy = shard.tenants.nodePolicy;
     this.decoder = new Decoder(shard.limits);
     this.lastReceivedMs = shard.monotonicMs();
+  }
+
+  setPolicy(policy: Policy): void {
+    this.policy = policy;
+    this.decoder.limits = policy.limits;
   }
 
   // -- bytes in ----------------------------------------------------------------------------------------------
@@ -108,6 +137,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     const { session, connect } = this;
     if (session !== null) return { clientId: session.clientId, user: session.identity.user };
     return connect?.client ?? { clientId: undefined, user: undefined };
+  }
+
+  /** The bytes of input that have been handled. While reading is paused, more may have been received. */
+  get decodedBytes(): number {
+    return this.receivedBytes - this.decoder.bufferedBytes;
   }
 
   get memory(): ReceiveMemory {
@@ -133,7 +167,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   private afterInput(): void {
     const { shard } = this;
     if (shard.congested) shard.pauseForBackpressure(this);
-    if (this.waitingBytes >= BUFFERS_MAX * shard.limits.connectionBufferBytesMax) {
+    if (this.waitingBytes >= BUFFERS_MAX * this.policy.limits.connectionBufferBytesMax) {
       this.starved = true;
       this.pause(PAUSE.OUTPUT);
     }
@@ -145,6 +179,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.countMessagesReceived(view.qos, 1);
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
+    if (this.throttle !== null) this.throttle.received(1, this.decoder.packetBytes);
     if (this.access.hasAsyncAcl) decidePublish(this.session, view);
     else receivePublish(this.session, view, true);
   }
@@ -252,6 +287,15 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.resume(PAUSE.DECIDING);
   }
 
+  /** Pauses reading because the client or its tenant is over a rate. */
+  pauseForRate(): void {
+    this.pause(PAUSE.RATE);
+  }
+
+  resumeAfterRate(): void {
+    this.resume(PAUSE.RATE);
+  }
+
   /** Pauses reading because a ring or link is full. Returns false if it is already paused for that, or closed. */
   pauseForBackpressure(): boolean {
     if (this.peer === null || (this.pauseReasons & PAUSE.RING) !== 0) return false;
@@ -288,9 +332,13 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   // -- bytes out ---------------------------------------------------------------------------------------------
 
-  /** True if the connection is closed or its buffered output has reached the limit. */
+  /** True if the connection is closed, its buffered output has reached the limit, or its tenant is over a rate. */
   get isFull(): boolean {
-    return this.peer === null || this.waitingBytes >= this.shard.limits.connectionBufferBytesMax;
+    return (
+      this.peer === null ||
+      this.waitingBytes >= this.policy.limits.connectionBufferBytesMax ||
+      this.throttle?.holdsOutput === true
+    );
   }
 
   /**
@@ -298,10 +346,13 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
    * all of it.
    */
   sendBurst(burst: Publication, ids: readonly number[] | null): boolean {
-    const { limits, sender } = this.shard;
+    const { sender } = this.shard;
+    const { limits } = this.policy;
     const hasCapacity =
       this.peer !== null &&
       this.waitingBytes + burst.passEnd - burst.passStart <= limits.connectionBufferBytesMax;
+    // The rates of a QoS 1 burst were checked before it got its packet ids.
+    if (this.throttle !== null && burst.qos === 0 && !this.throttle.allowsBurst(burst)) return false;
     return hasCapacity && sender.passThrough(burst, this, this.version === 5, 0, ids);
   }
 
@@ -309,7 +360,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   acceptsBurst({ passIsV5 }: Publication, bytes: number): boolean {
     const capacity = Math.min(
       this.packetBytesMax,
-      this.shard.limits.connectionBufferBytesMax - this.waitingBytes,
+      this.policy.limits.connectionBufferBytesMax - this.waitingBytes,
     );
     return (
       this.peer !== null && bytes <= capacity && passIsV5 === (this.version === 5) && this.aliases === null
@@ -434,6 +485,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.shard.endTurn();
   }
 
+  /** Refers the client to another server, through no fault of its own. */
+  redirect(reasonCode: number, why: string, otherServer: string): void {
+    this.disconnect(reasonCode, why, 'defer-will', ENDED_BY.SERVER, otherServer);
+  }
+
   /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */
   onConnectTimeout(): void {
     this.shard.counters.values[VIOLATIONS + VIOLATION.CONNECT_TIMEOUT]! += 1;
@@ -467,11 +523,12 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.session = null;
     this.connect = null;
     this.shard.connections.remove(this);
+    this.shard.tenants.release(this);
     if (session !== null) {
       // A persistent session's pending SUBSCRIBE packets must reach the inbox before the detach.
       if (session.inboxConsumer !== null) session.beginSteps();
       endSession(session, willPolicy);
-      this.shard.observer?.disconnected?.(session.identity);
+      this.shard.observer?.disconnected?.(session.identity, this.ending);
     } else connect?.abandon();
   }
 }

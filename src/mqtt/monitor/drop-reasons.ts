@@ -12,6 +12,8 @@ export const DROP_TEXTS = {
   topic_limit: 'the topic is longer or deeper than limits.topic* allows',
   payload_format: 'the payload is declared as UTF-8, and is not',
   retain_limit: 'the message is not retained, because a limit of retained messages is reached',
+  queue_quota: 'no stored session gets the message, because the tenant has reached quotas.queuedBytesMax',
+  rate_quota: 'the tenant is over quotas.messagesOutPerSecondMax or quotas.bytesOutPerSecondMax',
   store_unavailable: 'the store did not take the message: it has no quorum, its disk is full, or it restarts',
   link_congested: 'the link to another node is congested, so the subscribers there miss the message',
 } as const;

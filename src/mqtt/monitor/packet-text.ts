@@ -7,6 +7,8 @@ import {
   type ConnectPacket,
   type ControlPacket,
   type ProtocolVersion,
+  PUBACK,
+  PUBREC,
   REASON,
   SUBACK,
   type SubscriptionRequest,
@@ -116,6 +118,7 @@ export function sentText(type: number, bytes: Buffer, version: ProtocolVersion):
     const code = body[1]!;
     return listed(OLD_CONNACK_CODES[code] ?? reasonText(code), body[0] === 1 && 'session present');
   }
+  if (type === PUBACK || type === PUBREC) return ackText(body.readUInt16BE(0), body[2]!);
   if (type !== SUBACK && type !== UNSUBACK) return reasonText(body[0] ?? REASON.success);
   const codes = [...body.subarray(version === 5 ? endOfProperties(body, 2) : 2).subarray(0, CODES_SHOWN_MAX)];
   const results = codes.map(code =>

@@ -10,29 +10,24 @@ import { explainRefusals } from '../session/reason-string.js';
 import { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import type { Topic } from '../tenant.js';
-import { type ClientEventOptions, ClientEvents, type Ending } from './client-events.js';
+import { type ClientEventOptions, ClientEvents } from './client-events.js';
 import { DROP_TEXTS, type DropReason } from './drop-reasons.js';
 import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
 import type { Client, EventFields, Remote } from './trace.js';
 import { messageFields, Tracer } from './tracer.js';
 
-const UNEXPLAINED: Ending = {
-  by: 'server',
-  reasonCode: undefined,
-  reason: 'the server closed the connection',
-};
 const STRANGER: Client = { tenant: undefined, clientId: undefined };
 
 /**
  * Receives the packets, denials and drops of a shard, and passes them to its traces and its events. The shard and its
- * parts refer to it as `monitor` only while a trace runs or events are on. Otherwise that field is null.
+ * parts refer to it as `monitor` only while a trace runs, events are on or an observer wants the drops. Otherwise that
+ * field is null.
  */
 export class ShardMonitor {
   /** Null if no events are wanted. */
   readonly events: ClientEvents | null;
   private readonly shard: Shard;
   private readonly tracer: Tracer;
-  private readonly endings = new WeakMap<Connection, Ending>();
 
   constructor(shard: Shard, report: (batch: TraceBatch) => void, events?: ClientEventOptions) {
     this.shard = shard;
@@ -44,8 +39,9 @@ export class ShardMonitor {
   setTraces(traces: readonly ThreadTrace[]): void {
     const { shard } = this;
     this.tracer.set(traces);
+    const isWanted = traces.length > 0 || this.events !== null || shard.observer?.dropped !== undefined;
     for (const part of [shard, shard.router, shard.router.egress, shard.sender])
-      if (part !== null) part.monitor = traces.length > 0 || this.events !== null ? this : null;
+      if (part !== null) part.monitor = isWanted ? this : null;
   }
 
   tick(): void {
@@ -90,7 +86,7 @@ export class ShardMonitor {
   }
 
   refused(connection: Connection, reasonCode: number, reason: string): void {
-    this.ending(connection, { by: 'refusal', reasonCode: undefined, reason: 'the client was refused' });
+    connection.ending = { by: 'server', reasonCode: undefined, reason: 'the client was refused' };
     this.trace(connection, () => ({
       kind: 'denied',
       packet: 'CONNECT',
@@ -98,13 +94,8 @@ export class ShardMonitor {
     }));
   }
 
-  /** Notes the reason for the `closed` that follows. */
-  ending(connection: Connection, ending: Ending): void {
-    this.endings.set(connection, ending);
-  }
-
   closed(connection: Connection): void {
-    const ending = this.endings.get(connection) ?? UNEXPLAINED;
+    const { ending } = connection;
     const { reason, reasonCode } = ending;
     if (connection.session?.opened) this.events?.disconnected(connection.session, ending);
     this.trace(connection, () => ({
@@ -119,8 +110,8 @@ export class ShardMonitor {
 
   // -- Subscriptions -----------------------------------------------------------------------------------------
 
-  filterRefused({ identity, connection }: Session, topic: string, reasonCode: number): void {
-    const detail = explainRefusals([reasonCode])!;
+  filterRefused({ identity, connection }: Session, topic: string, reasonCode: number, why?: string): void {
+    const detail = why ?? explainRefusals([reasonCode])!;
     this.tracer.filterEvent(identity, connection.remote, {
       kind: 'denied',
       packet: 'SUBSCRIBE',
@@ -181,7 +172,7 @@ export class ShardMonitor {
     const kind = reason === 'not_authorized' ? 'denied' : 'dropped';
     const detail = topic?.isReserved ? 'the topic is reserved for the broker' : DROP_TEXTS[reason];
     this.tracer.event(identity, connection.remote, name, () => messageFields(kind, name, view, detail));
-    this.events?.dropped(identity, name, 1, reason);
+    this.reportDrop(identity, name, 1, reason);
   }
 
   /** Reports a drop that concerns no single receiver, under the name of the publisher. */
@@ -209,7 +200,14 @@ export class ShardMonitor {
     reason: DropReason,
   ): void {
     this.tracer.dropped(client, remote, message, DROP_TEXTS[reason]);
-    this.events?.dropped(client, message.topicBytes, message.count, reason);
+    this.reportDrop(client, message.topicBytes, message.count, reason);
+  }
+
+  private reportDrop(client: Client, topic: Buffer, count: number, reason: DropReason): void {
+    const { tenant, clientId } = client;
+    this.events?.dropped(client, topic, count, reason);
+    if (tenant !== undefined)
+      this.shard.observer?.dropped?.({ tenant, clientId, topic: topic.toString(), reason, count });
   }
 }
 

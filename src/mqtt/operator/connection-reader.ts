@@ -162,7 +162,9 @@ export class ConnectionReader {
 
   inspect(request: RequestOf<'inspect'>): Inspection {
     const { shard } = this;
-    const { packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy } = shard.limits;
+    const { packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy } = shard.tenants.policyOf(
+      request.tenant,
+    ).limits;
     const session = shard.sessions.get(request);
     const last = shard.disconnects.lastDisconnect(request);
     const identity = session?.identity ?? last?.identity;

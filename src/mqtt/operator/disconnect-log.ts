@@ -1,6 +1,6 @@
 import type { Disconnect } from '../../clients/clients.js';
 import type { ClientKey } from '../../clients/scan.js';
-import type { Identity } from '../../plugin/plugin.js';
+import type { DisconnectReason, Identity } from '../../plugin/plugin.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import type { Connection } from '../connection/connection.js';
 import type { CloseCause } from '../connection/transport.js';
@@ -29,8 +29,13 @@ export class DisconnectLog {
   private readonly refusals = new Latest(REFUSALS_MIN);
 
   /** Records the end of a connection, if it has a session. */
-  ended(connection: Connection, by: Disconnect['by'], reasonCode: number | undefined, reason: string): void {
-    connection.shard.monitor?.ending(connection, { by, reasonCode, reason });
+  ended(
+    connection: Connection,
+    by: DisconnectReason['by'],
+    reasonCode: number | undefined,
+    reason: string,
+  ): void {
+    connection.ending = { by, reasonCode, reason };
     if (connection.session === null) return;
     const { identity } = connection.session;
     const { remoteAddress: address } = connection.remote;

@@ -1,30 +1,53 @@
+import { Fifo } from '../../base/fifo.js';
 import { PUBLISH_BYTES, PUBLISHES } from '../../base/metrics.js';
 import type { PublishResult } from '../../clients/clients.js';
 import { messageOf } from '../../clients/message-view.js';
 import type { Outcome, RequestOf } from '../../clients/questions.js';
+import type { Message } from '../../contract/message.js';
 import { REASON } from '../codec/packet.js';
 import { BrokerPublisher } from '../publish/broker-publisher.js';
 import { Publication } from '../publish/publication.js';
+import { topicViolation } from '../publish/publish-checks.js';
 import type { Router } from '../routing/router.js';
 import type { Shard } from '../shard.js';
+import type { Policy } from '../tenants/policy.js';
 
-/** Publishes an operator's messages in order. Resolves when a client would have got all acknowledgements. */
-export function publish(shard: Shard, request: RequestOf<'publish'>): Promise<Outcome<PublishResult[]>> {
+/**
+ * Publishes an operator's messages in order, within the settings and inbound rates of the tenant. Resolves when a client
+ * would have got all acknowledgements.
+ */
+export async function publish(
+  shard: Shard,
+  request: RequestOf<'publish'>,
+): Promise<Outcome<PublishResult[]>> {
   const { router, counters } = shard;
-  return new Promise(resolve => {
-    const value: PublishResult[] = [];
-    const publisher = new OperatorPublisher(router, result => {
-      if (value.push(result) === request.messages.length) resolve({ kind: 'ok', value });
-    });
-    for (const input of request.messages) {
-      const message = messageOf(input, shard.wallMs());
-      counters.values[PUBLISHES + message.qos]! += 1;
-      counters.values[PUBLISH_BYTES]! += message.payload.length;
-      const publication = Publication.of(message);
-      shard.monitor?.published(request.tenant, undefined, publication, 'api');
-      publisher.publish(router.tenant(request.tenant), publication);
-    }
+  const account = shard.tenants.accountOf(request.tenant);
+  const { policy } = account;
+  if (policy.refusal !== undefined) return { kind: 'conflict', message: policy.refusal };
+  const waiting = new Fifo<(result: PublishResult) => void>();
+  const publisher = new OperatorPublisher(router, result => waiting.shift()!(result));
+  const results = request.messages.map(input => {
+    const message = messageOf(input, shard.wallMs());
+    const bytes = message.topic.length + message.properties.length + message.payload.length;
+    if (!allows(policy, message, bytes) || !account.takeMessage(bytes)) return 'refused';
+    counters.values[PUBLISHES + message.qos]! += 1;
+    counters.values[PUBLISH_BYTES]! += message.payload.length;
+    const publication = Publication.of(message);
+    shard.monitor?.published(request.tenant, undefined, publication, 'api');
+    const result = new Promise<PublishResult>(resolve => waiting.push(resolve));
+    publisher.publish(router.tenant(request.tenant), publication);
+    return result;
   });
+  return { kind: 'ok', value: await Promise.all(results) };
+}
+
+function allows(
+  { limits, features, topicLimits }: Policy,
+  { qos, retain, topic }: Message,
+  bytes: number,
+): boolean {
+  const isServed = qos <= limits.qosMax && (features.retain || !retain) && bytes <= limits.packetBytesMax;
+  return isServed && topicViolation(Buffer.from(topic), 0, topic.length, topicLimits) === null;
 }
 
 class OperatorPublisher extends BrokerPublisher {

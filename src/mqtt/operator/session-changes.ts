@@ -1,4 +1,5 @@
 /** Carries out an operator's changes to sessions: through the connection if there is one, and otherwise in the store. */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
 import type { Outcome, RequestOf, SessionChange } from '../../clients/questions.js';
@@ -13,12 +14,14 @@ import {
 } from '../../contract/inbox.js';
 import { writeOwnership } from '../../contract/session-dict.js';
 import { OPTION, type Subscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
+import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
 import { REASON, type SubscriptionRequest } from '../codec/packet.js';
 import { releaseClientId } from '../session/disconnect.js';
 import { explainRefusals } from '../session/reason-string.js';
 import { Subscribing, Unsubscribing, unsupported } from '../session/subscribe.js';
 import type { Shard } from '../shard.js';
+import type { TenantAccount } from '../tenants/account.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
 
 type Change = SessionChange['change'];
@@ -136,7 +139,7 @@ async function attachAndChange(shard: Shard, request: RequestOf<'changeStored'>)
   const send = (op: number, write: (frame: ByteWriter) => void) => call(shard, store, op, write, accept);
   const { op, codes, write } =
     change.kind === 'subscribe'
-      ? subscribing(shard, attached, change.subscriptions)
+      ? subscribing(shard.tenants.accountOf(tenant), attached, change.subscriptions)
       : unsubscribing(attached, change.filters);
   const isStored = sessionPresent && (await send(op, frame => write(writeAttachment(frame, attachment))));
   // The earlier time of detaching keeps the session's expiry. A session that this attach has created ends again.
@@ -159,15 +162,20 @@ interface StoreRequest {
 }
 
 /** The client's permissions are unknown here. They are applied when it resumes the session (auth/recheck.ts). */
-function subscribing(shard: Shard, attached: Attached, requests: readonly NewSubscription[]): StoreRequest {
-  const { features, limits, topicLimits } = shard;
+function subscribing(
+  account: TenantAccount,
+  attached: Attached,
+  requests: readonly NewSubscription[],
+): StoreRequest {
+  const { features, limits, topicLimits } = account.policy;
   const filters = new Set(attached.subscriptions.map(({ filter }) => filter));
   const granted: Subscription[] = [];
   const codes = requests.map(({ filter, qos = 0, noLocal, retainAsPublished }) => {
     const refusal = unsupported(features, parseFilter(filter, topicLimits));
     if (refusal !== 0) return refusal;
-    if (!filters.has(filter) && filters.size >= limits.subscriptionsPerSessionMax)
-      return REASON.quotaExceeded;
+    const hasRoom = () =>
+      filters.size < limits.subscriptionsPerSessionMax && account.admitStored(AMOUNT.SUBSCRIPTIONS);
+    if (!filters.has(filter) && !hasRoom()) return REASON.quotaExceeded;
     const code = Math.min(qos, limits.qosMax);
     const options =
       code | (noLocal ? OPTION.NO_LOCAL : 0) | (retainAsPublished ? OPTION.RETAIN_AS_PUBLISHED : 0);

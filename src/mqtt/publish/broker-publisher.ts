@@ -66,12 +66,13 @@ class WillPublisher extends BrokerPublisher {
  * publisher, so that wills do not wait for each other.
  */
 export function publishStoredWill(
-  { router, flusher }: Shard,
+  { router, flusher, tenants }: Shard,
   peer: number,
   callId: number,
   reader: ByteReader,
 ): void {
   const tenant = router.tenant(readPublishTenant(reader));
+  tenants.accountOf(tenant.name); // The will is subject to the quotas of stored data.
   const publication = Publication.of(readMessage(reader, new Message()));
   if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
   publication.publishedAtMs = router.wallMs();

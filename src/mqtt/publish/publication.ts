@@ -2,6 +2,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Message } from '../../contract/message.js';
 import type { FrameStatuses } from '../../contract/remote.js';
+import { REASON } from '../codec/packet.js';
 import type { Loans, ReceiveMemory } from '../connection/receive-memory.js';
 import { Slab } from '../connection/slab.js';
 import type { Topic } from '../tenant.js';
@@ -61,6 +62,8 @@ export class Publication {
    * nothing failed.
    */
   failure = 0;
+  /** Names the tenant's quota that refused the message. Such a message waits for a store, so it is never refilled. */
+  quotaReason: string | null = null;
   /** In a burst, the indexes of the messages that a full queue on another node has dropped. */
   queueFullIndexes: Set<number> | null = null;
   /** The loan on the receive memory, which ends when the message is finished. */
@@ -143,6 +146,12 @@ export class Publication {
   /** Records a failure. A reason code such as "quota exceeded" never replaces an earlier failure, but a STATUS does. */
   refuse(status: number): void {
     if (this.failure === 0 || status < 0x80) this.failure = status;
+  }
+
+  /** Records that a quota of the tenant has refused the message. */
+  refuseForQuota(reason: string): void {
+    this.refuse(REASON.quotaExceeded);
+    this.quotaReason = reason;
   }
 
   /** Clears the derived fields before the object is refilled. */

@@ -43,7 +43,7 @@ export class PublishedTopics {
       this.lastTopic = topic;
     }
     if (topicAlias !== 0) {
-      if (topicAlias > this.connection.shard.limits.topicAliasMax) {
+      if (topicAlias > this.connection.policy.limits.topicAliasMax) {
         const why = 'the topic alias is above the maximum';
         this.connection.fail(REASON.topicAliasInvalid, 'MQTT-3.3.2-9', why);
         return null;
@@ -54,6 +54,11 @@ export class PublishedTopics {
     return topic;
   }
 
+  /** Has the next topic checked against the limits, even if it is the same as the last. */
+  forgetLast(): void {
+    this.lastTopic = null;
+  }
+
   /** Returns the topic's current cache entry, which is a new one if `topic` was evicted. */
   private alive(topic: Topic): Topic {
     if (topic.slot >= 0) return topic;
@@ -61,10 +66,12 @@ export class PublishedTopics {
   }
 
   private lookUp(buffer: Buffer, start: number, end: number): Topic | null {
+    const { shard, policy } = this.connection;
     const found = this.tenant.topics.find(buffer, start, end);
-    if (found !== undefined) return found;
-    const violation = topicViolation(buffer, start, end, this.connection.shard.topicLimits);
-    if (violation === null) return this.connection.shard.router.topicOf(this.tenant, buffer, start, end);
+    // A cached topic is known to be within the node's limits only.
+    if (found !== undefined && policy.topicLimits === shard.topicLimits) return found;
+    const violation = topicViolation(buffer, start, end, policy.topicLimits);
+    if (violation === null) return found ?? shard.router.topicOf(this.tenant, buffer, start, end);
     this.beyondLimits = violation.clause === BY_LIMIT;
     if (!this.beyondLimits) this.connection.fail(violation.reasonCode, violation.clause, violation.why);
     return null;

@@ -4,11 +4,14 @@ import { DISK_FULL, STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import { readInserted } from '../../contract/inbox-messages.js';
 import type { EncodedSpans } from '../../contract/spans.js';
+import { readExceededQuota } from '../../contract/retain.js';
+import { AMOUNT } from '../../tenants/tenants.js';
 import { REASON } from '../codec/packet.js';
 import type { DropReason } from '../monitor/drop-reasons.js';
 import type { Call } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import type { InboxTarget, Tenant } from '../tenant.js';
+import { quotaReached } from '../tenants/account.js';
 import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
 
@@ -98,9 +101,19 @@ export abstract class AckCall implements Call {
 }
 
 export class RetainCall extends AckCall {
-  /** Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). */
+  /**
+   * Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). The publisher
+   * is told only if a quota of its tenant is the reason.
+   */
   override onReply(status: number, body: ByteReader): void {
-    if (status === STATUS.LIMIT) this.countRefusal(status);
+    if (status === STATUS.LIMIT) {
+      this.countRefusal(status);
+      const quota = readExceededQuota(body);
+      if (quota !== undefined) {
+        this.tenant.account?.countRefusal();
+        this.publication.refuseForQuota(quotaReached(quota));
+      }
+    }
     super.onReply(status === STATUS.LIMIT ? STATUS.OK : status, body);
   }
 
@@ -142,7 +155,7 @@ export class InsertCall extends AckCall {
   /** The attachment in whose session the QoS 2 packet id is marked as received, or 0. */
   readonly mark: number;
   /** The keys within which the message goes to every stored session with a matching non-shared subscription, or null. */
-  readonly spans: EncodedSpans | null;
+  spans: EncodedSpans | null;
   targets: readonly InboxTarget[] = NO_TARGETS;
 
   constructor(
@@ -183,7 +196,20 @@ export class InsertCall extends AckCall {
   }
 
   send(): void {
+    const hasReceivers = this.spans !== null || this.targets.length > 0;
+    if (hasReceivers && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false) this.dropReceivers();
     this.router.sendInsert(this.publication, this);
+  }
+
+  /** Refuses the message as a full queue would. The call is still made, because it may carry a mark and keeps the order. */
+  private dropReceivers(): void {
+    const { router, publisher, publication } = this;
+    this.releasePendingShared();
+    this.targets = NO_TARGETS;
+    this.spans = null;
+    router.counters.values[DROPS + DROP.LIMIT]! += 1;
+    router.monitor?.droppedFrom(publisher, publication, 'queue_quota');
+    publication.refuseForQuota(quotaReached('queuedBytes'));
   }
 
   /** Stops counting the message as pending for the chosen members. It counts as in flight once the inbox pushes it. */

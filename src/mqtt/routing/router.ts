@@ -471,12 +471,13 @@ export class Router {
   }
 
   sendRetained(publication: Publication, call: Call): void {
-    const { name, store } = publication.topic!.tenant;
+    const { name, store, account } = publication.topic!.tenant;
     writeRetain(
       this.caller.begin(OP.RETAIN_SET, call),
       name,
       publication.toMessage(this.message),
       publication.willNumber,
+      account?.policy.quotas,
     );
     // The store must get this before this turn's other frames: a confirmed invalidation may trigger a retained lookup.
     this.caller.sendAhead(store);

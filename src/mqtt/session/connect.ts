@@ -6,6 +6,7 @@ import {
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import type { Identity } from '../../plugin/plugin.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
 import type { AuthVersions } from '../auth/listener-access.js';
@@ -20,6 +21,8 @@ import {
 } from '../codec/packet.js';
 import { type ClientName, shownUserName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
+import { quotaReached } from '../tenants/account.js';
+import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
 import { refusalKind } from './refusal-kind.js';
 import type { Session } from './session.js';
@@ -40,6 +43,8 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   private clientId = '';
   private accepted: Accepted | null = null;
   private opener: SessionOpener | null = null;
+  /** The server to which the plugin redirects the client. */
+  private otherServer: string | undefined;
   /** The versions from before the login, so that a change during the handshake is checked afterwards. */
   readonly authVersions: AuthVersions;
 
@@ -92,8 +97,8 @@ export class Connect implements AuthHandshake, OpeningHandshake {
       return this.refuse(shard.redirectReason, 'this node takes no new clients now');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
-    const refusal = checkConnect(packet, shard);
-    if (refusal !== null) return this.refuse(refusal[0], refusal[1]);
+    const refusal = checkConnect(packet, connection.policy);
+    if (refusal !== null && !shard.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
     const tenant = connection.remote.bridgeTenant;
     if (tenant !== undefined) this.onAuthenticated({ kind: 'accept', tenant, user: '' });
@@ -114,8 +119,34 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     this.accepted = accepted;
     this.connection.shard.monitor?.authenticated(this.connection, this.packet!);
     if (this.connection.shard.bans.closeIfBanned(this.connection)) return;
+    if (!this.enterTenant(identity)) return;
     this.opener = new SessionOpener(this, this.packet!, identity);
     this.opener.open();
+  }
+
+  /** Applies the tenant's settings to the connection. Returns false if they refuse the client. */
+  private enterTenant(identity: Identity): boolean {
+    const { connection } = this;
+    const { tenants } = connection.shard;
+    const account = tenants.accountOf(identity.tenant);
+    const { policy } = account;
+    connection.setPolicy(policy);
+    const refusal = checkConnect(this.packet!, policy);
+    if (policy.refusal !== undefined) this.refuse(REASON.notAuthorized, policy.refusal);
+    else if (account.isUnsettled)
+      this.refuse(REASON.serverUnavailable, "the tenant's settings are unavailable");
+    else if (refusal !== null) this.refuse(refusal[0], refusal[1]);
+    else if (!this.isRedirected(identity) && !account.takeConnect())
+      this.refuse(REASON.quotaExceeded, quotaReached('connectsPerSecond'));
+    return !this.isOver;
+  }
+
+  private isRedirected(identity: Identity): boolean {
+    const redirection = this.connection.shard.tenants.redirectionOf(identity);
+    if (redirection === undefined) return false;
+    this.otherServer = redirection.serverReference;
+    this.refuse(redirectionCode(redirection), REDIRECTED);
+    return true;
   }
 
   /** Makes the session visible to routing and sends CONNACK. */
@@ -131,11 +162,12 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     shard.sessions.add(session);
     this.opener!.attachStored(session);
     const { version } = connection;
-    if (version === 5 && packet!.topicAliasMax > 0 && shard.limits.topicAliasMax > 0) {
+    const { limits } = connection.policy;
+    if (version === 5 && packet!.topicAliasMax > 0 && limits.topicAliasMax > 0) {
       connection.aliases = new Map();
-      connection.aliasMax = Math.min(packet!.topicAliasMax, shard.limits.topicAliasMax);
+      connection.aliasMax = Math.min(packet!.topicAliasMax, limits.topicAliasMax);
     }
-    const agreed = negotiateKeepAlive(packet!, shard.limits);
+    const agreed = negotiateKeepAlive(packet!, limits);
     connection.silenceMsMax = agreed === KEEP_ALIVE_NEVER ? 0 : agreed * 1500; // [MQTT-3.1.2-22]
     shard.counters.values[CONNECTS + 4 * (version - 3) + TRANSPORT_INDEX[connection.remote.transport]]! += 1;
     connection.lastReceivedMs = shard.monotonicMs();
@@ -171,7 +203,9 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     shard.disconnects.refused(connection, this.accepted?.tenant, reasonCode, why);
     shard.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
     const reasonString = connection.wantsProblems ? reason : undefined;
-    const serverReference = pointsElsewhere(reasonCode) ? shard.serverReference : undefined;
+    const serverReference = pointsElsewhere(reasonCode)
+      ? (this.otherServer ?? shard.serverReference)
+      : undefined;
     const connack = { reasonCode, sessionPresent: false, reasonString, serverReference };
     connection.sendPacket(CONNACK, encodeConnack(connection.version, connack, connection.packetBytesMax));
     connection.close();

@@ -25,13 +25,14 @@ export type WillPolicy =
 export function onDisconnect(session: Session, packet: DisconnectPacket): void {
   const { connection, shard } = session;
   const { sessionExpirySeconds: expiry } = packet;
-  if (expiry > 0 && session.expirySeconds === 0 && shard.limits.sessionExpirySecondsMax > 0)
+  const { sessionExpirySecondsMax } = connection.policy.limits;
+  if (expiry > 0 && session.expirySeconds === 0 && sessionExpirySecondsMax > 0)
     return connection.fail(
       REASON.protocolError,
       'MQTT-3.1.2-23',
       'DISCONNECT cannot set a session expiry if CONNECT set none',
     );
-  if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, shard.limits.sessionExpirySecondsMax);
+  if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, sessionExpirySecondsMax);
   shard.counters.values[DISCONNECTS]! += 1;
   connection.sentDisconnect = true;
   shard.disconnects.ended(connection, 'client', packet.reasonCode, 'the client sent DISCONNECT');

@@ -126,7 +126,7 @@ export class Handover {
     if (old === undefined || (old.qos === 0) === (subscription.qos === 0)) return false;
     if (old.qos === 0) this.send({ publication, subscription: old, storedIds: subscription.ids });
     else if (this.held !== null) {
-      const { queueMessagesMax, queueBytesMax } = this.session.shard.limits;
+      const { queueMessagesMax, queueBytesMax } = this.session.connection.policy.limits;
       this.held.push({ publication: publication.compactCopy(), subscription, storedIds: old.ids });
       this.heldBytes += publication.costBytes;
       if (this.held.length >= queueMessagesMax || this.heldBytes >= queueBytesMax) this.sendHeld();

@@ -5,7 +5,7 @@ import type { Accepted } from '../auth/authentication.js';
 import type { Connack } from '../codec/encoder.js';
 import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Limits } from '../mqtt.js';
-import type { Shard } from '../shard.js';
+import { type Policy, servesVersion } from '../tenants/policy.js';
 import type { Session } from './session.js';
 
 /** Stands for "no keep-alive". In seconds, it is larger than any value that the 16-bit field can hold. */
@@ -14,11 +14,10 @@ export const KEEP_ALIVE_NEVER = 65_536;
 /** Returns the reason code and reason string with which a CONNECT must be refused, or null if it is acceptable. */
 export function checkConnect(
   packet: ConnectPacket,
-  { limits, features, topicLimits }: Shard,
+  { limits, features, topicLimits }: Policy,
 ): readonly [number, string] | null {
-  const served =
-    packet.version === 5 ? features.mqtt5 : packet.version === 4 ? features.mqtt311 : features.mqtt31;
-  if (!served) return [REASON.unsupportedProtocolVersion, 'this version of MQTT is switched off here'];
+  if (!servesVersion(features, packet.version))
+    return [REASON.unsupportedProtocolVersion, 'this version of MQTT is switched off here'];
   if (packet.clientId === '' && packet.version !== 5 && (packet.version === 3 || !packet.cleanStart))
     return [
       REASON.clientIdentifierNotValid,
@@ -63,7 +62,7 @@ export function successConnack(
   present: boolean,
   keepAlive: number,
 ): Connack {
-  const { limits, features } = session.shard;
+  const { limits, features } = session.connection.policy;
   const unless = (available: boolean) => (available ? undefined : false);
   return {
     reasonCode: REASON.success,

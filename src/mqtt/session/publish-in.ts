@@ -3,6 +3,7 @@ import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { type Decision, decide, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
+import { encodeExplainedAck } from '../codec/encoder.js';
 import { PUBACK, PUBCOMP, PUBREC, REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import { allowsBursts } from '../publish/burst.js';
@@ -19,10 +20,10 @@ import type { Session } from './session.js';
  */
 export function receivePublish(session: Session, view: PublishView, mayBurst: boolean): void {
   const { connection, shard } = session;
-  const { limits } = shard;
+  const { limits, features } = connection.policy;
   if (view.qos > limits.qosMax)
     return connection.fail(REASON.qosNotSupported, 'MQTT-3.2.2-11', 'this QoS is not supported');
-  if (view.retain === 1 && !shard.features.retain)
+  if (view.retain === 1 && !features.retain)
     return connection.fail(REASON.retainNotSupported, 'MQTT-3.2.2-14', 'retained messages are not supported');
   const topic = session.topics.of(view);
   if (topic === null && !session.topics.beyondLimits) return;
@@ -60,14 +61,19 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
  * Extends a publication into a burst, within the client's limits. No burst is formed if a plugin must see each message.
  */
 function beginBurst(session: Session, publication: Publication, view: PublishView): void {
-  const { observer, limits, counters } = session.shard;
+  const { observer, counters } = session.shard;
+  const { throttle, policy } = session.connection;
+  const { limits } = policy;
   if (observer !== null || !session.dispatchesAtOnce(publication.topic!)) return;
   const inbound = view.qos > 0 ? session.inflightIn : null;
-  const capacity = Math.min(
+  const { packetStart, packetEnd } = view;
+  let capacity = Math.min(
     limits.pendingPublishMax - session.pendingCount,
     limits.inflightInboundMax - (inbound?.open ?? 0),
   );
+  if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
   takeBurst(publication, view, capacity, counters);
+  if (throttle !== null) throttle.received(publication.count - 1, view.packetEnd - packetEnd);
   if (inbound !== null) inbound.open += publication.count - 1;
   session.connection.countMessagesReceived(view.qos, publication.count - 1);
   session.connection.receivedPackets += publication.count - 1;
@@ -133,7 +139,10 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
     else session.sendAck(PUBREC, packetId, 0);
     return false;
   }
-  if (session.connection.version === 5 && inflightIn.open >= session.shard.limits.inflightInboundMax) {
+  if (
+    session.connection.version === 5 &&
+    inflightIn.open >= session.connection.policy.limits.inflightInboundMax
+  ) {
     const why = 'more unacknowledged messages than the Receive Maximum allows';
     session.connection.fail(REASON.receiveMaximumExceeded, 'MQTT-3.3.4-9', why);
     return false;
@@ -218,9 +227,15 @@ export function acknowledgePublish(session: Session, publication: Publication): 
     answer(session, part, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
 }
 
-function answer(session: Session, { qos, packetId }: Publication, reasonCode: number): void {
+function answer(session: Session, publication: Publication, reasonCode: number): void {
+  const { qos, packetId } = publication;
+  const { connection } = session;
+  const type = qos === 1 ? PUBACK : PUBREC;
   session.inflightIn!.answer(qos, packetId, reasonCode);
-  session.sendAck(qos === 1 ? PUBACK : PUBREC, packetId, reasonCode);
+  if (reasonCode !== REASON.quotaExceeded || publication.quotaReason === null || !connection.wantsProblems)
+    return session.sendAck(type, packetId, reasonCode);
+  const explanation = { reasonCode, reasonString: publication.quotaReason };
+  connection.sendPacket(type, encodeExplainedAck(type, packetId, explanation, connection.packetBytesMax));
 }
 
 export function receivePubrel(session: Session, packetId: number): void {

@@ -22,13 +22,19 @@ export function canDeliverNow(session: Session, qos: number): boolean {
 
 export function deliverQos0(session: Session, publication: Publication, subscription: Subscription): void {
   if (session.connection.isFull) {
-    session.shard.counters.values[DROPS + DROP.SLOW_CONSUMER]! += 1;
-    session.connection.sentDropped++;
-    session.shard.monitor?.droppedFor(session.connection, publication, 'slow_consumer');
+    dropQos0(session, publication);
     return;
   }
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
   session.write(publication, 0, 0, 0, retain, subscription.ids);
+}
+
+function dropQos0({ shard, connection }: Session, publication: Publication): void {
+  const isOverRate = connection.throttle?.holdsOutput === true;
+  if (isOverRate) connection.account!.countRefusal();
+  shard.counters.values[DROPS + (isOverRate ? DROP.LIMIT : DROP.SLOW_CONSUMER)]! += 1;
+  connection.sentDropped++;
+  shard.monitor?.droppedFor(connection, publication, isOverRate ? 'rate_quota' : 'slow_consumer');
 }
 
 /**
@@ -72,9 +78,10 @@ function burstCapacity(
   bytes: number,
 ): number {
   const isPlain = qos > 0 && ids === null && session.inboxConsumer === null && session.queuedCount === 0;
-  return isPlain && session.connection.acceptsBurst(first, bytes)
-    ? session.inflightOutMax - session.inflightOut.count
-    : 0;
+  if (!isPlain || !session.connection.acceptsBurst(first, bytes)) return 0;
+  const free = session.inflightOutMax - session.inflightOut.count;
+  const { throttle } = session.connection;
+  return throttle === null ? free : Math.min(free, throttle.outputCapacity(bytes));
 }
 
 /** Writes the session's packet ids into a QoS 1 burst and sends it. `remoteBurstCapacity` has ensured that it fits. */
@@ -126,7 +133,8 @@ export function deliverRetained(
 }
 
 function enqueue(session: Session, queued: QueuedMessage): boolean {
-  const { limits, counters } = session.shard;
+  const { counters } = session.shard;
+  const { limits } = session.connection.policy;
   session.sendQueue ??= new SendQueue();
   const { sendQueue } = session;
   const cost = queued.publication.costBytes;

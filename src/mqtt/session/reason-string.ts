@@ -14,16 +14,20 @@ const WHY = new Map<number, string>([
 
 /**
  * Returns the Reason String of a SUBACK or UNSUBACK (3.9.2.1.2, 3.11.2.1.2), which covers all of its filters. It lists
- * the refused filters, counted from 1, with their reasons. Returns undefined if none was refused.
+ * the refused filters, counted from 1, with their reasons. `reasons` has more exact ones, by index. Returns undefined if
+ * none was refused.
  */
-export function explainRefusals(reasonCodes: readonly number[]): string | undefined {
+export function explainRefusals(
+  reasonCodes: readonly number[],
+  reasons?: ReadonlyMap<number, string>,
+): string | undefined {
   const listed: string[] = [];
   let refused = 0;
   for (let i = 0; i < reasonCodes.length; i++) {
     if (reasonCodes[i]! < 0x80) continue;
     refused++;
     if (refused > LISTED_MAX) continue;
-    const why = WHY.get(reasonCodes[i]!) ?? 'refused';
+    const why = reasons?.get(i) ?? WHY.get(reasonCodes[i]!) ?? 'refused';
     listed.push(reasonCodes.length === 1 ? why : `filter ${i + 1}: ${why}`);
   }
   if (refused > LISTED_MAX) listed.push(`and ${refused - LISTED_MAX} more`);

@@ -104,7 +104,7 @@ export class RetainedFeed implements Source {
   constructor(session: Session) {
     this.session = session;
     this.topic = new Topic(session.tenant, '');
-    const share = Math.ceil(session.shard.limits.queueMessagesMax / QUEUE_DIVISOR);
+    const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
   }
 

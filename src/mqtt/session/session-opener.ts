@@ -12,6 +12,7 @@ import { writeMessage } from '../../contract/message.js';
 import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
 import type { Subscription as StoredSubscription } from '../../contract/subscription.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
+import { AMOUNT } from '../../tenants/tenants.js';
 import { isReserved, parseFilter } from '../../topic/topic.js';
 import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
 import { recheckSubscriptions } from '../auth/recheck.js';
@@ -20,11 +21,12 @@ import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { NONE } from '../routing/topic-cache.js';
+import { quotaReached } from '../tenants/account.js';
 import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
 import { InboxConsumer } from './inbox-consumer.js';
 import { restoreReceived } from './publish-in.js';
 import { Session } from './session.js';
-import { addShardRoute, attach, drop } from './subscribe.js';
+import { addShardRoute, attach, drop, storeQueueLimits } from './subscribe.js';
 import { type Will, willToStoredMessage } from './will.js';
 
 interface RestoredSubscription extends StoredSubscription {
@@ -145,7 +147,7 @@ export class SessionOpener {
 
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
   private get expirySeconds(): number {
-    const { sessionExpirySecondsMax } = this.connection.shard.limits;
+    const { sessionExpirySecondsMax } = this.connection.policy.limits;
     return clampExpiry(this.packet.sessionExpirySeconds, sessionExpirySecondsMax);
   }
 
@@ -153,6 +155,11 @@ export class SessionOpener {
     const { connection, packet, identity } = this;
     const { shard } = connection;
     if (this.handshake.isOver) return this.releaseClaim();
+    // The claim has ended any older connection of the client, which therefore does not count against the quota.
+    if (!shard.tenants.admit(connection, shard.tenants.accountOf(identity.tenant))) {
+      this.isAwaitingReply = false;
+      return this.handshake.refuse(REASON.quotaExceeded, quotaReached('connections'));
+    }
     const { store } = shard.router.tenant(identity.tenant);
     const { will, cleanStart } = packet;
     const expiry = this.expirySeconds;
@@ -207,7 +214,14 @@ export class SessionOpener {
     restoreReceived(session, received);
     if (attachment !== 0)
       session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
-    if (this.handshake.isOver) return this.undoAttach(store, attachment, present);
+    // Only the store knows whether the session is new, so one above the quota is created and ended again.
+    const isNew = attachment !== 0 && !present;
+    if (isNew && !connection.account!.admitStored(AMOUNT.PERSISTENT_SESSIONS)) {
+      this.handshake.refuse(REASON.quotaExceeded, quotaReached('persistentSessions'));
+      return this.undoAttach(store, attachment, false, 0);
+    }
+    if (this.handshake.isOver) return this.undoAttach(store, attachment, present, this.expirySeconds);
+    if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined) storeQueueLimits(session);
     this.isAwaitingReply = false;
     this.session = session;
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
@@ -243,13 +257,12 @@ export class SessionOpener {
   }
 
   /**
-   * Detaches again, because the client left while INBOX_ATTACH was in progress. If a session was present, attaching has
-   * discarded its earlier will, so the new will is kept in its place.
+   * Detaches again, because the client was refused or left while INBOX_ATTACH was in progress. If a session was present,
+   * attaching has discarded its earlier will, so the new will is kept in its place.
    */
-  private undoAttach(store: number, attachment: number, wasPresent: boolean): void {
+  private undoAttach(store: number, attachment: number, wasPresent: boolean, expiry: number): void {
     if (attachment === 0) return this.releaseClaim();
     const { shard } = this.connection;
-    const expiry = this.expirySeconds;
     const releaseClaim = () => this.releaseClaim();
     const call = callback(releaseClaim, releaseClaim);
     const writer = shard.caller.begin(OP.INBOX_DETACH, call);

@@ -10,6 +10,7 @@ import { PublishedTopics } from '../publish/published-topics.js';
 import { Publisher, type Step } from '../publish/publisher.js';
 import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
+import { haveSameQueueLimits, type Policy } from '../tenants/policy.js';
 import type { Handover } from './handover.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import type { InflightIn } from './inflight-in.js';
@@ -17,6 +18,7 @@ import { InflightOut } from './inflight-out.js';
 import { acknowledgePublish } from './publish-in.js';
 import type { QueuedMessage, SendQueue } from './queue.js';
 import type { RetainedFeed } from './retained-feed.js';
+import { storeQueueLimits } from './subscribe.js';
 import { SubscriptionSet } from './subscription-set.js';
 import { RetainWillStep, type Will } from './will.js';
 
@@ -81,7 +83,7 @@ export class Session extends Publisher {
     this.clientId = identity.clientId;
     this.supportsReasonCodes = connection.version === 5;
     this.sourceKey = shard.sourceKeyOf(identity.clientId);
-    this.inflightOutMax = Math.min(receiveMax, shard.limits.inflightOutboundMax);
+    this.inflightOutMax = Math.min(receiveMax, connection.policy.limits.inflightOutboundMax);
   }
 
   // -- messages from the client ------------------------------------------------------------------------------
@@ -131,6 +133,14 @@ export class Session extends Publisher {
 
   get topics(): PublishedTopics {
     return (this.published ??= new PublishedTopics(this.connection, this.tenant));
+  }
+
+  /** Applies new settings of the tenant. */
+  setPolicy(policy: Policy): void {
+    const before = this.connection.policy;
+    this.connection.setPolicy(policy);
+    this.published?.forgetLast();
+    if (!haveSameQueueLimits(before, policy)) storeQueueLimits(this);
   }
 
   mayRead(publication: Publication): boolean {
@@ -220,8 +230,10 @@ export class Session extends Publisher {
    * Returns whether the output buffer is below its limit. If it is not, `resumeSending` is called when it has drained.
    */
   canWrite(): boolean {
-    if (!this.connection.isFull) return true;
-    this.connection.starved = true;
+    const { connection } = this;
+    if (!connection.isFull) return true;
+    connection.starved = true;
+    if (connection.peer !== null && connection.throttle?.holdsOutput) connection.throttle.awaitOutput();
     return false;
   }
 

@@ -2,13 +2,14 @@ import type { ByteReader } from '../../base/bytes.js';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { writeAttachment } from '../../contract/inbox.js';
+import { writeAttachment, writeQueueLimits } from '../../contract/inbox.js';
 import {
   OPTION,
   type Subscription as StoredSubscription,
   writeFilters,
   writeSubscriptions,
 } from '../../contract/subscription.js';
+import { AMOUNT } from '../../tenants/tenants.js';
 import { groupKey, type ParsedFilter, parseFilter } from '../../topic/topic.js';
 import { type Decision, decideFilters, pruneDecisions, whenDecided } from '../auth/async-acl.js';
 import { ReadAcl } from '../auth/read-acl.js';
@@ -28,6 +29,7 @@ import { Step } from '../publish/publisher.js';
 import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
 import { LocalGroup } from '../routing/shared-group.js';
 import { Subscription } from '../tenant.js';
+import { quotaReached } from '../tenants/account.js';
 import { type Effect, Handover, needsHandover, type Replaced } from './handover.js';
 import { explainRefusals } from './reason-string.js';
 import { RetainedFeed } from './retained-feed.js';
@@ -118,6 +120,8 @@ export class Subscribing extends Control {
   private readonly granted: Granted[] = [];
   /** The results of `Authorizer.decide`, by index of the filter. Empty if the authorizer has no such hook. */
   private decided: readonly Decision[] = [];
+  /** The reasons that a reason code alone does not tell, by index of the filter. */
+  private reasons: Map<number, string> | undefined;
 
   constructor(session: Session, packet: SubscribePacket, bytes: number) {
     super(session, bytes);
@@ -138,7 +142,7 @@ export class Subscribing extends Control {
   protected handlePart(start: number): boolean {
     const { session, codes } = this;
     const { subscriptions, subscriptionId } = this.packet;
-    const { limits, topicLimits } = session.shard;
+    const { limits, topicLimits } = session.connection.policy;
     const end = Math.min(start + limits.filtersPerSubscribeMax, subscriptions.length);
     if (start === end) return false;
     const granted: Granted[] = [];
@@ -148,6 +152,10 @@ export class Subscribing extends Control {
       const request = subscriptions[index]!;
       const filter = parseFilter(request.filter, topicLimits);
       let code = refusal(session, request, filter, subscriptionId, this.decided[index]);
+      if (code === 0 && !isWithinQuota(session, request.filter)) {
+        code = REASON.quotaExceeded;
+        (this.reasons ??= new Map()).set(index, quotaReached('subscriptions'));
+      }
       if (code === 0 && filter.kind !== 'invalid') {
         code = Math.min(request.qos, limits.qosMax);
         const options = code | flagsOf(session, request, filter, subscriptionId);
@@ -157,7 +165,8 @@ export class Subscribing extends Control {
         attach(session, request.filter, filter, options, subscriptionId);
       }
       codes.push(code);
-      if (code >= 0x80) session.shard.monitor?.filterRefused(session, request.filter, code);
+      if (code >= 0x80)
+        session.shard.monitor?.filterRefused(session, request.filter, code, this.reasons?.get(index));
       if (code >= 0x80 && this.onFinished === null)
         session.connection.refusedFilter = { filter: request.filter, reasonCode: code };
     }
@@ -217,7 +226,7 @@ export class Subscribing extends Control {
     // MQTT 3.1 has no code for a refusal, so its SUBACK repeats the requested QoS for a refused filter (3.1, 3.8).
     const codes =
       version > 3 ? this.codes : this.codes.map((code, i) => (code < 0x80 ? code : subscriptions[i]!.qos));
-    const why = explanation(connection, codes);
+    const why = explanation(connection, codes, this.reasons);
     if (this.onFinished === null)
       answer(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, why));
     if (session.ended) return;
@@ -231,7 +240,7 @@ export class Subscribing extends Control {
 
 /** Returns the options of a granted subscription, apart from its QoS. */
 function flagsOf(
-  { isBridge, shard }: Session,
+  { isBridge, connection }: Session,
   request: SubscriptionRequest,
   filter: Filter,
   id: number,
@@ -240,7 +249,7 @@ function flagsOf(
   return (
     (request.noLocal || (isBridge && isOrdinary) ? OPTION.NO_LOCAL : 0) |
     (request.retainAsPublished || isBridge ? OPTION.RETAIN_AS_PUBLISHED : 0) |
-    (id !== 0 && isOrdinary && shard.features.copyPerSubscription ? OPTION.OWN_COPY : 0)
+    (id !== 0 && isOrdinary && connection.policy.features.copyPerSubscription ? OPTION.OWN_COPY : 0)
   );
 }
 
@@ -260,7 +269,8 @@ function refusal(
   id: number,
   isDecided: Decision = true,
 ): number {
-  const { features, limits, counters } = session.shard;
+  const { counters } = session.shard;
+  const { features, limits } = session.connection.policy;
   const { authorizer } = session.connection.access;
   const code = unsupported(features, filter);
   if (code !== 0 || filter.kind === 'invalid') return code;
@@ -279,12 +289,26 @@ function refusal(
   return REASON.notAuthorized;
 }
 
+/** Returns whether the tenant's quota of subscriptions allows a filter. The store counts those of stored sessions. */
+function isWithinQuota({ subscriptions, inboxConsumer, connection }: Session, text: string): boolean {
+  if (subscriptions.get(text) !== undefined) return true;
+  const account = connection.account!;
+  return inboxConsumer === null
+    ? account.admits(AMOUNT.SUBSCRIPTIONS)
+    : account.admitStored(AMOUNT.SUBSCRIPTIONS);
+}
+
+function countSubscription({ shard, inboxConsumer, connection }: Session, change: number): void {
+  shard.counters.values[SUBSCRIPTIONS]! += change;
+  if (inboxConsumer === null) connection.account!.add(AMOUNT.SUBSCRIPTIONS, change);
+}
+
 /** Puts a subscription into this shard's index, in place of one with the same filter [MQTT-3.8.4-3]. */
 export function attach(session: Session, text: string, filter: Filter, options: number, id: number): void {
-  const { tenant, shard } = session;
+  const { tenant } = session;
   const old = session.subscriptions.get(text);
   if (old !== undefined) unlink(session, old, filter.filter);
-  else shard.counters.values[SUBSCRIPTIONS]! += 1;
+  else countSubscription(session, 1);
   let group: LocalGroup | null = null;
   if (filter.kind === 'shared') {
     const key = groupKey(filter.group, filter.ordered, filter.filter);
@@ -307,7 +331,7 @@ export function detach(session: Session, text: string): boolean {
   if (old === undefined) return false;
   session.subscriptions.delete(text);
   session.retainedFeed?.drop(text);
-  shard.counters.values[SUBSCRIPTIONS]! -= 1;
+  countSubscription(session, -1);
   const filter = parseFilter(text, shard.topicLimits) as Filter;
   unlink(session, old, filter.filter);
   session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
@@ -372,6 +396,19 @@ function subscribeInInbox(
   const call = storeCall(session, body => done(body?.remaining ? body.u53() : Number.POSITIVE_INFINITY));
   const writer = router.caller.begin(OP.INBOX_SUBSCRIBE, call);
   writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), subscriptions);
+  router.caller.send(inboxConsumer.store);
+}
+
+/** Gives a stored session the queue limits of its tenant, or takes them away if the tenant has none. */
+export function storeQueueLimits(session: Session): void {
+  const { inboxConsumer, router, connection } = session;
+  if (inboxConsumer === null) return;
+  const writer = router.caller.begin(
+    OP.INBOX_SUBSCRIBE,
+    storeCall(session, () => {}),
+  );
+  writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), []);
+  writeQueueLimits(writer, connection.policy.queueLimits);
   router.caller.send(inboxConsumer.store);
 }
 
@@ -467,8 +504,12 @@ export class Unsubscribing extends Control {
 /**
  * Returns the Reason String for refused filters, unless the client has declined problem information [MQTT-3.1.2-29].
  */
-function explanation(connection: Connection, codes: readonly number[]): string | undefined {
-  return connection.version === 5 && connection.wantsProblems ? explainRefusals(codes) : undefined;
+function explanation(
+  connection: Connection,
+  codes: readonly number[],
+  reasons?: ReadonlyMap<number, string>,
+): string | undefined {
+  return connection.version === 5 && connection.wantsProblems ? explainRefusals(codes, reasons) : undefined;
 }
 
 /**

@@ -29,6 +29,7 @@ import { TurnLoop } from '../../shard/io/loop.js';
 import { pinThread } from '../../shard/io/pin.js';
 import { Mesh } from '../../shard/mesh.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
+import type { UsageReport, UsageRow } from '../../tenants/tenants.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
@@ -94,6 +95,8 @@ export type MqttControl =
   | { readonly kind: 'places'; readonly places: StorePeers }
   /** Stored records, such as bans, have changed. A new thread gets all of them before it listens. */
   | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
+  /** The usage of tenants by all other threads and nodes has changed. */
+  | { readonly kind: 'usage-elsewhere'; readonly rows: readonly UsageRow[] }
   /** Replaces the traces that the thread runs. */
   | { readonly kind: 'traces'; readonly traces: readonly ThreadTrace[] }
   /** Replaces the bridges that the thread runs. */
@@ -117,6 +120,7 @@ export type MqttReport =
   | LinksReport
   | AnswerReport
   | EventBatch
+  | ({ readonly kind: 'usage' } & UsageReport)
   | ({ readonly kind: 'traced' } & TraceBatch)
   | { readonly kind: 'bridge-statuses'; readonly statuses: readonly BridgeStatus[] }
   | { readonly kind: 'ready' }
@@ -243,6 +247,7 @@ class MqttWorker {
       authenticator: auth.authenticator,
       authorizer: auth.authorizer,
       observer: auth.observer,
+      tenants: { ...auth.tenantHooks, report: usage => this.post({ kind: 'usage', ...usage }) },
       takeConnect: this.admission.takeConnect,
       schedule: () => this.loop.schedule(),
     });
@@ -342,7 +347,11 @@ class MqttWorker {
         return;
       case 'records':
         this.shard.bans.apply(control.changes);
+        this.shard.tenants.apply(control.changes);
         applyAccess(this.auth.stored, control.changes);
+        return;
+      case 'usage-elsewhere':
+        this.shard.tenants.setOthers(control.rows);
         return;
       case 'traces':
         this.monitor.setTraces(control.traces);

@@ -6,6 +6,7 @@ import type { Config } from '../../config/config.js';
 import type { EventBatch } from '../../monitor/events.js';
 import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
+import type { UsageReport } from '../../tenants/tenants.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
 import type { AnswerReport } from './questions.js';
@@ -61,6 +62,7 @@ export type StoreReport =
   | LinksReport
   | AnswerReport
   | EventBatch
+  | ({ readonly kind: 'usage' } & UsageReport)
   /** The match thread has learned the subscriptions of other nodes and answers requests. */
   | { readonly kind: 'open' }
   /** A store sends this before `ready`, unless it neither holds nor accepts any range. */

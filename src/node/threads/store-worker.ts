@@ -31,6 +31,7 @@ import { StoreDriver } from '../../store/io/driver.js';
 import { StoreWire } from '../../store/peer-links.js';
 import { StoreProxy } from '../../store/proxy/proxy.js';
 import { StoreRanges } from '../../store/store.js';
+import { StoredUsage } from '../../store/stored-usage.js';
 import { TransferHandler } from '../../store/transfer/handler.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
@@ -106,6 +107,7 @@ class StoreWorker {
   private readonly matchPeer: number;
   private readonly loop: TurnLoop;
   private readonly questions: QuestionServer;
+  private readonly usage = new StoredUsage(usage => post(this.port, { kind: 'usage', ...usage }));
   private readonly kvReader = new ByteReader();
   private readonly scope: Scope;
   private readonly dataDir: string;
@@ -398,6 +400,7 @@ class StoreWorker {
     try {
       this.ranges.tick();
       this.storeProxy?.tick();
+      this.usage.tick(this.ranges);
       if (++this.ticks % TICKS_A_SECOND === 0) this.everySecond();
     } catch (error) {
       this.fail(error);

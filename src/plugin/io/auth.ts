@@ -43,6 +43,7 @@ export interface AuthSettings {
 export interface Auth extends Access, Closable {
   readonly byListener: ReadonlyMap<string, Access>;
   readonly observer: Observer | null;
+  readonly tenantHooks: Pick<Hooks, 'tenants' | 'balancer'>;
   readonly stored: StoredAccess;
   /** Checks the files for changes now instead of at the next poll. */
   reload(): Promise<void>;
@@ -85,6 +86,7 @@ export async function openAuth(
       ...(await openAccess(auth, hooks, sources)),
       byListener,
       observer: hooks.observer ?? null,
+      tenantHooks: hooks,
       stored: sources.stored,
       reload: () => sources.reload(),
       reopen: next => openAuth(next, env, check, sources),

@@ -159,7 +159,12 @@ async function loadHooks(plugin: string, path: string): Promise<Hooks> {
   return module.hooks;
 }
 
-function checkHooks({ authenticator, authorizer, observer }: Hooks, plugin: string): void {
+function checkHooks(hooks: Hooks, plugin: string): void {
+  const { authenticator, authorizer, observer, tenants, balancer } = hooks;
+  if (tenants && typeof tenants.settingsOf !== 'function')
+    throw pluginFault(plugin, 'has tenants without settingsOf()');
+  if (balancer && typeof balancer.redirect !== 'function')
+    throw pluginFault(plugin, 'has a balancer without redirect()');
   const optional = {
     'authenticator.isKnown': authenticator?.isKnown,
     'authorizer.changedFor': authorizer?.changedFor,

@@ -1,0 +1,232 @@
+import { RecentAdmissions } from '../../tenants/recent-admissions.js';
+import { NO_SETTINGS, quotaKey, type Settings } from '../../tenants/settings.js';
+import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
+import {
+  AMOUNTS,
+  areSameFigures,
+  FIGURE,
+  FIGURES_LENGTH,
+  type Figures,
+  NO_FIGURES,
+  RATE,
+  RATES,
+  type Resource,
+  trimFigures,
+} from '../../tenants/tenants.js';
+import type { Policy } from './policy.js';
+import type { Throttle } from './throttle.js';
+
+const AMOUNT_QUOTAS = AMOUNTS.map(amount => `${amount}Max` as const);
+const NO_RATES = RATES.map(() => null);
+
+export function quotaReached(resource: Resource): string {
+  return `the tenant has reached ${quotaKey(resource)}`;
+}
+
+/** The shard as an account sees it. */
+export interface AccountOwner {
+  /** The accounts that need ticks, because their figures change or their clients wait. */
+  readonly active: Set<TenantAccount>;
+  nowMs(): number;
+}
+
+/** One tenant's usage on one shard, and the decisions that its quotas require. */
+export class TenantAccount {
+  readonly name: string;
+  policy!: Policy;
+  /** The latest valid settings from the plugin. */
+  provided: Settings = NO_SETTINGS;
+  /** True if the plugin failed to give the tenant's settings. New clients are refused until it does. */
+  isUnsettled = false;
+  /** A bucket for each of RATES that has a quota. */
+  rates: readonly (SharedRate | null)[] = NO_RATES;
+  /** The clients that wait to be read, and those that wait to be written to, longest first. */
+  waiting: { readonly readers: Set<Throttle>; readonly writers: Set<Throttle> } | null = null;
+  private readonly owner: AccountOwner;
+  private readonly own: number[] = new Array(FIGURES_LENGTH).fill(0);
+  /** The usage of each rate in the present period. */
+  private readonly used = RATES.map(() => 0);
+  private others = NO_FIGURES;
+  private reported = NO_FIGURES;
+  /** True if other threads should learn of a change before the period ends. */
+  private isUrgent = false;
+  private recent: Map<number, RecentAdmissions> | null = null;
+
+  constructor(name: string, owner: AccountOwner) {
+    this.name = name;
+    this.owner = owner;
+  }
+
+  setPolicy(policy: Policy): void {
+    this.policy = policy;
+    const rates = RATES.map((resource, rate) => {
+      const quota = policy.quotas[`${resource}Max`];
+      if (quota === this.rates[rate]?.quota) return this.rates[rate] ?? null;
+      return quota === undefined ? null : new SharedRate(quota, this.demandFor(rate), this.owner.nowMs());
+    });
+    this.rates = rates.some(rate => rate !== null) ? rates : NO_RATES;
+  }
+
+  /** Takes the sum of the figures of all other threads, stores and nodes. */
+  setOthers(others: Figures): void {
+    this.others = others;
+    for (const [rate, bucket] of this.rates.entries())
+      bucket?.share(this.demandFor(rate), this.owner.nowMs());
+  }
+
+  private demandFor(rate: number): Demand {
+    const { others } = this;
+    return {
+      active: others[FIGURE.ACTIVE + rate] ?? 0,
+      throttled: others[FIGURE.THROTTLED + rate] ?? 0,
+      unthrottledUsage: others[FIGURE.UNTHROTTLED_USAGE + rate] ?? 0,
+    };
+  }
+
+  // -- Amounts -----------------------------------------------------------------------------------------------
+
+  /** Returns whether the tenant may have one more of an amount. If not, the refusal is counted. */
+  admits(amount: number): boolean {
+    const quota = this.policy.quotas[AMOUNT_QUOTAS[amount]!];
+    if (quota === undefined) return true;
+    const reported = this.others[amount] ?? 0;
+    const elsewhere = this.recent?.get(amount)?.estimate(reported, this.owner.nowMs()) ?? reported;
+    if (this.own[amount]! + elsewhere < quota) return true;
+    this.countRefusal();
+    return false;
+  }
+
+  /** Changes an amount that this shard holds. */
+  add(amount: number, change: number): void {
+    this.own[amount]! += change;
+    this.isUrgent ||= this.policy.quotas[AMOUNT_QUOTAS[amount]!] !== undefined;
+    this.owner.active.add(this);
+  }
+
+  /** Like `admits`, for an amount that a store will report. An admission counts at once. */
+  admitStored(amount: number): boolean {
+    if (this.policy.quotas[AMOUNT_QUOTAS[amount]!] === undefined) return true;
+    if (!this.admits(amount)) return false;
+    const recent = (this.recent ??= new Map()).get(amount) ?? new RecentAdmissions();
+    this.recent.set(amount, recent);
+    recent.add(this.others[amount] ?? 0, this.owner.nowMs());
+    return true;
+  }
+
+  countRefusal(): void {
+    this.own[FIGURE.REFUSALS]! += 1;
+    this.owner.active.add(this);
+  }
+
+  // -- Rates -------------------------------------------------------------------------------------------------
+
+  /** Counts a CONNECT, unless the tenant has used up its rate of them. */
+  takeConnect(): boolean {
+    const isTaken = this.rates[RATE.CONNECTS]?.take(1, this.owner.nowMs()) ?? true;
+    if (isTaken) this.count(RATE.CONNECTS, 1);
+    else this.countRefusal();
+    return isTaken;
+  }
+
+  /** Counts and pays for a message of the API, unless the tenant is over an inbound rate. */
+  takeMessage(bytes: number): boolean {
+    const nowMs = this.owner.nowMs();
+    const buckets = [this.rates[RATE.MESSAGES_IN], this.rates[RATE.BYTES_IN]];
+    for (const bucket of buckets) bucket?.refill(nowMs);
+    if (buckets.some(bucket => bucket?.isOverdrawn)) {
+      this.countRefusal();
+      return false;
+    }
+    buckets[0]?.spend(1, nowMs);
+    buckets[1]?.spend(bytes, nowMs);
+    this.count(RATE.MESSAGES_IN, 1);
+    this.count(RATE.BYTES_IN, bytes);
+    return true;
+  }
+
+  /** Counts usage for the figures. It spends no tokens. */
+  count(rate: number, amount: number): void {
+    this.used[rate]! += amount;
+    this.owner.active.add(this);
+  }
+
+  /** Makes a client wait until a tick finds tokens for it. */
+  enqueue(queue: 'readers' | 'writers', throttle: Throttle): void {
+    (this.waiting ??= { readers: new Set(), writers: new Set() })[queue].add(throttle);
+    this.owner.active.add(this);
+  }
+
+  /** Lets the waiting clients continue in turn, as far as the tokens go. Each gets an equal part of them. */
+  serveWaiting(): void {
+    const { waiting, rates } = this;
+    if (waiting === null) return;
+    this.serve(waiting.readers, [rates[RATE.MESSAGES_IN], rates[RATE.BYTES_IN]], one => one.resumeReading());
+    this.serve(waiting.writers, [rates[RATE.MESSAGES_OUT], rates[RATE.BYTES_OUT]], one =>
+      one.resumeWriting(),
+    );
+    if (waiting.readers.size + waiting.writers.size === 0) this.waiting = null;
+  }
+
+  private serve(
+    queue: Set<Throttle>,
+    rates: readonly (SharedRate | null | undefined)[],
+    resume: (throttle: Throttle) => void,
+  ): void {
+    const buckets = rates.filter(bucket => bucket instanceof SharedRate);
+    for (const bucket of buckets) bucket.refill(this.owner.nowMs());
+    let left = queue.size;
+    // A client that must wait again joins the end of the set, where this loop does not reach it.
+    for (const throttle of queue) {
+      if (left === 0 || buckets.some(({ isOverdrawn }) => isOverdrawn)) break;
+      for (const bucket of buckets) bucket.reserve = bucket.tokens * (1 - 1 / left);
+      left--;
+      queue.delete(throttle);
+      resume(throttle);
+      for (const bucket of buckets) bucket.reserve = 0;
+    }
+  }
+
+  // -- Reports -----------------------------------------------------------------------------------------------
+
+  endPeriod(periodMs: number): void {
+    const { own, used } = this;
+    for (let rate = 0; rate < RATES.length; rate++) {
+      own[FIGURE.PER_SECOND + rate] = Math.round((used[rate]! * 1000) / periodMs);
+      own[FIGURE.TOTAL + rate]! += used[rate]!;
+      used[rate] = 0;
+      this.rates[rate]?.endPeriod(periodMs, this.owner.nowMs());
+    }
+    this.isUrgent = true;
+  }
+
+  /** Returns the figures if they are due and have changed. */
+  takeReport(): Figures | undefined {
+    const { own, rates } = this;
+    const isNewlyThrottled = rates.some(
+      (one, rate) => one?.throttled === 1 && own[FIGURE.THROTTLED + rate] === 0,
+    );
+    if (!this.isUrgent && !isNewlyThrottled) return undefined;
+    this.isUrgent = false;
+    for (const [rate, bucket] of rates.entries()) {
+      own[FIGURE.ACTIVE + rate] = bucket?.active ?? 0;
+      own[FIGURE.THROTTLED + rate] = bucket?.throttled ?? 0;
+      own[FIGURE.UNTHROTTLED_USAGE + rate] = bucket?.unthrottledUsage ?? 0;
+    }
+    const figures = trimFigures(own);
+    return areSameFigures(figures, this.reported) ? undefined : (this.reported = figures);
+  }
+
+  /** True at the end of a period if further periods would change nothing. */
+  get isIdle(): boolean {
+    const { own } = this;
+    const isUnused = (_: unknown, rate: number) =>
+      own[FIGURE.PER_SECOND + rate]! + own[FIGURE.ACTIVE + rate]! === 0;
+    return this.waiting === null && RATES.every(isUnused);
+  }
+
+  /** Forgets the totals, because the tenant was deleted. */
+  resetTotals(): void {
+    this.own.fill(0, FIGURE.TOTAL, FIGURE.REFUSALS + 1);
+    this.owner.active.add(this);
+  }
+}

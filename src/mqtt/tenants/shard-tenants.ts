@@ -1,0 +1,268 @@
+import { LimitedLog } from '../../base/limited-log.js';
+import type { Hooks, Identity, Redirection } from '../../plugin/plugin.js';
+import { prefixOf, type RecordChange, readRecord } from '../../records/records.js';
+import { TENANT, type TenantRecord } from '../../records/tenants.js';
+import { changeSettings, NO_SETTINGS, type Settings } from '../../tenants/settings.js';
+import { AMOUNT, type Figures, RATE, type UsageReport, type UsageRow } from '../../tenants/tenants.js';
+import { REASON } from '../codec/packet.js';
+import type { Connection } from '../connection/connection.js';
+import type { Session } from '../session/session.js';
+import type { Shard } from '../shard.js';
+import { type AccountOwner, TenantAccount } from './account.js';
+import { type Policy, policyOver, revokesAgreement } from './policy.js';
+import { Throttle } from './throttle.js';
+
+export interface TenantOptions extends Pick<Hooks, 'tenants' | 'balancer'> {
+  /** Hands the shard's usage to the main thread. */
+  readonly report?: (report: UsageReport) => void;
+}
+
+const PREFIX = prefixOf(TENANT);
+const REFUSALS = {
+  active: undefined,
+  suspended: 'the tenant is suspended',
+  deleting: 'the tenant is being deleted',
+} as const;
+
+export function redirectionCode({ isPermanent }: Redirection): number {
+  return isPermanent ? REASON.serverMoved : REASON.useAnotherServer;
+}
+
+export const REDIRECTED = 'another server is to serve this client';
+
+/**
+ * Applies the settings of tenants to a shard's connections, and reports their usage. Traffic is taken from the counters
+ * of each connection once a second, so measuring adds nothing to the path of a message.
+ */
+export class ShardTenants implements AccountOwner {
+  /** The policy of connections before their login, and of tenants without settings. */
+  nodePolicy: Policy;
+  readonly active = new Set<TenantAccount>();
+  private readonly shard: Shard;
+  private readonly options: TenantOptions;
+  private readonly faults: LimitedLog;
+  private readonly records = new Map<string, TenantRecord>();
+  private readonly accounts = new Map<string, TenantAccount>();
+  /** The usage elsewhere of the tenants that have no account here yet. */
+  private readonly unclaimed = new Map<string, Figures>();
+  private settingsVersion: number | undefined;
+  private balancerVersion: number | undefined;
+  /** True during a round of sweeps in which the balancer is asked about every client. */
+  private isRebalancing = false;
+  private periodStartMs: number;
+  private hasReported = false;
+
+  constructor(shard: Shard, options: TenantOptions = {}) {
+    this.shard = shard;
+    this.options = options;
+    this.faults = new LimitedLog(
+      (fields, message) => shard.log.error(fields, message),
+      1,
+      () => shard.monotonicMs(),
+    );
+    this.nodePolicy = nodePolicyOf(shard);
+    this.settingsVersion = options.tenants?.version;
+    this.balancerVersion = options.balancer?.version;
+    this.periodStartMs = shard.monotonicMs();
+  }
+
+  nowMs(): number {
+    return this.shard.wallMs();
+  }
+
+  // -- Settings ----------------------------------------------------------------------------------------------
+
+  /** True if some tenant may be allowed what the node's settings refuse. */
+  get mayOverride(): boolean {
+    return this.records.size > 0 || this.options.tenants !== undefined;
+  }
+
+  accountOf(name: string): TenantAccount {
+    let account = this.accounts.get(name);
+    if (account === undefined) {
+      account = this.shard.router.tenant(name).account = new TenantAccount(name, this);
+      this.accounts.set(name, account);
+      account.setOthers(this.unclaimed.get(name) ?? []);
+      this.unclaimed.delete(name);
+      this.refresh(account);
+    } else if (account.isUnsettled) this.refresh(account);
+    return account;
+  }
+
+  /** Returns a tenant's policy. No account is made for a name that has neither a record nor clients. */
+  policyOf(name: string): Policy {
+    return this.accounts.has(name) || this.records.has(name) ? this.accountOf(name).policy : this.nodePolicy;
+  }
+
+  /** Applies the changes of records of any kind. */
+  apply(changes: readonly RecordChange[]): void {
+    for (const [key, text] of changes) {
+      if (!key.startsWith(PREFIX)) continue;
+      const name = key.slice(PREFIX.length);
+      const record = readRecord(TENANT, text);
+      if (record === undefined) this.records.delete(name);
+      else this.records.set(name, record);
+      const account = this.accounts.get(name);
+      if (account === undefined) continue;
+      if (record === undefined) account.resetTotals();
+      this.refresh(account);
+    }
+  }
+
+  /** Derives all policies again, after the node's limits or the plugin's settings have changed. */
+  refreshAll(): void {
+    this.nodePolicy = nodePolicyOf(this.shard);
+    for (const account of this.accounts.values()) this.refresh(account);
+  }
+
+  private refresh(account: TenantAccount): void {
+    const record = this.records.get(account.name);
+    const provided = this.providedFor(account.name);
+    account.isUnsettled = provided === undefined;
+    const base = provided ?? account.provided;
+    account.provided = base;
+    if (record === undefined && base === NO_SETTINGS) return account.setPolicy(this.nodePolicy);
+    const settings = changeSettings(base, record ?? {}, true) as Settings;
+    account.setPolicy(policyOver(this.nodePolicy, settings, REFUSALS[record?.state ?? 'active']));
+  }
+
+  /** Returns the settings that the plugin gives a tenant, or undefined if it fails to. */
+  private providedFor(tenant: string): Settings | undefined {
+    let fault: string;
+    try {
+      const answer = this.options.tenants?.settingsOf(tenant);
+      const settings = answer === undefined ? NO_SETTINGS : changeSettings(NO_SETTINGS, answer);
+      if (typeof settings !== 'string') return settings;
+      fault = settings;
+    } catch (error) {
+      fault = (error as Error).message;
+    }
+    this.faults.write(
+      () => ({ tenant, fault }),
+      "the plugin gives no valid settings, so the tenant's new clients are refused",
+    );
+    return undefined;
+  }
+
+  redirectionOf(identity: Identity): Redirection | undefined {
+    return this.options.balancer?.redirect(identity);
+  }
+
+  // -- Connections -------------------------------------------------------------------------------------------
+
+  /** Counts a connection for its tenant, unless the tenant has as many as its quota allows. */
+  admit(connection: Connection, account: TenantAccount): boolean {
+    if (!account.admits(AMOUNT.CONNECTIONS)) return false;
+    account.add(AMOUNT.CONNECTIONS, 1);
+    connection.account = account;
+    connection.throttle = Throttle.of(connection, account);
+    return true;
+  }
+
+  release(connection: Connection): void {
+    const { account } = connection;
+    if (account === null) return;
+    meter(connection, account);
+    account.add(AMOUNT.CONNECTIONS, -1);
+    connection.throttle?.cancel();
+  }
+
+  /** Measures a session's connection, and applies any new settings. Returns whether it was closed. */
+  sweep(session: Session): boolean {
+    const { connection, identity } = session;
+    const account = connection.account!;
+    meter(connection, account);
+    if (connection.policy !== account.policy) this.renew(session, account);
+    const redirection = this.isRebalancing && connection.peer !== null && this.redirectionOf(identity);
+    if (redirection)
+      connection.redirect(redirectionCode(redirection), REDIRECTED, redirection.serverReference);
+    return connection.peer === null;
+  }
+
+  private renew(session: Session, account: TenantAccount): void {
+    const { connection } = session;
+    const { policy } = account;
+    const mustReconnect = revokesAgreement(connection.policy, policy, connection.version);
+    const why =
+      policy.refusal ?? (mustReconnect ? "the tenant's settings have changed; reconnect" : undefined);
+    if (why !== undefined) {
+      const reasonCode = REASON.administrativeAction;
+      this.shard.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${why}`);
+      return connection.disconnect(
+        reasonCode,
+        why,
+        policy.refusal === undefined ? 'defer-will' : 'drop-will',
+      );
+    }
+    const { throttle } = connection;
+    session.setPolicy(policy);
+    throttle?.cancel();
+    connection.throttle = Throttle.of(connection, account);
+    throttle?.resumeWriting();
+    connection.resumeAfterRate();
+  }
+
+  // -- Usage -------------------------------------------------------------------------------------------------
+
+  /** Takes the usage of all other threads and nodes. */
+  setOthers(rows: readonly UsageRow[]): void {
+    for (const [name, figures] of rows) {
+      const account = this.accounts.get(name);
+      if (account !== undefined) account.setOthers(figures);
+      else if (figures.length === 0) this.unclaimed.delete(name);
+      else this.unclaimed.set(name, figures);
+    }
+  }
+
+  /** Serves the clients that wait for a rate, and reports changes. `endsRound` is true when all connections were swept. */
+  tick(nowMs: number, endsRound: boolean): void {
+    const rows: UsageRow[] = [];
+    for (const account of this.active) {
+      account.serveWaiting();
+      if (endsRound) account.endPeriod(Math.max(1, nowMs - this.periodStartMs));
+      const figures = account.takeReport();
+      if (figures !== undefined) rows.push([account.name, figures]);
+      if (endsRound && account.isIdle) this.active.delete(account);
+    }
+    if (rows.length > 0 || !this.hasReported) this.options.report?.({ rows, isFirst: !this.hasReported });
+    this.hasReported = true;
+    if (endsRound) this.beginRound(nowMs);
+  }
+
+  private beginRound(nowMs: number): void {
+    const settingsVersion = this.options.tenants?.version;
+    const balancerVersion = this.options.balancer?.version;
+    if (settingsVersion !== this.settingsVersion) this.refreshAll();
+    this.isRebalancing = balancerVersion !== this.balancerVersion;
+    this.settingsVersion = settingsVersion;
+    this.balancerVersion = balancerVersion;
+    this.periodStartMs = nowMs;
+  }
+}
+
+function nodePolicyOf({ limits, features, topicLimits }: Shard): Policy {
+  return {
+    limits,
+    features,
+    topicLimits,
+    queueLimits: undefined,
+    quotas: NO_SETTINGS.quotas,
+    refusal: undefined,
+  };
+}
+
+/** Counts a connection's traffic since the last call. */
+function meter(connection: Connection, account: TenantAccount): void {
+  const { decodedBytes, sentBytes } = connection;
+  if (decodedBytes === connection.meteredBytesIn && sentBytes === connection.meteredBytesOut) return;
+  const received = connection.receivedQos0 + connection.receivedQos1 + connection.receivedQos2;
+  const sent = connection.sentQos0 + connection.sentQos1 + connection.sentQos2;
+  account.count(RATE.MESSAGES_IN, received - connection.meteredMessagesIn);
+  account.count(RATE.BYTES_IN, decodedBytes - connection.meteredBytesIn);
+  account.count(RATE.MESSAGES_OUT, sent - connection.meteredMessagesOut);
+  account.count(RATE.BYTES_OUT, sentBytes - connection.meteredBytesOut);
+  connection.meteredMessagesIn = received;
+  connection.meteredBytesIn = decodedBytes;
+  connection.meteredMessagesOut = sent;
+  connection.meteredBytesOut = sentBytes;
+}

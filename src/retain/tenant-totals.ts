@@ -1,0 +1,51 @@
+import type { KvReader } from '../kv/engine/engine.js';
+import { compareKeys, copyOf, KIND_TOPIC, kindAt, tenantOf } from '../kv/keys.js';
+import type { Boundary } from '../kv/kv.js';
+
+export interface Totals {
+  messages: number;
+  bytes: number;
+}
+
+/** Counting this many entries takes about 2 ms. */
+const STEP_ENTRIES = 2_000;
+
+/**
+ * The retained messages of each tenant in one range, in memory. They are counted in short steps after the range has
+ * opened, so the totals are too low until then. A change counts only if the steps have passed its key.
+ */
+export class TenantTotals {
+  readonly byTenant = new Map<string, Totals>();
+  /** The keys that are not counted yet, or undefined if there are none. */
+  private rest: Boundary | undefined;
+
+  reset(boundary: Boundary): void {
+    this.byTenant.clear();
+    this.rest = boundary;
+  }
+
+  /** Counts the next entries. Call it outside transactions. */
+  step(reader: KvReader): void {
+    if (this.rest === undefined) return;
+    const { start, end } = this.rest;
+    let left = STEP_ENTRIES;
+    this.rest = undefined;
+    reader.scan(start, end, (key, value) => {
+      if (left-- === 0) this.rest = { start: copyOf(key), end };
+      else if (key[kindAt(key)] === KIND_TOPIC) this.add(tenantOf(key), 1, key.length + value.length);
+      return left >= 0;
+    });
+  }
+
+  change(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
+    if (this.rest === undefined || compareKeys(key, this.rest.start) < 0) this.add(tenant, messages, bytes);
+  }
+
+  private add(tenant: string, messages: number, bytes: number): void {
+    let totals = this.byTenant.get(tenant);
+    if (totals === undefined) this.byTenant.set(tenant, (totals = { messages: 0, bytes: 0 }));
+    totals.messages += messages;
+    totals.bytes += bytes;
+    if (totals.messages === 0) this.byTenant.delete(tenant);
+  }
+}

@@ -1,0 +1,67 @@
+import { InboxCoprocessor } from '../inbox/inbox.js';
+import { RetainCoprocessor } from '../retain/retain.js';
+import {
+  AMOUNT,
+  AMOUNTS,
+  areSameFigures,
+  type Figures,
+  NO_FIGURES,
+  trimFigures,
+  type UsageReport,
+  type UsageRow,
+} from '../tenants/tenants.js';
+import type { StoreRanges } from './store.js';
+
+const TICKS_PER_REPORT = 3;
+
+/** Reports the data that each tenant has in the ranges which this store leads. Their sum over a cluster is the usage. */
+export class StoredUsage {
+  private readonly report: (report: UsageReport) => void;
+  private reported: ReadonlyMap<string, Figures> | undefined;
+  private ticks = 0;
+
+  constructor(report: (report: UsageReport) => void) {
+    this.report = report;
+  }
+
+  /** Call it ten times a second, between turns. */
+  tick(ranges: StoreRanges): void {
+    ranges.retain.countTenants();
+    if (this.ticks++ % TICKS_PER_REPORT !== 0) return;
+    const { reported } = this;
+    const present = measure(ranges);
+    const rows: UsageRow[] = [];
+    for (const row of present)
+      if (!areSameFigures(row[1], reported?.get(row[0]) ?? NO_FIGURES))
+        rows.push([row[0], trimFigures(row[1])]);
+    for (const tenant of reported?.keys() ?? []) if (!present.has(tenant)) rows.push([tenant, NO_FIGURES]);
+    this.reported = present;
+    if (rows.length > 0 || reported === undefined) this.report({ rows, isFirst: reported === undefined });
+  }
+}
+
+function measure({ raft }: StoreRanges): Map<string, number[]> {
+  const byTenant = new Map<string, number[]>();
+  const figuresOf = (tenant: string) => {
+    let figures = byTenant.get(tenant);
+    if (figures === undefined) byTenant.set(tenant, (figures = AMOUNTS.map(() => 0)));
+    return figures;
+  };
+  for (const { isLeader, state } of raft.replicas) {
+    const coprocessor = isLeader ? state?.coprocessor : undefined;
+    if (coprocessor instanceof InboxCoprocessor)
+      for (const [tenant, { sessions, subscriptions, bytes }] of coprocessor.tally.byTenant) {
+        const figures = figuresOf(tenant);
+        figures[AMOUNT.PERSISTENT_SESSIONS]! += sessions;
+        figures[AMOUNT.SUBSCRIPTIONS]! += subscriptions;
+        figures[AMOUNT.QUEUED_BYTES]! += bytes;
+      }
+    else if (coprocessor instanceof RetainCoprocessor)
+      for (const [tenant, { messages, bytes }] of coprocessor.tenants.byTenant) {
+        const figures = figuresOf(tenant);
+        figures[AMOUNT.RETAINED_MESSAGES]! += messages;
+        figures[AMOUNT.RETAINED_BYTES]! += bytes;
+      }
+  }
+  return byTenant;
+}

@@ -1,0 +1,181 @@
+import {
+  addFigures,
+  FIGURES_LENGTH,
+  type Figures,
+  NO_FIGURES,
+  type UsageReport,
+  type UsageRow,
+} from './tenants.js';
+
+/** A node's report to another. The receiver of `wantsAll` answers with all its figures. */
+export interface NodeReport extends UsageReport {
+  readonly wantsAll: boolean;
+}
+
+export interface ExchangeOptions {
+  /** Sends an mqtt thread the sums of all other sources. */
+  readonly toThread: (thread: string, rows: readonly UsageRow[]) => void;
+  /** Sends a report to a node, in order. Returns false if the link is full. */
+  readonly toNode: (host: number, report: NodeReport) => boolean;
+}
+
+/** A report to a node ends after this many characters of names and figures, which keeps it far below 1 MiB. */
+const REPORT_LENGTH_MAX = 64 * 1024;
+
+/** The figures of several sources, and their sum for each tenant. */
+class Ledger<Source> {
+  readonly sums = new Map<string, Figures>();
+  /** The tenants whose sums have changed since this set was last cleared. */
+  readonly changed = new Set<string>();
+  private readonly sources = new Map<Source, Map<string, Figures>>();
+
+  sumOf(tenant: string): Figures {
+    return this.sums.get(tenant) ?? NO_FIGURES;
+  }
+
+  figuresOf(source: Source, tenant: string): Figures {
+    return this.sources.get(source)?.get(tenant) ?? NO_FIGURES;
+  }
+
+  take(source: Source, { rows, isFirst }: UsageReport): void {
+    if (isFirst) this.drop(source);
+    const known = this.sources.get(source) ?? new Map<string, Figures>();
+    this.sources.set(source, known);
+    for (const [tenant, figures] of rows) {
+      this.add(tenant, addFigures(figures, known.get(tenant) ?? NO_FIGURES, -1), 1);
+      put(known, tenant, figures);
+    }
+  }
+
+  drop(source: Source): void {
+    for (const [tenant, figures] of this.sources.get(source) ?? []) this.add(tenant, figures, -1);
+    this.sources.delete(source);
+  }
+
+  private add(tenant: string, figures: Figures, factor: number): void {
+    put(this.sums, tenant, addFigures(this.sumOf(tenant), figures, factor));
+    this.changed.add(tenant);
+  }
+}
+
+function put(map: Map<string, Figures>, tenant: string, figures: Figures): void {
+  if (figures.length === 0) map.delete(tenant);
+  else map.set(tenant, figures);
+}
+
+/** Sums the reports of a node's threads and of the other nodes, and passes the changes on at each `flush`. */
+export class UsageExchange {
+  private readonly options: ExchangeOptions;
+  private readonly local = new Ledger<string>();
+  private readonly remote = new Ledger<number>();
+  /** The mqtt threads, each with whether it needs all figures. */
+  private readonly threads = new Map<string, boolean>();
+  /** The other nodes, each with whether it needs all figures and whether it is to be asked for all of its own. */
+  private readonly nodes = new Map<number, { needsAll: boolean; wantsAll: boolean }>();
+
+  constructor(options: ExchangeOptions) {
+    this.options = options;
+  }
+
+  /** The usage of this node, by tenant. */
+  get ofNode(): ReadonlyMap<string, Figures> {
+    return this.local.sums;
+  }
+
+  /** The tenants that have figures on any node. */
+  get tenants(): Set<string> {
+    return new Set([...this.local.sums.keys(), ...this.remote.sums.keys()]);
+  }
+
+  ofCluster(tenant: string): Figures {
+    return addFigures(this.local.sumOf(tenant), this.remote.sumOf(tenant));
+  }
+
+  fromThread(thread: string, report: UsageReport, isMqtt: boolean): void {
+    this.local.take(thread, report);
+    if (isMqtt && report.isFirst) this.threads.set(thread, true);
+  }
+
+  /** Begins the exchange with a node. It is asked for all figures, because it may not have noticed a partition. */
+  nodeJoined(host: number): void {
+    this.nodes.set(host, { needsAll: true, wantsAll: true });
+  }
+
+  nodeLeft(host: number): void {
+    this.nodes.delete(host);
+    this.remote.drop(host);
+  }
+
+  allNodesLeft(): void {
+    for (const host of this.nodes.keys()) this.nodeLeft(host);
+  }
+
+  fromNode(host: number, report: NodeReport): void {
+    const node = this.nodes.get(host);
+    if (node === undefined) return;
+    this.remote.take(host, report);
+    node.needsAll ||= report.wantsAll;
+  }
+
+  /** Sends the changes. Returns false if a link was full, and `flush` must be called again later. */
+  flush(): boolean {
+    const { local, remote, threads, options } = this;
+    const changed = new Set([...local.changed, ...remote.changed]);
+    for (const [thread, needsAll] of threads) {
+      const rows = Array.from(
+        needsAll ? this.tenants : changed,
+        (tenant): UsageRow => [
+          tenant,
+          addFigures(this.ofCluster(tenant), local.figuresOf(thread, tenant), -1),
+        ],
+      );
+      if (rows.length > 0) options.toThread(thread, rows);
+      threads.set(thread, false);
+    }
+    const isSent = this.reportToNodes();
+    local.changed.clear();
+    remote.changed.clear();
+    return isSent;
+  }
+
+  private reportToNodes(): boolean {
+    const { local, options } = this;
+    let isAllSent = true;
+    for (const [host, node] of this.nodes) {
+      const { needsAll, wantsAll } = node;
+      if (!needsAll && local.changed.size === 0) continue;
+      const isSent = this.partsOf(needsAll ? local.sums.keys() : local.changed).every((rows, at) =>
+        options.toNode(host, { rows, isFirst: needsAll && at === 0, wantsAll: wantsAll && at === 0 }),
+      );
+      node.needsAll = !isSent;
+      node.wantsAll &&= !isSent;
+      isAllSent &&= isSent;
+    }
+    return isAllSent;
+  }
+
+  private partsOf(tenants: Iterable<string>): UsageRow[][] {
+    const parts: UsageRow[][] = [[]];
+    let length = 0;
+    for (const tenant of tenants) {
+      if (length >= REPORT_LENGTH_MAX) {
+        parts.push([]);
+        length = 0;
+      }
+      parts.at(-1)!.push([tenant, this.local.sumOf(tenant)]);
+      length += tenant.length + FIGURES_LENGTH;
+    }
+    return parts;
+  }
+}
+
+/** Checks a report that came from another node. */
+export function isNodeReport(json: unknown): json is NodeReport {
+  const rows = (json as Partial<NodeReport> | null)?.rows;
+  const isRow = (row: unknown) =>
+    Array.isArray(row) &&
+    typeof row[0] === 'string' &&
+    Array.isArray(row[1]) &&
+    row[1].every(Number.isInteger);
+  return Array.isArray(rows) && rows.every(isRow);
+}

@@ -1,0 +1,140 @@
+import { AMOUNTS, RATES, type Resource } from './tenants.js';
+
+const KIB = 1024;
+const GIB = KIB ** 3;
+const QUOTA_MAX = 2 ** 50;
+
+/** The values that a setting takes: a range of whole numbers, some words, or true and false. */
+export type Domain =
+  | { readonly min: number; readonly max: number }
+  | { readonly choices: readonly (string | boolean)[] };
+
+const range = (min: number, max: number) => ({ min, max });
+const FLAG = { choices: [true, false] };
+
+/** The keys of `limits` that concern one client after its login. They have the ranges of config/schema.ts. */
+const LIMITS = {
+  packetBytesMax: range(128, 268_435_460),
+  keepAliveSecondsMax: range(1, 65_535),
+  keepAliveSecondsDefault: range(0, 65_535),
+  clientIdBytesMax: range(23, 65_535),
+  topicBytesMax: range(16, 65_535),
+  topicLevelsMax: range(1, 1024),
+  topicLevelBytesMax: range(16, 65_535),
+  subscriptionsPerSessionMax: range(1, 1_000_000),
+  inflightInboundMax: range(1, 65_535),
+  inflightOutboundMax: range(1, 65_535),
+  topicAliasMax: range(0, 65_535),
+  qosMax: range(0, 2),
+  sessionExpirySecondsMax: range(0, 0xffff_ffff),
+  queueMessagesMax: range(1, 10_000_000),
+  queueBytesMax: range(KIB, 64 * GIB),
+  queueDropPolicy: { choices: ['newest', 'oldest'] },
+  connectionBufferBytesMax: range(16 * KIB, GIB),
+  willBytesMax: range(0, 65_535),
+  clientMessagesPerSecondMax: range(0, 1_000_000_000),
+  clientBytesPerSecondMax: range(0, 64 * GIB),
+};
+
+const FEATURES = {
+  mqtt31: FLAG,
+  mqtt311: FLAG,
+  mqtt5: FLAG,
+  retain: FLAG,
+  wildcards: FLAG,
+  sharedSubscriptions: FLAG,
+  subscriptionIdentifiers: FLAG,
+  copyPerSubscription: FLAG,
+};
+
+export type QuotaName = `${Resource}Max`;
+
+const QUOTAS = Object.fromEntries([
+  ...AMOUNTS.map(amount => [`${amount}Max`, range(0, QUOTA_MAX)]),
+  ...RATES.map(rate => [`${rate}Max`, range(1, QUOTA_MAX)]),
+]);
+
+export const SECTIONS = ['quotas', 'limits', 'features'] as const;
+export type Section = (typeof SECTIONS)[number];
+
+export const SETTINGS: Readonly<Record<Section, Readonly<Record<string, Domain>>>> = {
+  quotas: QUOTAS,
+  limits: LIMITS,
+  features: FEATURES,
+};
+
+/** The listeners, links and stores of a node are set up for these limits, so a tenant can only lower them. */
+export const CAPPED_LIMITS = [
+  'packetBytesMax',
+  'topicBytesMax',
+  'topicLevelsMax',
+  'topicLevelBytesMax',
+] as const;
+
+export type Quotas = { readonly [Name in QuotaName]?: number };
+
+/** A tenant's own settings. An absent limit or feature is that of the node, and an absent quota means none. */
+export interface Settings {
+  readonly quotas: Quotas;
+  readonly limits: {
+    readonly [Key in keyof typeof LIMITS]?: Key extends 'queueDropPolicy' ? 'newest' | 'oldest' : number;
+  };
+  readonly features: { readonly [Key in keyof typeof FEATURES]?: boolean };
+}
+
+export const NO_SETTINGS: Settings = { quotas: {}, limits: {}, features: {} };
+
+/** Returns the quota's key as operators and clients read it. */
+export function quotaKey(resource: Resource): string {
+  return `quotas.${resource}Max`;
+}
+
+/** Converts an operator's text to a setting's value. An empty text gives null, which removes the setting. */
+export function valueOfText(text: string): number | boolean | string | null {
+  if (text === '') return null;
+  if (text === 'true' || text === 'false') return text === 'true';
+  return /^\d+$/.test(text) ? Number(text) : text;
+}
+
+export function describeDomain(domain: Domain): string {
+  return 'choices' in domain
+    ? domain.choices.join(' or ')
+    : `a whole number from ${domain.min} to ${domain.max}`;
+}
+
+function isIn(domain: Domain, value: unknown): boolean {
+  if ('choices' in domain) return domain.choices.includes(value as string);
+  return Number.isInteger(value) && (value as number) >= domain.min && (value as number) <= domain.max;
+}
+
+/**
+ * Applies changes to settings, in which null removes a setting. Returns a sentence instead if a change is invalid.
+ * `skipsUnknown` ignores the keys that only a later release knows.
+ */
+export function changeSettings(base: Settings, changes: unknown, skipsUnknown = false): Settings | string {
+  if (!isRecord(changes)) return 'the settings must be an object';
+  const stray = Object.keys(changes).find(section => !Object.hasOwn(SETTINGS, section));
+  if (stray !== undefined && !skipsUnknown)
+    return `${JSON.stringify(stray.slice(0, 64))} is none of ${SECTIONS.join(', ')}`;
+  const result: Record<string, Record<string, unknown>> = {};
+  for (const section of SECTIONS) {
+    const domains = SETTINGS[section];
+    const changed = changes[section] ?? {};
+    if (!isRecord(changed)) return `${section} must be an object`;
+    const values: Record<string, unknown> = (result[section] = { ...base[section] });
+    for (const [key, value] of Object.entries(changed)) {
+      if (!Object.hasOwn(domains, key)) {
+        if (skipsUnknown) continue;
+        return `a tenant has no ${section}.${key.slice(0, 64)}; it has ${Object.keys(domains).join(', ')}`;
+      }
+      if (value === null) delete values[key];
+      else if (isIn(domains[key]!, value)) values[key] = value;
+      else if (value !== undefined) return `${section}.${key} must be ${describeDomain(domains[key]!)}`;
+    }
+  }
+  return result as unknown as Settings;
+}
+
+function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
+}

@@ -1,0 +1,117 @@
+/**
+ * Component `tenants` defines the settings and quotas of a tenant, and shares a quota among the threads of a cluster.
+ *
+ * | file | purpose |
+ * | --- | --- |
+ * | tenants.ts | the resources, and the figures in which threads and nodes report their usage |
+ * | settings.ts | the limits, features and quotas that a tenant can have, and their validation |
+ * | shared-rate.ts | token buckets, and one thread's share of a rate |
+ * | recent-admissions.ts | covers the time until a store reports what a thread has admitted |
+ * | exchange.ts | the main thread's sums, and the reports between threads and nodes |
+ *
+ * The settings are a record (records/tenants.ts), and mqtt/tenants/ enforces them.
+ *
+ * **No thread asks for permission.** Each mqtt thread decides alone, from its own usage and from the latest sum of
+ * everybody else's. Threads and stores report changed figures to their main thread, which sends the node's sum to the
+ * other nodes, and tells each mqtt thread the sum of all other sources. Every figure is an integer that can be added,
+ * so one sum serves any number of sources. Stored data is reported by the leader of its range, and so counts once.
+ *
+ * Invariants
+ * - A report holds absolute figures, so a repeated report changes nothing.
+ * - A thread or node that has ended counts no more. Each side of a partition therefore has the whole quota.
+ * - A tenant whose figures do not change causes no reports.
+ * - An amount exceeds its quota only by what other threads admit while their reports are under way.
+ */
+
+/** The resources that a tenant holds. */
+export const AMOUNTS = [
+  'connections',
+  'persistentSessions',
+  'subscriptions',
+  'queuedBytes',
+  'retainedMessages',
+  'retainedBytes',
+] as const;
+
+/** The resources that a tenant uses per second. */
+export const RATES = [
+  'connectsPerSecond',
+  'messagesInPerSecond',
+  'bytesInPerSecond',
+  'messagesOutPerSecond',
+  'bytesOutPerSecond',
+] as const;
+
+export const RESOURCES = [...AMOUNTS, ...RATES] as const;
+
+export type Resource = (typeof RESOURCES)[number];
+export type Usage = Readonly<Record<Resource, number>>;
+
+/** The positions in {@link AMOUNTS}, and in {@link Figures}. */
+export const AMOUNT = {
+  CONNECTIONS: 0,
+  PERSISTENT_SESSIONS: 1,
+  SUBSCRIPTIONS: 2,
+  QUEUED_BYTES: 3,
+  RETAINED_MESSAGES: 4,
+  RETAINED_BYTES: 5,
+} as const;
+
+/** The positions in {@link RATES}. */
+export const RATE = { CONNECTS: 0, MESSAGES_IN: 1, BYTES_IN: 2, MESSAGES_OUT: 3, BYTES_OUT: 4 } as const;
+
+/** The positions in {@link Figures} after the amounts. All but `REFUSALS` begin a block with one figure for each rate. */
+export const FIGURE = {
+  /** The usage in the last second. */
+  PER_SECOND: 6,
+  /** The usage since the thread started. */
+  TOTAL: 11,
+  /** The connections, subscriptions and messages that a quota has refused since the thread started. */
+  REFUSALS: 16,
+  /** These three are the fields of `Demand` (shared-rate.ts). They are 0 for a rate without a quota. */
+  ACTIVE: 17,
+  THROTTLED: 22,
+  UNTHROTTLED_USAGE: 27,
+} as const;
+
+export const FIGURES_LENGTH = 32;
+
+/** The usage of one tenant by one source, or a sum of sources. Zeros at the end are left out. */
+export type Figures = readonly number[];
+
+export type UsageRow = readonly [tenant: string, figures: Figures];
+
+export interface UsageReport {
+  /** The tenants whose figures have changed. */
+  readonly rows: readonly UsageRow[];
+  /** True if the sender's earlier reports no longer count. */
+  readonly isFirst: boolean;
+}
+
+export const NO_FIGURES: Figures = [];
+
+/** Returns `one + factor × other`. */
+export function addFigures(one: Figures, other: Figures, factor = 1): Figures {
+  const sum: number[] = [];
+  for (let at = 0; at < one.length || at < other.length; at++)
+    sum.push((one[at] ?? 0) + factor * (other[at] ?? 0));
+  return trimFigures(sum);
+}
+
+/** Returns a copy without the zeros at the end. */
+export function trimFigures(figures: Figures): Figures {
+  return figures.slice(0, figures.findLastIndex(figure => figure !== 0) + 1);
+}
+
+export function areSameFigures(one: Figures, other: Figures): boolean {
+  return one.length === other.length && one.every((figure, at) => figure === other[at]);
+}
+
+export function usageOf(figures: Figures): Usage {
+  return Object.fromEntries(RESOURCES.map((resource, at) => [resource, figures[at] ?? 0])) as Usage;
+}
+
+/** Returns whether a tenant has a connection or stored data. */
+export function holdsAnything(figures: Figures): boolean {
+  return figures.some((figure, at) => at < AMOUNTS.length && figure > 0);
+}

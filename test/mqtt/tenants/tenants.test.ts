@@ -1,0 +1,309 @@
+/** The settings and quotas of tenants on a broker without sockets and clocks, where time passes only when a test says so. */
+import { afterEach, describe, expect, it } from 'vitest';
+import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
+import { acceptAll } from '../../../src/plugin/plugin.js';
+import { usageOf } from '../../../src/tenants/tenants.js';
+import { Broker, type BrokerOptions } from '../harness.js';
+import type { ConnectOptions, TestClient } from '../test-client.js';
+
+const QUOTA_EXCEEDED = 0x97;
+const STORED = { clean: false, expiry: 600 };
+let broker: Broker;
+afterEach(() => broker.close());
+
+/** The user name is the tenant, and clients without one belong to `acme`. */
+function start(settings?: object, options: BrokerOptions = {}): void {
+  const authenticate = ({ userName = 'acme' }) => ({ kind: 'accept', tenant: userName, user: '' }) as const;
+  broker = new Broker({ authenticator: { ...acceptAll, authenticate }, ...options });
+  if (settings !== undefined) configure(settings);
+}
+
+function configure(settings: object): void {
+  const text = JSON.stringify({ name: 'acme', state: 'active', changedAtMs: 0, ...settings });
+  for (const { tenants } of broker.shards) tenants.apply([['$records/tenant/acme', text]]);
+  broker.advance(1_000);
+}
+
+function connackOf(options: ConnectOptions = {}) {
+  const client = broker.socket(options.shard);
+  client.sendConnect({ clientId: 'late', ...options });
+  broker.pump();
+  return client.take('connack');
+}
+
+const naming = (quota: string) => ({
+  reasonCode: QUOTA_EXCEEDED,
+  properties: { reasonString: `the tenant has reached quotas.${quota}` },
+});
+const usage = () => usageOf(broker.usage.ofCluster('acme'));
+
+/** Sends QoS 0 messages in one piece, as a busy publisher does. */
+function flood(client: TestClient, count: number, payloadBytes = 1): void {
+  const packet = Buffer.concat([
+    Buffer.from([0x30, 6 + payloadBytes, 0, 3, 0x61, 0x2f, 0x62, 0]),
+    Buffer.alloc(payloadBytes),
+  ]);
+  client.peer.send(Buffer.concat(new Array(count).fill(packet)));
+  broker.pump();
+}
+
+describe('quotas of amounts', () => {
+  it('count the connections of all threads, spare other tenants, and let a client replace its own connection', () => {
+    start({ quotas: { connectionsMax: 2 } }, { shards: 2 });
+    const first = broker.connect({ shard: 0 });
+    broker.advance(100);
+    broker.connect({ shard: 1, clientId: 'second' });
+    expect(connackOf({ shard: 1 })).toMatchObject(naming('connectionsMax'));
+    expect(connackOf({ shard: 1, version: 4 }).returnCode).toBe(3);
+    broker.connect({ shard: 1, clientId: 'second' });
+    broker.connect({ username: 'other' });
+    first.cut();
+    broker.advance(100);
+    broker.connect({ shard: 1 });
+  });
+
+  it('refuse a new persistent session, before and after the store has reported, but resume an old one', () => {
+    start({ quotas: { persistentSessionsMax: 2 } });
+    for (const clientId of ['a', 'b']) broker.connect({ clientId, ...STORED }).cut();
+    expect(connackOf(STORED)).toMatchObject(naming('persistentSessionsMax'));
+    broker.advance(3_000);
+    expect(usage().persistentSessions).toBe(2);
+    expect(connackOf(STORED)).toMatchObject(naming('persistentSessionsMax'));
+    expect(broker.connect({ clientId: 'a', ...STORED }).connack.sessionPresent).toBe(true);
+    broker.connect({ clientId: 'b' });
+    broker.advance(500);
+    broker.connect(STORED);
+  });
+
+  it('count the subscriptions of clean and of absent sessions, each once', () => {
+    start({ quotas: { subscriptionsMax: 3 } });
+    const stored = broker.connect(STORED);
+    stored.subscribe(['a', 'b'], { qos: 1 });
+    broker.advance(500);
+    expect(usage().subscriptions).toBe(2);
+    stored.cut();
+    const client = broker.connect();
+    expect(client.subscribe(['c', 'd', 'c'])).toEqual([0, QUOTA_EXCEEDED, 0]);
+    client.sendSubscribe('d');
+    broker.pump();
+    client.take('suback', { properties: naming('subscriptionsMax').properties });
+    client.unsubscribe('c');
+    expect(client.subscribe('d')).toEqual([0]);
+  });
+
+  it.each([1, 2] as const)('stop queuing at QoS %i, still serve connected clients, and recover', qos => {
+    start({ quotas: { queuedBytesMax: 100 } });
+    const absent = broker.connect({ clientId: 'absent', ...STORED });
+    absent.subscribe('t', { qos });
+    absent.cut();
+    const [live, publisher] = [broker.connect(), broker.connect(STORED)];
+    live.subscribe('t');
+    publisher.publish('t', 'x'.repeat(100), { qos });
+    broker.advance(500);
+    publisher.sendPublish('t', 'refused', { qos, id: 7 });
+    broker.pump();
+    publisher.take(qos === 1 ? 'puback' : 'pubrec', { messageId: 7, ...naming('queuedBytesMax') });
+    expect(live.payloads()).toHaveLength(2);
+    const back = broker.connect({ clientId: 'absent', ...STORED });
+    expect(back.receive()).toHaveLength(1);
+    broker.advance(500);
+    publisher.publish('t', 'queued', { qos, id: 7 });
+    expect(back.receive()).toEqual(['queued']);
+  });
+
+  it('refuse new and larger retained messages, but not replacements and deletions', () => {
+    start({ quotas: { retainedMessagesMax: 2, retainedBytesMax: 200 } });
+    const client = broker.connect();
+    const retain = (topic: string, payload: string) =>
+      client.publish(topic, payload, { qos: 1, retain: true });
+    for (const topic of ['a', 'b', 'a']) expect(retain(topic, 'x').reasonCode).toBeLessThan(0x80);
+    expect(retain('c', 'x')).toMatchObject(naming('retainedMessagesMax'));
+    expect(retain('a', 'x'.repeat(200))).toMatchObject(naming('retainedBytesMax'));
+    retain('b', '');
+    expect(retain('c', 'y').reasonCode).toBeLessThan(0x80);
+    client.subscribe('#');
+    expect(client.payloads()).toEqual(['x', 'y']);
+    broker.advance(500);
+    const before = usage();
+    expect(before.retainedMessages).toBe(2);
+    client.cut();
+    broker = broker.crashed();
+    broker.advance(500);
+    expect(usage()).toMatchObject({ retainedMessages: 2, retainedBytes: before.retainedBytes });
+  });
+});
+
+describe('rates', () => {
+  it('refuse connects above the rate', () => {
+    start({ quotas: { connectsPerSecondMax: 2 } });
+    for (let i = 0; i < 2; i++) broker.connect();
+    expect(connackOf()).toMatchObject(naming('connectsPerSecondMax'));
+    broker.advance(500);
+    broker.connect();
+  });
+
+  it.each([
+    { quotas: { messagesInPerSecondMax: 100 } },
+    { quotas: { bytesInPerSecondMax: 900 } },
+    { limits: { clientMessagesPerSecondMax: 100 } },
+    { limits: { clientBytesPerSecondMax: 900 } },
+  ])('read more slowly under %j, lose nothing, and go on at once when it is lifted', settings => {
+    start(settings);
+    const [publisher, subscriber] = [broker.connect({ keepalive: 1 }), broker.connect()];
+    subscriber.subscribe('a/b');
+    flood(publisher, 500);
+    expect(subscriber.messages()).toHaveLength(101);
+    broker.advance(2_000);
+    expect(subscriber.messages()).toHaveLength(200);
+    configure({});
+    expect(subscriber.messages()).toHaveLength(199);
+  });
+
+  it('keep the bursts of a publisher', () => {
+    start({ quotas: { messagesInPerSecondMax: 1_000, messagesOutPerSecondMax: 1_000 } });
+    const publisher = broker.connect();
+    broker.connect().subscribe('a/b');
+    flood(publisher, 1);
+    const { sender } = broker.shards[0];
+    const { passThrough } = sender;
+    const counts: number[] = [];
+    sender.passThrough = (...args) => counts.push(args[0].count) > 0 && passThrough.apply(sender, args);
+    flood(publisher, 50);
+    expect(counts).toEqual([50]);
+  });
+
+  it('are shared evenly by the threads and by the clients of a thread', () => {
+    start({ quotas: { messagesInPerSecondMax: 120 } }, { shards: 2 });
+    const publishers = [0, 1, 1].map(shard => broker.connect({ shard }));
+    for (const publisher of publishers) flood(publisher, 1_000);
+    broker.advance(2_000);
+    const read = () =>
+      broker.shards.flatMap(({ connections }) =>
+        [1, 2].flatMap(id => connections.get(id)?.receivedQos0 ?? []),
+      );
+    const before = read();
+    broker.advance(5_000);
+    const rates = read().map((count, at) => (count - before[at]) / 5);
+    for (const [at, wanted] of [60, 30, 30].entries()) expect(Math.abs(rates[at] - wanted)).toBeLessThan(3);
+    expect(Math.abs(usage().messagesInPerSecond - 120)).toBeLessThan(6);
+    configure({});
+  });
+
+  it.each([{ messagesOutPerSecondMax: 10 }, { bytesOutPerSecondMax: 90 }])(
+    'delay QoS 1 and drop QoS 0 under %j',
+    quotas => {
+      start({ quotas });
+      const [publisher, clean, stored] = [broker.connect(), broker.connect(), broker.connect(STORED)];
+      for (const subscriber of [clean, stored]) subscriber.subscribe('t', { qos: 1 });
+      for (let i = 0; i < 15; i++) publisher.publish('t', 'x', { qos: 1 });
+      const taken = () => clean.receive().length + stored.receive().length;
+      expect(taken()).toBe(11);
+      publisher.publish('t', 'dropped');
+      broker.advance(1_000);
+      expect(taken()).toBe(10);
+      broker.advance(2_000);
+      expect(taken()).toBe(9);
+    },
+  );
+});
+
+describe('settings', () => {
+  it('may allow what the node refuses, for this tenant only', () => {
+    start(
+      { features: { mqtt31: true }, limits: { packetBytesMax: 4_096 } },
+      { features: { mqtt31: false }, limits: { packetBytesMax: 1_024 } },
+    );
+    broker.connect({ version: 3 });
+    expect(connackOf({ version: 3, username: 'other' }).returnCode).toBe(1);
+    expect(broker.connect().connack.properties.maximumPacketSize).toBe(1_024);
+  });
+
+  it('reach connected clients, which reconnect only if their CONNACK has become wrong', () => {
+    start();
+    const [client, other] = [broker.connect(), broker.connect({ username: 'other' })];
+    client.publish('a/b/c', '', { qos: 1 });
+    configure({ limits: { topicLevelsMax: 2, subscriptionsPerSessionMax: 1 } });
+    expect(client.publish('a/b/c', '', { qos: 1 }).reasonCode).toBe(0x90);
+    expect(client.subscribe(['a', 'b'])).toEqual([0, QUOTA_EXCEEDED]);
+    configure({ limits: { qosMax: 1 } });
+    client.take('disconnect', { reasonCode: 0x98 });
+    expect(broker.connect().connack.properties.maximumQoS).toBe(1);
+    expect(other.closed).toBe(false);
+  });
+
+  it('limit a stored queue while its client is away, also after a crash, until the limit is removed', () => {
+    start({ limits: { queueMessagesMax: 2, queueDropPolicy: 'oldest' } });
+    const connect = () => broker.connect({ clientId: 'absent', ...STORED });
+    const queued = () => {
+      const publisher = broker.connect();
+      for (const payload of ['1', '2', '3']) publisher.publish('t', payload, { qos: 1 });
+      const client = connect();
+      const payloads = client.receive();
+      client.disconnect();
+      return payloads;
+    };
+    const first = connect();
+    first.subscribe('t', { qos: 1 });
+    first.disconnect();
+    broker = broker.crashed(); // The new threads have no record of the tenant.
+    expect(queued()).toEqual(['2', '3']);
+    expect(queued()).toEqual(['1', '2', '3']);
+  });
+
+  it('disconnect and refuse the clients of a suspended tenant, and keep its sessions', () => {
+    start();
+    const client = broker.connect({ clientId: 'lamp', ...STORED });
+    configure({ state: 'suspended' });
+    client.take('disconnect', { reasonCode: 0x98, properties: { reasonString: 'the tenant is suspended' } });
+    expect(connackOf().reasonCode).toBe(0x87);
+    configure({});
+    expect(broker.connect({ clientId: 'lamp', ...STORED }).connack.sessionPresent).toBe(true);
+  });
+});
+
+describe('hooks', () => {
+  it('give settings below the stored ones, and refuse new clients while they are invalid', () => {
+    let settings: object = { limits: { qosMax: 0, topicAliasMax: 3 } };
+    const tenants = { version: 0, settingsOf: () => settings };
+    start({ limits: { qosMax: 1 } }, { tenantHooks: { tenants } });
+    const client = broker.connect();
+    expect(client.connack.properties).toMatchObject({ maximumQoS: 1, topicAliasMaximum: 3 });
+    settings = { quotas: { connectionMax: 1 } };
+    tenants.version++;
+    broker.advance(2_000);
+    expect([connackOf().reasonCode, client.closed]).toEqual([0x88, false]);
+    expect(JSON.stringify(broker.errors.splice(0))).toContain('a tenant has no quotas.connectionMax');
+    settings = { quotas: { connectionsMax: 1 } };
+    expect(connackOf()).toMatchObject(naming('connectionsMax'));
+  });
+
+  it('redirect new and connected clients', () => {
+    const moved = new Set(['late']);
+    const redirect = ({ clientId }) =>
+      moved.has(clientId) ? { serverReference: 'b:1883', isPermanent: clientId === 'late' } : undefined;
+    const balancer = { version: 0, redirect };
+    start(undefined, { tenantHooks: { balancer } });
+    const properties = { serverReference: 'b:1883' };
+    expect(connackOf()).toMatchObject({ reasonCode: 0x9d, properties });
+    const [lamp, other] = [broker.connect({ clientId: 'lamp' }), broker.connect()];
+    moved.add('lamp');
+    balancer.version++;
+    broker.advance(2_000);
+    lamp.take('disconnect', { reasonCode: 0x9c, properties });
+    expect(other.closed).toBe(false);
+  });
+
+  it('tell an observer the reasons of disconnects and drops', () => {
+    const seen: object[] = [];
+    const observer = { disconnected: (_, reason) => seen.push(reason), dropped: drop => seen.push(drop) };
+    start(undefined, { observer });
+    new ShardMonitor(broker.shards[0], () => undefined);
+    broker.connect({ clientId: 'lamp' }).publish('$SYS/x', '');
+    broker.connect({ clientId: 'lamp' }).disconnect();
+    expect(seen).toMatchObject([
+      { tenant: 'acme', clientId: 'lamp', topic: '$SYS/x', reason: 'not_authorized', count: 1 },
+      { by: 'takeover', reasonCode: 0x8e },
+      { by: 'client', reasonCode: 0 },
+    ]);
+  });
+});

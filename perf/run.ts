@@ -19,6 +19,7 @@
  *   cluster.ts      `npm run perf -- cluster`: one node beside several, and what a node needs to know of another
  *   stored.ts       `npm run perf -- stored`: memory and disk of stored things
  *   queues.ts       `npm run perf -- queues`: CPU time and written bytes of one store for a queued message
+ *   tenants.ts      `npm run perf -- tenants`: a tenant far over its rate, and very many tenants
  *   clients.ts      `npm run perf -- clients`: an operator's lists of very many clients
  *
  * Invariants:
@@ -31,6 +32,7 @@
  * at 1.0 the generator was the limit, not the server. On two cores a broker with several threads shares one with it.
  * Anything else that runs meanwhile is measured too; the load average at the start is in every table.
  */
+import { measureTenants } from './tenants.js';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { SingleBar } from 'cli-progress';
@@ -181,6 +183,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   stored: measureStored,
   queues: measureQueues,
   clients: measureClients,
+  tenants: measureTenants,
   deployments: measureDeployments,
 };
 await (topics[topic ?? '']?.(rest) ?? main());

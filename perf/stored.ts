@@ -101,7 +101,7 @@ export async function publish(
 }
 
 /** The footprint of a node that has just started with all the stored data. */
-async function memoryBytes(node: ClusterNode): Promise<number> {
+export async function memoryBytes(node: ClusterNode): Promise<number> {
   await sleep(SETTLE_MS);
   const status = readFileSync(`/proc/${node.pid}/status`, 'utf8');
   const kibibytes = [...status.matchAll(/^Rss(?:Anon|Shmem):\s+(\d+)/gm)].map(([, digits]) => Number(digits));

@@ -37,7 +37,7 @@ import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
 import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
-import { ShardTenants } from './tenants/shard-tenants.js';
+import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 
 /**
  * The state of one mqtt thread: its connections, its sessions, and the objects that they share. The thread drives it by
@@ -175,10 +175,11 @@ export class Shard {
   }
 
   /** Takes the values of a reload. They are copied in place, so that they apply to open connections too. */
-  reconfigure(limits: Limits, features: Features, observer: Observer | null): void {
+  reconfigure(limits: Limits, features: Features, observer: Observer | null, hooks?: TenantHooks): void {
     Object.assign(this.limits, limits);
     Object.assign(this.features, features);
     this.observer = observer;
+    this.tenants.reconfigure(hooks);
   }
 
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) => {

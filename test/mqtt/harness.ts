@@ -239,7 +239,7 @@ export class Broker {
       authorizer: this.options.authorizer ?? permitAll,
       observer: this.options.observer ?? null,
       tenants: {
-        ...this.options.tenantHooks,
+        hooks: this.options.tenantHooks,
         report: report => this.usage.fromThread(`${shard}`, report, true),
       },
       takeConnect: new Admission(

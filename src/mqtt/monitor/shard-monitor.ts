@@ -28,6 +28,7 @@ export class ShardMonitor {
   readonly events: ClientEvents | null;
   private readonly shard: Shard;
   private readonly tracer: Tracer;
+  private hasTraces = false;
 
   constructor(shard: Shard, report: (batch: TraceBatch) => void, events?: ClientEventOptions) {
     this.shard = shard;
@@ -37,9 +38,15 @@ export class ShardMonitor {
   }
 
   setTraces(traces: readonly ThreadTrace[]): void {
-    const { shard } = this;
     this.tracer.set(traces);
-    const isWanted = traces.length > 0 || this.events !== null || shard.observer?.dropped !== undefined;
+    this.hasTraces = traces.length > 0;
+    this.attach();
+  }
+
+  /** Sets or clears the field `monitor` of the shard and its parts. Call it when the observer has changed. */
+  attach(): void {
+    const { shard } = this;
+    const isWanted = this.hasTraces || this.events !== null || shard.observer?.dropped !== undefined;
     for (const part of [shard, shard.router, shard.router.egress, shard.sender])
       if (part !== null) part.monitor = isWanted ? this : null;
   }

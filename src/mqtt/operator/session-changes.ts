@@ -1,5 +1,4 @@
 /** Carries out an operator's changes to sessions: through the connection if there is one, and otherwise in the store. */
-
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
 import type { Outcome, RequestOf, SessionChange } from '../../clients/questions.js';

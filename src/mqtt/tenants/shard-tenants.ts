@@ -12,7 +12,10 @@ import { type AccountOwner, TenantAccount } from './account.js';
 import { type Policy, policyOver, revokesAgreement } from './policy.js';
 import { Throttle } from './throttle.js';
 
-export interface TenantOptions extends Pick<Hooks, 'tenants' | 'balancer'> {
+export type TenantHooks = Pick<Hooks, 'tenants' | 'balancer'>;
+
+export interface TenantOptions {
+  readonly hooks?: TenantHooks | undefined;
   /** Hands the shard's usage to the main thread. */
   readonly report?: (report: UsageReport) => void;
 }
@@ -39,7 +42,8 @@ export class ShardTenants implements AccountOwner {
   nodePolicy: Policy;
   readonly active = new Set<TenantAccount>();
   private readonly shard: Shard;
-  private readonly options: TenantOptions;
+  private readonly report: TenantOptions['report'];
+  private hooks: TenantHooks;
   private readonly faults: LimitedLog;
   private readonly records = new Map<string, TenantRecord>();
   private readonly accounts = new Map<string, TenantAccount>();
@@ -52,17 +56,18 @@ export class ShardTenants implements AccountOwner {
   private periodStartMs: number;
   private hasReported = false;
 
-  constructor(shard: Shard, options: TenantOptions = {}) {
+  constructor(shard: Shard, { hooks = {}, report }: TenantOptions = {}) {
     this.shard = shard;
-    this.options = options;
+    this.hooks = hooks;
+    this.report = report;
     this.faults = new LimitedLog(
       (fields, message) => shard.log.error(fields, message),
       1,
       () => shard.monotonicMs(),
     );
     this.nodePolicy = nodePolicyOf(shard);
-    this.settingsVersion = options.tenants?.version;
-    this.balancerVersion = options.balancer?.version;
+    this.settingsVersion = hooks.tenants?.version;
+    this.balancerVersion = hooks.balancer?.version;
     this.periodStartMs = shard.monotonicMs();
   }
 
@@ -74,7 +79,7 @@ export class ShardTenants implements AccountOwner {
 
   /** True if some tenant may be allowed what the node's settings refuse. */
   get mayOverride(): boolean {
-    return this.records.size > 0 || this.options.tenants !== undefined;
+    return this.records.size > 0 || this.hooks.tenants !== undefined;
   }
 
   accountOf(name: string): TenantAccount {
@@ -109,8 +114,13 @@ export class ShardTenants implements AccountOwner {
     }
   }
 
-  /** Derives all policies again, after the node's limits or the plugin's settings have changed. */
-  refreshAll(): void {
+  /** Takes the hooks of a reload, and the shard's new limits and features. */
+  reconfigure(hooks: TenantHooks = {}): void {
+    this.hooks = hooks;
+    this.refreshAll();
+  }
+
+  private refreshAll(): void {
     this.nodePolicy = nodePolicyOf(this.shard);
     for (const account of this.accounts.values()) this.refresh(account);
   }
@@ -130,7 +140,7 @@ export class ShardTenants implements AccountOwner {
   private providedFor(tenant: string): Settings | undefined {
     let fault: string;
     try {
-      const answer = this.options.tenants?.settingsOf(tenant);
+      const answer = this.hooks.tenants?.settingsOf(tenant);
       const settings = answer === undefined ? NO_SETTINGS : changeSettings(NO_SETTINGS, answer);
       if (typeof settings !== 'string') return settings;
       fault = settings;
@@ -145,7 +155,7 @@ export class ShardTenants implements AccountOwner {
   }
 
   redirectionOf(identity: Identity): Redirection | undefined {
-    return this.options.balancer?.redirect(identity);
+    return this.hooks.balancer?.redirect(identity);
   }
 
   // -- Connections -------------------------------------------------------------------------------------------
@@ -224,14 +234,14 @@ export class ShardTenants implements AccountOwner {
       if (figures !== undefined) rows.push([account.name, figures]);
       if (endsRound && account.isIdle) this.active.delete(account);
     }
-    if (rows.length > 0 || !this.hasReported) this.options.report?.({ rows, isFirst: !this.hasReported });
+    if (rows.length > 0 || !this.hasReported) this.report?.({ rows, isFirst: !this.hasReported });
     this.hasReported = true;
     if (endsRound) this.beginRound(nowMs);
   }
 
   private beginRound(nowMs: number): void {
-    const settingsVersion = this.options.tenants?.version;
-    const balancerVersion = this.options.balancer?.version;
+    const settingsVersion = this.hooks.tenants?.version;
+    const balancerVersion = this.hooks.balancer?.version;
     if (settingsVersion !== this.settingsVersion) this.refreshAll();
     this.isRebalancing = balancerVersion !== this.balancerVersion;
     this.settingsVersion = settingsVersion;

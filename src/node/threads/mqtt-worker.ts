@@ -247,7 +247,7 @@ class MqttWorker {
       authenticator: auth.authenticator,
       authorizer: auth.authorizer,
       observer: auth.observer,
-      tenants: { ...auth.tenantHooks, report: usage => this.post({ kind: 'usage', ...usage }) },
+      tenants: { hooks: auth.tenantHooks, report: usage => this.post({ kind: 'usage', ...usage }) },
       takeConnect: this.admission.takeConnect,
       schedule: () => this.loop.schedule(),
     });
@@ -423,7 +423,8 @@ class MqttWorker {
     const { limits, features, log } = config;
     this.config = config;
     this.auth = auth;
-    this.shard.reconfigure(limits, features, auth.observer);
+    this.shard.reconfigure(limits, features, auth.observer, auth.tenantHooks);
+    this.monitor.attach();
     this.admission.setLimits({ ...limits, connectionsMax: admission.connectionsMax });
     this.watch.input = admission;
     setLogLevel(this.env.log, log.level);

@@ -103,8 +103,14 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     );
   });
 
-  it('tenants: a tenant moves to a group of stores with its data', async () => {
+  it('tenants: a tenant is made, logged in to and limited', async () => {
     const output = await paste(blocks('docs/tenants.md')[0]!);
+    expect(output.match(/Quota exceeded/g)).toHaveLength(1);
+    expect(output).toMatch(/^retainedMessages +\d +1$/m);
+  });
+
+  it('tenants: a tenant moves to a group of stores with its data', async () => {
+    const output = await paste(blocks('docs/tenants.md')[1]!);
     expect(output).toMatch(/^default +gold +kept there\non$/m);
   });
 

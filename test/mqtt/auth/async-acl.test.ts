@@ -137,8 +137,8 @@ it('an observer sees the events of a takeover in order', () => {
     ['connected', 'c', undefined],
     ['subscribed', 'c', ['free']],
     ['unsubscribed', 'c', ['free']],
-    ['disconnected', 'c', undefined],
+    ['disconnected', 'c', expect.objectContaining({ by: 'takeover' })],
     ['connected', 'c', undefined],
-    ['disconnected', 'c', undefined],
+    ['disconnected', 'c', expect.objectContaining({ by: 'client' })],
   ]);
 });

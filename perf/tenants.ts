@@ -1,0 +1,187 @@
+/**
+ * `npm run perf -- tenants` measures a tenant that offers ten times its rate on three nodes, beside a quiet tenant, and
+ * the memory and idle CPU of a node with many tenants.
+ */
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { connect, type Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Command } from 'commander';
+import { generate, type Packet, parser } from 'mqtt-packet';
+import { askAdmin, findAdmin } from '../src/admin/io/client.js';
+import { loadConfig } from '../src/config/config.js';
+import { ClusterNode } from './cluster-node.js';
+import { describeMachine, machineLine } from './machine.js';
+import { alignedTable, formatNumber } from './report.js';
+import { memoryBytes } from './stored.js';
+
+const QUOTA = 5_000;
+const OVERLOAD = 10;
+const SEND_MS = 10;
+const WARM_UP_MS = 3_000;
+const PHASE_MS = 10_000;
+const IDLE_MS = 10_000;
+const AT_ONCE = 100;
+
+/** The user name is the tenant. */
+const PLUGIN = `export const hooks = {
+  authenticator: { authenticate: ({ userName }) => ({ kind: 'accept', tenant: userName, user: '' }), continue() {} },
+};`;
+
+/** Quotas that no row reaches, so that only the cost of checking them is measured. */
+export const AMPLE_QUOTAS = {
+  connectionsMax: 1e7,
+  persistentSessionsMax: 1e7,
+  subscriptionsMax: 1e8,
+  queuedBytesMax: 1e12,
+  retainedMessagesMax: 1e8,
+  retainedBytesMax: 1e12,
+  connectsPerSecondMax: 1e7,
+  messagesInPerSecondMax: 1e9,
+  bytesInPerSecondMax: 1e12,
+  messagesOutPerSecondMax: 1e9,
+  bytesOutPerSecondMax: 1e12,
+};
+
+export async function setQuotas(dataDir: string, tenant: string, quotas: object): Promise<void> {
+  const port = findAdmin(loadConfig({ set: [`node.dataDir=${dataDir}`], env: {} }), {});
+  await askAdmin(port, 'PUT', `/api/v1/tenants/${tenant}`, { quotas });
+}
+
+function publishPacket(topic: string, payload: Buffer): Buffer {
+  return generate({ cmd: 'publish', topic, payload, qos: 0, dup: false, retain: false });
+}
+
+/** Connects a client that subscribes to `filter`, and passes it the payloads that arrive. */
+function subscriber(
+  { port }: ClusterNode,
+  username: string,
+  filter: string,
+  onPayload: (payload: Buffer) => void = () => undefined,
+): Promise<Socket> {
+  const socket = connect(port, '127.0.0.1').setNoDelay();
+  const reader = parser({ protocolVersion: 4 });
+  socket.on('data', data => reader.parse(data));
+  socket.write(generate({ cmd: 'connect', clientId: '', username, clean: true, keepalive: 0 }));
+  socket.write(generate({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: filter, qos: 0 }] }));
+  return new Promise((resolve, reject) => {
+    socket.on('error', reject).once('close', () => reject(new Error('a client was refused')));
+    reader.on('packet', (packet: Packet) => {
+      if (packet.cmd === 'suback') resolve(socket);
+      else if (packet.cmd === 'publish') onPayload(packet.payload as Buffer);
+    });
+  });
+}
+
+/** Runs `measure` on fresh nodes. It gets the first node's data directory, and a list for the sockets that it opens. */
+async function withNodes<T>(
+  count: number,
+  measure: (nodes: readonly ClusterNode[], dataDir: string, sockets: Socket[]) => Promise<T>,
+): Promise<T> {
+  const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-tenants-'));
+  const plugin = path.join(directory, 'plugin.mjs');
+  writeFileSync(plugin, PLUGIN);
+  const nodes = await ClusterNode.make(directory, count, () => [`auth.plugin=${plugin}`, 'listeners.tcp.host=127.0.0.1']);
+  const sockets: Socket[] = [];
+  try {
+    await Promise.all(nodes.map(node => node.start()));
+    return await measure(nodes, path.join(directory, '0'), sockets);
+  } finally {
+    for (const socket of sockets) socket.destroy();
+    await Promise.all(nodes.map(node => node.stop()));
+    rmSync(directory, { recursive: true });
+  }
+}
+
+/** Calls `send` every SEND_MS for a warm-up and a phase, and `begin` between the two. Returns the phase's seconds. */
+async function phase(send: () => void, begin: () => void): Promise<number> {
+  const timer = setInterval(send, SEND_MS);
+  await sleep(WARM_UP_MS);
+  begin();
+  const startMs = performance.now();
+  await sleep(PHASE_MS);
+  clearInterval(timer);
+  return (performance.now() - startMs) / 1_000;
+}
+
+async function measureNoisy(nodes: readonly ClusterNode[], dataDir: string, sockets: Socket[]): Promise<string> {
+  await sleep(WARM_UP_MS);
+  await setQuotas(dataDir, 'noisy', { messagesInPerSecondMax: QUOTA });
+  let delivered = 0;
+  let latencies: number[] = [];
+  const onQuiet = (payload: Buffer) => latencies.push(performance.now() - payload.readDoubleLE());
+  const quiet = await subscriber(nodes[0]!, 'quiet', 'unused');
+  const noisy = await Promise.all(nodes.map(node => subscriber(node, 'noisy', 'unused')));
+  sockets.push(quiet, ...noisy, await subscriber(nodes[1]!, 'quiet', 'load', onQuiet));
+  sockets.push(await subscriber(nodes[1]!, 'noisy', 'load', () => delivered++));
+  const sendQuiet = () => quiet.write(publishPacket('load', Buffer.from(Float64Array.of(performance.now()).buffer)));
+  const perSend = Math.ceil((QUOTA * OVERLOAD * SEND_MS) / 1_000 / nodes.length);
+  const flood = Buffer.concat(new Array(perSend).fill(publishPacket('load', Buffer.alloc(64))));
+  const sendBoth = () => {
+    sendQuiet();
+    for (const socket of noisy) socket.write(flood);
+  };
+  const begin = () => {
+    delivered = 0;
+    latencies = [];
+  };
+  const p99 = () => latencies.sort((one, other) => one - other)[Math.floor(0.99 * latencies.length)]!;
+  await phase(sendQuiet, begin);
+  const aloneMs = p99();
+  const seconds = await phase(sendBoth, begin);
+  const [rate, besideMs] = [delivered / seconds, p99()];
+  const verdict = (isMet: boolean) => (isMet ? 'met' : 'MISSED');
+  return alignedTable(
+    [`${OVERLOAD} times a quota of ${formatNumber(QUOTA)} messages/s`, 'figure', 'goal', ''],
+    [0, 2, 3],
+    [
+      ['messages/s delivered', formatNumber(rate), 'within 20 % of the quota', verdict(Math.abs(rate / QUOTA - 1) <= 0.2)],
+      ['p99 ms of the quiet tenant, alone', formatNumber(aloneMs), '', ''],
+      ['p99 ms of the quiet tenant, beside it', formatNumber(besideMs), 'at most double', verdict(besideMs <= 2 * aloneMs)],
+    ],
+  );
+}
+
+function cpuSeconds(pid: number): number {
+  const nanosecondsOf = (task: string) => Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0]);
+  return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosecondsOf(task) / 1e9, 0);
+}
+
+/** Gives a node more and more tenants, each with all quotas and one subscribed client. */
+async function measureMany(counts: readonly number[], node: ClusterNode, dataDir: string, sockets: Socket[]): Promise<string> {
+  const addTenant = async (tenant: string) => {
+    await setQuotas(dataDir, tenant, AMPLE_QUOTAS);
+    return subscriber(node, tenant, 'devices/+/command');
+  };
+  await setQuotas(dataDir, 'default', {}); // This loads the API, whose memory no tenant causes.
+  const rows: string[][] = [];
+  let emptyBytes: number | undefined;
+  for (const count of [0, ...counts]) {
+    while (sockets.length < count) {
+      const names = Array.from({ length: Math.min(AT_ONCE, count - sockets.length) }, (_, at) => `t${sockets.length + at}`);
+      sockets.push(...(await Promise.all(names.map(addTenant))));
+    }
+    await sleep(WARM_UP_MS);
+    const before = cpuSeconds(node.pid);
+    await sleep(IDLE_MS);
+    const percent = (100_000 * (cpuSeconds(node.pid) - before)) / IDLE_MS;
+    const bytes = await memoryBytes(node);
+    emptyBytes ??= bytes;
+    rows.push([count, bytes / 1e6, (bytes - emptyBytes) / 1e3 / (count || 1), percent].map(formatNumber));
+  }
+  return alignedTable(['tenants', 'MB', 'kB for each', 'idle % of a core'], [], rows);
+}
+
+export async function measureTenants(args: readonly string[]): Promise<void> {
+  const { only, counts } = new Command('perf tenants')
+    .option('--only <name>', 'noisy or many')
+    .option('--counts <numbers>', 'the numbers of tenants, ascending', text => text.split(',').map(Number), [1_000, 10_000])
+    .parse(args, { from: 'user' })
+    .opts<{ only?: string; counts: number[] }>();
+  const print = (text: string) => process.stdout.write(`${text}\n\n`);
+  print(machineLine(describeMachine()));
+  if (only !== 'many') print(await withNodes(3, measureNoisy));
+  if (only !== 'noisy')
+    print(await withNodes(1, (nodes, dataDir, sockets) => measureMany(counts, nodes[0]!, dataDir, sockets)));
+}

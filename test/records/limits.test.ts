@@ -1,0 +1,39 @@
+import { describe, expect, it } from 'vitest';
+import { ruleRoutes } from '../../src/api/routes/access.js';
+import { RECORDS_BYTES_MAX, Records } from '../../src/records/records.js';
+import { call, SILENT } from '../api/calls.js';
+
+const MIB = 2 ** 20;
+
+/** Returns records that hold `count` MiB under keys that begin with `prefix`. Each letter of the text has two bytes. */
+function filled(prefix: string, count: number): Records {
+  const record = { text: 'ü'.repeat(MIB / 2), isLocal: true };
+  const initial = new Map(Array.from({ length: count }, (_, at) => [`${prefix}${at}`, record]));
+  return new Records({ initial, save: async () => undefined }, SILENT);
+}
+
+describe('the size of records', () => {
+  it('is limited for all together, and a record can still shrink or go', async () => {
+    const records = filled('$records/x/', RECORDS_BYTES_MAX / MIB);
+    const write = (id: string, text?: string) => records.updateText(`$records/x/${id}`, () => text);
+    await expect(write('new', '1')).rejects.toMatchObject({ kind: 'full' });
+    await write('0', '1');
+    await write('new', '1');
+    records.cache('$records/x/0', 'x'.repeat(MIB));
+    await expect(write('new', '12')).rejects.toMatchObject({ kind: 'full' });
+    await write('1');
+    await write('new', '12');
+  });
+
+  it("is limited for a tenant's own keys, but not for other tenants and for the operator", async () => {
+    const records = filled('$records/rules/acme/user/', 8);
+    const routes = ruleRoutes({ records, env: { clock: { wallMs: () => 0 } } });
+    const put = async (name: string, tenant?: string) => {
+      const caller = { name: 'key', role: 'administrator', tenant };
+      const request = { caller, params: { name }, query: { tenant: tenant ?? 'acme' }, body: { rules: [] } };
+      return (await call(routes, 'PUT /api/v1/access-rules/users/:name', request)).status;
+    };
+    expect([await put('new', 'acme'), await put('new', 'acme2'), await put('new')]).toEqual([409, 200, 200]);
+    expect([await put('0', 'acme'), await put('newer', 'acme')]).toEqual([200, 200]);
+  });
+});

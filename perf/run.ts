@@ -32,7 +32,7 @@
  * at 1.0 the generator was the limit, not the server. On two cores a broker with several threads shares one with it.
  * Anything else that runs meanwhile is measured too; the load average at the start is in every table.
  */
-import { measureTenants } from './tenants.js';
+
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { SingleBar } from 'cli-progress';
@@ -49,6 +49,7 @@ import { measureRpc } from './rpc.js';
 import { ROWS, type Row, type TargetName } from './scenarios.js';
 import { measureStored } from './stored.js';
 import { buildNative, ROOT, targetVersion } from './targets.js';
+import { measureTenants } from './tenants.js';
 
 const TARGETS: readonly TargetName[] = ['shoalmq', 'mosquitto', 'floor'];
 

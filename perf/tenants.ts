@@ -82,7 +82,10 @@ async function withNodes<T>(
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-tenants-'));
   const plugin = path.join(directory, 'plugin.mjs');
   writeFileSync(plugin, PLUGIN);
-  const nodes = await ClusterNode.make(directory, count, () => [`auth.plugin=${plugin}`, 'listeners.tcp.host=127.0.0.1']);
+  const nodes = await ClusterNode.make(directory, count, () => [
+    `auth.plugin=${plugin}`,
+    'listeners.tcp.host=127.0.0.1',
+  ]);
   const sockets: Socket[] = [];
   try {
     await Promise.all(nodes.map(node => node.start()));
@@ -105,7 +108,11 @@ async function phase(send: () => void, begin: () => void): Promise<number> {
   return (performance.now() - startMs) / 1_000;
 }
 
-async function measureNoisy(nodes: readonly ClusterNode[], dataDir: string, sockets: Socket[]): Promise<string> {
+async function measureNoisy(
+  nodes: readonly ClusterNode[],
+  dataDir: string,
+  sockets: Socket[],
+): Promise<string> {
   await sleep(WARM_UP_MS);
   await setQuotas(dataDir, 'noisy', { messagesInPerSecondMax: QUOTA });
   let delivered = 0;
@@ -115,7 +122,8 @@ async function measureNoisy(nodes: readonly ClusterNode[], dataDir: string, sock
   const noisy = await Promise.all(nodes.map(node => subscriber(node, 'noisy', 'unused')));
   sockets.push(quiet, ...noisy, await subscriber(nodes[1]!, 'quiet', 'load', onQuiet));
   sockets.push(await subscriber(nodes[1]!, 'noisy', 'load', () => delivered++));
-  const sendQuiet = () => quiet.write(publishPacket('load', Buffer.from(Float64Array.of(performance.now()).buffer)));
+  const sendQuiet = () =>
+    quiet.write(publishPacket('load', Buffer.from(Float64Array.of(performance.now()).buffer)));
   const perSend = Math.ceil((QUOTA * OVERLOAD * SEND_MS) / 1_000 / nodes.length);
   const flood = Buffer.concat(new Array(perSend).fill(publishPacket('load', Buffer.alloc(64))));
   const sendBoth = () => {
@@ -136,20 +144,36 @@ async function measureNoisy(nodes: readonly ClusterNode[], dataDir: string, sock
     [`${OVERLOAD} times a quota of ${formatNumber(QUOTA)} messages/s`, 'figure', 'goal', ''],
     [0, 2, 3],
     [
-      ['messages/s delivered', formatNumber(rate), 'within 20 % of the quota', verdict(Math.abs(rate / QUOTA - 1) <= 0.2)],
+      [
+        'messages/s delivered',
+        formatNumber(rate),
+        'within 20 % of the quota',
+        verdict(Math.abs(rate / QUOTA - 1) <= 0.2),
+      ],
       ['p99 ms of the quiet tenant, alone', formatNumber(aloneMs), '', ''],
-      ['p99 ms of the quiet tenant, beside it', formatNumber(besideMs), 'at most double', verdict(besideMs <= 2 * aloneMs)],
+      [
+        'p99 ms of the quiet tenant, beside it',
+        formatNumber(besideMs),
+        'at most double',
+        verdict(besideMs <= 2 * aloneMs),
+      ],
     ],
   );
 }
 
 function cpuSeconds(pid: number): number {
-  const nanosecondsOf = (task: string) => Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0]);
+  const nanosecondsOf = (task: string) =>
+    Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0]);
   return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosecondsOf(task) / 1e9, 0);
 }
 
 /** Gives a node more and more tenants, each with all quotas and one subscribed client. */
-async function measureMany(counts: readonly number[], node: ClusterNode, dataDir: string, sockets: Socket[]): Promise<string> {
+async function measureMany(
+  counts: readonly number[],
+  node: ClusterNode,
+  dataDir: string,
+  sockets: Socket[],
+): Promise<string> {
   const addTenant = async (tenant: string) => {
     await setQuotas(dataDir, tenant, AMPLE_QUOTAS);
     return subscriber(node, tenant, 'devices/+/command');
@@ -159,7 +183,10 @@ async function measureMany(counts: readonly number[], node: ClusterNode, dataDir
   let emptyBytes: number | undefined;
   for (const count of [0, ...counts]) {
     while (sockets.length < count) {
-      const names = Array.from({ length: Math.min(AT_ONCE, count - sockets.length) }, (_, at) => `t${sockets.length + at}`);
+      const names = Array.from(
+        { length: Math.min(AT_ONCE, count - sockets.length) },
+        (_, at) => `t${sockets.length + at}`,
+      );
       sockets.push(...(await Promise.all(names.map(addTenant))));
     }
     await sleep(WARM_UP_MS);
@@ -176,7 +203,12 @@ async function measureMany(counts: readonly number[], node: ClusterNode, dataDir
 export async function measureTenants(args: readonly string[]): Promise<void> {
   const { only, counts } = new Command('perf tenants')
     .option('--only <name>', 'noisy or many')
-    .option('--counts <numbers>', 'the numbers of tenants, ascending', text => text.split(',').map(Number), [1_000, 10_000])
+    .option(
+      '--counts <numbers>',
+      'the numbers of tenants, ascending',
+      text => text.split(',').map(Number),
+      [1_000, 10_000],
+    )
     .parse(args, { from: 'user' })
     .opts<{ only?: string; counts: number[] }>();
   const print = (text: string) => process.stdout.write(`${text}\n\n`);

@@ -17,6 +17,7 @@ import { listenerMetrics } from '../src/node/metrics/listeners.js';
 import { overlayMetrics, rpcMetrics } from '../src/node/metrics/rpc.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
 import { SysTopics } from '../src/node/metrics/sys-topics.js';
+import { tenantMetrics } from '../src/node/metrics/tenants.js';
 import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
 
 /**

@@ -135,7 +135,8 @@ export class Shard {
       this.router.egress = this.egress;
       this.router.cacheLease.watch(() => this.monotonicMs());
     }
-    this.router.dropLog = new DropLog(this.log, limits, () => this.monotonicMs());
+    const limitsOf = (tenant: string) => this.tenants.policyOf(tenant).limits;
+    this.router.dropLog = new DropLog(this.log, limitsOf, () => this.monotonicMs());
     this.frames = new FrameDispatcher(this, this.ingress);
     this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());
     this.broker = new BrokerPublisher(this.router);

@@ -223,7 +223,11 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await picture('users');
     await confirm('Change');
     expect((await stored('access-rules')).items).toMatchObject([
-      { tenant: 'acme', name: 'bob', rules: [{ permission: 'deny' }, { qos: [0, 1], retain: false, topic: 'home/#' }] },
+      {
+        tenant: 'acme',
+        name: 'bob',
+        rules: [{ permission: 'deny' }, { qos: [0, 1], retain: false, topic: 'home/#' }],
+      },
     ]);
     for (const title of ['Users', 'Access rules']) await confirm('Delete', card(title));
     await sees('There are no stored users');

@@ -5,7 +5,14 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { SECTIONS, SETTINGS } from '../../src/tenants/settings.js';
 import { ApiClient } from '../e2e/api-client.js';
-import { attempt, type ConnectOptions, connackCode, connect, type TestClient, unique } from '../e2e/client/client.js';
+import {
+  attempt,
+  type ConnectOptions,
+  connackCode,
+  connect,
+  type TestClient,
+  unique,
+} from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
 
@@ -68,13 +75,17 @@ class Tenant {
       await until('the settings apply', async () => {
         const probe = await this.attempt(node);
         probe.drop();
-        return connackCode(probe) !== 0 || probe.connack.properties?.topicAliasMaximum === limits.topicAliasMax;
+        return (
+          connackCode(probe) !== 0 || probe.connack.properties?.topicAliasMaximum === limits.topicAliasMax
+        );
       });
   }
 
   /** Waits until a node reports this usage. */
   async uses(usage: object, node = C): Promise<void> {
-    await eventually(async () => expect((await api(node).send(`GET ${this.path}`)).body.usage).toMatchObject(usage));
+    await eventually(async () =>
+      expect((await api(node).send(`GET ${this.path}`)).body.usage).toMatchObject(usage),
+    );
   }
 
   /** Leaves a persistent session that subscribes to `t`. */
@@ -110,7 +121,10 @@ const refusesTopic =
   (topic: string): Check =>
   async tenant => {
     const client = await tenant.connect(B);
-    expect([await client.publish(topic, '', { qos: 1 }), await client.subscribe(topic)]).toEqual([0x90, [0x8f]]);
+    expect([await client.publish(topic, '', { qos: 1 }), await client.subscribe(topic)]).toEqual([
+      0x90,
+      [0x8f],
+    ]);
   };
 
 const refusesFilter =
@@ -145,7 +159,13 @@ const slowsDown =
     const [publisher, subscriber] = [await tenant.connect(B), await tenant.connect(C)];
     await subscriber.subscribe('t', { qos: 1 });
     const payloads = Array.from({ length: 1_000 }, (_, at) => `${at}`);
-    const packets = payloads.map((payload, at) => ({ cmd: 'publish', topic: 't', payload, qos: 1, messageId: at + 1 }));
+    const packets = payloads.map((payload, at) => ({
+      cmd: 'publish',
+      topic: 't',
+      payload,
+      qos: 1,
+      messageId: at + 1,
+    }));
     publisher.sendBytes(Buffer.concat(packets.map(packet => publisher.encode(packet))));
     const received = await subscriber.receiveTexts(15);
     await subscriber.ping();
@@ -203,14 +223,17 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
       await tenant.leaveSession('absent');
       const publisher = await tenant.connect(C);
       expect(await publisher.publish('t', 'x'.repeat(100), { qos: 1 })).toBe(0);
-      await eventually(async () => expect(await pubackOf(publisher, 't', '')).toMatchObject(naming('queuedBytesMax')));
+      await eventually(async () =>
+        expect(await pubackOf(publisher, 't', '')).toMatchObject(naming('queuedBytesMax')),
+      );
     },
   ],
   'quotas.retainedMessagesMax': [
     1,
     async tenant => {
       const client = await tenant.connect(B);
-      for (const payload of ['first', 'second']) expect((await pubackOf(client, 'a', payload, true)).reasonCode).toBe(0x10);
+      for (const payload of ['first', 'second'])
+        expect((await pubackOf(client, 'a', payload, true)).reasonCode).toBe(0x10);
       const other = await tenant.connect(C);
       await other.subscribe('a');
       await other.receive({ payload: 'second' });
@@ -221,14 +244,18 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
   'quotas.retainedBytesMax': [
     100,
     async tenant =>
-      expect(await pubackOf(await tenant.connect(B), 'a', 'x'.repeat(100), true)).toMatchObject(naming('retainedBytesMax')),
+      expect(await pubackOf(await tenant.connect(B), 'a', 'x'.repeat(100), true)).toMatchObject(
+        naming('retainedBytesMax'),
+      ),
   ],
   'quotas.connectsPerSecondMax': [
     1,
     tenant =>
       eventually(async () => {
         const clients = await Promise.all([B, B, B].map(node => tenant.attempt(node)));
-        expect(clients.find(client => connackCode(client) !== 0)?.connack).toMatchObject(naming('connectsPerSecondMax'));
+        expect(clients.find(client => connackCode(client) !== 0)?.connack).toMatchObject(
+          naming('connectsPerSecondMax'),
+        );
       }),
   ],
   'quotas.messagesInPerSecondMax': [10, slowsDown({ quotas: { messagesInPerSecondMax: null } })],
@@ -246,7 +273,8 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
   'limits.topicLevelBytesMax': [16, refusesTopic('x'.repeat(17))],
   'limits.subscriptionsPerSessionMax': [
     1,
-    async tenant => expect(await (await tenant.connect(B)).subscribe(['a', 'b'])).toEqual([0, QUOTA_EXCEEDED]),
+    async tenant =>
+      expect(await (await tenant.connect(B)).subscribe(['a', 'b'])).toEqual([0, QUOTA_EXCEEDED]),
   ],
   'limits.inflightInboundMax': [
     1,
@@ -337,7 +365,7 @@ describe('a tenant', () => {
     expect(back.connack.sessionPresent).toBe(true);
   });
 
-  it("shows its usage to its own key, which can neither raise a quota nor publish past it", async () => {
+  it('shows its usage to its own key, which can neither raise a quota nor publish past it', async () => {
     const tenant = new Tenant();
     await tenant.set({ quotas: { messagesInPerSecondMax: 1 } });
     const own = await api(B).newKey(tenant.name, 'administrator', tenant.name);
@@ -346,8 +374,12 @@ describe('a tenant', () => {
     expect(await own.status(`PUT ${tenant.path}`, { quotas: { messagesInPerSecondMax: 9 } })).toBe(403);
     expect(await own.status(`DELETE ${tenant.path}`)).toBe(403);
     const messages = new Array(5).fill({ topic: 't', payload: '' });
-    expect(JSON.stringify((await own.send('POST /api/v1/publish/bulk', { messages })).body)).toContain('refused');
-    await eventually(async () => expect((await own.send(`GET ${tenant.path}`)).body.refusals).toBeGreaterThan(0));
+    expect(JSON.stringify((await own.send('POST /api/v1/publish/bulk', { messages })).body)).toContain(
+      'refused',
+    );
+    await eventually(async () =>
+      expect((await own.send(`GET ${tenant.path}`)).body.refusals).toBeGreaterThan(0),
+    );
   });
 
   it('is deleted with all its data, and nothing of a tenant with a longer name', async () => {
@@ -372,7 +404,10 @@ describe('a tenant', () => {
     await until('it is gone', async () => (await api(C).status(`GET ${gone.path}`)) === 404);
     for (const list of ['users', 'access-rules', 'bans', 'keys']) {
       const { items } = (await api().send(`GET /api/v1/${list}`)).body;
-      expect(items.map(({ tenant }) => tenant).filter(name => name.startsWith('shop')), list).toEqual(['shop2']);
+      expect(
+        items.map(({ tenant }) => tenant).filter(name => name.startsWith('shop')),
+        list,
+      ).toEqual(['shop2']);
     }
     await kept.uses(usage);
     const fresh = await eventually(() => gone.connect(B, { clientId: 'absent', ...STORED }));
@@ -402,10 +437,10 @@ describe('a tenant', () => {
     await tenant.set({ quotas: { connectionsMax: 1 } });
     await eventually(() => tenant.connect(C));
     await tenant.uses({ connections: 1 }, B);
-    await hosts[C].broker.kill();
+    await hosts[C].broker.kill9();
     await tenant.uses({ connections: 0 }, B);
     await eventually(() => tenant.connect(B));
-    await hosts[C].broker.start();
+    await hosts[C].broker.launch();
     await tenant.uses({ connections: 1 }, C);
   });
 });

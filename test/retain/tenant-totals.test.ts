@@ -11,7 +11,10 @@ it('counts each retained message once, although messages change before and behin
   const totals = new TenantTotals();
   const add = (tenant: string, topic: string) => {
     const key = topicKey(new ByteWriter(32), SERVICE.RETAINED, tenant, KIND_TOPIC, Buffer.from(topic)).copy();
-    engine.write(writer => writer.put(key, Buffer.alloc(1)), () => undefined);
+    engine.write(
+      writer => writer.put(key, Buffer.alloc(1)),
+      () => undefined,
+    );
     totals.change(tenant, key, 1, key.length + 1);
   };
   for (let at = 0; at < 2_500; at++) add('b', `${at}`);
@@ -22,5 +25,9 @@ it('counts each retained message once, although messages change before and behin
   for (const tenant of 'ac') add(tenant, 't');
   totals.step(engine);
   add('c', 'u');
-  expect(Object.fromEntries(totals.byTenant)).toMatchObject({ a: { messages: 1 }, b: before, c: { messages: 2 } });
+  expect(Object.fromEntries(totals.byTenant)).toMatchObject({
+    a: { messages: 1 },
+    b: before,
+    c: { messages: 2 },
+  });
 });

@@ -9,7 +9,9 @@ import { cases, randomFor } from '../seed.js';
 describe('a shared rate', () => {
   /** Returns what each thread gets per second after ten seconds. Threads learn of each other 300 ms late. */
   function share(quota: number, wanted: readonly number[]): number[] {
-    const buckets = wanted.map(() => new SharedRate(quota, { active: 0, throttled: 0, unthrottledUsage: 0 }, 0));
+    const buckets = wanted.map(
+      () => new SharedRate(quota, { active: 0, throttled: 0, unthrottledUsage: 0 }, 0),
+    );
     const history: object[][] = [];
     const got = wanted.map(() => 0);
     for (let tick = 1; tick <= 300; tick++) {
@@ -17,13 +19,18 @@ describe('a shared rate', () => {
       for (const [at, bucket] of buckets.entries()) {
         const others = (history.at(-3) ?? []).filter((_, other) => other !== at);
         const sum = (field: string) => others.reduce((total, demand) => total + demand[field], 0);
-        bucket.share({ active: sum('active'), throttled: sum('throttled'), unthrottledUsage: sum('unthrottledUsage') }, nowMs);
+        bucket.share(
+          { active: sum('active'), throttled: sum('throttled'), unthrottledUsage: sum('unthrottledUsage') },
+          nowMs,
+        );
         const amount = bucket.isOverdrawn ? 0 : Math.min(wanted[at] / 10, bucket.tokens + 1);
         bucket.spend(amount, nowMs);
         if (tick > 100) got[at] += amount / 20;
         if ((tick + at) % 10 === 0) bucket.endPeriod(1_000, nowMs);
       }
-      history.push(buckets.map(({ active, throttled, unthrottledUsage }) => ({ active, throttled, unthrottledUsage })));
+      history.push(
+        buckets.map(({ active, throttled, unthrottledUsage }) => ({ active, throttled, unthrottledUsage })),
+      );
     }
     return got;
   }
@@ -85,7 +92,11 @@ describe('the exchange of usage', () => {
     report(0, 'x', 1);
     report(0, 'y', 2);
     report(1, 'x', 4);
-    expect([...told[0], ...told[1]]).toEqual([['x acme', [6]], ['y acme', [5]], ['x acme', [3]]]);
+    expect([...told[0], ...told[1]]).toEqual([
+      ['x acme', [6]],
+      ['y acme', [5]],
+      ['x acme', [3]],
+    ]);
     nodes[0].fromThread('y', { rows: [], isFirst: true }, true);
     flush();
     expect(told[1].get('x acme')).toEqual([1]);
@@ -127,11 +138,16 @@ describe('the settings of a tenant', () => {
     const isValid = (limits: object) => configSchema.safeParse({ limits }).success;
     for (const [key, { min, max, choices }] of Object.entries(SETTINGS.limits))
       for (const value of choices ?? [min - 1, min, max, max + 1])
-        expect(typeof changeSettings(NO_SETTINGS, { limits: { [key]: value } }) !== 'string', key).toBe(isValid({ [key]: value }));
+        expect(typeof changeSettings(NO_SETTINGS, { limits: { [key]: value } }) !== 'string', key).toBe(
+          isValid({ [key]: value }),
+        );
     expect(Object.keys(SETTINGS.features)).toEqual(Object.keys(configSchema.parse({}).features));
   });
 
-  it.each([[], { quota: {} }, { limits: { constructor: 1 } }, { features: { retain: 'no' } }])('refuse %j', changes => {
-    expect(changeSettings(NO_SETTINGS, changes)).toBeTypeOf('string');
-  });
+  it.each([[], { quota: {} }, { limits: { constructor: 1 } }, { features: { retain: 'no' } }])(
+    'refuse %j',
+    changes => {
+      expect(changeSettings(NO_SETTINGS, changes)).toBeTypeOf('string');
+    },
+  );
 });

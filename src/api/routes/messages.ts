@@ -47,7 +47,8 @@ function messageOf({ payload, payloadBase64, ...rest }: z.infer<typeof newMessag
 const result = z.enum(['published', 'no-subscribers', 'refused', 'failed']);
 
 const FAILURES = {
-  refused: "a subscriber's queue is full, a setting or quota of the tenant forbids it, or the store has no majority",
+  refused:
+    "a subscriber's queue is full, a setting or quota of the tenant forbids it, or the store has no majority",
   failed: 'a thread or node was lost, or the disk is full',
 } as const;
 

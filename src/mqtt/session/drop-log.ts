@@ -8,14 +8,14 @@ const NAMED_MAX = 20;
 /** Logs the sessions whose queues are full, each at most once a minute. */
 export class DropLog {
   private readonly log: Log;
-  private readonly limits: Limits;
+  private readonly limitsOf: (tenant: string) => Limits;
   private readonly nowMs: () => number;
   private readonly named = new Set<string>();
   private sinceMs = 0;
 
-  constructor(log: Log, limits: Limits, nowMs: () => number) {
+  constructor(log: Log, limitsOf: (tenant: string) => Limits, nowMs: () => number) {
     this.log = log;
-    this.limits = limits;
+    this.limitsOf = limitsOf;
     this.nowMs = nowMs;
   }
 
@@ -29,7 +29,7 @@ export class DropLog {
     const name = `${tenant}\0${clientId}`;
     if (this.named.size >= NAMED_MAX || this.named.has(name)) return;
     this.named.add(name);
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = this.limits;
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = this.limitsOf(tenant);
     this.log.warn(
       { tenant, clientId, queueMessagesMax, queueBytesMax, queueDropPolicy },
       'a session is losing messages because its queue is full; raise limits.queueMessagesMax or limits.queueBytesMax',

@@ -13,6 +13,7 @@ import { askAdmin, findAdmin } from '../src/admin/io/client.js';
 import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';
+import { storeQuotas } from './quotas.js';
 import { alignedTable, formatNumber } from './report.js';
 import { memoryBytes } from './stored.js';
 
@@ -21,7 +22,7 @@ const OVERLOAD = 10;
 const SEND_MS = 10;
 const WARM_UP_MS = 3_000;
 const PHASE_MS = 10_000;
-const IDLE_MS = 10_000;
+const IDLE_MS = 5_000;
 const AT_ONCE = 100;
 
 /** The user name is the tenant. */
@@ -29,22 +30,7 @@ const PLUGIN = `export const hooks = {
   authenticator: { authenticate: ({ userName }) => ({ kind: 'accept', tenant: userName, user: '' }), continue() {} },
 };`;
 
-/** Quotas that no row reaches, so that only the cost of checking them is measured. */
-export const AMPLE_QUOTAS = {
-  connectionsMax: 1e7,
-  persistentSessionsMax: 1e7,
-  subscriptionsMax: 1e8,
-  queuedBytesMax: 1e12,
-  retainedMessagesMax: 1e8,
-  retainedBytesMax: 1e12,
-  connectsPerSecondMax: 1e7,
-  messagesInPerSecondMax: 1e9,
-  bytesInPerSecondMax: 1e12,
-  messagesOutPerSecondMax: 1e9,
-  bytesOutPerSecondMax: 1e12,
-};
-
-export async function setQuotas(dataDir: string, tenant: string, quotas: object): Promise<void> {
+async function setQuotas(dataDir: string, tenant: string, quotas: object): Promise<void> {
   const port = findAdmin(loadConfig({ set: [`node.dataDir=${dataDir}`], env: {} }), {});
   await askAdmin(port, 'PUT', `/api/v1/tenants/${tenant}`, { quotas });
 }
@@ -78,6 +64,7 @@ function subscriber(
 async function withNodes<T>(
   count: number,
   measure: (nodes: readonly ClusterNode[], dataDir: string, sockets: Socket[]) => Promise<T>,
+  prepare?: (dataDir: string) => Promise<void>,
 ): Promise<T> {
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-tenants-'));
   const plugin = path.join(directory, 'plugin.mjs');
@@ -87,9 +74,11 @@ async function withNodes<T>(
     'listeners.tcp.host=127.0.0.1',
   ]);
   const sockets: Socket[] = [];
+  const dataDir = path.join(directory, '0');
   try {
+    await prepare?.(dataDir);
     await Promise.all(nodes.map(node => node.start()));
-    return await measure(nodes, path.join(directory, '0'), sockets);
+    return await measure(nodes, dataDir, sockets);
   } finally {
     for (const socket of sockets) socket.destroy();
     await Promise.all(nodes.map(node => node.stop()));
@@ -167,33 +156,35 @@ function cpuSeconds(pid: number): number {
   return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosecondsOf(task) / 1e9, 0);
 }
 
-/** Gives a node more and more tenants, each with all quotas and one subscribed client. */
-async function measureMany(
-  counts: readonly number[],
-  node: ClusterNode,
-  dataDir: string,
-  sockets: Socket[],
-): Promise<string> {
-  const addTenant = async (tenant: string) => {
-    await setQuotas(dataDir, tenant, AMPLE_QUOTAS);
-    return subscriber(node, tenant, 'devices/+/command');
+/** Returns the memory and the idle CPU of a node whose tenants have one subscribed client each. */
+function measureIdle(count: number): Promise<{ bytes: number; percent: number }> {
+  const measure = async ([node]: readonly ClusterNode[], _: string, sockets: Socket[]) => {
+    while (sockets.length < count) {
+      const length = Math.min(AT_ONCE, count - sockets.length);
+      const clients = Array.from({ length }, (_, at) =>
+        subscriber(node!, `t${sockets.length + at}`, 'devices/+/command'),
+      );
+      sockets.push(...(await Promise.all(clients)));
+    }
+    await sleep(WARM_UP_MS);
+    const bytes = await memoryBytes(node!);
+    const before = cpuSeconds(node!.pid);
+    await sleep(IDLE_MS);
+    return { bytes, percent: (100_000 * (cpuSeconds(node!.pid) - before)) / IDLE_MS };
   };
-  await setQuotas(dataDir, 'default', {}); // This loads the API, whose memory no tenant causes.
+  return withNodes(1, measure, dataDir =>
+    storeQuotas(
+      dataDir,
+      Array.from({ length: count }, (_, at) => `t${at}`),
+    ),
+  );
+}
+
+async function measureMany(counts: readonly number[]): Promise<string> {
   const rows: string[][] = [];
   let emptyBytes: number | undefined;
   for (const count of [0, ...counts]) {
-    while (sockets.length < count) {
-      const names = Array.from(
-        { length: Math.min(AT_ONCE, count - sockets.length) },
-        (_, at) => `t${sockets.length + at}`,
-      );
-      sockets.push(...(await Promise.all(names.map(addTenant))));
-    }
-    await sleep(WARM_UP_MS);
-    const before = cpuSeconds(node.pid);
-    await sleep(IDLE_MS);
-    const percent = (100_000 * (cpuSeconds(node.pid) - before)) / IDLE_MS;
-    const bytes = await memoryBytes(node);
+    const { bytes, percent } = await measureIdle(count);
     emptyBytes ??= bytes;
     rows.push([count, bytes / 1e6, (bytes - emptyBytes) / 1e3 / (count || 1), percent].map(formatNumber));
   }
@@ -214,6 +205,5 @@ export async function measureTenants(args: readonly string[]): Promise<void> {
   const print = (text: string) => process.stdout.write(`${text}\n\n`);
   print(machineLine(describeMachine()));
   if (only !== 'many') print(await withNodes(3, measureNoisy));
-  if (only !== 'noisy')
-    print(await withNodes(1, (nodes, dataDir, sockets) => measureMany(counts, nodes[0]!, dataDir, sockets)));
+  if (only !== 'noisy') print(await measureMany(counts));
 }

@@ -93,7 +93,14 @@ function metrics(): string {
     family(NOBODY),
   );
   const byListener = listenerMetrics(NOBODY, NOBODY).map(({ name }) => `${name}{listener}`);
-  return filled([releaseMetric().name, ...own, ...byListener, ...clustered.map(({ name }) => name)]);
+  const byTenant = tenantMetrics(NOBODY, NOBODY, 0).map(({ name }) => `${name}{tenant}`);
+  return filled([
+    releaseMetric().name,
+    ...own,
+    ...byListener,
+    ...byTenant,
+    ...clustered.map(({ name }) => name),
+  ]);
 }
 
 function routes(): string {

@@ -15,7 +15,7 @@
  *   request: tenant, client id, u8 cleanStart, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
- *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending), [u8 1 if it has QueueLimits]
+ *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending)
  * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
  *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
@@ -36,7 +36,7 @@
  * INBOX_SUBSCRIBE
  *   request: u53 attachment, u32 n, n × Subscription, [QueueLimits]
  *   reply:   u8 STATUS, [u53 sequence number of the next message to be queued]
- * - QueueLimits stay with the session until another request replaces them.
+ * - QueueLimits stay with the session until another request replaces them. The reply to ATTACH says if there are any.
  *
  * INBOX_UNSUBSCRIBE
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)
@@ -171,7 +171,7 @@ export interface Attached {
   readonly nextSeq: number;
   readonly sentSeq: number;
   readonly owed: readonly number[];
-  /** True if the session has queue limits of its own. Only then does the reply end with a byte 1. */
+  /** True if the session has queue limits of its own. Its `sessionPresent` is then written as 2. */
   readonly hasQueueLimits?: boolean;
 }
 
@@ -188,18 +188,18 @@ export const NOT_ATTACHED: Attached = {
 
 export function writeAttached(writer: ByteWriter, attached: Attached): void {
   const { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, owed } = attached;
-  writer.u53(attachment).u8(sessionPresent ? 1 : 0);
+  writer.u53(attachment).u8(attached.hasQueueLimits ? 2 : Number(sessionPresent));
   writeSubscriptions(writer, subscriptions);
   writer.u32(received.length);
   for (const packetId of received) writer.u16(packetId);
   writer.u53(nextSeq).u53(sentSeq).u32(owed.length);
   for (const seq of owed) writer.u53(seq);
-  if (attached.hasQueueLimits) writer.u8(1);
 }
 
 export function readAttached(reader: ByteReader): Attached {
   const attachment = reader.u53();
-  const sessionPresent = reader.u8() === 1;
+  const presence = reader.u8();
+  const sessionPresent = presence > 0;
   const subscriptions = readSubscriptions(reader);
   const received: number[] = [];
   for (let left = reader.u32(); left > 0; left--) received.push(reader.u16());
@@ -208,7 +208,7 @@ export function readAttached(reader: ByteReader): Attached {
   const owed: number[] = [];
   for (let left = reader.u32(); left > 0; left--) owed.push(reader.u53());
   const attached = { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, owed };
-  return reader.remaining > 0 && reader.u8() === 1 ? { ...attached, hasQueueLimits: true } : attached;
+  return presence === 2 ? { ...attached, hasQueueLimits: true } : attached;
 }
 
 /** The limits of one session's queue, which its tenant has set. Ranges below version 7 ignore them. */

@@ -8,6 +8,7 @@
  *   scenarios.ts    the rows: what is loaded, and the goals that are judged
  *   targets.ts      how each server is started, and the build of native-bench
  *   secured.ts      the login and the rights of `--secured`
+ *   quotas.ts       the quotas of `--secured` and of tenants.ts
  *   measurement.ts  one row on one target once
  *   statistics.ts   medians
  *   report.ts       the judgement and the tables
@@ -99,7 +100,7 @@ function parse(): Options {
     .option('--rounds <n>', 'runs of each row on each target', positive, 3)
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
     .option('--warmup <s>', 'seconds before them', positive, 2)
-    .option('--secured', 'ShoalMQ checks a JWT at each login, and rights by HTTP with a cache', false)
+    .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
     .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(20)}${row.title}`).join('\n')}`)
     .parse()
     .opts<Options>();
@@ -152,7 +153,7 @@ async function main(): Promise<void> {
   buildNative();
   const versions = versionsOf(options.targets);
   if (options.secured && versions.shoalmq !== undefined)
-    versions.shoalmq += ' with JWT login and cached HTTP rights';
+    versions.shoalmq += ' with JWT login, cached HTTP rights and quotas';
   const now = new Date();
   const setting: Setting = {
     machine: describeMachine(),

@@ -4,8 +4,12 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { SignJWT } from 'jose';
+import { storeQuotas } from './quotas.js';
 
-/** The settings of `--secured`: each client logs in with a token, and an HTTP server decides on its rights. */
+/**
+ * The settings of `--secured`: each client logs in with a token, an HTTP server decides on its rights, and its tenant
+ * has all quotas.
+ */
 export interface Security {
   /** Assignments for `shoalmq start --set`. */
   readonly settings: readonly string[];
@@ -16,6 +20,7 @@ export interface Security {
 
 /** Starts a server that allows every action. Its answers are cached for the default time. */
 export async function openSecurity(directory: string): Promise<Security> {
+  await storeQuotas(path.join(directory, 'data'), ['default']);
   const secret = randomBytes(32).toString('base64');
   const secretFile = path.join(directory, 'jwt.key');
   writeFileSync(secretFile, secret);

@@ -14,7 +14,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} reaches no majority of the stores, and serves only live messages."
+          summary: "{{ $labels.instance }} reaches no majority of some range, whose sessions or retained messages are not served."
           description: Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.
       - alert: ShoalmqDiskFull
         expr: max by (job, instance) (shoalmq_store_full) == 1

@@ -50,6 +50,7 @@ export interface ApiSources {
   /** Undefined on a standalone node. */
   readonly cluster: (Membership & ServiceControl) | undefined;
   /** Returns the doctor's findings about everything but the membership. */
+  readonly self: { readonly id: number; readonly name: string };
   readonly examine: () => Promise<readonly Finding[]>;
   readonly clients: Clients;
   readonly maintenance: MaintenanceSource;
@@ -62,7 +63,7 @@ export interface ApiSources {
 /** Returns all routes of the administration port. */
 export function routeTable(sources: ApiSources): readonly Route[] {
   const routes = [
-    ...clusterRoutes(sources.cluster, sources.examine),
+    ...clusterRoutes(sources.cluster, sources.examine, sources.self),
     ...serviceRoutes(sources.cluster),
     ...maintenanceRoutes(sources.maintenance),
     ...reloadRoutes(sources.reload),

@@ -19,6 +19,8 @@ export interface Surroundings {
   nodes(): readonly AskedNode[];
   /** Returns the names of the nodes that the cluster has declared dead and still looks for. */
   lost(): readonly string[];
+  /** Returns true if some range of sessions has replicas only on lost nodes. */
+  lacksSessions?(): boolean;
   /** Asks one mqtt thread of any node. Fails with `unavailable` if none answers. */
   askAny(question: Question, tenant: string): Promise<unknown>;
 }
@@ -29,7 +31,7 @@ const PAGE_MS_MAX = 1_000;
 /** The questions for one request. A node that has failed to answer is not asked again. */
 export class Inquiry {
   readonly surroundings: Surroundings;
-  /** The names of the members that did not answer. Any client that was not found may be connected there. */
+  /** The names of the members that did not answer. Any client that was not found may be connected or stored there. */
   readonly silent: string[] = [];
   private nodes: readonly AskedNode[];
   private isFirst = true;
@@ -37,6 +39,8 @@ export class Inquiry {
   constructor(surroundings: Surroundings) {
     this.surroundings = surroundings;
     this.nodes = surroundings.nodes();
+    const lost = this.missing;
+    if (lost.length > 0 && surroundings.lacksSessions?.()) this.silent.push(...lost);
   }
 
   /**

@@ -72,6 +72,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
  * | service/stored-filters.ts | reporting all filters from a store that holds all ranges |
  * | service/session-reader.ts | an operator's questions about sessions |
+ * | service/gauges.ts | the metrics of stored sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
  *
  * Invariants

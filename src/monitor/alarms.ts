@@ -60,7 +60,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
 
 const NO_QUORUM: Problem = {
-  what: 'No majority of the nodes that store sessions and retained messages answers, so only live messages are served.',
+  what: 'Some range of sessions or retained messages has no majority, so its data is not served. Live messages are.',
   remedy: 'Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.',
 };
 

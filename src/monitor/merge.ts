@@ -19,8 +19,8 @@ export function mergeStats(nodes: readonly NodeAnswer<NodeState>[], atMs: number
     total: {
       ...eachFigure(name => sum(states.map(({ figures }) => figures[name]))),
       offlineSessions: sum(states.map(state => state.offlineSessions)),
-      queuedMessages: storedOnce(stores, 'queuedMessages'),
-      retainedMessages: storedOnce(stores, 'retainedMessages'),
+      queuedMessages: sum(states.map(state => state.queuedMessages)),
+      retainedMessages: retainedIn(stores),
       dropped,
     },
     nodes: nodes.flatMap(({ name, isSelf, answer }) => (answer ? [{ name, isSelf, ...answer.figures }] : [])),
@@ -28,10 +28,11 @@ export function mergeStats(nodes: readonly NodeAnswer<NodeState>[], atMs: number
   };
 }
 
-/** The stores of a group are replicas of each other, so only the fullest store of each group counts. */
-function storedOnce(stores: readonly StoreContents[], name: Exclude<keyof StoreContents, 'group'>): number {
+/** Every node of a group has all its retained messages, so only the fullest store of each group counts. */
+function retainedIn(stores: readonly StoreContents[]): number {
   const byGroup = new Map<string, number>();
-  for (const store of stores) byGroup.set(store.group, Math.max(byGroup.get(store.group) ?? 0, store[name]));
+  for (const store of stores)
+    byGroup.set(store.group, Math.max(byGroup.get(store.group) ?? 0, store.retainedMessages));
   return sum([...byGroup.values()]);
 }
 

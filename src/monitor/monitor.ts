@@ -44,8 +44,9 @@ export interface Monitor {
 /** The present state of one node, as it reports it to the others. */
 export interface NodeState {
   readonly figures: Omit<NodeFigures, 'name' | 'isSelf'>;
-  /** Only the node that leads the first range of a group's sessions counts them. */
+  /** These two count only the ranges that the node leads. */
   readonly offlineSessions: number;
+  readonly queuedMessages: number;
   /** The contents of the node's replicas, for each store group. */
   readonly stores: readonly StoreContents[];
   readonly dropped: Readonly<Record<string, number>>;
@@ -54,7 +55,6 @@ export interface NodeState {
 
 export interface StoreContents {
   readonly group: string;
-  readonly queuedMessages: number;
   readonly retainedMessages: number;
 }
 

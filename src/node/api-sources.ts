@@ -1,5 +1,5 @@
 import { bridgeFindings, reportBridges } from '../admin/bridges.js';
-import { type Finding, note } from '../admin/finding.js';
+import { type Finding, note, wrong } from '../admin/finding.js';
 import { TIMERS } from '../admin/io/timers.js';
 import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
 import { examineKv } from '../admin/ranges-probe.js';
@@ -12,6 +12,7 @@ import type { Env } from '../base/env.js';
 import { isAdminExposed } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { listenersOf } from '../config/listeners.js';
+import type { Alarm } from '../monitor/reports.js';
 import type { ControlPlane } from './control-plane.js';
 import { packageVersion } from './process/version.js';
 
@@ -49,6 +50,7 @@ export function serveApi(
     usage: control.usage.exchange,
     traces: control.traces.hub,
     cluster: control.cluster,
+    self: control.remote.list.self,
     examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],
     clients: control.clients,
     maintenance: control.maintenance,
@@ -66,7 +68,7 @@ function webSocketListeners(config: Config): ReturnType<ApiSources['dashboard'][
 }
 
 async function examine({ clock }: Env, control: ControlPlane): Promise<Finding[]> {
-  const { groups, tenantMover } = control;
+  const { groups, tenantMover, cluster, stats } = control;
   const ofBridges = reportBridges(control).then(report => bridgeFindings(report, clock.wallMs()));
   const storeFindings = [...groups.byName].map(async ([group, relay]) =>
     (await examineKv(relay, clock)).map(finding => findingOfGroup(group, finding)),
@@ -74,5 +76,12 @@ async function examine({ clock }: Env, control: ControlPlane): Promise<Finding[]
   const placementFindings = TIMERS.inTime(tenantMover.places.report(), PLACES_MS).then(report =>
     report === undefined ? [] : placeFindings(report, tenantMover.obstacleFor),
   );
-  return (await Promise.all([...storeFindings, placementFindings, ofBridges])).flat();
+  // In a cluster, the findings about members cover the nodes themselves.
+  const alarms = cluster === undefined ? (await stats.alarms()).items : [];
+  return [...alarms.map(findingOf), ...(await Promise.all([...storeFindings, placementFindings, ofBridges])).flat()];
+}
+
+/** Full queues are the doing of clients, so they do not make a node faulty. */
+function findingOf({ name, what, remedy }: Alarm): Finding {
+  return (name === 'full-queues' ? note : wrong)(what, remedy);
 }

@@ -133,8 +133,9 @@ export class ControlPlane implements Closable {
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
     this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
+    const views = () => this.groups.all.map(({ statuses }) => statuses.view());
+    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost, views);
     this.usage = scope.own(new TenantUsage(env.log, mqtt));
-    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost);
   }
 
   /** The clients and messages of the whole cluster, for operators. */

@@ -48,22 +48,19 @@ describe('the history', () => {
   });
 });
 
-it('the totals count a stored message once in each group of stores', () => {
-  const node = (name: string, queued: Record<string, number>) => ({
+it('the totals add up what the nodes lead, and count a retained message once in each group of stores', () => {
+  const node = (name: string, queuedMessages: number) => ({
     name,
     isSelf: false,
     answer: {
       figures: figures(2),
       offlineSessions: 1,
-      stores: Object.entries(queued).map(([group, queuedMessages]) => ({
-        group,
-        queuedMessages,
-        retainedMessages: 3,
-      })),
+      queuedMessages,
+      stores: ['', 'gold'].map(group => ({ group, retainedMessages: 3 })),
       dropped: { expired: 4, limit: 0 },
     },
   });
-  const { total } = mergeStats([node('a', { '': 10, gold: 0 }), node('b', { '': 9, gold: 5 })] as never, 0);
+  const { total } = mergeStats([node('a', 10), node('b', 5)] as never, 0);
   expect(total).toMatchObject({
     connections: 4,
     offlineSessions: 2,

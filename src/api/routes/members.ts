@@ -66,12 +66,13 @@ const wantedHost = z.xor(
 );
 
 /**
- * Returns the membership routes. `cluster` is undefined on a node without a cluster. `examine` supplies the doctor's
- * additional findings.
+ * Returns the membership routes. `cluster` is undefined on a node without a cluster. `examine` supplies the findings
+ * that do not concern membership, and `self` the name of a node without a cluster.
  */
 export function clusterRoutes(
   cluster: Membership | undefined,
   examine: () => Promise<readonly Finding[]>,
+  self: Pick<HostName, 'id' | 'name'>,
 ): Route[] {
   const none = refusal(409, NO_CLUSTER);
   return [
@@ -87,12 +88,13 @@ export function clusterRoutes(
     route({
       method: 'GET',
       path: '/cluster/doctor',
-      summary: 'Diagnose the cluster',
+      summary: 'Diagnose the cluster, or a node without one',
       role: 'viewer',
       scope: 'cluster',
       response: z.object({ self: host, findings: z.array(finding) }),
       handle: async () => {
-        if (cluster === undefined) return none;
+        if (cluster === undefined)
+          return ok({ self: { id: self.id, name: self.name, address: '' }, findings: await examine() });
         const findings = await Promise.all([cluster.doctor(), examine()]);
         return ok({ self: cluster.view().self, findings: findings.flat() });
       },

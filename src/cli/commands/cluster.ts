@@ -87,13 +87,13 @@ function askMembers(port: AdminPort): Promise<MembersReport> {
 // -- doctor ------------------------------------------------------------------------------------------------
 
 async function doctor(port: AdminPort, isJson: boolean): Promise<void> {
-  const answer = await askAdmin<{ self: { name: string }; findings: Finding[] }>(
+  const answer = await askAdmin<{ self: { name: string; address: string }; findings: Finding[] }>(
     port,
     'GET',
     '/cluster/doctor',
   );
   const { self, findings } = answer;
-  print(isJson ? JSON.stringify(answer) : findingsText(self.name, findings));
+  print(isJson ? JSON.stringify(answer) : findingsText(self.name, findings, self.address === ''));
   if (findings.some(({ severity }) => severity === 'wrong')) process.exitCode = 1;
 }
 

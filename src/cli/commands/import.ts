@@ -26,7 +26,9 @@ From a ShoalMQ node that does not run, into a running one and its cluster:
   $ shoalmq import /var/lib/old-node --set node.dataDir=/var/lib/shoalmq
 
 The folder is that node's data directory, of this release or an older one, and is not changed. The cluster keeps the data
-that it already has: an existing session only gains the imported queued messages that match its subscriptions.`;
+that it already has: an existing session only gains the imported queued messages that match its subscriptions.
+
+A node of a cluster may hold only some ranges of sessions. Then name the directories of all its nodes at once.`;
 
 interface ImportOptions extends AskingOptions {
   output: string;
@@ -36,7 +38,7 @@ interface ImportOptions extends AskingOptions {
 
 export function addImportCommand(program: Command, reader: ConfigReader): void {
   const command = program
-    .command('import <file>')
+    .command('import <file> [directories...]')
     .description(
       'import the configuration and data of mosquitto, or the data directory of another ShoalMQ node',
     );
@@ -45,8 +47,9 @@ export function addImportCommand(program: Command, reader: ConfigReader): void {
     .option('--data-dir <directory>', 'from mosquitto: node.dataDir of the new configuration', './data')
     .option('--force', 'overwrite an existing configuration')
     .addHelpText('after', HELP)
-    .action((file: string, options: ImportOptions) => {
-      if (isDirectory(file)) return importDirectory(file, portOf(options, reader));
+    .action((file: string, more: string[], options: ImportOptions) => {
+      if (isDirectory(file)) return importDirectories([file, ...more], portOf(options, reader));
+      if (more.length > 0) command.error('error: only data directories can be imported together');
       const isGiven = (name: string) => command.getOptionValueSource(name) === 'cli';
       return importFromMosquitto(file, {
         output: options.output,
@@ -62,9 +65,9 @@ function isDirectory(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
 }
 
-async function importDirectory(path: string, port: AdminPort): Promise<void> {
-  const { StoppedNodeDir } = await import('../../node/migrate/data-dir.js');
-  const dataDir = await StoppedNodeDir.open(path);
+async function importDirectories(paths: readonly string[], port: AdminPort): Promise<void> {
+  const { StoppedNodeDirs } = await import('../../node/migrate/data-dir.js');
+  const dataDir = await StoppedNodeDirs.open(paths);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = reportProgress(counts);
   try {
@@ -73,5 +76,5 @@ async function importDirectory(path: string, port: AdminPort): Promise<void> {
     clearInterval(progress);
     await dataDir.close();
   }
-  print(`${countsText(counts)} of ${path} are taken over`);
+  print(`${countsText(counts)} of ${paths.join(', ')} are taken over`);
 }

@@ -116,8 +116,9 @@ function time(wallMs: number): string {
 }
 
 /** A paragraph for each finding. */
-export function findingsText(node: string, findings: readonly Finding[]): string {
+export function findingsText(node: string, findings: readonly Finding[], isLone = false): string {
   const name = clean(node);
+  if (findings.length === 0 && isLone) return `Nothing looks wrong on ${name}, which is in no cluster.`;
   if (findings.length === 0) return `Nothing looks wrong from ${name}, nor to the hosts that it asked.`;
   return findings
     .map(({ severity, what, remedy }) => {

@@ -19,10 +19,7 @@ export function ClusterPage(): VNode {
   const members = useLoad<MembersReport>('/cluster/members');
   const isCluster = members.data !== undefined;
   const maintenance = useLoad<{ nodes: NodeRow[] }>(isCluster ? '/node/maintenance' : undefined);
-  const doctor = useLoad<{ findings: Finding[] }>(
-    isCluster ? '/cluster/doctor' : undefined,
-    DOCTOR_REFRESH_MS,
-  );
+  const doctor = useLoad<{ findings: Finding[] }>('/cluster/doctor', DOCTOR_REFRESH_MS);
   const ranges = useLoad<RangesReport>('/kv/ranges');
   return (
     <>
@@ -54,18 +51,16 @@ export function ClusterPage(): VNode {
           )}
         </Await>
       )}
-      {isCluster && (
-        <Card
-          title="The doctor's findings"
-          aside={
-            <button type="button" onClick={doctor.reload}>
-              Check again
-            </button>
-          }
-        >
-          <Await loaded={doctor}>{({ findings }) => <Findings findings={findings} />}</Await>
-        </Card>
-      )}
+      <Card
+        title="The doctor's findings"
+        aside={
+          <button type="button" onClick={doctor.reload}>
+            Check again
+          </button>
+        }
+      >
+        <Await loaded={doctor}>{({ findings }) => <Findings findings={findings} />}</Await>
+      </Card>
       <Card title="Ranges" aside={LEGEND}>
         <Await loaded={ranges}>{report => <Ranges ranges={report.ranges} />}</Await>
       </Card>

@@ -2,7 +2,7 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
-import { type CounterBlock, QUEUED, QUEUED_BYTES, SESSIONS } from '../../base/metrics.js';
+import type { CounterBlock } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
@@ -45,6 +45,7 @@ import { serveNote } from './note-sweep.js';
 import { waitsForRanges } from './patience.js';
 import { PullServer } from './pull-server.js';
 import { RangeFilters, type RangeFiltersOptions } from './range-filters.js';
+import { measureSessions } from './gauges.js';
 import { RangeRouter } from './range-router.js';
 import { READ } from './read-kinds.js';
 import { Restart } from './restart.js';
@@ -272,16 +273,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
   }
 
-  /**
-   * Updates the gauges of offline sessions and queued messages. An offline session belongs to no node, so only the
-   * leader of the first range counts it, and a sum over all nodes counts it once.
-   */
-  measure({ values }: CounterBlock): void {
-    const { sessions } = this;
-    if (sessions === undefined) return;
-    values[SESSIONS + 2] = this.proposer.leadsFirst ? sessions.count - sessions.attached.size : 0;
-    values[QUEUED] = sessions.messages;
-    values[QUEUED_BYTES] = this.proposer.coprocessors.reduce((sum, { tally }) => sum + tally.total.bytes, 0);
+  measure(counters: CounterBlock): void {
+    measureSessions(this.proposer.directory.replicas, counters);
   }
 
   /** Calls `done` with true when all nodes have the filters of the ranges in `span`, and with false after a time-out. */

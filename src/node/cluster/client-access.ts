@@ -1,4 +1,5 @@
 import { serverIdOf } from '../../admin/node-service.js';
+import { rangesReport, serviceWords } from '../../admin/ranges.js';
 import type { Env } from '../../base/env.js';
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import { clusterClients } from '../../clients/cluster-clients.js';
@@ -12,6 +13,8 @@ import {
   timeoutMsOf,
 } from '../../clients/questions.js';
 import type { Config } from '../../config/config.js';
+import type { ClusterView } from '../../kv/balance/cluster-view.js';
+import { SERVICE } from '../../kv/keys.js';
 import { rpcFailure } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
 import type { ThreadQuestions } from '../threads/questions.js';
@@ -35,6 +38,7 @@ export class ClientAccess implements ClusterPart {
     questions: ThreadQuestions,
     threads: () => readonly Thread[],
     lost: () => readonly string[],
+    views: () => readonly ClusterView[],
   ) {
     const { limits, features } = config;
     this.config = config;
@@ -61,6 +65,7 @@ export class ClientAccess implements ClusterPart {
       },
       nodes: () => this.nodes(),
       lost,
+      lacksSessions: () => views().some(lacksSessions),
       askAny: (question, tenant) => this.askAny(question, tenant),
     });
   }
@@ -156,4 +161,11 @@ export class ClientAccess implements ClusterPart {
     const why = result?.detail ?? 'this node is in no cluster';
     throw new ClientsError('unavailable', `no node with the mqtt module has answered: ${why}`);
   }
+}
+
+function lacksSessions(view: ClusterView): boolean {
+  return rangesReport(view).ranges.some(
+    ({ service, members }) =>
+      service === serviceWords(SERVICE.SESSIONS) && !members.some(({ alive }) => alive),
+  );
 }

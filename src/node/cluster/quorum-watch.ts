@@ -5,7 +5,7 @@ import type { Thread } from '../threads/threads.js';
 /** How long a starting node waits for the replicated storage. A new cluster bootstraps its ranges in less time. */
 const STORED_MS_MAX = 10_000;
 const NO_QUORUM =
-  'no majority of the nodes that keep sessions and retained messages answers: only live messages are served';
+  'no majority of the nodes that keep some range of sessions or retained messages answers: its data is not served, live messages are';
 
 /** Tracks whether this node can read and write the replicated storage, as reported by one store thread. */
 export class QuorumWatch implements Closable {

@@ -9,11 +9,11 @@ import {
   DROP,
   DROPS,
   HEAP_BYTES,
+  LED_QUEUED,
   LINK_DROPS,
   LOOP_UTILIZATION,
   METRICS,
   PUBLISHES,
-  QUEUED,
   RETAINED,
   RETAINED_SYS,
   SESSIONS,
@@ -133,10 +133,11 @@ export class Sampler {
         }),
       },
       offlineSessions: total(blocks, SESSIONS + CONNECTED_KINDS),
+      queuedMessages: total(blocks, LED_QUEUED),
       stores: groupsOf(config).map((group, at) => {
         const store = stores[at] ?? [];
         const retainedMessages = total(store, RETAINED) - total(store, RETAINED_SYS);
-        return { group, queuedMessages: total(store, QUEUED), retainedMessages };
+        return { group, retainedMessages };
       }),
       dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
       alarms: this.alarms.list,

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
@@ -15,78 +15,81 @@ import { recordsOf } from '../../store/transfer/export.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
 import { RANGES } from '../threads/open-engine.js';
+import { assertComplete, newestRanges, type StoredRange } from './stored-ranges.js';
 import { V2_LAYOUT, V2_STORE_DIR, V2Store } from './v2-store.js';
 
-/**
- * Reads the data directory of a stopped node, of this release or an older one, for an import into a cluster. The
- * directory is not modified.
- */
-export class StoppedNodeDir implements Closable {
-  /** Identifies this import to the cluster. The number changes whenever the directory's contents change. */
-  readonly source: number;
-  /** One engine for each store group of the node. */
-  private readonly engines: readonly LmdbEngine[];
-  private readonly states: readonly StoredState[];
-  private readonly journal: Journal;
+/** The data of one store group: for each service, its parts in key order. */
+type GroupState = Readonly<Record<Service, readonly StoredState[]>>;
+type Service = (typeof SERVICE)[keyof typeof SERVICE];
 
-  private constructor(paths: readonly string[], isPresent: boolean, source: number, journal: Journal) {
-    this.journal = journal;
-    this.source = source;
-    this.engines = paths.map(path => new LmdbEngine({ path, durability: 'flush', keepsFormat: true }));
-    // A crash leaves a queue journal. It is applied in a transaction that `close` aborts.
-    if (isPresent) for (const engine of this.engines) engine.hold(applyJournal, () => undefined);
-    this.states = this.engines.map(engine => new StoredState(engine, isPresent ? CURRENT_LAYOUT : V2_LAYOUT));
-  }
+/**
+ * Reads the data directories of stopped nodes, of this release or an older one, for an import into a cluster. Several
+ * directories must belong to one cluster, and the newest replica of each range counts. They are not modified.
+ */
+export class StoppedNodeDirs implements Closable {
+  /** Identifies this import to the cluster. The number changes whenever the directories' contents change. */
+  source = 0;
+  private readonly engines: LmdbEngine[] = [];
+  private readonly groups: GroupState[] = [];
+  private readonly journals: Journal[] = [];
 
   /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE or an error of LmdbEngine. */
-  static async open(dataDir: string): Promise<StoppedNodeDir> {
-    assertUnlocked(dataDir);
-    const isKnown = versionOf(dataDir) !== undefined;
-    const present = databasesIn([dataDir, ...groupFolders(dataDir)], RANGES);
-    const paths = present.length > 0 ? present : databasesIn([dataDir], V2_STORE_DIR);
-    if (!isKnown || paths.length === 0)
-      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${dataDir} is not a ShoalMQ data directory`, {
-        remedy: 'Name the folder that was node.dataDir: it contains a file named "version".',
-      });
-    if (V2Store.isMigrationPending(dataDir))
-      throw new ShoalError(
-        'SHOAL_DATA_DIR_UNUSABLE',
-        `the node of ${dataDir} was stopped while it was migrating the data of an older release`,
-        {
-          remedy: 'Start this node once more, and stop it when its log says that the migration is complete.',
-        },
+  static async open(dataDirs: readonly string[]): Promise<StoppedNodeDirs> {
+    const opened = new StoppedNodeDirs();
+    try {
+      await opened.load([...new Set(dataDirs.map(dataDir => resolve(dataDir)))].sort());
+      return opened;
+    } catch (error) {
+      await opened.close();
+      throw error;
+    }
+  }
+
+  private async load(dataDirs: readonly string[]): Promise<void> {
+    const where = dataDirs.join(', ');
+    const v2Dir = dataDirs.filter(isV2).at(0);
+    if (v2Dir !== undefined && dataDirs.length > 1)
+      throw unusable(`${v2Dir} is of release 0.1, whose nodes share no data`, 'Import it by itself.');
+    const groups = v2Dir === undefined ? databasesByGroup(dataDirs) : [[join(v2Dir, V2_STORE_DIR)]];
+    this.source = await fingerprintOf(groups.flat());
+    for (const dataDir of dataDirs) this.journals.push(await FileJournal.open(dataDir));
+    for (const paths of groups) {
+      const engines = paths.map(path => this.openEngine(path));
+      this.groups.push(v2Dir === undefined ? stateOf(engines, where) : v2StateOf(engines[0]!));
+    }
+    if (this.hasTenantTwice())
+      throw unusable(
+        `the node of ${where} was stopped while a tenant was being moved`,
+        'Start this node once more, and stop it when the move is finished.',
       );
-    const journal = await FileJournal.open(dataDir);
-    const opened = new StoppedNodeDir(paths, present.length > 0, await fingerprintOf(paths), journal);
-    if (!opened.hasTenantTwice()) return opened;
-    await opened.close();
-    throw new ShoalError(
-      'SHOAL_DATA_DIR_UNUSABLE',
-      `the node of ${dataDir} was stopped while a tenant was being moved`,
-      {
-        remedy: 'Start this node once more, and stop it when the move is finished.',
-      },
-    );
+  }
+
+  private openEngine(path: string): LmdbEngine {
+    const engine = new LmdbEngine({ path, durability: 'flush', keepsFormat: true });
+    this.engines.push(engine);
+    return engine;
   }
 
   private hasTenantTwice(): boolean {
     return SERVICES.some(service => {
-      const tenants = this.states.flatMap(state =>
-        [...state.tenants(service)].filter(tenant => state.has(service, tenant)),
-      );
+      const held = (state: StoredState) => [...state.tenants(service)].filter(one => state.has(service, one));
+      const tenants = this.groups.flatMap(group => [...new Set(group[service].flatMap(held))]);
       return new Set(tenants).size < tenants.length;
     });
   }
 
   /** Yields retained messages, sessions and map entries. A record's body is valid until the next record. */
   *records(): Generator<StateRecord> {
-    for (const service of SERVICES) for (const state of this.states) yield* recordsOf(state, service);
+    for (const service of SERVICES)
+      for (const state of this.groups.flatMap(group => group[service])) yield* recordsOf(state, service);
     const writer = new ByteWriter(1024);
-    for (const { key, value } of this.states[0]!.entriesOfMap())
-      yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(value).view() };
-    for (const [key, { text, isLocal }] of this.journal.initial)
-      if (isLocal)
-        yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(Buffer.from(text)).view() };
+    for (const state of this.groups.flatMap(group => group[SERVICE.MAP]))
+      for (const { key, value } of state.entriesOfMap())
+        yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(value).view() };
+    for (const { initial } of this.journals)
+      for (const [key, { text, isLocal }] of initial)
+        if (isLocal)
+          yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(Buffer.from(text)).view() };
   }
 
   async close(): Promise<void> {
@@ -97,14 +100,63 @@ export class StoppedNodeDir implements Closable {
 const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
 const FILE = 'data.mdb';
 
-function groupFolders(dataDir: string): string[] {
-  const groups = join(dataDir, GROUPS);
-  const names = existsSync(groups) ? readdirSync(groups).sort() : [];
-  return names.map(name => join(groups, name));
+function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {
+  // A crash leaves a queue journal. It is applied in a transaction that `close` aborts.
+  for (const engine of engines) engine.hold(applyJournal, () => undefined);
+  const sessions = newestRanges(engines, SERVICE.SESSIONS);
+  const retained = newestRanges(engines, SERVICE.RETAINED);
+  assertComplete(sessions, retained, where);
+  const partOf = ({ engine, boundary }: StoredRange) =>
+    new StoredState(engine, CURRENT_LAYOUT, { span: boundary });
+  return {
+    [SERVICE.SESSIONS]: sessions.map(partOf),
+    [SERVICE.RETAINED]: retained.map(partOf),
+    [SERVICE.MAP]: newestRanges(engines, SERVICE.MAP).map(partOf),
+  };
 }
 
-function databasesIn(folders: readonly string[], name: string): string[] {
-  return folders.map(folder => join(folder, name)).filter(path => existsSync(join(path, FILE)));
+function v2StateOf(engine: LmdbEngine): GroupState {
+  const all = [new StoredState(engine, V2_LAYOUT)];
+  return { [SERVICE.SESSIONS]: all, [SERVICE.RETAINED]: all, [SERVICE.MAP]: all };
+}
+
+/** Returns true for a directory of storage version 1 or 2, and throws if the directory cannot be imported. */
+function isV2(dataDir: string): boolean {
+  assertUnlocked(dataDir);
+  const isKnown = versionOf(dataDir) !== undefined;
+  const hasRanges = databasesByGroup([dataDir]).length > 0;
+  if (!isKnown || !(hasRanges || isDatabase(join(dataDir, V2_STORE_DIR))))
+    throw unusable(
+      `${dataDir} is not a ShoalMQ data directory`,
+      'Name the folder that was node.dataDir: it contains a file named "version".',
+    );
+  if (V2Store.isMigrationPending(dataDir))
+    throw unusable(
+      `the node of ${dataDir} was stopped while it was migrating the data of an older release`,
+      'Start this node once more, and stop it when its log says that the migration is complete.',
+    );
+  return !hasRanges;
+}
+
+/** Returns the databases of each store group that has any, starting with the default group. */
+function databasesByGroup(dataDirs: readonly string[]): string[][] {
+  const names = dataDirs.flatMap(dataDir => namesIn(join(dataDir, GROUPS)));
+  const folders = ['', ...[...new Set(names)].sort().map(name => join(GROUPS, name))];
+  return folders
+    .map(folder => dataDirs.map(dataDir => join(dataDir, folder, RANGES)).filter(isDatabase))
+    .filter(paths => paths.length > 0);
+}
+
+function namesIn(folder: string): string[] {
+  return existsSync(folder) ? readdirSync(folder) : [];
+}
+
+function isDatabase(path: string): boolean {
+  return existsSync(join(path, FILE));
+}
+
+function unusable(message: string, remedy: string): ShoalError {
+  return new ShoalError('SHOAL_DATA_DIR_UNUSABLE', message, { remedy });
 }
 
 /** Returns a hash of all bytes of the databases. It is never 0. */

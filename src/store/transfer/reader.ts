@@ -158,7 +158,7 @@ export class StoredState {
 
   /** Yields the entries of the cluster's map that this node stores. */
   *entriesOfMap(): Generator<{ readonly key: string; readonly value: Uint8Array }> {
-    const { start, end } = wholeService(SERVICE.MAP);
+    const { start, end } = this.part?.span ?? wholeService(SERVICE.MAP);
     for (const [key, bytes] of this.entries(start, end)) {
       const stored = readStored(bytes);
       if (stored !== undefined) yield { key: readUtf8(key, 1), value: stored.value };

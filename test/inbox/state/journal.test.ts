@@ -17,7 +17,7 @@ import { latin1, recordSpan, SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn, wholeService } from '../../../src/kv/kv.js';
 import { raiseCommand } from '../../../src/kv/replicated/commands.js';
 import { RECORD, SPLIT_VERSION } from '../../../src/kv/replicated/records.js';
-import { StoppedNodeDir } from '../../../src/node/migrate/data-dir.js';
+import { StoppedNodeDirs } from '../../../src/node/migrate/data-dir.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { cases, randomFor } from '../../seed.js';
@@ -350,7 +350,7 @@ describe('a store with a queue journal', () => {
 
     const file = () => readFileSync(join(dataDir, 'ranges', 'data.mdb'));
     const before = file();
-    const stopped = await StoppedNodeDir.open(dataDir);
+    const stopped = await StoppedNodeDirs.open([dataDir]);
     const [record] = stopped.records();
     expect(readSessionExport(new ByteReader(record!.body))).toMatchObject({
       nextSeq: 2,

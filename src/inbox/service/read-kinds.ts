@@ -16,4 +16,12 @@ export const READ = {
   BOUNDS: 21,
   /** Checks a QoS 2 note. Layout: tenant, client id, u53 instance, u16 packet id, u53 number [u8 isNeeded]. */
   NOTE: 22,
+  /** Reports on an import or a move (store/transfer/survey.ts). Layout: u53 source, tenant [RangeStatus]. */
+  STATUS: 40,
+  /** Lists changed placements. Layout: u53 since [u53 last change, any number of Placements]. */
+  PLACEMENTS: 41,
+  /** Lists the first tenants in the span [any number of tenants]. */
+  TENANTS: 42,
+  /** Lists QoS 2 notes. Layout: tenant, first name [blob next name, any number of (blob name, blob value)]. */
+  NOTES: 43,
 } as const;

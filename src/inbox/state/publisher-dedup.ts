@@ -263,17 +263,32 @@ export class PublisherDedup {
   }
 }
 
-/** Returns the notes that a range holds for a session's QoS 2 messages. */
-export function deliveredSetsIn(
+/** A stored note, whose name is its key without the range's prefix. */
+export type NoteEntry = readonly [name: Uint8Array, value: Uint8Array];
+
+/**
+ * Reads a range's notes on the QoS 2 messages of one tenant, or of all, from the name `from` on. `next` is the name at
+ * which to continue if `entriesMax` entries were not enough.
+ */
+export function notesIn(
   range: number,
-  { tenant, clientId, instance }: SessionInstance,
   reader: KvReader,
-) {
-  const start = new ByteWriter(128).raw(spanOf(range).start).text(tenant).text(clientId).u53(instance).view();
-  return entriesIn(reader, { start, end: prefixEnd(start) }).map(([key, value]) => ({
-    packetId: new ByteReader(key, start.length).u16(),
-    ...readProgress(value),
-  }));
+  tenant?: string,
+  from: Uint8Array = NO_BYTES,
+  entriesMax = Number.POSITIVE_INFINITY,
+): { readonly notes: NoteEntry[]; readonly next: Uint8Array | undefined } {
+  const { start } = spanOf(range);
+  const prefix = tenant === undefined ? start : new ByteWriter(128).raw(start).text(tenant).view();
+  const span = { start: from.length === 0 ? prefix : Buffer.concat([start, from]), end: prefixEnd(prefix) };
+  const all = entriesIn(reader, span, entriesMax + 1).map(
+    ([key, value]): NoteEntry => [key.subarray(start.length), value],
+  );
+  const next = all.length > entriesMax ? all.pop()![0] : undefined;
+  return { notes: all.filter(([name]) => readName(name, 0).instance !== 0), next };
+}
+
+export function readNote([name, value]: NoteEntry) {
+  return { ...readName(name, 0), ...readProgress(value) };
 }
 
 function spanOf(range: number): Boundary {

@@ -6,12 +6,14 @@ import { ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import { applyJournal } from '../../inbox/state/journal.js';
+import { notesIn } from '../../inbox/state/publisher-dedup.js';
 import { assertUnlocked, versionOf } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { FileJournal } from '../../records/io/journal.js';
 import type { Journal } from '../../records/records.js';
 import { recordsOf } from '../../store/transfer/export.js';
+import { Notes } from '../../store/transfer/notes.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
 import { RANGES } from '../threads/open-engine.js';
@@ -106,8 +108,10 @@ function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {
   const sessions = newestRanges(engines, SERVICE.SESSIONS);
   const retained = newestRanges(engines, SERVICE.RETAINED);
   assertComplete(sessions, retained, where);
+  const notes = new Notes();
+  for (const { id, engine } of sessions) for (const entry of notesIn(id, engine).notes) notes.add(entry);
   const partOf = ({ engine, boundary }: StoredRange) =>
-    new StoredState(engine, CURRENT_LAYOUT, { span: boundary });
+    new StoredState(engine, CURRENT_LAYOUT, { span: boundary, notes });
   return {
     [SERVICE.SESSIONS]: sessions.map(partOf),
     [SERVICE.RETAINED]: retained.map(partOf),

@@ -21,6 +21,7 @@ import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
 import type { StoreRanges } from '../store.js';
 import { heldRanges, leadingRanges } from './held-ranges.js';
+import type { Notes } from './notes.js';
 import { CURRENT_LAYOUT, StoredState } from './reader.js';
 
 /** The most bytes in one page of an export. A record that does not fit continues in the next page. */
@@ -66,6 +67,11 @@ export class StateExport implements Closable {
   private span: Boundary;
   /** The index that each local replica must have on disk. */
   private marks: Marks | undefined;
+  /**
+   * Only a move has notes. In a backup, a note could be newer than the part of the sessions that it names, and a
+   * restored broker would then skip clients that lack the message.
+   */
+  private notes: Notes | undefined;
   /** The state to report while the export is not open. */
   private waiting: number = STATE.LATER;
   private snapshot: EngineSnapshot | undefined;
@@ -86,11 +92,12 @@ export class StateExport implements Closable {
     this.wanted = from !== undefined && contains(all, from) ? { start: copyOf(from), end: all.end } : all;
     this.span = { start: this.wanted.start, end: leadingRanges(this.local, this.wanted).end };
     if (!this.isEnough(this.span.end)) this.waiting = STATE.ELSEWHERE;
-    else if (service === SERVICE.SESSIONS) this.askLeaders();
-    else
+    else if (service === SERVICE.RETAINED)
       ranges.writeBarrier.after(() => {
         this.marks = ranges.marks();
       });
+    else if (leaving === undefined) this.askLeaders();
+    else this.collectNotes(leaving.tenant);
   }
 
   private get local(): Descriptor[] {
@@ -113,6 +120,14 @@ export class StateExport implements Closable {
     });
   }
 
+  private collectNotes(tenant: string): void {
+    this.ranges.survey.notes(tenant, notes => {
+      this.notes = notes;
+      if (notes === undefined) this.waiting = STATE.ELSEWHERE;
+      else this.askLeaders();
+    });
+  }
+
   next(): StatePage {
     const { id: reader, bytes, wanted } = this;
     this.records ??= this.open();
@@ -129,7 +144,7 @@ export class StateExport implements Closable {
   /** Opens the snapshot, or returns undefined until all earlier writes are on disk and the queue journal is empty. */
   private open(): Iterator<StateRecord> | undefined {
     const { marks, ranges } = this;
-    const { service, leaving } = this.request;
+    const { service } = this.request;
     if (!this.isEnough(leadingRanges(this.local, this.span).end)) this.waiting = STATE.ELSEWHERE;
     if (marks === undefined || this.waiting !== STATE.LATER) return undefined;
     const snapshot = ranges.raft.engine.snapshot();
@@ -145,7 +160,7 @@ export class StateExport implements Closable {
     }
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
-    const part = { span: this.span, ranges: leaving && leading.map(({ id }) => id) };
+    const part = { span: this.span, notes: this.notes };
     return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service);
   }
 

@@ -7,7 +7,6 @@ import type { DeliveredSet } from '../../inbox/state/delivered-set.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/state/import.js';
 import { DATA, InboxKeys, KIND, type SessionAddress } from '../../inbox/state/keys.js';
 import { foldNotes, type Note, readProgress } from '../../inbox/state/progress.js';
-import { deliveredSetsIn } from '../../inbox/state/publisher-dedup.js';
 import { Session } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
@@ -23,6 +22,7 @@ import {
 } from '../../kv/keys.js';
 import { type Boundary, intersection, overlap, wholeService } from '../../kv/kv.js';
 import { readStored } from '../../kv/map/map-codec.js';
+import type { Notes } from './notes.js';
 
 /** Describes the parts of the storage layout that differ between releases. */
 export interface StateLayout {
@@ -62,8 +62,8 @@ const SYS = Buffer.from('$SYS/');
 /** Limits a `StoredState` to some keys of one service. */
 export interface StatePart {
   readonly span: Boundary;
-  /** The ranges whose notes on half-delivered QoS 2 messages are exported with the publishers' sessions. */
-  readonly ranges?: readonly number[] | undefined;
+  /** The notes of all ranges. Without them, a half-delivered QoS 2 message is exported as if it had not arrived. */
+  readonly notes?: Notes | undefined;
 }
 
 /**
@@ -204,7 +204,7 @@ export class StoredState {
       nextSeq,
       ...data,
       received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),
-      ...(this.part?.ranges && { partlyDelivered: this.partlyDeliveredOf(address, marks, this.part.ranges) }),
+      ...(this.part?.notes && { partlyDelivered: this.partlyDeliveredOf(address, marks, this.part.notes) }),
       // If the client was connected, any of its queued messages may have been sent already.
       detachedAtMs: isAttached ? nowMs : detachedAtMs,
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
@@ -216,11 +216,11 @@ export class StoredState {
   private partlyDeliveredOf(
     address: SessionAddress,
     marks: Marks,
-    ranges: readonly number[],
+    collected: Notes,
   ): Map<number, DeliveredSet> {
     const partlyDelivered = new Map<number, DeliveredSet>();
     const notes = new Map<number, Note[]>([...marks.keys()].map(packetId => [packetId, []]));
-    for (const note of ranges.flatMap(range => deliveredSetsIn(range, address, this.engine)))
+    for (const note of collected.of(address))
       notes.set(note.packetId, [...(notes.get(note.packetId) ?? []), note]);
     for (const [packetId, all] of notes) {
       const mark = marks.get(packetId);

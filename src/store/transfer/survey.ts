@@ -1,20 +1,21 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { type Placement, readPlacement, writePlacement } from '../../contract/placement.js';
 import { InboxCoprocessor } from '../../inbox/inbox.js';
+import { READ } from '../../inbox/service/read-kinds.js';
+import { InboxKeys } from '../../inbox/state/keys.js';
+import { notesIn } from '../../inbox/state/publisher-dedup.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, SERVICE } from '../../kv/keys.js';
-import { type Boundary, onlyKey, wholeService } from '../../kv/kv.js';
+import { type Boundary, covers, onlyKey, wholeService } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { RetainCoprocessor } from '../../retain/retain.js';
 import type { StoreRanges } from '../store.js';
+import { Notes } from './notes.js';
 import { behind, CURRENT_LAYOUT, StoredState } from './reader.js';
 
-/** The kinds of READ requests that a survey sends to ranges of sessions. */
-const READ = { STATUS: 40, PLACEMENTS: 41, TENANTS: 42 } as const;
-
-/** The most tenants or placements in one answer. */
+/** The most tenants, placements or notes in one answer. */
 const PAGE_MAX = 256;
 const SESSIONS = wholeService(SERVICE.SESSIONS);
 
@@ -70,6 +71,7 @@ export class Survey {
       for (const tenant of this.tenantsIn(SERVICE.SESSIONS, span)) names.text(tenant);
       answer(names.view());
     });
+    reads.serve(READ.NOTES, read => this.serveNotes(read));
   }
 
   /** Returns true if this store can reach all ranges of the service. */
@@ -161,6 +163,41 @@ export class Survey {
     for (const tenant of new StoredState(this.engine, CURRENT_LAYOUT, { span }).tenants(service))
       if (tenants.push(tenant) === PAGE_MAX) break;
     return tenants;
+  }
+
+  /** Collects the notes of a tenant that is frozen for its move. */
+  notes(tenant: string, done: Done<Notes>): void {
+    const notes = new Notes();
+    const { start, end } = new InboxKeys().ofTenant(tenant);
+    // Each page is of one range. A range that has absorbed its neighbour since the page before is read again.
+    const read = (span: Boundary, from: Uint8Array, before?: Boundary) => {
+      const body = new ByteWriter(128).text(tenant).raw(from).view();
+      this.reads.ask({ kind: READ.NOTES, span, body }, answer => {
+        if (answer === undefined) return done(undefined);
+        if (before !== undefined && !covers(before, answer.span)) return read(span, NO_BYTES);
+        const page = new ByteReader(Buffer.from(answer.body));
+        const next = page.blob();
+        while (page.remaining > 0) notes.add([page.blob(), page.blob()]);
+        if (next.length > 0) read(span, next, answer.span);
+        else if (compareKeys(answer.span.end, end) < 0) read({ start: answer.span.end, end }, NO_BYTES);
+        else done(notes);
+      });
+    };
+    read({ start, end }, NO_BYTES);
+  }
+
+  private serveNotes({ replica, body, answer }: ServedRead): void {
+    const query = new ByteReader(body);
+    const { notes, next } = notesIn(
+      replica.rangeId,
+      this.engine,
+      query.text(),
+      query.raw(query.remaining),
+      PAGE_MAX,
+    );
+    const page = new ByteWriter(1024).blob(next ?? NO_BYTES);
+    for (const [name, value] of notes) page.blob(name).blob(value);
+    answer(page.view());
   }
 }
 

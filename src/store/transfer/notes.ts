@@ -1,0 +1,27 @@
+import type { Note } from '../../inbox/state/progress.js';
+import { type NoteEntry, readNote, type SessionInstance } from '../../inbox/state/publisher-dedup.js';
+import { nameOf } from '../../inbox/state/sessions.js';
+
+type PacketNote = Note & { readonly packetId: number };
+
+/**
+ * Collects the notes that ranges keep on half-delivered QoS 2 messages (inbox/state/publisher-dedup.ts). An export puts
+ * them into the session of each publisher, because its ranges stay behind.
+ */
+export class Notes {
+  private readonly byPublisher = new Map<string, PacketNote[]>();
+
+  add(entry: NoteEntry): void {
+    const note = readNote(entry);
+    const key = keyOf(note);
+    if (this.byPublisher.get(key)?.push(note) === undefined) this.byPublisher.set(key, [note]);
+  }
+
+  of(publisher: SessionInstance): readonly PacketNote[] {
+    return this.byPublisher.get(keyOf(publisher)) ?? [];
+  }
+}
+
+function keyOf({ tenant, clientId, instance }: SessionInstance): string {
+  return `${instance} ${nameOf(tenant, clientId)}`;
+}

@@ -8,10 +8,12 @@ import {
   serviceOf,
   successorOf,
 } from '../kv/balance/cluster-view.js';
+import { domainsOf } from '../kv/balance/failure-domains.js';
 import type { Rules } from '../kv/balance/rules.js';
 import { overlap } from '../kv/kv.js';
 import { duration, type Finding, list, NAMES_MAX, note, wrong } from './finding.js';
 import { type RangeRow, rangesReport, serviceWords, storeArgument, storeName } from './ranges.js';
+import { heldVersion, zoneFindings } from './spread-doctor.js';
 import { drainedMajority, laggingStores } from './stores-doctor.js';
 
 /** The input from which the doctor finds the ranges that are unavailable or at risk. */
@@ -48,6 +50,8 @@ export function kvFindings(input: KvDoctorInput): Finding[] {
     ...laggingStores(input.view),
     ...forgotten(input, ranges),
     ...fewVoters(input),
+    ...zoneFindings(input.view),
+    ...heldVersion(input.view),
     ...missing(input),
     ...stopped(input),
     ...drained(input),
@@ -86,12 +90,16 @@ function noQuorum(rows: readonly RangeRow[]): Finding {
     survivor === undefined
       ? `none of ${their(rows)} ${voters.length} voters is alive`
       : `of ${their(rows)} ${voters.length} voters only ${list(alive)} ${alive.length === 1 ? 'is' : 'are'} alive`;
+  const isPart = rows.some(({ service, from, to }) => service === 'sessions' && from + to !== '');
+  const effect = isPart
+    ? ` Only the sessions in ${rows.length === 1 ? 'it' : 'them'}, and messages at QoS 1 and 2 to which these subscribe, are refused.`
+    : '';
   const recover =
     survivor === undefined
       ? ''
-      : ` Only if their disks are gone for good: "shoalmq kv recover ${row!.id} ${survivor}", which LOSES everything that ${survivor} does not have.`;
+      : ` Only if their disks are gone for good: ${list(rows.map(({ id }) => `"shoalmq kv recover ${id} ${survivor}"`))}, which LOSES everything that ${survivor} does not have.`;
   return wrong(
-    `${words(rows)} can be neither read nor written: ${aliveVoters}; lost: ${list(lost)}.`,
+    `${words(rows)} can be neither read nor written: ${aliveVoters}; lost: ${list(lost)}.${effect}`,
     `Start the nodes of ${list(lost)} again, or let them reach the others: service then resumes by itself, and nothing is lost.${recover}`,
   );
 }
@@ -219,11 +227,12 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
   // Ranges that are unavailable without this store are already reported by `unavailable`.
   const counting = naming.filter(isServed);
   if (counting.length === 0) return [];
-  const canBeReplaced = counting.some(({ members, start }) =>
-    eligible(view, Number.parseInt(start.slice(0, 2), 16)).some(
-      ({ store }) => !members.some(member => member.id === store.toString(36)),
-    ),
-  );
+  const canBeReplaced = counting.some(({ members, start }) => {
+    const staying = members.filter(member => member.id !== id).map(member => Number.parseInt(member.id, 36));
+    return eligible(view, Number.parseInt(start.slice(0, 2), 16)).some(
+      ({ store }) => !domainsOf(view).sharesNode(store, staying),
+    );
+  });
   const replaced = canBeReplaced
     ? `Another store takes its place ${duration(rules.replaceAfterMs)} after it was lost (the rule replaceAfterMs); ${forget} does so now, if it is gone for good.`
     : 'No other store is there to take its place: start another node, or this one again.';
@@ -272,6 +281,9 @@ function forgotten({ view }: KvDoctorInput, ranges: readonly RangeRow[]): Findin
 /** Reports ranges with too few voters, once per service, and explains the risk. */
 function fewVoters({ view, rules }: KvDoctorInput): Finding[] {
   const leaders = leadersOf(view);
+  // A node takes one voter, however many stores it has.
+  const nodesOf = (stores: readonly StoreStatus[]) =>
+    domainsOf(view).countNodes(stores.map(({ store }) => store));
   const byService = new Map<number, number>();
   for (const { replicas } of view.stores)
     for (const replica of replicas) {
@@ -281,17 +293,17 @@ function fewVoters({ view, rules }: KvDoctorInput): Finding[] {
       if (voters < rules.voters) byService.set(service, Math.min(voters, byService.get(service) ?? voters));
     }
   return [...byService].flatMap(([service, voters]) => {
-    const stores = eligible(view, service).length;
+    const stores = nodesOf(eligible(view, service));
     // With enough stores, the balancers are already adding the missing voters.
     if (stores >= rules.voters) return [];
     const have = `Ranges of ${serviceWords(service)} have ${voters === 1 ? 'one voter' : `${voters} voters`} instead of ${rules.voters}`;
-    const there = stores === 1 ? 'one store takes' : `${stores} stores take`;
+    const there = stores === 1 ? 'one node takes' : `${stores} nodes take`;
     const means =
       voters === 1
         ? 'The data is on a single disk: it is lost if that disk fails, and unavailable while its node is down. Two voters would be no more available, because both would be needed.'
         : `They survive the loss of ${Math.floor((voters - 1) / 2)} of them.`;
     const nodes = rules.voters - stores === 1 ? 'one more node' : `${rules.voters - stores} more nodes`;
-    const others = view.stores.filter(({ alive, draining }) => alive && !draining).length > stores;
+    const others = nodesOf(view.stores.filter(({ alive, draining }) => alive && !draining)) > stores;
     return [
       note(
         `${have}, as only ${there} them. ${means}`,

@@ -3,10 +3,15 @@ import type { Finding } from '../../src/admin/finding.js';
 import { type KvPatient, kvFindings } from '../../src/admin/ranges-doctor.js';
 import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
+import { SERVICE } from '../../src/kv/keys.js';
 import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
 
 const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };
 const LOST = { alive: false, sinceMs: NOW_MS - 120_000 };
+
+function sessions(id: number, start: string, end: string): RangeSpec {
+  return { ...WHOLE, id, more: { level: 6, boundary: { start: Buffer.from(start), end: Buffer.from(end) } } };
+}
 
 function examine(picture: ClusterView, more: Partial<KvPatient> = {}): readonly Finding[] {
   return kvFindings({
@@ -56,6 +61,41 @@ describe('the findings about the replicated storage', () => {
     const { what, remedy } = finding(pictureOf(3, [WHOLE], { 1: LOST, 2: LOST, 3: LOST }));
     expect(what).toContain('none of its 3 voters is alive');
     expect(remedy).not.toContain('recover');
+  });
+
+  it('say that a range of sessions without a majority stops only its own', () => {
+    const ranges = [sessions(40, 's', 'sacme\0zm'), { ...sessions(41, 'sacme\0zm', 't'), stores: [3, 4, 5] }];
+    const [{ what }] = examine(pictureOf(5, ranges, { 4: LOST, 5: LOST }));
+    expect(what).toMatch(
+      /^Range 15 \(sessions, from acme\/m to the last\) can be neither.* Only the sessions in it/,
+    );
+  });
+
+  it('name the tenants that were split by hand, once nothing else holds the version back', () => {
+    const ranges = [sessions(40, 's', 'sacme\0zm'), sessions(41, 'sacme\0zm', 'sb'), sessions(42, 'sb', 't')];
+    const upgraded = { level: 7, services: [SERVICE.SESSIONS] };
+    expect(finding(pictureOf(3, ranges, { 1: upgraded, 2: upgraded, 3: upgraded })).what).toMatch(
+      /stay below version 7.* merged: acme\.$/,
+    );
+    expect(examine(pictureOf(3, ranges, { 1: upgraded, 2: upgraded, 3: { ...upgraded, level: 6 } }))).toEqual(
+      [],
+    );
+  });
+
+  it('report zones that do not protect a range', () => {
+    const inZones = (...zones: string[]) =>
+      pictureOf(zones.length, [WHOLE], Object.fromEntries(zones.map((zone, at) => [at + 1, { zone }])));
+    expect(examine(inZones('x', 'y', 'z', 'x'))).toEqual([]);
+    expect(finding(inZones('x', 'x', 'y', 'z')).what).toMatch(
+      /^Zone x holds the majority of the voters of range 14/,
+    );
+    expect(finding(inZones('x', 'x', 'y')).what).toMatch(/^The nodes are in only two zones, x, y/);
+    expect(finding(inZones('x', 'y', 'z', '')).what).toMatch(/name no zone.*: d\.$/);
+  });
+
+  it('count the stores of one node as one place for a voter', () => {
+    const picture = pictureOf(3, [{ id: 40, stores: [1] }], { 2: { node: 1 }, 3: { node: 1 } });
+    expect(finding(picture).what).toContain('as only one node takes them');
   });
 
   it('combine the ranges that have the same stores', () => {
@@ -134,7 +174,7 @@ describe('the findings about the replicated storage', () => {
     const two = finding(pictureOf(2, [{ id: 40, stores: [1] }]));
     expect(two.severity).toBe('note');
     expect(two.what).toMatch(
-      /^Ranges of map have one voter instead of 3, as only 2 stores take them\. The data is on a single disk/,
+      /^Ranges of map have one voter instead of 3, as only 2 nodes take them\. The data is on a single disk/,
     );
     expect(two.remedy).toMatch(/^Start one more node: .* "shoalmq kv rules set voters=1"/);
     const rules = { ...DEFAULT_RULES, voters: 5 };

@@ -100,6 +100,7 @@ export class StoppedNodeDirs implements Closable {
 }
 
 const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
+const FURTHER_STORES = 'stores';
 const FILE = 'data.mdb';
 
 function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {
@@ -147,8 +148,16 @@ function databasesByGroup(dataDirs: readonly string[]): string[][] {
   const names = dataDirs.flatMap(dataDir => namesIn(join(dataDir, GROUPS)));
   const folders = ['', ...[...new Set(names)].sort().map(name => join(GROUPS, name))];
   return folders
-    .map(folder => dataDirs.map(dataDir => join(dataDir, folder, RANGES)).filter(isDatabase))
+    .map(folder => dataDirs.flatMap(dataDir => databasesIn(join(dataDir, folder))))
     .filter(paths => paths.length > 0);
+}
+
+/** Returns the databases of a group's first store, and of its further ones. */
+function databasesIn(folder: string): string[] {
+  const further = namesIn(join(folder, FURTHER_STORES)).sort();
+  return [folder, ...further.map(name => join(folder, FURTHER_STORES, name))]
+    .map(store => join(store, RANGES))
+    .filter(isDatabase);
 }
 
 function namesIn(folder: string): string[] {

@@ -97,12 +97,17 @@ export class Survey {
     );
   }
 
-  /** Reports the number of items that the service stores, and how many steps of `source` all ranges have applied. */
+  /**
+   * Reports the number of items that the service stores, and how many steps of `source` all ranges have applied. By
+   * then all nodes know the subscriptions that these steps have brought, so no later message misses an imported session.
+   */
   progress(service: number, source: number, done: Done<Pick<RangeStatus, 'held' | 'steps'>>): void {
     this.statuses(service, { source }, statuses => {
       if (statuses === undefined) return done(undefined);
       const held = statuses.reduce((sum, status) => sum + status.held, 0);
-      done({ held, steps: Math.min(...statuses.map(({ steps }) => steps)) });
+      const steps = Math.min(...statuses.map(status => status.steps));
+      if (service === SERVICE.RETAINED || steps === 0) done({ held, steps });
+      else this.ranges.inbox.announceAll(SESSIONS, isDone => done(isDone ? { held, steps } : undefined));
     });
   }
 

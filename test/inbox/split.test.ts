@@ -198,6 +198,10 @@ describe('a tenant in several ranges', () => {
     expect(notes()).toBe(1);
     attach(store, { clientId: 'bob', cleanStart: true });
     store.pass(2000);
+    // The stamp of the later connection takes the place of the note for an hour.
+    expect(notes()).toBe(1);
+    store.nowMs += 3_600_000;
+    store.pass(2000);
     expect(notes()).toBe(0);
   });
 

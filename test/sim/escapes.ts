@@ -1,4 +1,5 @@
 /** Lists every mutant that has no recorded run (`caught`), by name. */
+import { ROUTING_MUTATIONS } from './sessions/routing-mutations.js';
 
 export interface Escape {
   /** A unit test file that holds the rule. The long tier checks that the file fails with the mutant. */
@@ -100,4 +101,16 @@ const GATEWAY_TESTED: Readonly<Record<string, Escape>> = {
   ),
 };
 
-export const ESCAPES = { ...GATEWAY_TESTED, ...MISSED, ...NOT_YET_CAUGHT, ...UNIT_TESTED, ...JOURNAL_TESTED };
+/** The rules for a tenant in several ranges are held by tests that stop each step of a message. */
+const ROUTING_TESTED: Readonly<Record<string, Escape>> = Object.fromEntries(
+  ROUTING_MUTATIONS.map(({ name }) => [name, { test: 'test/inbox/service/delivery.test.ts' }]),
+);
+
+export const ESCAPES = {
+  ...GATEWAY_TESTED,
+  ...ROUTING_TESTED,
+  ...MISSED,
+  ...NOT_YET_CAUGHT,
+  ...UNIT_TESTED,
+  ...JOURNAL_TESTED,
+};

@@ -3,11 +3,11 @@ import { Fifo } from '../../base/fifo.js';
 import { STATUS } from '../../contract/contract.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { readInsertSpans, type Span } from '../../contract/spans.js';
-import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
+import { type Boundary, intersection, overlap } from '../../kv/kv.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import { InboxKeys } from '../state/keys.js';
 import type { Sessions } from '../state/sessions.js';
-import { boundAt, type Chunk, EVERYBODY, keysOfChunk } from '../state/subscriber-chunks.js';
+import { boundAt, type Chunk, clientsIn, EVERYBODY, keysOfChunk } from '../state/subscriber-chunks.js';
 import { InsertTotal } from './insert-total.js';
 import { READ } from './read-kinds.js';
 
@@ -78,8 +78,11 @@ export interface ChunkedFanoutOptions {
   readonly refuseLater: (peer: number, callId: number) => void;
 }
 
-/** Queuing a message for this many sessions takes about 10 ms (perf/micro/store.bench.ts). */
-const CHUNK_SESSIONS = 500;
+/**
+ * Queuing a message for this many sessions takes under 10 ms (perf/micro/store.bench.ts). Each chunk costs a commit, so
+ * smaller ones slow a wide message down.
+ */
+const CHUNK_SESSIONS = 1000;
 /** New requests are refused while the waiting jobs exceed this size, as they are when the proposal queue is full. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -172,7 +175,7 @@ export class ChunkedFanout {
   }
 
   private isWide({ weight }: Span): boolean {
-    return weight >= 2 * this.chunkSessions;
+    return weight > this.chunkSessions;
   }
 
   private localBounds(tenant: string, topic: string): readonly string[] {
@@ -360,7 +363,7 @@ function chunksOverlap(one: Chunk, other: Chunk): boolean {
 export function serveBounds({ span, body, answer }: ServedRead, sessions: Sessions): void {
   const reader = new ByteReader(body);
   const tenant = reader.text();
-  const isMeant = (clientId: string) => contains(span, KEYS.client(tenant, clientId));
+  const isMeant = clientsIn(tenant, span);
   const writer = new ByteWriter(256);
   for (const bound of sessions.subscribersOf(tenant)?.chunkBounds(reader.text(), reader.u32(), isMeant) ??
     NONE)

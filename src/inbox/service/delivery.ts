@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import {
@@ -16,7 +16,7 @@ import { INBOX_COMMAND } from '../state/commands.js';
 import { unserved } from '../state/delivered-set.js';
 import { InboxKeys } from '../state/keys.js';
 import { NO_PROGRESS, type Progress, progressBytes, readProgress, writeMembers } from '../state/progress.js';
-import { type Stamp, writeStamp } from '../state/publisher-dedup.js';
+import { releaseCommand, type Stamp, writeStamp } from '../state/publisher-dedup.js';
 import { type Chunk, EVERYBODY, keysOfChunk } from '../state/subscriber-chunks.js';
 import { type DrawContext, drawMember } from './group-members.js';
 import { InsertTotal } from './insert-total.js';
@@ -242,8 +242,7 @@ export class Delivery extends LineCommand {
   /** Removes the message's notes. The commands travel with whatever goes to their ranges next. */
   private release(): void {
     const { number, members } = this.progress;
-    const writer = writeStamp(new ByteWriter(96).u8(INBOX_COMMAND.RELEASE_PART), this.insert.stamp);
-    const command = writer.u16(this.packetId).u53(number).view();
+    const command = releaseCommand(this.insert.stamp!, this.packetId, number);
     const request = new RangeRequest(NO_CALLER, 0, command, true);
     for (const span of this.scopes(EVERYBODY, members))
       this.context.proposer.scatter(request, span, part => part.raw(command));

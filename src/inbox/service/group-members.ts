@@ -4,10 +4,11 @@ import { TIMINGS } from '../../base/timings.js';
 import { type Addressee, addressee, readTarget, writeTarget } from '../../contract/inbox-messages.js';
 import type { Span } from '../../contract/spans.js';
 import { compareKeys } from '../../kv/keys.js';
-import { type Boundary, contains } from '../../kv/kv.js';
+import type { Boundary } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import type { Sessions } from '../state/sessions.js';
+import { clientsIn } from '../state/subscriber-chunks.js';
 import { READ } from './read-kinds.js';
 
 /** A range has this long to name a member before the next one is asked. */
@@ -69,7 +70,7 @@ function inDrawnOrder(spans: readonly Span[], hash: number): Span[] {
 export function serveMember({ span, body, answer }: ServedRead, sessions: Sessions): void {
   const reader = new ByteReader(body);
   const tenant = reader.text();
-  const isMeant = (clientId: string) => contains(span, sessions.keys.client(tenant, clientId));
+  const isMeant = clientsIn(tenant, span);
   const member = sessions
     .subscribersOf(tenant)
     ?.pick(reader.text(), reader.u32(), reader.u8(), reader.u8() === 1, isMeant);

@@ -7,7 +7,7 @@ import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
 import { InboxKeys } from '../state/keys.js';
 import { readProgress } from '../state/progress.js';
-import type { PublisherEntry } from '../state/publisher-dedup.js';
+import { type PublisherEntry, releaseCommand } from '../state/publisher-dedup.js';
 import type { Sessions } from '../state/sessions.js';
 import { READ } from './read-kinds.js';
 
@@ -26,38 +26,45 @@ export interface SweepContext {
  * Checks the next few publisher entries of a range, and proposes to delete the obsolete ones. A note is left over if
  * its gateway died before the release, or if a later attempt did not reach its range. It is obsolete once a READ has
  * shown that no partial mark has its number, because a number never returns to a mark.
+ *
+ * An earlier connection may still have a part of the message under way, which only the note would stop. So the note is
+ * released under the stamp of the publisher's latest connection.
  */
 export function sweepPublishers(context: SweepContext, { publishers, meta }: InboxCoprocessor): void {
-  const { expired, notes } = publishers.sweep(context.engine, context.nowMs());
+  const { proposer, reads, engine, nowMs } = context;
+  const { expired, notes } = publishers.sweep(engine, nowMs());
   const key = meta.boundary.start;
-  const obsolete: PublisherEntry[] = [];
-  let open = notes.length;
-  forget(context, key, expired);
+  if (expired.length > 0) proposer.submitTo(key, forgetCommand(expired));
   for (const note of notes) {
     const { tenant, clientId, instance, packetId, number } = note;
     const body = new ByteWriter(64).text(tenant).text(clientId).u53(instance).u16(packetId).u53(number);
     const span = onlyKey(KEYS.client(tenant, clientId));
-    context.reads.ask({ kind: READ.NOTE, span, body: body.view(), timeoutMs: ANSWER_MS }, answer => {
-      if (answer?.body[0] === 0) obsolete.push(note);
-      if (--open === 0) forget(context, key, obsolete);
+    reads.ask({ kind: READ.NOTE, span, body: body.view(), timeoutMs: ANSWER_MS }, answer => {
+      if (answer === undefined || answer.body.length === 0) return;
+      const stamp = { ...note, lastAttachment: new ByteReader(answer.body).u53(), nowMs: nowMs() };
+      proposer.submitTo(key, number === 0 ? forgetCommand([note]) : releaseCommand(stamp, packetId, number));
     });
   }
 }
 
-function forget({ proposer }: SweepContext, key: Uint8Array, entries: readonly PublisherEntry[]): void {
-  if (entries.length === 0) return;
+function forgetCommand(entries: readonly PublisherEntry[]): Uint8Array {
   const command = new ByteWriter(256).u8(INBOX_COMMAND.FORGET);
   for (const { name, value } of entries) command.blob(name).blob(value);
-  proposer.submitTo(key, command.view());
+  return command.view();
 }
 
-/** Answers READ.NOTE with 1 if the note is still needed. A note without a number lasts as long as its session. */
-export function serveNote({ body, answer }: ServedRead, sessions: Sessions, engine: KvReader): void {
+/**
+ * Answers READ.NOTE with nothing if the note is still needed, and otherwise with a number that exceeds the
+ * `lastAttachment` of all the publisher's earlier connections. A note without a number lasts as long as its session.
+ */
+export function serveNote({ body, replica, answer }: ServedRead, sessions: Sessions, engine: KvReader): void {
   const reader = new ByteReader(body);
   const session = sessions.load(reader.text(), reader.text(), engine);
   const [instance, packetId, number] = [reader.u53(), reader.u16(), reader.u53()];
   const isNeeded =
     session?.instance === instance &&
     (number === 0 || readProgress(engine.get(KEYS.received(session, packetId))).number === number);
-  answer(Uint8Array.of(Number(isNeeded)));
+  if (isNeeded) return answer();
+  const { meta } = replica.state!.coprocessor as InboxCoprocessor;
+  answer(new ByteWriter(8).u53(session?.lastAttachment ?? meta.newest + 1).view());
 }

@@ -155,7 +155,8 @@ export class RangeRouter {
     const span = this.spanOf(tenant);
     const line = IN_ORDER.has(kind!) && this.hasLines ? this.lines.find(nameOf(tenant, clientId)) : undefined;
     const isDetach = kind === INBOX_COMMAND.DETACH;
-    if (isDetach) this.close(attachment);
+    // Messages that were forwarded before the DETACH are routed again if their range splits, and must pass then.
+    if (isDetach && (line !== undefined || proposer.countIn(span) > 1)) this.close(attachment);
     if (line !== undefined && (isDetach || line.hasWaiting)) {
       const key = onlyKey(this.keys.client(tenant, clientId));
       line.add(new KeyCommand(routed, attachment, isDetach, () => this.sendTo(routed, key)));

@@ -14,7 +14,7 @@ export const READ = {
   MEMBER: 20,
   /** Cuts a topic's subscribers into chunks. Layout: tenant, topic, u32 chunk size [any number of client ids]. */
   BOUNDS: 21,
-  /** Checks a QoS 2 note. Layout: tenant, client id, u53 instance, u16 packet id, u53 number [u8 isNeeded]. */
+  /** Checks a QoS 2 note. Layout: tenant, client id, u53 instance, u16 packet id, u53 number [optional u53]. */
   NOTE: 22,
   /** Reports on an import or a move (store/transfer/survey.ts). Layout: u53 source, tenant [RangeStatus]. */
   STATUS: 40,

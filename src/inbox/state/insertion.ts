@@ -20,7 +20,7 @@ import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import { type Chunk, EVERYBODY, keysOfChunk } from './subscriber-chunks.js';
+import { type Chunk, clientsIn, EVERYBODY, keysOfChunk } from './subscriber-chunks.js';
 import type { Subscribers } from './subscribers.js';
 
 /** Puts a message into the queue of every matching session that has not received it before (delivered-set.ts). */
@@ -175,10 +175,12 @@ export class Insertion {
    * Returns a predicate for the clients that are in `scope` and do not have the message, or undefined if all qualify.
    */
   private clientFilter(tenant: string, { spans }: DeliveredSet, scope?: Boundary): ClientFilter {
-    if (scope === undefined && spans.length === 0) return undefined;
+    const isInScope = scope && clientsIn(tenant, scope);
+    if (spans.length === 0) return isInScope;
     return clientId => {
+      if (isInScope?.(clientId) === false) return false;
       const key = this.sessions.keys.client(tenant, clientId);
-      return (scope === undefined || contains(scope, key)) && !spans.some(span => contains(span, key));
+      return !spans.some(span => contains(span, key));
     };
   }
 

@@ -11,6 +11,7 @@ import {
   overlap,
   type RangeSplit,
 } from '../../kv/kv.js';
+import { INBOX_COMMAND } from './commands.js';
 import { type DeliveredSet, hasNoReceivers, join } from './delivered-set.js';
 import type { Client } from './keys.js';
 import { foldNotes, NO_PROGRESS, type Note, progressBytes, readProgress } from './progress.js';
@@ -47,6 +48,12 @@ export function readStamp(reader: ByteReader): Stamp | undefined {
     lastAttachment: reader.u53(),
     nowMs: reader.u53(),
   };
+}
+
+/** Returns a RELEASE_PART for the note of the message `number`. */
+export function releaseCommand(stamp: Stamp, packetId: number, number: number): Uint8Array {
+  const writer = writeStamp(new ByteWriter(96).u8(INBOX_COMMAND.RELEASE_PART), stamp);
+  return writer.u16(packetId).u53(number).view();
 }
 
 const KIND_PUBLISHER = 0x70;
@@ -163,12 +170,11 @@ export class PublisherDedup {
   releasePart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const stamp = readStamp(input)!;
     const packetId = input.u16();
-    const isNumbered = input.remaining > 0;
-    const isDue = isNumbered
-      ? this.noteOf(stamp, packetId, writer).number <= input.u53()
-      : this.admits(stamp, writer);
+    const isAdmitted = this.admits(stamp, writer);
+    const isDue =
+      input.remaining > 0 ? this.noteOf(stamp, packetId, writer).number <= input.u53() : isAdmitted;
     if (isDue) this.release(stamp, packetId, writer);
-    output.u8(isDue || isNumbered ? STATUS.OK : STATUS.GONE);
+    output.u8(isAdmitted ? STATUS.OK : STATUS.GONE);
   }
 
   // -- Garbage collection --------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 import { readUtf8 } from '../../base/short-text.js';
-import { copyOf, kindAt } from '../../kv/keys.js';
-import type { Boundary } from '../../kv/kv.js';
-import { InboxKeys } from './keys.js';
+import { compareKeys, copyOf, kindAt } from '../../kv/keys.js';
+import { type Boundary, contains } from '../../kv/kv.js';
+import { InboxKeys, KIND } from './keys.js';
 
 /** The client ids in [from, to), compared by UTF-16 code units. An empty string leaves that end open. */
 export interface Chunk {
@@ -17,6 +17,10 @@ export const EVERYBODY: Chunk = { from: '', to: '' };
  */
 const HIGH_REST = /[\ud800-\uffff].*/s;
 const KEYS = new InboxKeys();
+/** Decoding the edges of a span costs as much as building this many keys. */
+const KEY_TESTS_MAX = 8;
+
+type ClientTest = (clientId: string) => boolean;
 
 /** Returns a chunk bound at or just below a client id. */
 export function boundOf(clientId: string): string {
@@ -26,6 +30,29 @@ export function boundOf(clientId: string): string {
 /** Returns a chunk bound at or just below a range's boundary that lies among the clients of a tenant. */
 export function boundAt(key: Uint8Array): string {
   return boundOf(readUtf8(key, kindAt(key) + 1));
+}
+
+/** Returns a test for the clients of a tenant whose keys lie in `span`. */
+export function clientsIn(tenant: string, span: Boundary): ClientTest {
+  let byId: ClientTest | undefined;
+  let tests = 0;
+  return clientId => {
+    if (++tests === KEY_TESTS_MAX) byId = idsIn(tenant, span);
+    return byId === undefined ? contains(span, KEYS.client(tenant, clientId)) : byId(clientId);
+  };
+}
+
+/** Returns a test that compares client ids instead of keys, or undefined if that could give another result. */
+function idsIn(tenant: string, span: Boundary): ClientTest | undefined {
+  const all = KEYS.ofKind(tenant, KIND.CLIENTS);
+  const idAt = (key: Uint8Array) => {
+    const id = contains(all, key) ? readUtf8(key, all.start.length) : undefined;
+    return id !== undefined && id === boundOf(id) ? id : undefined;
+  };
+  const from = compareKeys(span.start, all.start) <= 0 ? '' : idAt(span.start);
+  const to = compareKeys(span.end, all.end) >= 0 ? null : idAt(span.end);
+  if (from === undefined || to === undefined) return undefined;
+  return clientId => clientId >= from && (to === null || clientId < to);
 }
 
 /** Returns the keys of a chunk's clients. Its open ends are those of `all`. */

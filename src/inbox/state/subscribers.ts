@@ -185,7 +185,7 @@ export class Subscribers {
     return matched.length > countMax ? undefined : matched.map(clientOf);
   }
 
-  /** Returns client ids that cut a topic's subscribers into chunks of about `count`, or none below twice that many. */
+  /** Returns client ids that cut a topic's subscribers into chunks of about `count`, or none if one chunk suffices. */
   chunkBounds(topic: string, count: number, isMeant?: (clientId: string) => boolean): readonly string[] {
     const matched: string[] = [];
     this.trie.match(topic, matched);
@@ -274,13 +274,13 @@ export class Subscribers {
   }
 }
 
-/** The most topics whose matches are cached at once. Each node has at most one chunked message in progress. */
+/** The most topics whose matches are cached at once. Each gateway has one chunked message in progress per range. */
 const CACHED_TOPICS_MAX = 16;
 const SECTION_SUBSCRIPTIONS = 1000;
 const SAMPLES_PER_CHUNK = 32;
 
 function boundsOf(texts: readonly string[], count: number): readonly string[] {
-  if (texts.length < 2 * count) return [];
+  if (texts.length <= count) return [];
   // Sort only a sample, because sorting all client ids would take longer than applying a chunk.
   const step = Math.ceil(count / SAMPLES_PER_CHUNK);
   const sample: string[] = [];

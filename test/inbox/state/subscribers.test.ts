@@ -1,8 +1,11 @@
 import { expect, it } from 'vitest';
 import { Want } from '../../../src/contract/interest.js';
 import { OPTION } from '../../../src/contract/subscription.js';
-import { EVERYBODY } from '../../../src/inbox/state/subscriber-chunks.js';
+import { InboxKeys } from '../../../src/inbox/state/keys.js';
+import { clientsIn, EVERYBODY } from '../../../src/inbox/state/subscriber-chunks.js';
 import { Subscribers } from '../../../src/inbox/state/subscribers.js';
+import { copyOf } from '../../../src/kv/keys.js';
+import { contains } from '../../../src/kv/kv.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import { randomFor } from '../../seed.js';
 
@@ -49,4 +52,17 @@ it('gives own copies in the same order on every replica, and none below their ra
     expect(idsOf(true)).toEqual([[1], [2], [3]]);
     expect(idsOf(false)).toEqual([[1, 2, 3]]);
   }
+});
+
+it('tests whether a client lies in a span as its key does', () => {
+  const keys = new InboxKeys();
+  const ids = ['', 'a', 'a\0', 'ab', 'm', 'z\u{1f41f}', 'z\uff21', '\u00e9'];
+  const { start, end } = keys.ofTenant('acme');
+  const edges = [keys.ofTenant('abc').start, start, end, ...ids.map(id => copyOf(keys.client('acme', id)))];
+  // The first few clients are tested in another way than the rest.
+  ids.push(...ids);
+  for (const span of edges.flatMap(start => edges.map(end => ({ start, end }))))
+    expect(ids.filter(clientsIn('acme', span))).toEqual(
+      ids.filter(id => contains(span, keys.client('acme', id))),
+    );
 });

@@ -2,6 +2,7 @@ import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { ambushPublisher } from './ambushes.js';
 import { Link, type Packet, type Publish, type Will } from './link.js';
+import type { SharedGroup } from './routing.js';
 import { FATE, Incarnation, type LeftWill, matches, type Sent } from './truth.js';
 import type { SessionWorld } from './world.js';
 
@@ -50,6 +51,8 @@ interface Question {
 /** A client with a session, which connects anywhere, and comes back whenever its connection breaks. */
 export class Client {
   readonly id: string;
+  /** A member of a shared group only subscribes to its filters, and never gives its session up. */
+  readonly group: SharedGroup | undefined;
   /** The client's connection, once the broker has accepted it. */
   link: Link | undefined;
   incarnation: Incarnation | undefined;
@@ -99,7 +102,8 @@ export class Client {
   /** The client is known to have owned its session until this time. */
   #ownMs = 0;
 
-  constructor(world: SessionWorld, id: string) {
+  constructor(world: SessionWorld, id: string, group?: SharedGroup) {
+    this.group = group;
     this.#world = world;
     this.id = id;
     this.#random = world.random.fork(id);
@@ -150,6 +154,7 @@ export class Client {
     }
     const isWaiting = this.#open.length + this.#questions.size > 0;
     if (isWaiting && this.#nowMs - this.#heardMs > TIMEOUT_MS) return link.break();
+    if (this.group !== undefined) return this.#takePart(link, this.group);
     if (!this.#world.isWorking || (this.#isListener && this.incarnation!.isSubscribed)) return;
     if (this.#questions.size + OPEN_MAX >= PACKET_IDS) return;
     const draw = this.#random.fraction();
@@ -168,7 +173,8 @@ export class Client {
     const at = this.#random.pick(stores);
     if (!at.node.isUp) return;
     const link = new Link(this, at, this.#random);
-    const clean = this.#mustClean || (!isCalm && this.#random.chance(0.03));
+    const isMember = this.group !== undefined;
+    const clean = !isMember && (this.#mustClean || (!isCalm && this.#random.chance(0.03)));
     if (clean) {
       this.incarnation = undefined;
       this.#mustClean = true;
@@ -177,9 +183,9 @@ export class Client {
     // client waits longest then.
     const timeoutMs = clean ? CONNECT_MS_MAX : this.#random.between(0, CONNECT_MS_MAX);
     this.#trying = { link, atMs: this.#nowMs, timeoutMs, clean };
-    this.#expiry = this.#world.isCalm || this.#random.chance(0.9) ? EXPIRY_SECONDS : SHORT_EXPIRY_SECONDS;
+    this.#expiry = isMember || isCalm || this.#random.chance(0.9) ? EXPIRY_SECONDS : SHORT_EXPIRY_SECONDS;
     this.#shortestExpiry = Math.min(this.#shortestExpiry, this.#expiry);
-    const will = this.#random.chance(0.6) ? this.#newWill() : undefined;
+    const will = !isMember && this.#random.chance(0.6) ? this.#newWill() : undefined;
     this.#will = will;
     link.up({ kind: 'connect', clean, expiry: this.#expiry, ...(will === undefined ? {} : { will }) });
   }
@@ -325,6 +331,8 @@ export class Client {
   // -- Requests -------------------------------------------------------------------------------------------------
 
   #nextId(): number {
+    // The lowest free id meets a note that an earlier message has left, before the note is swept.
+    if (this.#world.settings.hasGroups) this.#lastId = 0;
     do this.#lastId = (this.#lastId % PACKET_IDS) + 1;
     while (this.#open.some(({ id }) => id === this.#lastId) || this.#questions.has(this.#lastId));
     return this.#lastId;
@@ -386,6 +394,19 @@ export class Client {
       });
     });
     link.up({ kind: 'subscribe', id, filter, qos });
+  }
+
+  #takePart(link: Link, group: SharedGroup): void {
+    const incarnation = this.incarnation!;
+    const has = (filter: string) => incarnation.wanted.some(one => one.filter === filter);
+    const filter = group.filters.find(one => !has(one));
+    if (filter !== undefined && this.#questions.size === 0) {
+      const id = this.#ask(() => {
+        incarnation.asks(filter, 2, this.#nowMs);
+        group.subscribed(filter, this.#nowMs);
+      });
+      link.up({ kind: 'subscribe', id, filter, qos: 2 });
+    } else if (this.#world.isWorking && this.#random.chance(0.1)) link.break();
   }
 
   #unsubscribe(link: Link): void {

@@ -1,7 +1,9 @@
 import { edit, type Mutation } from '../mutation.js';
+import { ROUTING_MUTATIONS } from './routing-mutations.js';
 
 /** Mutants of the inbox, of the retained store and of the code that calls them. */
 export const MUTATIONS: readonly Mutation[] = [
+  ...ROUTING_MUTATIONS,
   {
     name: 'outrun-let-in',
     about: 'a delayed connection takes the session back from a later connection',
@@ -191,7 +193,13 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a range does not record which sessions have received a QoS 2 message from another range',
     scenario: 'session-ambushes',
     caught: { scenario: 'session-squall', seed: 212 },
-    edits: [edit('src/inbox/state/insertion', 'publishers.addNote(stamp, packetId,', 'void (')],
+    edits: [
+      edit(
+        'src/inbox/state/insertion',
+        'delivered: this.deliveredOf(chunk, served, scope)',
+        'delivered: NO_RECEIVERS',
+      ),
+    ],
   },
   {
     name: 'shares-forgotten',

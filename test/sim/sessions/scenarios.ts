@@ -21,6 +21,7 @@ import {
   upgrade,
   weather,
 } from './faults.js';
+import { ROUTING_SCENARIOS } from './routing.js';
 import { RULES, type SessionSettings, SessionWorld } from './world.js';
 
 export interface SessionScenario {
@@ -37,6 +38,8 @@ export interface SessionScenario {
   readonly isForgetful?: true;
   /** Faults come when messages and wills are half done (ambushes.ts). */
   readonly hasAmbushes?: true;
+  /** The tenant has shared groups, and its ranges always split and merge (routing.ts). */
+  readonly hasGroups?: true;
   /** The longest wait that a client may see. Only scenarios that always keep a majority set it. */
   readonly waitMsMax?: number;
   /** Five nodes have three replicas of each range of sessions, and the ranges move. */
@@ -112,6 +115,7 @@ const REPLICATED_EVERYWHERE: readonly SessionScenario[] = [
     everyMs: 3_000,
     isBrief: true,
   },
+  ...ROUTING_SCENARIOS,
 ];
 
 export const SESSION_SCENARIOS: readonly SessionScenario[] = [
@@ -141,7 +145,14 @@ export interface SessionPlay {
 }
 
 function settingsOf(
-  { faults, isForgetful, hasAmbushes, isSpread, waitMsMax = Number.POSITIVE_INFINITY }: SessionScenario,
+  {
+    faults,
+    isForgetful,
+    hasAmbushes,
+    hasGroups,
+    isSpread,
+    waitMsMax = Number.POSITIVE_INFINITY,
+  }: SessionScenario,
   { seed, stores }: SessionPlay,
 ): SessionSettings {
   const random = new SeededRandom(seed).fork('settings');
@@ -154,7 +165,8 @@ function settingsOf(
     keepsClients: !hasAmbushes && faults.every(fault => fault === outage),
     waitMsMax,
     hasAmbushes: hasAmbushes === true,
-    reshapeMs: random.pick([isSpread ? 1000 : 0, 400, 2000, 10_000]),
+    hasGroups: hasGroups === true,
+    reshapeMs: random.pick(hasGroups ? [400, 2000] : [isSpread ? 1000 : 0, 400, 2000, 10_000]),
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,
       snapshots: { chunkBytesMax: random.pick([5000, 100_000]) },

@@ -13,6 +13,7 @@ import { Client } from './client.js';
 import { TENANT } from './front.js';
 import type { Publish } from './link.js';
 import { StoreNode } from './node.js';
+import { leftoverNote, SharedGroup } from './routing.js';
 import { Truth } from './truth.js';
 
 export interface SessionSettings {
@@ -29,6 +30,7 @@ export interface SessionSettings {
   readonly isSpread: boolean;
   /** True if no node may close a connection because of its store. */
   readonly keepsClients: boolean;
+  readonly hasGroups: boolean;
 }
 
 export const RULES: Rules = { ...DEFAULT_RULES, bootstrapAfterMs: 3000, deadAfterMs: 5000 };
@@ -41,6 +43,7 @@ export class SessionWorld {
   readonly settings: SessionSettings;
   readonly stores: StoreNode[] = [];
   readonly clients: Client[] = [];
+  readonly groups: readonly SharedGroup[];
   readonly truth = new Truth();
   isWorking = true;
   isInTrouble = false;
@@ -69,6 +72,9 @@ export class SessionWorld {
     this.#clocks = this.random.fork('clocks');
     for (let at = 1; at <= settings.stores; at++) this.join();
     for (let at = 1; at <= settings.clients; at++) this.clients.push(new Client(this, `c${at}`));
+    this.groups = settings.hasGroups ? SharedGroup.all() : [];
+    for (const group of this.groups)
+      for (const id of group.members) this.clients.push(new Client(this, id, group));
   }
 
   /** Adds a node. The caller starts it. */
@@ -126,6 +132,7 @@ export class SessionWorld {
   received(client: Client, packet: Publish): void {
     const { text, qos } = packet;
     this.deliveries++;
+    if (client.group !== undefined) return client.group.receives(this, client, packet);
     if (text.startsWith('will/')) {
       const will = this.truth.wills.get(text);
       if (will !== undefined) client.incarnation!.receivesWill(will, qos, this.isMixed);
@@ -142,7 +149,7 @@ export class SessionWorld {
 
   /** Describes the first deviation from the expected final state, or returns undefined if there is none. */
   difference(): string | undefined {
-    return this.#unequal() ?? this.#unserved() ?? this.#owners();
+    return this.#unequal() ?? this.#unserved() ?? this.#owners() ?? leftoverNote(this);
   }
 
   #unequal(): string | undefined {
@@ -188,7 +195,7 @@ export class SessionWorld {
       if (missing !== undefined)
         return `${client.id} has not got ${missing.text}, acknowledged at ${missing.ackedMs.toFixed(0)} ms`;
     }
-    return undefined;
+    return this.groups.map(group => group.missing(this)).find(missing => missing !== undefined);
   }
 
   /** Checks that every session is attached to its client's current connection. */

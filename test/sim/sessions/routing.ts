@@ -1,0 +1,136 @@
+/** Scenarios and checkers for the routing of messages to the ranges of a split tenant, with shared groups. */
+import { ByteWriter } from '../../../src/base/bytes.js';
+import { readProgress } from '../../../src/inbox/state/progress.js';
+import { localKey, prefixEnd, SERVICE } from '../../../src/kv/keys.js';
+import { entriesIn } from '../../../src/kv/kv.js';
+import { fail } from '../underlay/checkers.js';
+import type { Client } from './client.js';
+import {
+  crash,
+  crashInWriting,
+  cutOff,
+  type Fault,
+  freezeStore,
+  parts,
+  startAgain,
+  weather,
+} from './faults.js';
+import type { Publish } from './link.js';
+import type { SessionScenario } from './scenarios.js';
+import { Incarnation, type Sent } from './truth.js';
+import type { SessionWorld } from './world.js';
+
+/** Crashes or cuts off the leader of a range of sessions. */
+const loseLeader: Fault = (world, forMs) => {
+  const { random, stores } = world;
+  const leaders = stores.filter(
+    ({ node, replicas }) =>
+      node.isUp && replicas.some(one => one.isLeader && one.descriptor?.service === SERVICE.SESSIONS),
+  );
+  if (leaders.length === 0) return;
+  const store = random.pick(leaders);
+  if (random.chance(0.4)) return cutOff(world, store, random.pick(['mute', 'deaf']), forMs / 3);
+  store.crash();
+  startAgain(world, store, random.between(1, 3000));
+};
+
+export const ROUTING_SCENARIOS: readonly SessionScenario[] = [
+  {
+    name: 'session-routing',
+    about:
+      'messages for shared groups and reused packet ids are ambushed in a split tenant, whose leaders die',
+    faults: [loseLeader],
+    everyMs: 5000,
+    isBrief: true,
+    hasAmbushes: true,
+    hasGroups: true,
+  },
+  {
+    name: 'session-routing-faults',
+    about:
+      'shared groups in a split tenant, with crashes, pauses and cuts that outlast the time-out of a request',
+    faults: [loseLeader, crash, crashInWriting, freezeStore, parts, parts, weather],
+    everyMs: 5000,
+    hasGroups: true,
+  },
+];
+
+/** The members lie between the ordinary clients, so that splits separate them. */
+const GROUPS = [
+  { share: '$share/g/', filters: ['t/+/0', 'will/+'], members: ['c1g', 'c3g', 'c7g'] },
+  { share: '$oshare/h/', filters: ['t/+/0', 't/+/1'], members: ['c2h', 'c6h'] },
+];
+const KIND_PUBLISHER = 0x70;
+
+/** A shared group whose members keep their sessions and subscriptions, and what they have received together. */
+export class SharedGroup {
+  readonly members: readonly string[];
+  readonly filters: readonly string[];
+  /** The group as one session, which must not miss a message. */
+  readonly #whole: Incarnation;
+  readonly #share: string;
+  /** The member that got each PUBLISH, by its text and its publisher's connection. */
+  readonly #receivers = new Map<string, string>();
+  /** The number of the last message, by member, topic, QoS and the publisher's connection. */
+  readonly #last = new Map<string, number>();
+
+  constructor({ share, filters, members }: (typeof GROUPS)[number]) {
+    this.members = members;
+    this.filters = filters.map(filter => share + filter);
+    this.#share = share;
+    this.#whole = new Incarnation(`the group ${share}`);
+  }
+
+  static all(): SharedGroup[] {
+    return GROUPS.map(group => new SharedGroup(group));
+  }
+
+  subscribed(filter: string, nowMs: number): void {
+    this.#whole.asks(filter.slice(this.#share.length), 2, nowMs).sinceMs = nowMs;
+  }
+
+  receives(world: SessionWorld, member: Client, packet: Publish): void {
+    const { text, qos, via, dup } = packet;
+    const whole = this.#whole;
+    const will = world.truth.wills.get(text);
+    if (will !== undefined) return whole.receivesWill(will, qos, world.isMixed);
+    const sent = world.truth.sent.get(text)!;
+    if (qos === 2 && whole.got.has(text)) fail(`${whole.client} gets ${text} twice at QoS 2`);
+    whole.got.set(text, 1);
+    const receiver = this.#receivers.get(`${text} ${via}`);
+    if (receiver !== undefined && (receiver !== member.id || !dup))
+      fail(`${receiver} and ${member.id} get ${text} from one PUBLISH`);
+    if (receiver === undefined) this.#checkOrder(member, sent, via);
+    this.#receivers.set(`${text} ${via}`, member.id);
+    member.incarnation!.receivesCopy(sent, packet);
+  }
+
+  #checkOrder({ id }: Client, { text, topic, qos, number }: Sent, via: number): void {
+    const key = `${id} ${topic} ${qos} ${via}`;
+    const last = this.#last.get(key) ?? 0;
+    if (number < last) fail(`${id} gets ${text} behind number ${last}`);
+    this.#last.set(key, number);
+  }
+
+  /** Describes a message that was acknowledged, or a will that was due, and that no member has got. */
+  missing({ truth }: SessionWorld): string | undefined {
+    const lost = this.#whole.missing(truth) ?? this.#whole.missingWill(truth.wills);
+    return lost && `${this.#whole.client} has not got ${lost.text}`;
+  }
+}
+
+/** Describes a numbered QoS 2 note that a range still holds. In the end every one is released or swept. */
+export function leftoverNote({ stores }: SessionWorld): string | undefined {
+  for (const { node, replicas, disk } of stores)
+    for (const { rangeId, descriptor } of replicas) {
+      if (descriptor?.service !== SERVICE.SESSIONS) continue;
+      const start = localKey(new ByteWriter(32), SERVICE.SESSIONS, rangeId, KIND_PUBLISHER).view();
+      // A stamp takes 16 bytes, and a note more.
+      const notes = entriesIn(disk, { start, end: prefixEnd(start) }).filter(
+        ([, value]) => value.length > 16,
+      );
+      if (notes.some(([, value]) => readProgress(value).number > 0))
+        return `${node.label} keeps a QoS 2 note in range ${rangeId.toString(36)}`;
+    }
+  return undefined;
+}

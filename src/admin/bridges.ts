@@ -99,6 +99,6 @@ function lossFinding({ name, backlog }: BridgeRow): Finding | undefined {
   if (backlog === undefined || backlog.dropped === 0) return undefined;
   return note(
     `The queue of the bridge ${name} was full and has lost ${backlog.dropped} messages.`,
-    'Raise limits.queueMessagesMax and limits.queueBytesMax until the queue holds the messages of an outage.',
+    'Raise the queueMessagesMax and queueBytesMax of the bridge until the queue holds the messages of an outage.',
   );
 }

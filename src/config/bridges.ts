@@ -76,6 +76,12 @@ const keys = z.strictObject({
   keepAliveSeconds: whole(30, 1, 65_535).describe('interval of pings'),
   bridgeFlag: z.boolean().default(true).describe("ask for no echoes by mosquitto's flag (MQTT 3.1.1)"),
   inflightMax: whole(100, 1, 65_535).describe('unacknowledged messages in each direction'),
+  queueMessagesMax: whole(1_000_000, 1, 10_000_000).describe('outgoing messages that may wait'),
+  queueBytesMax: whole(2 ** 30, 1024, 2 ** 36).describe('bytes of outgoing messages that may wait'),
+  queueDropPolicy: z
+    .enum(['newest', 'oldest'])
+    .default('newest')
+    .describe('the message that a full queue drops'),
   packetBytesMax: whole(268_435_460, 128, 268_435_460).describe('larger outgoing packets are dropped'),
   reconnectMinMs: whole(1_000, 10, 3_600_000).describe('shortest wait before a reconnect'),
   reconnectMaxMs: whole(30_000, 10, 3_600_000).describe('longest wait before a reconnect'),

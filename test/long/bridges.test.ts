@@ -157,6 +157,25 @@ describe('a bridge', () => {
     expect(stdout + near.log()).not.toContain('hunter2');
   });
 
+  it('has a queue with limits of its own', async () => {
+    const down = { url: `mqtt://127.0.0.1:${await freePort()}`, topics };
+    const near = await start(
+      { large: down, small: { ...down, queueMessagesMax: 2 } },
+      { 'limits.queueMessagesMax': 3 },
+    );
+    await eventually(async () =>
+      expect(await bridgesOf(near)).toMatchObject([{ state: 'disconnected' }, { state: 'disconnected' }]),
+    );
+    const client = await connect(near);
+    for (let sent = 0; sent < 5; sent++) await client.publish('site/up', 'u', { qos: 1 });
+    await eventually(async () =>
+      expect(await bridgesOf(near)).toMatchObject([
+        { backlog: { messages: 5 } },
+        { backlog: { messages: 2 } },
+      ]),
+    );
+  });
+
   it('sends the retained messages of both sides when it first connects', async () => {
     const near = await start({});
     await (await connect(near)).publish('site/up', 'u', { qos: 1, retain: true });

@@ -1,9 +1,9 @@
-import type { Accept, Peer } from '../../mqtt/connection/transport.js';
+import type { Accept, LocalBridge, Peer } from '../../mqtt/connection/transport.js';
 import type { Stream, StreamHandler } from '../client.js';
 import { Batch } from './batch.js';
 
 /** Connects a bridge to the shard of its own thread. Each side gets the other's bytes in a later turn. */
-export function openLocalStream(accept: Accept, tenant: string, handler: StreamHandler): Stream {
+export function openLocalStream(accept: Accept, bridge: LocalBridge, handler: StreamHandler): Stream {
   let isClosed = false;
   const toBridge = new Batch(bytes => handler.onData(bytes));
   const toBroker = new Batch(bytes => {
@@ -27,7 +27,7 @@ export function openLocalStream(accept: Accept, tenant: string, handler: StreamH
     remotePort: 0,
     certificate: undefined,
     admitted: true,
-    bridgeTenant: tenant,
+    bridge,
     pendingBytes: 0,
     write(bytes) {
       // The bytes are copied, because the broker reuses its memory.

@@ -73,7 +73,7 @@ export class BridgeRunner {
       settings,
       defaultClientId: `${origin}.${name}`,
       env,
-      openLocal: handler => openLocalStream(this.accept, tenant, handler),
+      openLocal: handler => openLocalStream(this.accept, settings, handler),
       openRemote: (url, handler) =>
         new RemoteStream({ name, settings, url, packetBytesMax: shard.limits.packetBytesMax }, handler),
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],

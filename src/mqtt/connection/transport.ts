@@ -18,6 +18,7 @@
  * - **Bounds.** A peer never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
  *   limit. An ended or half-closed peer is closed after `endTimeoutMs`, even if output is pending.
  */
+import type { QueueLimits } from '../../contract/inbox.js';
 
 import type { TlsFiles } from '../io/tls-files.js';
 import type { ReceiveMemory } from './receive-memory.js';
@@ -46,8 +47,8 @@ export interface Peer {
   readonly certificate: PeerCertificate | undefined;
   /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
   readonly admitted: boolean;
-  /** Set only for the local end of one of this broker's bridges, which joins this tenant without a login. */
-  readonly bridgeTenant?: string;
+  /** Set only for the local end of one of this broker's bridges. */
+  readonly bridge?: LocalBridge;
   /** Bytes accepted by `write` that the kernel has not taken yet. */
   readonly pendingBytes: number;
   /**
@@ -185,3 +186,8 @@ export type OnRejected = (
   remotePort: number | undefined,
   why: string,
 ) => void;
+
+/** A bridge joins its tenant without a login, and its queue has limits of its own. */
+export interface LocalBridge extends QueueLimits {
+  readonly tenant: string;
+}

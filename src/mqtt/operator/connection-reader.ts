@@ -162,16 +162,15 @@ export class ConnectionReader {
 
   inspect(request: RequestOf<'inspect'>): Inspection {
     const { shard } = this;
-    const { packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy } = shard.tenants.policyOf(
-      request.tenant,
-    ).limits;
+    const { limits } = shard.tenants.policyOf(request.tenant);
     const session = shard.sessions.get(request);
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session?.connection.remote.bridge ?? limits;
     const last = shard.disconnects.lastDisconnect(request);
     const identity = session?.identity ?? last?.identity;
     const access = session?.connection.access ?? last?.access;
     const refused = session?.connection.refusedFilter ?? undefined;
     return {
-      limits: { packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy },
+      limits: { packetBytesMax: limits.packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy },
       seenAtMs: session === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
       inflight: session === undefined ? [] : inflightOf(session),
       denial: identity && this.denialOf(access!, identity, request.topic),

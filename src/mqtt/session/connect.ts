@@ -100,13 +100,13 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const refusal = checkConnect(packet, connection.policy);
     if (refusal !== null && !shard.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
-    const tenant = connection.remote.bridgeTenant;
+    const tenant = connection.remote.bridge?.tenant;
     if (tenant !== undefined) this.onAuthenticated({ kind: 'accept', tenant, user: '' });
     else if (!shard.bans.closeIfBanned(connection)) authenticate(this, packet);
   }
 
   onAuthenticated(accepted: Accepted): void {
-    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && this.connection.remote.bridgeTenant === undefined)
+    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && this.connection.remote.bridge === undefined)
       return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
     const identity = {

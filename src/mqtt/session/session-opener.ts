@@ -26,7 +26,7 @@ import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
 import { InboxConsumer } from './inbox-consumer.js';
 import { restoreReceived } from './publish-in.js';
 import { Session } from './session.js';
-import { addShardRoute, attach, drop, storeQueueLimits } from './subscribe.js';
+import { addShardRoute, attach, drop, ownQueueLimits, storeQueueLimits } from './subscribe.js';
 import { type Will, willToStoredMessage } from './will.js';
 
 interface RestoredSubscription extends StoredSubscription {
@@ -221,7 +221,7 @@ export class SessionOpener {
       return this.undoAttach(store, attachment, false, 0);
     }
     if (this.handshake.isOver) return this.undoAttach(store, attachment, present, this.expirySeconds);
-    if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined) storeQueueLimits(session);
+    if (attached.hasQueueLimits || ownQueueLimits(session) !== undefined) storeQueueLimits(session);
     this.isAwaitingReply = false;
     this.session = session;
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));

@@ -2,7 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { writeAttachment, writeQueueLimits } from '../../contract/inbox.js';
+import { type QueueLimits, writeAttachment, writeQueueLimits } from '../../contract/inbox.js';
 import {
   OPTION,
   type Subscription as StoredSubscription,
@@ -399,16 +399,21 @@ function subscribeInInbox(
   router.caller.send(inboxConsumer.store);
 }
 
-/** Gives a stored session the queue limits of its tenant, or takes them away if the tenant has none. */
+/** Returns the queue limits of a session's bridge or tenant, or undefined if those of the node apply. */
+export function ownQueueLimits({ connection }: Session): QueueLimits | undefined {
+  return connection.remote.bridge ?? connection.policy.queueLimits;
+}
+
+/** Gives a stored session its own queue limits, or takes them away if it has none. */
 export function storeQueueLimits(session: Session): void {
-  const { inboxConsumer, router, connection } = session;
+  const { inboxConsumer, router } = session;
   if (inboxConsumer === null) return;
   const writer = router.caller.begin(
     OP.INBOX_SUBSCRIBE,
     storeCall(session, () => {}),
   );
   writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), []);
-  writeQueueLimits(writer, connection.policy.queueLimits);
+  writeQueueLimits(writer, ownQueueLimits(session));
   router.caller.send(inboxConsumer.store);
 }
 

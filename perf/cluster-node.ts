@@ -71,6 +71,11 @@ export class ClusterNode {
     await end;
   }
 
+  /** Returns the node's metrics in the text format of Prometheus. */
+  async metrics(): Promise<string> {
+    return (await fetch(`http://127.0.0.1:${this.metricsPort}/metrics`)).text();
+  }
+
   private isReady(): Promise<boolean> {
     return new Promise(done => {
       const request = get(

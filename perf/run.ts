@@ -21,6 +21,7 @@
  *   stored.ts       `npm run perf -- stored`: memory and disk of stored things
  *   queues.ts       `npm run perf -- queues`: CPU time and written bytes of one store for a queued message
  *   tenants.ts      `npm run perf -- tenants`: a tenant far over its rate, and very many tenants
+ *   scale.ts        `npm run perf -- scale`: the busiest store's share of one tenant on 3, 6 and 9 nodes
  *   clients.ts      `npm run perf -- clients`: an operator's lists of very many clients
  *
  * Invariants:
@@ -47,6 +48,7 @@ import { type Measurement, measure } from './measurement.js';
 import { measureQueues } from './queues.js';
 import { judgeAll, markdownReport, type Setting, textReport } from './report.js';
 import { measureRpc } from './rpc.js';
+import { measureScale } from './scale.js';
 import { ROWS, type Row, type TargetName } from './scenarios.js';
 import { measureStored } from './stored.js';
 import { buildNative, ROOT, targetVersion } from './targets.js';
@@ -184,6 +186,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   cluster: measureCluster,
   stored: measureStored,
   queues: measureQueues,
+  scale: measureScale,
   clients: measureClients,
   tenants: measureTenants,
   deployments: measureDeployments,

@@ -444,7 +444,7 @@ export const configSchema = z.strictObject({
       mqtt: threadCount('threads that own connections'),
       match: threadCount('threads that match topics against subscriptions, each with a copy of the index'),
       apply: threadCount(
-        'threads that keep sessions and retained messages; one is used, and one more for each of storage.groups',
+        'stores, which share the sessions; auto is one for every four CPUs, eight at most. Each of storage.groups takes one of them, or adds one to auto',
       ),
       pin: z
         .union([z.enum(['auto', 'off']), z.array(z.number().int().min(0).max(4095)).min(1).max(1024)])

@@ -1,12 +1,12 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { MODULE, type StoreGroup } from './hosts.js';
+import { MODULE, type StoreGroup, type StorePort } from './hosts.js';
 
 /**
  * Describes a node's worker threads to the other nodes, as metadata of the agent `links`. A later release adds its
  * fields at the end, where this release ignores them.
  *
  * Layout, little-endian: u8 frame version, text address, u16 match port, u16 n, n × u16 mqtt port, u16 store port, u8
- * modules, u8 g, g × (text group, u16 store port, u8 modules).
+ * modules, u8 g, g × (text group, u16 store port, u8 modules), u8 s, s × (u8 thread, u16 store port).
  */
 export interface HostPorts {
   /** The highest frame version that the node reads and writes. */
@@ -21,6 +21,7 @@ export interface HostPorts {
   /** The node's modules, as bits of MODULE. */
   readonly modules: number;
   readonly groups: readonly StoreGroup[];
+  readonly further: readonly StorePort[];
 }
 
 /** A node of a release that does not announce its modules has all of them. */
@@ -41,6 +42,8 @@ export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {
   for (const port of ports.mqttPorts) writer.u16(port);
   writer.u16(ports.storePort).u8(ports.modules).u8(ports.groups.length);
   for (const { name, port, modules } of ports.groups) writer.text(name).u16(port).u8(modules);
+  writer.u8(ports.further.length);
+  for (const { thread, port } of ports.further) writer.u8(thread).u16(port);
 }
 
 export function readHostPorts(reader: ByteReader): HostPorts {
@@ -53,5 +56,8 @@ export function readHostPorts(reader: ByteReader): HostPorts {
   const groups = Array.from({ length: reader.remaining > 0 ? reader.u8() : 0 }, () => {
     return { name: reader.text(), port: reader.u16(), modules: reader.u8() };
   });
-  return { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups };
+  const further = Array.from({ length: reader.remaining > 0 ? reader.u8() : 0 }, () => {
+    return { thread: reader.u8(), port: reader.u16() };
+  });
+  return { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups, further };
 }

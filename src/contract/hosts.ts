@@ -22,6 +22,8 @@ export interface RemoteHost {
   readonly modules: number;
   /** The node's store threads for groups of tenants (`storage.groups`). */
   readonly groups: readonly StoreGroup[];
+  /** The further store threads of the node's default group (`threads.apply`). Each has a host number of its own. */
+  readonly further?: readonly (StorePort & { readonly number: number })[];
   /**
    * The highest frame version that the node reads and writes. A frame uses the lowest version among its sender and
    * receivers.
@@ -36,6 +38,13 @@ export interface StoreGroup {
   readonly port: number;
   /** The kinds of data that the store thread holds, as bits of {@link MODULE}. */
   readonly modules: number;
+}
+
+export interface StorePort {
+  /** The store's number within its node's default group, from 1. */
+  readonly thread: number;
+  /** The port of the store thread, or 0 while it is not running. */
+  readonly port: number;
 }
 
 export interface HostList {
@@ -65,7 +74,7 @@ export const MODULE = {
 
 /**
  * The link numbers of the threads that exist once per node; mqtt threads are numbered from 0. Main numbers the store
- * threads of groups downwards from STORE. Each of those threads sees only the stores of its own group, under the number
+ * threads downwards from STORE. Each of those threads sees only the stores of its own group, under the number
  * STORE.
  */
 export const SOLE_THREAD = { MATCH: -1, STORE: -2 } as const;
@@ -75,9 +84,33 @@ export function forGroup(list: HostList, name: string): HostList {
   const kept = MODULE.INBOX | MODULE.RETAIN;
   const hosts = list.hosts.map(host => {
     const { port = 0, modules = 0 } = host.groups.find(group => group.name === name) ?? {};
-    return { ...host, storePort: port, modules: (host.modules & ~kept) | modules };
+    return { ...host, storePort: port, modules: (host.modules & ~kept) | modules, further: [] };
   });
   return { ...list, hosts };
+}
+
+/** Returns the id under which a node's store appears on links. That of `apply-0` is the id of its host. */
+export function linkIdOf(host: number, thread: number): number {
+  return host > thread ? host - thread : host + thread;
+}
+
+/**
+ * Returns the host list for the links of a store thread, in which every further store is a host of its own. Releases
+ * before frame version 4 know only one store for each host, so a further store does not connect to them.
+ */
+export function forStoreLinks(list: HostList, thread: number): HostList {
+  const hosts = list.hosts
+    .filter(({ frameVersion }) => thread === 0 || frameVersion >= 4)
+    .flatMap(host => [
+      host,
+      ...(host.further ?? []).map(({ thread: its, number, port }) => ({
+        ...host,
+        number,
+        id: linkIdOf(host.id, its),
+        storePort: port,
+      })),
+    ]);
+  return { ...list, self: { ...list.self, id: linkIdOf(list.self.id, thread) }, hosts };
 }
 
 /** Returns the remote port to which the local thread with the link number `shard` connects, or 0 if there is none. */

@@ -142,8 +142,9 @@ export class Topic extends TopicEntry {
 export class Tenant {
   readonly name: string;
   readonly nameBytes: Buffer;
-  /** The mesh peer of the store thread that holds this tenant's data. */
+  /** The mesh peers of the store threads that serve this tenant's sessions and hold its retained messages. */
   store = 0;
+  retainStore = 0;
   /** The tenant's usage and quotas. Null until a client, the API or a stored will has needed them on this shard. */
   account: TenantAccount | null = null;
   readonly topics: TopicTable<Topic>;

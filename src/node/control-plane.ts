@@ -27,6 +27,7 @@ import { StoredData } from './cluster/stored-data.js';
 import { TenantMover } from './cluster/tenant-mover.js';
 import { TenantUsage } from './cluster/tenant-usage.js';
 import { TraceAccess } from './cluster/trace-access.js';
+import type { FurtherStore } from './further-stores.js';
 import { EventRelay } from './metrics/event-relay.js';
 import { ClusterStats, type StatsOptions } from './metrics/stats.js';
 import { groupsOf, modulesOf } from './modules.js';
@@ -50,6 +51,7 @@ export interface ControlPlaneOptions {
   readonly storePeer: number;
   /** The configuration of each group's store thread (modules.ts). */
   readonly stores: readonly Config[];
+  readonly further: readonly FurtherStore[];
   readonly mqtt: () => readonly Thread[];
   readonly threads: () => readonly Thread[];
   /** Sends a control message to every worker thread that has links to other nodes. */
@@ -130,7 +132,8 @@ export class ControlPlane implements Closable {
     this.maintenance = scope.own(new NodeMaintenance(env, this.groups.all, mqtt));
     const self = { id: newHostId(), name: config.node.name };
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
-    this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads);
+    const further = options.further.map(({ number }) => number);
+    this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads, further);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
     this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
     const views = () => this.groups.all.map(({ statuses }) => statuses.view());

@@ -5,6 +5,7 @@
  * | --- | --- |
  * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes |
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
+ * | further-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
  * | node-listeners.ts, reload.ts | the sockets of the listeners; the reload of the configuration |
  * | bridges.ts | chooses the bridges that this node runs |
@@ -67,6 +68,7 @@ import { checkBridgeFiles } from './bridges.js';
 import type { NodeLoad } from './cluster/cluster.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
+import { type FurtherStore, furtherStores, Gateways } from './further-stores.js';
 import { sampleRings } from './metrics/rings.js';
 import type { NodeStatus } from './metrics/server.js';
 import { announceSys } from './metrics/sys-topics.js';
@@ -78,7 +80,9 @@ import { DiskWatch } from './process/disk-watch.js';
 import { connectionsThatFit, watchDescriptors } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
 import { PersistentClock } from './process/persistent-clock.js';
+import { STANDALONE_STATUS } from './relay/relay.js';
 import { Reloads } from './reload.js';
+import { furtherStoresIn, prepareStoreFolders } from './store-folders.js';
 import { cpuShare } from './threads/cpus.js';
 import { ThreadInputs } from './threads/inputs.js';
 import type { OpenListener } from './threads/listeners.js';
@@ -149,6 +153,10 @@ class Node {
   private readonly log: Log;
   private readonly scope = new Scope();
   private readonly plan: ThreadPlan;
+  private readonly further: readonly FurtherStore[];
+  private readonly gateways = new Gateways();
+  /** The number of store threads, including those that are no longer configured. */
+  private readonly applyThreads: number;
   private readonly inputs: ThreadInputs;
   private readonly memory: MeshMemory;
   private admission: AdmissionInput;
@@ -183,21 +191,36 @@ class Node {
   constructor(config: Config, log: Log, openPool: OpenPool, read: (() => Config) | undefined) {
     this.openPool = openPool;
     const stores = groupsOf(config).map(group => configOf(config, group));
+    const onDisk = config.storage.kind === 'disk' ? furtherStoresIn(config.node.dataDir) : [];
     const isKept = stores.some(({ storage }) => storage.kind === 'disk');
     this.config = { ...stores[0]!, storage: { ...config.storage, kind: isKept ? 'disk' : 'memory' } };
     this.log = log;
     const modules = stores.reduce((all, store) => all | modulesOf(store), 0);
-    this.plan = planThreads(config.threads, cpuShare(), modules, stores.length);
-    const { mqtt, match, apply } = this.plan;
+    this.plan = planThreads(
+      config.threads,
+      cpuShare(),
+      modules,
+      stores.length,
+      stores[0]!.services.inbox.enabled,
+    );
+    const { mqtt, match } = this.plan;
+    const further = (this.further = furtherStores(this.plan.further, onDisk));
+    const apply = (this.applyThreads = Math.max(
+      this.plan.apply,
+      further.length && stores.length + further.length,
+    ));
     const { connectionsMax } = config.limits;
     this.admission = { memory: admissionMemory(mqtt), connectionsMax, isLimitedByOpenFiles: false };
     // The filter of stored clients has a single writer, so it cannot serve several stores.
-    const stored = isClustered(config) || stores.length > 1 ? undefined : storedClientsMemory();
+    const stored =
+      isClustered(config) || stores.length + further.length > 1 ? undefined : storedClientsMemory();
     this.stored = stored;
     this.memory = createMesh(1 + mqtt + match + apply);
     this.inputs = new ThreadInputs({
       config: this.config,
       stores,
+      further,
+      gateways: this.gateways,
       plan: this.plan,
       memory: this.memory,
       stored,
@@ -214,6 +237,7 @@ class Node {
         part: this.memory.part(MAIN),
         mqttThreads: mqtt,
         stores,
+        further,
         storePeer: 1 + mqtt + match,
         mqtt: () => this.threadsOf('mqtt'),
         threads: () => this.threads,
@@ -265,10 +289,12 @@ class Node {
     const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
     this.open('mqtt', this.plan.mqtt, 1);
     this.open('match', this.plan.match, 1 + this.plan.mqtt);
-    this.open('apply', this.plan.apply, 1 + this.plan.mqtt + this.plan.match);
-    const working = this.threadsOf('apply').filter(({ hasWork }) => hasWork);
-    const stored = Promise.all(working.map((store, at) => this.quorumWatches[at]!.untilStored(store)));
+    this.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
+    const stored = this.watchStores();
     await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread)));
+    // The balancers of a lone node run only if it has stores to balance.
+    if (cluster === undefined && this.further.length > 0)
+      control.groups.all[0]!.setStatus({ ...STANDALONE_STATUS, isSettled: true });
     await cluster?.start();
     const admin = config.admin.enabled === true ? await this.openAdmin() : undefined;
     this.connectionsFitting = connectionsThatFit(this.plan.mqtt);
@@ -278,6 +304,7 @@ class Node {
     await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
+    await this.gateways.divide(control.groups.all[0]!.statuses, this.threadsOf('mqtt'), log);
     await this.unlessDead(control.tenantMover.start());
     await control.bridges.start();
     await scope.own(this.listeners).bind(config);
@@ -301,6 +328,14 @@ class Node {
     };
   }
 
+  /** Resolves when the first store of each group can serve. Call it before the store threads start. */
+  private watchStores(): Promise<unknown> {
+    const working = this.threadsOf('apply').filter(({ hasWork }) => hasWork);
+    const further = working.splice(this.quorumWatches.length).slice(0, this.plan.further);
+    this.gateways.watch([...working.slice(0, 1), ...further]);
+    return Promise.all(working.map((store, at) => this.quorumWatches[at]!.untilStored(store)));
+  }
+
   /**
    * Locks the data directory, and returns it if data is stored there. With memory storage the directory is created only
    * if the admin port is on, to hold the port's URL and token.
@@ -313,6 +348,10 @@ class Node {
     const { DataDir } = await import('../kv/io/data-dir.js');
     scope.own(await DataDir.open(dataDir, log));
     if (!isKept) return undefined;
+    prepareStoreFolders(
+      dataDir,
+      this.further.map(({ number }) => number),
+    );
     const blocks = () => this.threadsOf('apply').map(({ block }) => block);
     this.disk = scope.own(new DiskWatch(dataDir, log, () => total(blocks(), STORE_FULL) > 0));
     return dataDir;
@@ -341,7 +380,8 @@ class Node {
     const pool = this.openPool(role, count);
     this.pools.push(pool);
     for (let i = 0; i < count; i++) {
-      const working = role === 'apply' ? groupsOf(this.config).length : Math.max(1, this.plan.mqtt);
+      const stores = groupsOf(this.config).length + this.further.length;
+      const working = role === 'apply' ? stores : Math.max(1, this.plan.mqtt);
       const thread = new Thread(role, i, firstPeer + i, pool, this.log, i < working);
       this.threads.push(thread);
       const { linkedAs } = thread;

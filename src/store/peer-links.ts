@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { OP } from '../contract/contract.js';
-import { HOST_PEER, type HostList } from '../contract/hosts.js';
+import { forStoreLinks, HOST_PEER, type HostList } from '../contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../contract/stores.js';
 import type { Deliverer } from '../deliverer/deliverer.js';
 import type { WriteBarrier, WriteBarrierWire } from '../kv/propose/write-barrier.js';
@@ -9,8 +9,8 @@ import { StoreProxy } from './proxy/proxy.js';
 
 export interface StoreWireOptions {
   readonly deliverer: Deliverer;
-  /** Returns the underlay id of the host on which a store was last seen, or 0 if that is unknown. */
-  readonly hostOf: (store: number) => number;
+  /** Returns the id under which a store was last seen on links (`linkIdOf`), or 0 if that is unknown. */
+  readonly linkIdOf: (store: number) => number;
   /** Sends a frame through the main threads, to a node whose store thread has no direct links. */
   readonly sendViaMain: StoreSender;
   /** Receives a Raft frame from another store. The callee may keep the bytes. */
@@ -26,8 +26,10 @@ export interface StoreWireOptions {
 /** Sends and receives the frames that the store threads of a cluster exchange over their direct links. */
 export class StoreWire implements WriteBarrierWire {
   private readonly options: StoreWireOptions;
-  /** The peer number of each store thread, by the underlay id of its host. */
-  private peerOfHost = new Map<number, number>();
+  /** The peer number of each store thread, by its id on links. */
+  private peerOfLinkId = new Map<number, number>();
+  /** The peer number of each node's first store, which holds its retained messages. */
+  private firstPeers: readonly number[] = [];
   private readonly writer = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
   /** The number of Raft frames that were dropped because their link was full. */
@@ -37,9 +39,13 @@ export class StoreWire implements WriteBarrierWire {
     this.options = options;
   }
 
-  hosts({ hosts }: HostList): void {
-    const known = hosts.filter(({ storePort }) => storePort > 0);
-    this.peerOfHost = new Map(known.map(({ id, number }) => [id, HOST_PEER + number]));
+  hosts(list: HostList): void {
+    const peersOf = ({ hosts }: HostList) =>
+      new Map(
+        hosts.filter(({ storePort }) => storePort > 0).map(({ id, number }) => [id, HOST_PEER + number]),
+      );
+    this.peerOfLinkId = peersOf(forStoreLinks(list, 0));
+    this.firstPeers = [...peersOf(list).values()];
   }
 
   private send(peer: number): void {
@@ -47,8 +53,8 @@ export class StoreWire implements WriteBarrierWire {
   }
 
   readonly frame: StoreSender = (store, frame) => {
-    const { deliverer, hostOf, sendViaMain } = this.options;
-    const peer = this.peerOfHost.get(hostOf(store));
+    const { deliverer, linkIdOf, sendViaMain } = this.options;
+    const peer = this.peerOfLinkId.get(linkIdOf(store));
     if (peer === undefined) return sendViaMain(store, frame);
     // Dropping the frame is safe, because Raft retransmits everything that matters.
     if (deliverer.overfull(peer)) {
@@ -62,7 +68,7 @@ export class StoreWire implements WriteBarrierWire {
   // -- Write barriers ------------------------------------------------------------------------------------------
 
   peers(): Iterable<number> {
-    return this.peerOfHost.values();
+    return this.firstPeers;
   }
 
   ask(peer: number, round: number): void {

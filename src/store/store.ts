@@ -11,6 +11,7 @@ import { SessionReader } from '../inbox/service/session-reader.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import type { InboxLimits } from '../inbox/state/queue.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
+import { upgradeAlone } from '../kv/balance/lone-upgrade.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
@@ -27,7 +28,6 @@ import {
   WriteBarrier,
   type WriteBarrierWire,
 } from '../kv/propose/write-barrier.js';
-import { raiseCommand } from '../kv/replicated/commands.js';
 import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
@@ -49,6 +49,7 @@ import { Survey } from './transfer/survey.js';
  * | --- | --- |
  * | store.ts | `StoreRanges`, which joins Raft, the proposers, the barriers, the inbox and the retained messages |
  * | peer-links.ts | frames between the store threads of different nodes |
+ * | siblings.ts | frames between the store threads of one node |
  * | proxy/ | serving a node that lacks a module from another node's store |
  * | transfer/ | export and import, for backups and for moving tenants |
  * | io/driver.ts | the timers of the store and of its manager |
@@ -109,6 +110,8 @@ export interface StoreRangesOptions {
   readonly isLone: boolean;
   /** True if other stores of this node share the ranges of sessions with this one. */
   readonly hasSiblings?: boolean;
+  /** True for a store besides its group's first, which creates the first ranges and reports the stored filters. */
+  readonly isFurther?: boolean;
   /** Overrides of timings and limits. A node sets only those of the journal. */
   readonly tuning?: StoreTuning;
 }
@@ -190,7 +193,8 @@ export class StoreRanges {
     this.proposers = [sessions, retained];
     const { services = FULLY_REPLICATED } = options;
     // Without the service, another node's store reports to the match thread through the proxy.
-    if (matchPeer !== undefined && services.has(SERVICE.SESSIONS)) this.inbox.filters.join(matchPeer);
+    const reportsFilters = services.has(SERVICE.SESSIONS) && !options.isFurther;
+    if (matchPeer !== undefined && reportsFilters) this.inbox.filters.join(matchPeer);
     this.replicated = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
@@ -201,7 +205,7 @@ export class StoreRanges {
     this.inbox.open({ store: raft, proposer: sessions, readBarrier, reads, wire });
     this.retain.proposer = retained;
     this.survey = new Survey(this);
-    if (options.isLone) this.bootstrapAll();
+    if (options.isLone && !options.isFurther) this.bootstrapAll();
   }
 
   /** The replicas of sessions that local readers wait for, or undefined while one that they need is missing. */
@@ -224,6 +228,8 @@ export class StoreRanges {
   private bootstrapAll(): void {
     const { raft, options } = this;
     const held = new Set([...raft.replicas].map(({ descriptor }) => descriptor?.service));
+    // After the first start, the siblings may hold all sessions.
+    if (options.hasSiblings && held.size > 0) return;
     for (const service of FULLY_REPLICATED)
       if (!held.has(service))
         raft.bootstrap({
@@ -372,27 +378,9 @@ export class StoreRanges {
     this.writeBarrier.tick();
   }
 
-  /**
-   * Raises the ranges of an older release to the current version. A node without a cluster need not wait for other
-   * replicas (kv/balance/upgrade.ts).
-   */
-  private upgradeAll(): void {
-    const { raft } = this;
-    for (const replica of raft.replicas) {
-      const { descriptor, isLeader } = replica;
-      if (!isLeader || descriptor === undefined || descriptor.level >= RANGE_VERSION) continue;
-      replica.proposeCommand(
-        this.upgradeSession,
-        ++this.upgradeSequence,
-        raiseCommand(descriptor.epoch, RANGE_VERSION),
-      );
-      raft.touch(replica);
-    }
-  }
-
   /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
-    if (this.options.isLone) this.upgradeAll();
+    if (this.options.isLone) upgradeAlone(this.raft, this.upgradeSession, () => ++this.upgradeSequence);
     this.journal.second();
     this.inbox.second();
     this.retain.tick(this.options.nowMs());

@@ -116,8 +116,8 @@ const RANGES: Plan = {
       scenario: name,
       // `range-disks` has not been run on enough seeds for new ones in CI. Its mutants play their recorded runs.
       seeds: name === 'range-disks' ? 0 : 1,
-      brief: { hosts: 3, forMs: BRIEF_RANGES_MS },
-      isLong: name === 'range-recovery' || name === 'range-disks',
+      brief: name === 'range-spread' ? {} : { hosts: 3, forMs: BRIEF_RANGES_MS },
+      isLong: ['range-recovery', 'range-disks', 'range-spread'].includes(name),
     })),
   runsPerRound: 1,
   regressions: [

@@ -22,6 +22,7 @@ existingSecret: ""
 drained: []
 
 # Groups of nodes, which are one cluster. `config` is added to the common one; see values-modules.yaml.
+# A pod takes node.zone from its host. Before Kubernetes 1.35, make one group for each zone, with a nodeSelector and config.node.zone.
 groups:
   node:
     replicas: 3

@@ -17,7 +17,7 @@ import type { Rules } from './rules.js';
  * | spread.ts | moves and splits ranges of sessions until no store has much more than its share (shares.ts) |
  * | split.ts | splits a range that is too large, too busy or too slow, or has too large a fan-out |
  * | merge.ts | merges cold neighbours, after moving them to the same stores and the same leader |
- * | upgrade.ts | raises a range's version once all stores support the next one |
+ * | upgrade.ts | raises a range's version once all nodes support the next one; lone-upgrade.ts does so without a cluster |
  * | redundant.ts | retires obsolete replicas, and discards empty ranges of a duplicate bootstrap |
  *
  * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the

@@ -12,9 +12,9 @@ import {
 import { domainsOf } from './failure-domains.js';
 import type { Rules } from './rules.js';
 
-/** A figure counts once all ranges of sessions together reach this much of it. Below that it is mostly noise. */
+/** A figure counts once all ranges of sessions together reach this much of it. Below that it is mostly noise.
+ * The number of sessions counts from the rule `spreadSessions` on. */
 const FIGURES: readonly (readonly [LoadFigure, number])[] = [
-  ['sessions', 100],
   ['bytes', 16 * 1024 * 1024],
   ['writesPerSecond', 200],
   ['applyMicros', 250_000],
@@ -41,7 +41,7 @@ export class Shares {
     this.isComplete = coversAll(this.ranges);
     this.fair = isSpreadVersion(view) ? fairShares(view, rules) : new Map();
     this.fairMin = Math.min(1, ...this.fair.values());
-    this.totals = FIGURES.flatMap(([figure, min]) => {
+    this.totals = [['sessions', rules.spreadSessions] as const, ...FIGURES].flatMap(([figure, min]) => {
       const total = this.ranges.reduce((sum, { replica }) => sum + replica.load[figure], 0);
       return total >= min ? [[figure, total] as const] : [];
     });

@@ -39,6 +39,8 @@ const COMMAND_MS_MAX = 30_000;
 /** A retire command times out sooner, because its inquiry is answered either at once or never. */
 const RETIRE_MS_MAX = 3000;
 
+const EMPTY_MS = 3000;
+
 interface RangeRequest {
   readonly command: Command;
   readonly untilMs: number;
@@ -63,6 +65,7 @@ export class StoreManager {
   private readonly session: number;
   private readonly jitter: number;
   private status: PublishedStore;
+  private emptySinceMs: number | undefined;
   private mayAccept = false;
   private unready: { readonly of: PublishedStore; readonly shown: PublishedStore } | undefined;
   private lastSequence = 0;
@@ -212,6 +215,24 @@ export class StoreManager {
       left++;
     }
     return { kind: left === 0 ? 'done' : 'begun' };
+  }
+
+  /**
+   * Removes a draining store from the shared map once it has held nothing for a while, and returns true. The caller
+   * must not tick after that. The wait lets a leader that still counts it as a member be heard.
+   */
+  retire(): boolean {
+    const { store, env, publish } = this.options;
+    const nowMs = env.clock.monotonicMs();
+    const view = this.statuses.view();
+    const isMember = [...leadersOf(view).all].some(({ replica }) =>
+      replica.members.some(one => one.store === store.id),
+    );
+    const isEmpty = [...store.replicas].length === 0 && store.table.garbage.isEmpty;
+    if (!this.isSettled || isMember || !isEmpty) this.emptySinceMs = nowMs;
+    if (nowMs - (this.emptySinceMs ??= nowMs) < EMPTY_MS) return false;
+    publish(this.statuses.deletionsFor(store.id));
+    return true;
   }
 
   /** True if the store was ordered to drain or to hand over its leaderships. */

@@ -37,7 +37,7 @@ function lookUp(shard: Shard, scan: RetainedScan): Promise<Slice<MessageView> | 
   };
   return call(
     shard,
-    shard.router.storeOf(tenant),
+    shard.router.retainStoreOf(tenant),
     OP.RETAIN_LOOKUP,
     frame => writeLookup(frame, request, [filter]),
     read,
@@ -49,7 +49,7 @@ export async function deleteRetained(shard: Shard, scan: RetainedScan): Promise<
   const found = await lookUp(shard, scan);
   if (found === undefined) return STORE_UNAVAILABLE;
   const topics = found.items.map(({ topic }) => topic);
-  const store = shard.router.storeOf(scan.tenant);
+  const store = shard.router.retainStoreOf(scan.tenant);
   const clear = (topic: string) => {
     const empty = Object.assign(new Message(), {
       topic: Buffer.from(topic),

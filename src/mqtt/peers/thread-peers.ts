@@ -12,5 +12,7 @@ export interface Links {
   readonly routesPeer: number;
   /** The store thread that holds the sessions and retained messages of all tenants that are not in `places`. */
   readonly store: number;
+  /** The store thread that serves those tenants' sessions to this shard, if it is another one. */
+  readonly gateway?: number | undefined;
   readonly places: StorePeers;
 }

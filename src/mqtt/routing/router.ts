@@ -56,6 +56,7 @@ export class Router {
   readonly caller: Caller;
   readonly counters: CounterBlock;
   private readonly qos0RetainCall: Qos0RetainCall;
+  private gateway: number;
   private places: StorePeers;
   readonly routes: LocalRoutes;
   readonly shared: SharedRouter;
@@ -96,6 +97,7 @@ export class Router {
     this.cacheLease = new CacheLease(caller, links.routesPeer);
     this.links = links;
     this.places = links.places;
+    this.gateway = links.gateway ?? links.store;
     this.caller = caller;
     this.counters = counters;
     this.qos0RetainCall = new Qos0RetainCall(counters);
@@ -112,13 +114,26 @@ export class Router {
     if (tenant === undefined) {
       tenant = new Tenant(name, this.keys, this.cacheEntriesMax, this.cacheCost);
       tenant.store = this.storeOf(name);
+      tenant.retainStore = this.retainStoreOf(name);
       this.tenants.set(name, tenant);
     }
     return tenant;
   }
 
+  /** Returns the store thread that serves a tenant's sessions to this shard. */
   storeOf(name: string): number {
+    const store = this.retainStoreOf(name);
+    return store === this.links.store ? this.gateway : store;
+  }
+
+  retainStoreOf(name: string): number {
     return this.places.get(name) ?? this.links.store;
+  }
+
+  /** Sets the store thread for the sessions of the default group, before the shard has clients. */
+  setGateway(peer: number): void {
+    this.gateway = peer;
+    for (const tenant of this.tenants.values()) tenant.store = this.storeOf(tenant.name);
   }
 
   /**
@@ -129,11 +144,16 @@ export class Router {
     const stores = new Set<number>();
     for (const tenant of this.tenants.values()) {
       const store = this.storeOf(tenant.name);
-      if (store !== tenant.store) stores.add(tenant.store);
+      if (store !== tenant.store) stores.add(tenant.store).add(tenant.retainStore);
       tenant.store = store;
+      tenant.retainStore = this.retainStoreOf(tenant.name);
     }
     for (const store of stores)
-      this.caller.giveUp(store, (_, call) => call instanceof AckCall && call.tenant.store !== store);
+      this.caller.giveUp(
+        store,
+        (_, call) =>
+          call instanceof AckCall && call.tenant.store !== store && call.tenant.retainStore !== store,
+      );
   }
 
   get allTenants(): Iterable<Tenant> {
@@ -471,7 +491,7 @@ export class Router {
   }
 
   sendRetained(publication: Publication, call: Call): void {
-    const { name, store, account } = publication.topic!.tenant;
+    const { name, retainStore, account } = publication.topic!.tenant;
     writeRetain(
       this.caller.begin(OP.RETAIN_SET, call),
       name,
@@ -480,7 +500,7 @@ export class Router {
       account?.policy.quotas,
     );
     // The store must get this before this turn's other frames: a confirmed invalidation may trigger a retained lookup.
-    this.caller.sendAhead(store);
+    this.caller.sendAhead(retainStore);
     this.storeCalls++;
   }
 }

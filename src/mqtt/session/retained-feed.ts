@@ -227,7 +227,7 @@ export class RetainedFeed implements Source {
     };
     const filters = current.map(({ filter }) => filter);
     writeLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);
-    router.caller.send(tenant.store);
+    router.caller.send(tenant.retainStore);
   }
 
   /** Requests the page again after the store thread died. Its replacement has the same messages. */

@@ -11,6 +11,7 @@ import {
 import {
   FRAME_VERSION,
   type HostList,
+  linkIdOf,
   type RemoteHost,
   SOLE_THREAD,
   type StoreGroup,
@@ -48,6 +49,8 @@ export class RemoteHosts implements ClusterPart {
   private readonly log: Log;
   private readonly modules: number;
   private readonly groups: readonly Omit<StoreGroup, 'port'>[];
+  /** The numbers of the further stores, whose threads follow those of the groups. */
+  private readonly further: readonly number[];
   private context: ClusterContext | undefined;
   private agent: Agent | undefined;
   private readonly numbers = new Map<HostId, number>();
@@ -74,7 +77,9 @@ export class RemoteHosts implements ClusterPart {
     groups: readonly Omit<StoreGroup, 'port'>[],
     log: Log,
     notify: (control: LinksControl) => void,
+    further: readonly number[] = [],
   ) {
+    this.further = further;
     this.modules = modules;
     this.groups = groups;
     this.log = log;
@@ -177,6 +182,10 @@ export class RemoteHosts implements ClusterPart {
         ...group,
         port: ownPorts.get(SOLE_THREAD.STORE - 1 - at) ?? 0,
       })),
+      further: this.further.map((thread, at) => ({
+        thread,
+        port: ownPorts.get(SOLE_THREAD.STORE - 1 - this.groups.length - at) ?? 0,
+      })),
     });
     agent.register(MEMBER, writer.copy());
     context.overlayUsed();
@@ -193,14 +202,19 @@ export class RemoteHosts implements ClusterPart {
     this.logLegacyHosts(context.hosts());
     const announced = new Map(agent.members().map(({ host, metadata }) => [host, metadata]));
     const hosts: RemoteHost[] = [];
+    const listed = new Set<number>();
+    const numberOf = (id: number) => {
+      listed.add(id);
+      if (!numbers.has(id)) numbers.set(id, ++this.newest);
+      return numbers.get(id)!;
+    };
     for (const { id, name } of context.hosts()) {
       const ports = id === context.self.id ? undefined : portsOf(announced.get(id));
       if (ports === undefined) continue;
-      let number = numbers.get(id);
-      if (number === undefined) numbers.set(id, (number = ++this.newest));
-      hosts.push({ number, id, name, ...ports });
+      const number = numberOf(id);
+      const further = ports.further.map(one => ({ ...one, number: numberOf(linkIdOf(id, one.thread)) }));
+      hosts.push({ number, id, name, ...ports, further });
     }
-    const listed = new Set(hosts.map(({ id }) => id));
     for (const id of numbers.keys()) if (!listed.has(id)) numbers.delete(id);
     const fingerprint = JSON.stringify(hosts);
     if (fingerprint === this.lastPublished) return;

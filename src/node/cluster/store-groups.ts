@@ -42,7 +42,8 @@ export class StoreGroups implements ClusterStores, Closable {
   }
 
   relayOfPeer(peer: number): KvRelay | undefined {
-    return this.relays[peer - this.firstPeer];
+    // The further stores of the default group follow the threads of all groups.
+    return peer < this.firstPeer ? undefined : (this.relays[peer - this.firstPeer] ?? this.relays[0]);
   }
 
   /** Returns the mesh index of a group's store thread on this node. */

@@ -18,6 +18,8 @@ interface Group {
   readonly name: string;
   readonly statuses: GroupStatuses;
   own: OpenedStore | undefined;
+  /** This node's further stores of the group, by their threads' indexes. */
+  readonly further: Map<number, OpenedStore>;
   /** The view from which the cached answers were computed. */
   view: ClusterView | undefined;
 }
@@ -37,13 +39,16 @@ export class StoredData implements DataSource {
       name,
       statuses,
       own: undefined,
+      further: new Map(),
       view: undefined,
     }));
   }
 
-  /** Records the store of the group at `index`. */
+  /** Records the store of the apply thread `index`. The threads after those of the groups are of the default group. */
   opened(index: number, { store, keySpaces }: OpenedStore): void {
-    this.groups[index]!.own = { store, keySpaces };
+    const group = this.groups[index];
+    if (group === undefined) this.groups[0]!.further.set(index, { store, keySpaces });
+    else group.own = { store, keySpaces };
     this.known = undefined;
   }
 
@@ -95,7 +100,8 @@ export class StoredData implements DataSource {
  * Lists the key spaces of a group: those of live stores before those of lost ones, and among them the lowest genesis
  * first, which is the one that stays if all are pristine (kv/balance/redundant.ts).
  */
-function knownIn({ name: group, statuses, own }: Group): KnownKeySpace[] {
+function knownIn({ name: group, statuses, own, further }: Group): KnownKeySpace[] {
+  const local = [...(own === undefined ? [] : [own]), ...further.values()];
   const { stores } = statuses.view();
   const describe = (held: readonly HeldKeySpace[], isOwn: boolean) =>
     held.map(({ service, genesis, isWritten }) => ({
@@ -107,9 +113,21 @@ function knownIn({ name: group, statuses, own }: Group): KnownKeySpace[] {
   const heldIf = (isAlive: boolean) =>
     stores
       .filter(({ alive }) => alive === isAlive)
-      .flatMap(status => describe(heldBy(status), status.store === own?.store))
+      .flatMap(status =>
+        describe(
+          heldBy(status),
+          local.some(({ store }) => store === status.store),
+        ),
+      )
       .sort((one, other) => one.genesis - other.genesis);
-  return [...heldIf(true), ...heldIf(false), ...describe(own?.keySpaces ?? [], true)];
+  return [
+    ...heldIf(true),
+    ...heldIf(false),
+    ...describe(
+      local.flatMap(({ keySpaces }) => keySpaces),
+      true,
+    ),
+  ];
 }
 
 /** The lowest byte of a key space's name is its service. The others are a hash of its group, or 0 for the default. */

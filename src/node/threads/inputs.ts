@@ -4,6 +4,7 @@ import type { Config } from '../../config/config.js';
 import { forGroup, type HostList } from '../../contract/hosts.js';
 import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../shard/mesh.js';
+import { configOfFurther, type FurtherStore, type Gateways } from '../further-stores.js';
 import { groupsOf } from '../modules.js';
 import { type LinksControl, type LinksInput, NODE_LINK_BYTES_MAX } from './links.js';
 import type { AdmissionInput } from './mqtt-worker.js';
@@ -14,6 +15,8 @@ export interface ThreadInputsOptions {
   readonly config: Config;
   /** The configuration of each group's store thread (node/modules.ts). */
   readonly stores: readonly Config[];
+  readonly further: readonly FurtherStore[];
+  readonly gateways: Gateways;
   readonly plan: ThreadPlan;
   readonly memory: MeshMemory;
   readonly hashSeed: number;
@@ -61,7 +64,8 @@ export class ThreadInputs {
     const matchPeer = this.peersOf('match')[0] ?? 0;
     const served = mqttPeers.map((mqtt, shard) => [mqtt, this.matchPeerOf(shard)] as const);
     const storePeers = this.peersOf('apply').slice(0, stores.length);
-    const own = role === 'apply' ? stores[index] : undefined;
+    const further = role === 'apply' ? this.options.further[index - stores.length] : undefined;
+    const own = further ? configOfFurther(stores[0]!, further) : role === 'apply' ? stores[index] : undefined;
     return {
       ...common,
       config: own ?? config,
@@ -72,7 +76,20 @@ export class ThreadInputs {
       matchPeer,
       replicaOf: new Map(served.filter(([, match]) => match !== matchPeer)),
       storePeers,
+      further,
+      siblings: role === 'apply' ? this.siblingsOf(peer) : undefined,
+      stores: stores.length + this.options.further.length,
     };
+  }
+
+  /** Returns the other stores of the default group by their numbers, if the thread `peer` is one of them. */
+  private siblingsOf(peer: number): ReadonlyMap<number, number> | undefined {
+    const { stores, further } = this.options;
+    const peers = this.peersOf('apply');
+    const all = further.map(({ number }, at): [number, number] => [number, peers[stores.length + at]!]);
+    all.push([0, peers[0]!]);
+    const others = all.filter(([, its]) => its !== peer);
+    return further.length > 0 && others.length < all.length ? new Map(others) : undefined;
   }
 
   private remoteOf(thread: Thread, hosts: HostList): LinksInput {
@@ -81,7 +98,8 @@ export class ThreadInputs {
   }
 
   private hostsFor({ role, index }: Thread, list: HostList): HostList {
-    return role === 'apply' && index > 0 ? forGroup(list, groupsOf(this.options.config)[index]!) : list;
+    const group = role === 'apply' ? groupsOf(this.options.config)[index] : undefined;
+    return group ? forGroup(list, group) : list;
   }
 
   /** Sends a control message to every thread that has links to other nodes. */
@@ -107,6 +125,7 @@ export class ThreadInputs {
       main: 0,
       routesPeer: this.matchPeerOf(shard),
       store: store!,
+      gateway: this.options.gateways.of(shard),
       places,
     };
   }

@@ -93,6 +93,8 @@ export type MqttControl =
   | { readonly kind: 'peer-removed'; readonly peer: number }
   /** The store thread of each tenant that is not in the default group. */
   | { readonly kind: 'places'; readonly places: StorePeers }
+  /** The store thread that serves the sessions of the default group. It comes before `listen`. */
+  | { readonly kind: 'gateway'; readonly peer: number }
   /** Stored records, such as bans, have changed. A new thread gets all of them before it listens. */
   | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
   /** The usage of tenants by all other threads and nodes has changed. */
@@ -342,6 +344,8 @@ class MqttWorker {
       case 'peer-removed':
         this.mesh.remove(control.peer);
         return;
+      case 'gateway':
+        return this.shard.router.setGateway(control.peer);
       case 'places':
         this.shard.onTenantsMoved(control.places);
         return;

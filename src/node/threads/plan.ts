@@ -6,15 +6,18 @@ import type { CpuShare } from './cpus.js';
 export interface ThreadPlan {
   readonly mqtt: number;
   readonly match: number;
+  /** The configured store threads: one for each group of tenants, and the `further` ones of the default group. */
   readonly apply: number;
+  readonly further: number;
   /** The most threads on which each mqtt thread checks passwords. Together they are about as many as the CPUs. */
   readonly hash: number;
   /** Returns the CPU to which the thread with this mesh index is pinned, or -1. */
   cpuOf(peer: number): number;
 }
 
-/** The number of CPUs that get no mqtt or match thread, so that the stores and the control plane are not starved. */
-const CPUS_RESERVED = 1;
+/** A quarter of the CPUs run stores. More than eight would only make the batches of each smaller. */
+const CPUS_PER_STORE = 4;
+const AUTO_STORES_MAX = 8;
 /** One thread in seven matches, because the look-up is about a seventh of the work for a topic that is not cached. */
 const THREADS_PER_MATCH = 7;
 /** Threads are not pinned on fewer CPUs, because the kernel must then move them out of the way of other work. */
@@ -38,28 +41,40 @@ const BYTES_PER_CPU = 84 * 1024 * 1024;
  * `modules` holds MODULE bits. A node that only stores sessions has one match thread, which announces their filters. A
  * node with the mqtt module has a store thread
  * even if it stores nothing, to proxy requests to other nodes (store/proxy/client.ts). `stores` is the number of store
- * groups, each of which has one thread.
+ * groups, each of which has one thread. Only a default group that `hasSessions` gets further ones.
  */
 export function planThreads(
   threads: Config['threads'],
   { numbers, quota, memoryBytesMax = Number.POSITIVE_INFINITY }: CpuShare,
   modules: number = MODULE.MQTT,
   stores = 1,
+  hasSessions = (modules & MODULE.INBOX) !== 0,
 ): ThreadPlan {
   const cpus = Math.min(quota, threads.cpus === 'auto' ? memoryBytesMax / BYTES_PER_CPU : threads.cpus);
   const whole = Math.max(1, Math.floor(cpus));
   const serves = (modules & MODULE.MQTT) !== 0;
   const isBusy = (modules & (MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN)) !== 0;
   const count = (setting: number | 'auto', automatic: number) => (setting === 'auto' ? automatic : setting);
-  const forClients = whole - CPUS_RESERVED;
+  const autoStores = Math.min(AUTO_STORES_MAX, Math.max(1, Math.floor(whole / CPUS_PER_STORE)));
+  const further = hasSessions ? Math.max(0, count(threads.apply, autoStores + stores - 1) - stores) : 0;
+  // The CPU of the first store also runs the control plane.
+  const forClients = whole - 1 - further;
   const forMatching = Math.max(1, Math.floor(count(threads.mqtt, forClients) / THREADS_PER_MATCH));
   const mqtt = serves ? count(threads.mqtt, Math.max(1, forClients - forMatching)) : 0;
   const match = serves ? count(threads.match, forMatching) : Number((modules & MODULE.INBOX) !== 0);
-  const apply = isBusy ? Math.max(count(threads.apply, 1), stores) : 0;
+  const apply = isBusy ? Math.max(count(threads.apply, 1), stores + further) : 0;
   const hash = Math.max(1, Math.round(whole / Math.max(1, mqtt)));
   const { pin } = threads;
   const enough = cpus >= numbers.length && whole >= Math.max(PINNING_CPUS_MIN, mqtt + match + apply);
   const used = pin === 'off' || (pin === 'auto' && !enough) ? [] : pin === 'auto' ? numbers : pin;
-  if (used.length === 0) return { mqtt, match, apply, hash, cpuOf: () => -1 };
-  return { mqtt, match, apply, hash, cpuOf: peer => (peer === 0 ? -1 : used[(peer - 1) % used.length]!) };
+  // A store that is no longer configured comes after all planned threads, and has no CPU of its own.
+  const isPinned = (peer: number) => used.length > 0 && peer > 0 && peer <= mqtt + match + apply;
+  return {
+    mqtt,
+    match,
+    apply,
+    further,
+    hash,
+    cpuOf: peer => (isPinned(peer) ? used[(peer - 1) % used.length]! : -1),
+  };
 }

@@ -8,6 +8,7 @@ import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
 import type { UsageReport } from '../../tenants/tenants.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
+import type { FurtherStore } from '../further-stores.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
 import type { AnswerReport } from './questions.js';
 
@@ -33,8 +34,14 @@ export interface StoreWorkerInput {
   readonly matchPeer: number;
   /** The mesh index of the match replica that serves each mqtt thread, except those that the primary serves. */
   readonly replicaOf: ReadonlyMap<number, number>;
-  /** The mesh indexes of the store threads that have work. */
+  /** The mesh indexes of the first store thread of each group. */
   readonly storePeers: readonly number[];
+  /** Set for a store of the default group other than `apply-0`. */
+  readonly further?: FurtherStore | undefined;
+  /** The mesh indexes of the other stores of this thread's group, by their numbers. Omitted if there are none. */
+  readonly siblings?: ReadonlyMap<number, number> | undefined;
+  /** The number of stores that share the node's memory. The default is 1. */
+  readonly stores?: number;
   /** The memory from `storedClientsMemory`. Omitted in a cluster. */
   readonly stored?: SharedArrayBuffer | undefined;
   /** The input for links to other nodes. Omitted on a standalone node. */

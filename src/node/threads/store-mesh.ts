@@ -1,15 +1,23 @@
 import type { Rings } from '../../kv/propose/write-barrier.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
 import { Mesh } from '../../shard/mesh.js';
-import { type MeshPart, type PeerFrameHandler, POLL_BYTES_MAX, RING_BYTES } from '../../shard/shard.js';
+import {
+  type MeshPart,
+  type PeerFrameHandler,
+  POLL_BYTES_MAX,
+  POLL_FRAMES_MAX,
+  RING_BYTES,
+} from '../../shard/shard.js';
 
 /** A mesh that reads frames only while the store keeps up with them. */
 export class StoreMesh extends Mesh implements Rings {
   polls = 0;
   private readonly isBehind: () => boolean;
+  private readonly siblings: readonly number[];
 
   /**
    * `pollFramesMax` limits one poll. `isHeld` returns whether a remote store is behind, so that this thread must wait.
+   * The `siblings` are always read, because two stores that waited for each other would never catch up.
    */
   constructor(
     part: MeshPart,
@@ -17,9 +25,14 @@ export class StoreMesh extends Mesh implements Rings {
     onFrame: PeerFrameHandler,
     isBehind: () => boolean,
     isHeld: () => boolean,
+    siblings: readonly number[],
   ) {
-    super(part, new AsyncBell(part), onFrame, { holdCongested: true, pollFramesMax, isHeld });
+    super(part, new AsyncBell(part), onFrame, {
+      pollFramesMax,
+      isHeld: peer => (isHeld() || this.port(peer)?.congested === true) && !siblings.includes(peer),
+    });
     this.isBehind = isBehind;
+    this.siblings = siblings;
   }
 
   /** The number of polls that empty all rings, since each poll reads only a limited amount. */
@@ -34,6 +47,8 @@ export class StoreMesh extends Mesh implements Rings {
     }
     this.wake();
     this.more = true;
-    return 0;
+    let frames = 0;
+    for (const peer of this.siblings) frames += this.port(peer)?.drain(POLL_FRAMES_MAX, POLL_BYTES_MAX) ?? 0;
+    return frames;
   }
 }

@@ -16,12 +16,13 @@ import {
 import { Scope } from '../../base/scope.js';
 import { isClustered } from '../../config/cluster.js';
 import { OP } from '../../contract/contract.js';
-import { SOLE_THREAD } from '../../contract/hosts.js';
+import { forStoreLinks, linkIdOf, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
 import { keySpacesOf } from '../../kv/balance/key-spaces.js';
+import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { FULLY_REPLICATED, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
@@ -30,6 +31,7 @@ import { DiskGuard } from '../../store/io/disk-guard.js';
 import { StoreDriver } from '../../store/io/driver.js';
 import { StoreWire } from '../../store/peer-links.js';
 import { StoreProxy } from '../../store/proxy/proxy.js';
+import { frameIn, Siblings } from '../../store/siblings.js';
 import { StoreRanges } from '../../store/store.js';
 import { StoredUsage } from '../../store/stored-usage.js';
 import { TransferHandler } from '../../store/transfer/handler.js';
@@ -38,7 +40,9 @@ import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import type { Migration } from '../migrate/migration.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
+import { STANDALONE_STATUS } from '../relay/relay.js';
 import { KvThread } from '../relay/store-side.js';
+import { markRetired } from '../store-folders.js';
 import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
@@ -102,6 +106,9 @@ class StoreWorker {
   private readonly diskGuard: DiskGuard | undefined;
   private readonly links: ThreadLinks | undefined;
   private readonly wire: StoreWire | undefined;
+  private readonly siblings: Siblings | undefined;
+  /** The store's number within its node and group. */
+  private readonly number: number;
   private readonly storeProxy: StoreProxy | undefined;
   private readonly modules: number;
   private readonly matchPeer: number;
@@ -132,6 +139,7 @@ class StoreWorker {
     this.dataDir = config.node.dataDir;
     this.modules = modulesOf(config);
     this.matchPeer = input.matchPeer;
+    this.number = input.further?.number ?? 0;
     this.isMigrated = config.storage.kind === 'memory';
     this.port = input.port;
     this.time = new SteadyClock(input.origin);
@@ -148,7 +156,8 @@ class StoreWorker {
     this.questions = scope.own(new QuestionServer(this.port, this.env.log));
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.storeProxy?.isBehind === true;
-    this.mesh = scope.own(new StoreMesh(part, POLL_FRAMES_MAX, this.onFrame, isBehind, isHeld));
+    const siblings = [...(input.siblings?.values() ?? [])];
+    this.mesh = scope.own(new StoreMesh(part, POLL_FRAMES_MAX, this.onFrame, isBehind, isHeld, siblings));
     this.mesh.onDrained = peer => {
       if (peer === MAIN) this.kv.drained();
       this.turnSoon();
@@ -156,18 +165,10 @@ class StoreWorker {
     this.kv = scope.own(this.openKv());
     if (linkPort !== undefined) {
       this.links = scope.own(this.openLinks(input, linkPort));
-      this.wire = new StoreWire({
-        deliverer: this.links.deliverer,
-        hostOf: store => (this.host as StoreDriver | undefined)?.statuses.hostOf(store) ?? 0,
-        sendViaMain: this.kv.frame,
-        onFrame: frame => this.host.frame(frame),
-        writeBarrier: () => this.ranges.writeBarrier,
-        storeProxy: () => this.storeProxy!,
-        onWill: (peer, callId, body) => this.ranges.inbox.publishFor(peer, callId, body),
-        onReply: (peer, bytes, start, end) => this.ranges.handle(peer, bytes, start, end),
-      });
+      this.wire = this.openWire(this.links.deliverer);
       this.storeProxy = this.openStoreProxy(input, this.links.deliverer);
     }
+    this.siblings = this.openSiblings(input);
     this.ranges = this.openRanges(input, new MeteredEngine(engine, this.counters));
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;
@@ -226,8 +227,41 @@ class StoreWorker {
     (this.loop as TurnLoop | undefined)?.schedule();
   }
 
-  private openStoreProxy({ mqttPeers, matchPeer }: StoreWorkerInput, deliverer: Deliverer): StoreProxy {
-    const { env, mesh, modules } = this;
+  /** The statuses of all stores, or undefined while this one is opening. */
+  private get statuses(): StoreStatuses | undefined {
+    return (this.host as StoreDriver | undefined)?.statuses;
+  }
+
+  private openWire(deliverer: Deliverer): StoreWire {
+    return new StoreWire({
+      deliverer,
+      linkIdOf: store => {
+        const host = this.statuses?.hostOf(store) ?? 0;
+        return host && linkIdOf(host, this.statuses!.threadOf(store));
+      },
+      sendViaMain: this.kv.frame,
+      onFrame: frame => this.host.frame(frame),
+      writeBarrier: () => this.ranges.writeBarrier,
+      storeProxy: () => this.storeProxy!,
+      onWill: (peer, callId, body) => this.ranges.inbox.publishFor(peer, callId, body),
+      onReply: (peer, bytes, start, end) => this.ranges.handle(peer, bytes, start, end),
+    });
+  }
+
+  private openSiblings({ siblings: peers, remote }: StoreWorkerInput): Siblings | undefined {
+    if (peers === undefined) return undefined;
+    const host = remote?.hosts.self.id ?? STANDALONE_STATUS.self;
+    const sendElsewhere = this.wire?.frame ?? this.kv.frame;
+    return new Siblings({ mesh: this.mesh, peers, host, statuses: () => this.statuses, sendElsewhere });
+  }
+
+  private openStoreProxy(
+    { mqttPeers, matchPeer, further }: StoreWorkerInput,
+    deliverer: Deliverer,
+  ): StoreProxy {
+    const { env, mesh } = this;
+    // No request about retained messages comes to a further store, so it needs no proxy for them.
+    const modules = further === undefined ? this.modules : this.modules | MODULE.RETAIN;
     return new StoreProxy({
       env,
       deliverer,
@@ -269,26 +303,31 @@ class StoreWorker {
       stored: stored && new StoredClients(stored, keys),
       send: storeProxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
       congested: storeProxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
-      sendFrame: wire?.frame ?? kv.frame,
+      sendFrame: this.siblings?.frame ?? wire?.frame ?? kv.frame,
       writeBarrierWire: wire ?? NO_PEERS,
       flush: () => {
         this.links?.deliverer.flush();
+        this.siblings?.flush();
         mesh.publish(MAIN);
       },
       isGone: store => this.host.statuses.isGone(store),
-      clusterView: () => (this.host as StoreDriver | undefined)?.statuses.view(),
+      clusterView: () => this.statuses?.view(),
       isLone: !isClustered(input.config),
+      hasSiblings: input.siblings !== undefined,
+      isFurther: input.further !== undefined,
       onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.port),
-      tuning: { journalLimits: journalLimitsFor(memoryBytes / groupsOf(input.config).length) },
+      tuning: { journalLimits: journalLimitsFor(memoryBytes / (input.stores ?? 1)) },
     });
   }
 
-  private openHost({ config, role, index, remote }: StoreWorkerInput): StoreDriver {
+  private openHost({ config, role, index, remote, further, siblings }: StoreWorkerInput): StoreDriver {
     const { kv, env, ranges } = this;
     const kept = servicesOf(this.modules);
     // Only the default group holds the map, which belongs to the whole cluster.
     const map = index === 0 ? [SERVICE.MAP] : [];
-    const services = isClustered(config) ? [...map, ...kept] : [];
+    const isRetiring = further?.isRetiring === true;
+    const shared = isClustered(config) ? [...map, ...kept] : siblings === undefined ? [] : [...kept];
+    const services = isRetiring ? [] : shared;
     const host = new StoreDriver({
       store: ranges.raft,
       attempts: ranges.attempts,
@@ -298,7 +337,10 @@ class StoreWorker {
       cores: 1,
       zone: config.node.zone,
       services: services.map(wholeService),
-      isDraining: kept.size === 0,
+      thread: this.number,
+      isDraining: kept.size === 0 || isRetiring,
+      mayBootstrap: isClustered(config) && further === undefined,
+      onRetired: isRetiring ? () => this.retired() : undefined,
       turnSoon: () => this.turnSoon(),
       failed: error => this.fail(error),
     });
@@ -311,13 +353,21 @@ class StoreWorker {
     return host;
   }
 
+  private retired(): void {
+    markRetired(this.dataDir);
+    this.env.log.info(
+      { folder: this.dataDir },
+      'a store that threads.apply no longer asks for has handed over its ranges; the next start deletes its folder',
+    );
+  }
+
   private openLinks({ config, remote }: StoreWorkerInput, port: LinkPort): ThreadLinks {
     return new ThreadLinks({
       config,
       env: this.env,
       port,
       counters: this.counters,
-      input: remote!,
+      input: { ...remote!, hosts: forStoreLinks(remote!.hosts, this.number) },
       shard: SOLE_THREAD.STORE,
       schedule: () => this.turnSoon(),
       report: report => post(this.port, report),
@@ -342,7 +392,8 @@ class StoreWorker {
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     const op = bytes[start]!;
     try {
-      if (KvThread.owns(op)) this.control(bytes, start, end);
+      if (op === OP.STORE_FRAME) this.host.frame(frameIn(bytes, start, end));
+      else if (KvThread.owns(op)) this.control(bytes, start, end);
       else if (this.storeProxy?.takes(peer, bytes, start, end) !== true)
         this.request(peer, bytes, start, end);
     } catch (error) {
@@ -430,7 +481,7 @@ class StoreWorker {
     values[RETAINED_SYS] = ranges.retain.messages - ranges.retain.storedCount;
     values[RETAINED_BYTES] = ranges.retain.bytes;
     measureStore(ranges.raft, counters);
-    values[KV_FRAMES_DROPPED] = kv.dropped + (wire?.dropped ?? 0);
+    values[KV_FRAMES_DROPPED] = kv.dropped + (wire?.dropped ?? 0) + (this.siblings?.dropped ?? 0);
     sampleRings(this.mesh, counters);
     this.turnSoon();
   }
@@ -455,7 +506,7 @@ class StoreWorker {
     if (control.kind === 'question') return void this.answer(control).catch(this.fail);
     if (control.kind === 'limits') return this.ranges.inbox.setLimits(control.limits);
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
-      this.links?.onControl(control);
+      this.links?.onControl(control.kind === 'hosts' ? forStoreLinks(control, this.number) : control);
       if (control.kind === 'hosts') {
         this.wire?.hosts(control);
         this.storeProxy?.hosts(control);

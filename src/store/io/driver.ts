@@ -31,6 +31,10 @@ export interface StoreDriverOptions {
   readonly services: readonly Boundary[];
   /** True if the node is no longer configured to store data, so its replicas must move to other stores. */
   readonly isDraining?: boolean;
+  /** False if another store creates the first ranges. */
+  readonly mayBootstrap?: boolean;
+  /** If this is set, the store leaves the shared map once it has handed over all ranges, and then calls it. */
+  readonly onRetired?: (() => void) | undefined;
   /** Applies changes to the cluster's shared map. */
   publish(changes: readonly Publication[]): void;
   /** Schedules a turn of the store. The turn must not run within this call. */
@@ -87,13 +91,17 @@ export class StoreDriver implements Closable, StoreHandler {
   /** The services whose first range has been bootstrapped somewhere in the cluster. */
   private bootstrapped: ReadonlySet<number> = new Set();
   private isClosed = false;
+  /** A retired store still answers orders, but takes no frames and publishes nothing. */
+  private isRetired = false;
 
   constructor(options: StoreDriverOptions) {
     const { store, attempts, env, name, cores, services, publish } = options;
     this.options = options;
     this.store = store;
     const mayBootstrap = () =>
-      options.isDraining === true ? [] : services.filter(({ start }) => !this.bootstrapped.has(start[0]!));
+      options.isDraining === true || options.mayBootstrap === false
+        ? []
+        : services.filter(({ start }) => !this.bootstrapped.has(start[0]!));
     this.manager = new StoreManager({
       store,
       env,
@@ -157,7 +165,7 @@ export class StoreDriver implements Closable, StoreHandler {
 
   frame(bytes: Uint8Array): void {
     const head = readFrameHead(new VarintReader(bytes));
-    if (head === undefined || this.isClosed) return;
+    if (head === undefined || this.isClosed || this.isRetired) return;
     this.store.step(head.from, bytes);
     this.wake();
   }
@@ -240,7 +248,7 @@ export class StoreDriver implements Closable, StoreHandler {
   }
 
   private scheduleManager(waitMs: number): void {
-    if (this.isClosed || this.hosts === undefined) return;
+    if (this.isClosed || this.isRetired || this.hosts === undefined) return;
     const nowMs = this.options.env.clock.monotonicMs();
     const dueMs = Math.max(nowMs + waitMs, this.managerEndedMs + PAUSE_FACTOR_CHANGED * this.managerTookMs);
     if (dueMs >= this.managerDueMs) return;
@@ -257,6 +265,11 @@ export class StoreDriver implements Closable, StoreHandler {
     const isCurrent = [...hosts].every(host => this.currentHosts?.has(host) !== false);
     this.manager.hostsLevel = isCurrent ? RANGE_VERSION : SPREAD_VERSION - 1;
     this.manager.tick();
+    const { onRetired } = this.options;
+    if (onRetired !== undefined && this.manager.retire()) {
+      this.isRetired = true;
+      return onRetired();
+    }
     this.wake();
     this.managerEndedMs = clock.monotonicMs();
     this.managerTookMs = this.managerEndedMs - beganMs;

@@ -141,6 +141,13 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     ]);
   });
 
+  it("takes the zone from the pod's label, unless there is a setting", () => {
+    const zone = (...set: string[]) =>
+      podOf(...set).containers[0].env.find(({ name }) => name === 'SHOALMQ_NODE__ZONE');
+    expect(zone().valueFrom.fieldRef.fieldPath).toBe("metadata.labels['topology.kubernetes.io/zone']");
+    expect(zone('groups.node.config.node.zone=north')).toBeUndefined();
+  });
+
   it('has pods that meet the restricted security standard', async () => {
     const labels = { 'pod-security.kubernetes.io/enforce': 'restricted' };
     await api.ask('/api/v1/namespaces', { metadata: { name: 'strict', labels } });

@@ -1,13 +1,17 @@
 import { availableParallelism } from 'node:os';
 import { describe, expect, it } from 'vitest';
 import { defaultConfig } from '../../../src/config/config.js';
+import { MODULE } from '../../../src/contract/hosts.js';
 import { cgroupQuota, cpuShare, parseCpuList } from '../../../src/node/threads/cpus.js';
 import { planThreads } from '../../../src/node/threads/plan.js';
+
+const ALL = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN;
 
 const plan = (cpus: number, threads: object = {}, first = 0, quota = cpus) =>
   planThreads(
     { ...defaultConfig().threads, ...threads },
     { numbers: Array.from({ length: cpus }, (_, index) => first + index), quota },
+    ALL,
   );
 
 /** CPUs of main, the mqtt, the match and the apply threads. */
@@ -16,15 +20,24 @@ const cpus = (found: ReturnType<typeof plan>) =>
 
 describe('the number of threads', () => {
   it.each([
-    [1, 1, 1],
-    [2, 1, 1],
-    [3, 1, 1],
-    [4, 2, 1],
-    [8, 6, 1],
-    [16, 13, 2],
-    [64, 54, 9],
-  ])('on %i cores is %i for mqtt and %i for matching, and one for each store', (cores, mqtt, match) => {
-    expect(plan(cores)).toMatchObject({ mqtt, match, apply: 1 });
+    [1, 1, 1, 1],
+    [2, 1, 1, 1],
+    [3, 1, 1, 1],
+    [4, 2, 1, 1],
+    [7, 5, 1, 1],
+    [8, 5, 1, 2],
+    [16, 11, 1, 4],
+    [64, 48, 8, 8],
+  ])('on %i cores is %i for mqtt, %i for matching and %i for stores', (cores, mqtt, match, apply) => {
+    expect(plan(cores)).toMatchObject({ mqtt, match, apply, further: apply - 1 });
+  });
+
+  it('gives a group of tenants one store, and further stores only to a node that keeps sessions', () => {
+    const threads = (apply: number | 'auto') => ({ ...defaultConfig().threads, apply });
+    const share = { numbers: [...Array(16).keys()], quota: 16 };
+    expect(planThreads(threads('auto'), share, ALL, 2)).toMatchObject({ apply: 5, further: 3 });
+    expect(planThreads(threads(4), share, ALL, 2)).toMatchObject({ apply: 4, further: 2 });
+    expect(planThreads(threads('auto'), share, MODULE.MQTT)).toMatchObject({ apply: 1, further: 0 });
   });
 
   it('leaves a CPU for each worker on any machine of four or more cores', () => {
@@ -65,7 +78,7 @@ describe('CPUs', () => {
   it('are given by themselves where every thread but main can have its own', () => {
     expect(cpus(plan(4))).toEqual([-1, 0, 1, 2, 3]);
     expect(cpus(plan(6, {}, 8))).toEqual([-1, 8, 9, 10, 11, 12, 13]);
-    expect(cpus(plan(16, { mqtt: 4 }))).toEqual([-1, 0, 1, 2, 3, 4, 5]);
+    expect(cpus(plan(16, { mqtt: 4 }))).toEqual([-1, 0, 1, 2, 3, 4, 5, 6, 7, 8]);
   });
 
   it('are not given by themselves where there are few, or more threads than CPUs', () => {
@@ -74,7 +87,7 @@ describe('CPUs', () => {
   });
 
   it('are not given where that is off, and are taken in turn from a list', () => {
-    expect(cpus(plan(16, { mqtt: 2, pin: 'off' }))).toEqual([-1, -1, -1, -1, -1]);
+    expect(cpus(plan(16, { mqtt: 2, apply: 1, pin: 'off' }))).toEqual([-1, -1, -1, -1, -1]);
     expect(cpus(plan(2, { mqtt: 3, pin: [4, 9] }))).toEqual([-1, 4, 9, 4, 9, 4]);
   });
 });

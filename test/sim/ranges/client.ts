@@ -140,7 +140,7 @@ export class RangeClient implements Process {
     const body = encodeOperation(kind, key, value, expected);
     this.#byBody.set(body, operation);
     const ask = kind === OPERATION.READ ? ASK.QUERY : ASK.MUTATE;
-    this.#client.call(ask, registerKey(key), body, nowMs + settings.deadlineMs, {
+    this.#client.call(ask, registerKey(key, this.#world.service), body, nowMs + settings.deadlineMs, {
       done: output => {
         this.#done.add(operation.sequence);
         const seen = output === undefined ? undefined : Buffer.from(output).readDoubleLE(0);

@@ -5,7 +5,7 @@ import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { Attempts } from '../../../src/kv/client/attempts.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
 import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine/engine.js';
-import { type Boundary, type Coprocessor, overlap } from '../../../src/kv/kv.js';
+import { type Boundary, type Coprocessor, overlap, wholeService } from '../../../src/kv/kv.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import type { RangeSink, Replica } from '../../../src/kv/replicated/replica.js';
@@ -27,8 +27,8 @@ const TICK_MS = 100;
 /** The longest time between two writes to the ledger. */
 const LEDGER_MS_MAX = 200;
 
-export function registerKey(register: number): Uint8Array {
-  return Uint8Array.of(SERVICE, register >>> 8, register & 255);
+export function registerKey(register: number, service = SERVICE): Uint8Array {
+  return Uint8Array.of(service, register >>> 8, register & 255);
 }
 
 /** Encodes a client's operation on a register. */
@@ -45,7 +45,6 @@ export function encodeOperation(kind: number, register: number, value: number, e
 class Registers implements Coprocessor {
   readonly store: RangeStoreNode;
   boundary: Boundary = WHOLE;
-  commands = 0;
 
   constructor(store: RangeStoreNode) {
     this.store = store;
@@ -53,18 +52,18 @@ class Registers implements Coprocessor {
 
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void {
     const bytes = Buffer.from(input.raw(input.remaining));
-    output.f64(registerAt(reader, registerKey(bytes.readUInt16BE(1))));
+    output.f64(registerAt(reader, registerKey(bytes.readUInt16BE(1), this.store.world.service)));
   }
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const bytes = Buffer.from(input.raw(input.remaining));
-    const key = registerKey(bytes.readUInt16BE(1));
+    const key = registerKey(bytes.readUInt16BE(1), this.store.world.service);
     const { start, end } = this.boundary;
     if (Buffer.compare(key, start) < 0 || Buffer.compare(key, end) >= 0)
       fail('a command is applied outside of its range');
     const former = registerAt(writer, key);
     output.f64(former);
-    this.commands++;
+    this.store.commands++;
     if (bytes[0] === OPERATION.SWAP && former !== bytes.readDoubleLE(11)) return;
     writer.put(key, bytes.subarray(3, 11));
   }
@@ -90,6 +89,8 @@ export class RangeStoreNode implements Process {
   store!: RaftStore;
   manager!: StoreManager;
   gossip!: Gossip;
+  /** The commands that the store has applied to registers. */
+  commands = 0;
   /** Undefined while the store is opened. */
   #writer: LedgerWriter | undefined;
   #attempts!: Attempts;
@@ -164,13 +165,15 @@ export class RangeStoreNode implements Process {
         cores: 4,
         node: 0,
         thread: 0,
-        zone: '',
+        zone: world.settings.sessions?.zones ? `z${node.index % world.settings.sessions.zones}` : '',
         draining: false,
-        services: [SERVICE, LEDGER],
-        level: 2,
+        services: [world.service, LEDGER],
+        level: world.settings.sessions === undefined ? 2 : 7,
       },
       get services() {
-        return [WHOLE, WHOLE_LEDGER].filter(({ start }) => !bootstrapped.has(start[0]!));
+        return [wholeService(world.service), WHOLE_LEDGER].filter(
+          ({ start }) => !bootstrapped.has(start[0]!),
+        );
       },
       loadOf: range => this.#loadOf(range),
       publish: changes => {
@@ -286,7 +289,7 @@ export class RangeStoreNode implements Process {
     }
     if (nowMs >= this.#nextLedgerMs) {
       this.#nextLedgerMs = nowMs + this.random.between(0, LEDGER_MS_MAX);
-      if (this.world.isWorking) this.ledger.write();
+      if (this.world.isWorking && this.world.settings.sessions === undefined) this.ledger.write();
     }
     if (nowMs >= this.#nextManagerMs) {
       this.#nextManagerMs = nowMs + MANAGER_MS;
@@ -326,6 +329,8 @@ export class RangeStoreNode implements Process {
   #loadOf(range: number) {
     const registers = this.#registers.get(range);
     const { start, end } = registers?.boundary ?? WHOLE;
+    const { sessions } = this.world.settings;
+    if (sessions !== undefined && registers !== undefined) return sessions.loadOf(registers.boundary);
     const keys: Uint8Array[] = [];
     this.#engine.scan(start, end, key => keys.push(key) > 0);
     const middle = keys[keys.length >> 1];

@@ -1,6 +1,9 @@
+import type { ReportedLoad } from '../../../src/kv/balance/own-status.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import { encodeOverrides, RULES_KEY, type RuleOverrides } from '../../../src/kv/balance/rules-entry.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
+import { SERVICE as SERVICES } from '../../../src/kv/keys.js';
+import { type Boundary, wholeService } from '../../../src/kv/kv.js';
 import type { RaftTiming } from '../../../src/kv/raft/settings.js';
 import type { ReplicaLimits } from '../../../src/kv/replicated/replica.js';
 import type { SnapshotLimits } from '../../../src/kv/replicated/snapshot.js';
@@ -14,7 +17,7 @@ import { World } from '../world.js';
 import { RangeClient } from './client.js';
 import { LedgerTruth } from './ledger.js';
 import { type RangeOperation, Recoveries } from './recovery.js';
-import { RangeStoreNode, SERVICE, WHOLE } from './store.js';
+import { RangeStoreNode, SERVICE } from './store.js';
 
 export interface RangeSettings {
   readonly stores: number;
@@ -28,6 +31,8 @@ export interface RangeSettings {
   readonly rules: Rules;
   readonly drift: number;
   readonly deadlineMs: number;
+  /** Makes the registers stand for one tenant's sessions, on stores in so many zones. */
+  readonly sessions?: { readonly zones: number; loadOf(boundary: Boundary): ReportedLoad };
 }
 
 /** These limits are so small that a few dozen registers split into several ranges, which later merge again. */
@@ -79,6 +84,11 @@ export class RangeWorld {
       this.stores.push(new RangeStoreNode(this, addNode(`s${at}`)));
     for (let at = 1; at <= settings.clients; at++)
       this.clients.push(new RangeClient(this, addNode(`c${at}`), at));
+  }
+
+  /** The service of the registers. */
+  get service(): number {
+    return this.settings.sessions === undefined ? SERVICE : SERVICES.SESSIONS;
   }
 
   start(): void {
@@ -158,7 +168,8 @@ export class RangeWorld {
   /** Describes the first deviation from the expected final state, or returns undefined if there is none. */
   difference(): string | undefined {
     const wanted = Math.min(this.settings.rules.voters, this.settings.stores);
-    let covered: Uint8Array = WHOLE.start;
+    const whole = wholeService(this.service);
+    let covered = whole.start;
     const leading = this.stores.flatMap(({ replicas }) => replicas.filter(({ isLeader }) => isLeader));
     leading.sort((a, b) => Buffer.compare(a.descriptor!.boundary.start, b.descriptor!.boundary.start));
     let replicas = 0;
@@ -166,7 +177,7 @@ export class RangeWorld {
     for (const leader of leading) {
       const { boundary, members, changing, merging, id, service } = leader.descriptor!;
       const name = `range ${id.toString(36)}`;
-      const isLedger = service !== SERVICE;
+      const isLedger = service !== this.service;
       if (isLedger) ledgers++;
       else if (Buffer.compare(boundary.start, covered) !== 0)
         return `${name} does not begin where the one before ends`;
@@ -179,7 +190,7 @@ export class RangeWorld {
       if (new Set(states).size !== 1) return `${name} differs: ${states.join(' | ')}`;
     }
     if (ledgers !== 1) return `there are ${ledgers} ledgers`;
-    if (Buffer.compare(covered, WHOLE.end) !== 0)
+    if (Buffer.compare(covered, whole.end) !== 0)
       return 'the last range does not end where the key space does';
     const held = this.stores.reduce((sum, { replicas }) => sum + replicas.length, 0);
     if (held !== replicas) return `${held} replicas, and ${replicas} are members`;

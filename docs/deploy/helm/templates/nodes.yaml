@@ -72,6 +72,13 @@ spec:
             matchLabels:
               {{- include "shoalmq.labels" $root | nindent 14 }}
               shoalmq/group: {{ $group }}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "shoalmq.labels" $root | nindent 14 }}
+              shoalmq/group: {{ $group }}
       containers:
         - name: shoalmq
           image: "{{ $root.Values.image.repository }}:{{ $root.Values.image.tag | default $root.Chart.AppVersion }}"
@@ -79,6 +86,11 @@ spec:
           args: [start]
           env:
             - { name: SHOALMQ_CONFIG, value: /etc/shoalmq/shoalmq.yaml }
+            {{- /* Kubernetes 1.35 and later copy this label from the host to the pod. Without it the zone is empty. */}}
+            {{- if not ($config.node).zone }}
+            - name: SHOALMQ_NODE__ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- end }}
             {{- /* A node sees a CPU limit by itself. Without one it would plan threads for all CPUs of the host. */}}
             {{- if not (or ($resources.limits).cpu ($config.threads).cpus) }}
             - name: SHOALMQ_THREADS__CPUS

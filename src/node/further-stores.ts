@@ -1,0 +1,92 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Log } from '../base/env.js';
+import type { Config } from '../config/config.js';
+import { SPREAD_VERSION, serviceOf } from '../kv/balance/cluster-view.js';
+import type { StoreStatuses } from '../kv/balance/store-statuses.js';
+import { SERVICE } from '../kv/keys.js';
+import { storeFolder } from './store-folders.js';
+import type { Thread } from './threads/threads.js';
+
+/** A store of the default group besides `apply-0`. It holds ranges of sessions, and nothing else. */
+export interface FurtherStore {
+  /** The store's number within the group, from 1. */
+  readonly number: number;
+  /** True if the store is no longer configured, and runs only to hand its ranges over. */
+  readonly isRetiring: boolean;
+}
+
+/** Returns the further stores to run: those that are configured, and then the others that are on the disk. */
+export function furtherStores(configured: number, onDisk: readonly number[]): FurtherStore[] {
+  return [
+    ...Array.from({ length: configured }, (_, at) => ({ number: at + 1, isRetiring: false })),
+    ...onDisk.filter(number => number > configured).map(number => ({ number, isRetiring: true })),
+  ];
+}
+
+/** Returns the configuration of a further store's thread, given that of `apply-0`. */
+export function configOfFurther(config: Config, { number, isRetiring }: FurtherStore): Config {
+  const { node, services, storage } = config;
+  return {
+    ...config,
+    node: { ...node, dataDir: storeFolder(node.dataDir, number) },
+    services: { ...services, inbox: { enabled: true }, retain: { enabled: false } },
+    storage: isRetiring ? { ...storage, kind: 'disk' } : storage,
+  };
+}
+
+/** A new cluster or a lone node raises its range version within about two seconds. */
+const VERSION_MS_MAX = 5_000;
+const STORED_MS_MAX = 10_000;
+const CHECK_MS = 50;
+
+/**
+ * Decides whether the mqtt threads are divided among the stores. Below {@link SPREAD_VERSION} only `apply-0` can serve
+ * sessions, and a thread cannot change its store without disconnecting them. So this is decided once, before the
+ * listeners open.
+ */
+export class Gateways {
+  /** The mesh indexes of the stores among which the mqtt threads are divided. It is empty while all use `apply-0`. */
+  peers: readonly number[] = [];
+  private stored: Promise<unknown> = Promise.resolve();
+  private threads: readonly Thread[] = [];
+
+  /** `threads` are `apply-0` and the configured further stores. Call this before they start. */
+  watch(threads: readonly Thread[]): void {
+    this.threads = threads;
+    const reports = threads.slice(1).map(thread => {
+      const { onReport } = thread;
+      return new Promise<void>(resolve => {
+        thread.onReport = report => (report.kind === 'stored' ? resolve() : onReport(report));
+      });
+    });
+    this.stored = Promise.all(reports);
+  }
+
+  /** Call this once `apply-0` can serve. */
+  async divide(statuses: StoreStatuses, mqtt: readonly Thread[], log: Log): Promise<void> {
+    if (this.threads.length < 2 || mqtt.length < 2) return;
+    const endMs = performance.now() + VERSION_MS_MAX;
+    while (!hasVersion(statuses) && performance.now() < endMs) await sleep(CHECK_MS);
+    if (!hasVersion(statuses))
+      return log.info(
+        {},
+        'all mqtt threads use the store apply-0, because the cluster is not upgraded yet; restart this node afterwards to divide them among its stores',
+      );
+    await Promise.race([this.stored, sleep(STORED_MS_MAX, undefined, { ref: false })]);
+    this.peers = this.threads.map(({ peer }) => peer);
+    for (const thread of mqtt) thread.send({ kind: 'gateway', peer: this.of(thread.index)! });
+  }
+
+  /** Returns the store of an mqtt thread, or undefined while all use `apply-0`. */
+  of(shard: number): number | undefined {
+    return this.peers[shard % this.peers.length];
+  }
+}
+
+function hasVersion(statuses: StoreStatuses): boolean {
+  const alive = statuses.view().stores.filter(status => status.alive);
+  const sessions = alive
+    .flatMap(({ replicas }) => replicas)
+    .filter(one => serviceOf(one) === SERVICE.SESSIONS);
+  return sessions.length > 0 && sessions.every(({ level }) => level >= SPREAD_VERSION);
+}

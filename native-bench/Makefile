@@ -1,9 +1,10 @@
-# Builds the load generator and the floor server into build/. Needs gcc and libc only.
+# Builds the load generator and the floor server into build/. Needs gcc, and OpenSSL 3 with its headers (libssl-dev).
 CC = gcc
 CFLAGS = -std=gnu11 -D_GNU_SOURCE -O2 -g -Wall -Wextra -Werror -MMD -MP
+LDLIBS = -lssl -lcrypto
 BUILD = build
 
-SHARED = buffer.c mqtt.c base.c
+SHARED = buffer.c mqtt.c base.c tls.c
 LOAD = load.c options.c report.c histogram.c process.c websocket.c client.c loop.c fleet.c flow.c \
        publisher.c traffic.c connect.c idle.c subscribe.c retained.c
 FLOOR = floor.c
@@ -13,10 +14,10 @@ objects = $(patsubst %.c,$(BUILD)/%.o,$(1))
 all: $(BUILD)/load $(BUILD)/floor
 
 $(BUILD)/load: $(call objects,$(SHARED) $(LOAD))
-	$(CC) $(CFLAGS) -o $@ $^
+	$(CC) $(CFLAGS) -o $@ $^ $(LDLIBS)
 
 $(BUILD)/floor: $(call objects,$(SHARED) $(FLOOR))
-	$(CC) $(CFLAGS) -o $@ $^
+	$(CC) $(CFLAGS) -o $@ $^ $(LDLIBS)
 
 $(BUILD)/%.o: %.c | $(BUILD)
 	$(CC) $(CFLAGS) -c -o $@ $<

@@ -46,3 +46,9 @@ void raise_file_limit(size_t wanted) {
   setrlimit(RLIMIT_NOFILE, &raised);
   if (limit.rlim_max < wanted) die("needs %zu open files, the limit is %zu (ulimit -n)", wanted, (size_t)limit.rlim_max);
 }
+
+void raise_file_limit_fully(void) {
+  struct rlimit limit;
+  getrlimit(RLIMIT_NOFILE, &limit);
+  raise_file_limit(limit.rlim_max);
+}

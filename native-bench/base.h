@@ -20,6 +20,9 @@ void *reallocate(void *memory, size_t bytes);
 /* Raises the soft (and, where permitted, the hard) limit of open files to hold `wanted` descriptors. */
 void raise_file_limit(size_t wanted);
 
+/* Raises the soft limit of open files to the hard one. */
+void raise_file_limit_fully(void);
+
 extern const char *program_name;
 
 #endif

@@ -17,6 +17,8 @@
 static void release(struct client *client) {
   if (client->state == CLIENT_READY) client->loop->ready_count--;
   if (client->state != CLIENT_CLOSED && client->state != CLIENT_UNUSED) {
+    if (client->tls) tls_close(client->tls);
+    client->tls = NULL;
     close(client->fd);
     client->loop->open_count--;
   }
@@ -42,6 +44,16 @@ static void fail(struct client *client, const char *why) {
   release(client);
   if (client->loop->handler->closed) client->loop->handler->closed(client, why);
   else die("client %u: %s", client->index, why);
+}
+
+static int port_of(const struct client *client) {
+  const struct numbers *ports = &client->loop->options->ports;
+  return client->port ? client->port : ports->items[client->index % (uint32_t)ports->count];
+}
+
+static enum buffer_sent send_all(struct client *client) {
+  client_seal(client);
+  return client->tls ? tls_send(client->tls, &client->out) : buffer_send(&client->out, client->fd);
 }
 
 static void bind_source(struct client *client, const struct options *options) {
@@ -71,11 +83,9 @@ void client_open(struct client *client, struct loop *loop, uint32_t index, bool 
   int on = 1;
   setsockopt(client->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   bind_source(client, options);
-  if (!client->port) client->port = options->port;
-  struct sockaddr_in target = {.sin_family = AF_INET, .sin_port = htons((uint16_t)client->port)};
-  if (inet_pton(AF_INET, options->host, &target.sin_addr) != 1) die("--host %s: want an IPv4 address", options->host);
+  struct sockaddr_in target = {.sin_family = AF_INET, .sin_port = htons((uint16_t)port_of(client)), .sin_addr = options->address};
   if (connect(client->fd, (struct sockaddr *)&target, sizeof target) < 0 && errno != EINPROGRESS)
-    die("connect to %s:%d: %s", options->host, client->port, strerror(errno));
+    die("connect to %s:%d: %s", options->host, port_of(client), strerror(errno));
   client->state = CLIENT_CONNECTING;
   client->wants_write = true;
   loop->open_count++;
@@ -88,8 +98,7 @@ void client_close(struct client *client, bool forget_session) {
   if (client->state == CLIENT_READY) {
     uint8_t packet[16];
     client_write(client, packet, mqtt_put_disconnect(packet, client->version, forget_session));
-    client_seal(client);
-    buffer_send(&client->out, client->fd);
+    send_all(client);
   }
   release(client);
 }
@@ -104,6 +113,7 @@ static void greet(struct client *client) {
       .client_id = id,
       .clean = !client->persistent,
       .session_expiry_s = client->persistent ? SESSION_EXPIRY_S : 0,
+      .keep_alive_s = (uint16_t)options->keep_alive_s,
       .user = options->user,
       .password = options->password,
   };
@@ -240,7 +250,8 @@ static void read_all(struct client *client) {
   for (;;) {
     struct loop *loop = client->loop;
     size_t carried = client->carry_length, room = READ_BUFFER_BYTES - carried;
-    ssize_t got = recv(client->fd, loop->read_buffer + carried, room, 0);
+    uint8_t *into = loop->read_buffer + carried;
+    ssize_t got = client->tls ? tls_receive(client->tls, into, room) : recv(client->fd, into, room, 0);
     if (got <= 0) {
       if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
       return fail(client, got == 0 ? "the broker closed the connection" : strerror(errno));
@@ -260,26 +271,42 @@ static void watch(struct client *client, bool wants_write) {
 }
 
 void client_flush(struct client *client) {
-  if (client->state == CLIENT_CLOSED || client->state == CLIENT_CONNECTING) return;
-  client_seal(client);
-  enum buffer_sent sent = buffer_send(&client->out, client->fd);
+  if (client->state == CLIENT_CLOSED || client->state <= CLIENT_HANDSHAKING) return;
+  enum buffer_sent sent = send_all(client);
   if (sent == BUFFER_BROKEN) return fail(client, strerror(errno));
   watch(client, sent == BUFFER_BLOCKED);
 }
 
-static void on_connected(struct client *client) {
-  int error = 0;
-  socklen_t size = sizeof error;
-  getsockopt(client->fd, SOL_SOCKET, SO_ERROR, &error, &size);
-  if (error) return fail(client, strerror(error));
+static void on_stream_open(struct client *client) {
   if (client->websocket) {
     client->state = CLIENT_UPGRADING;
     const struct options *options = client->loop->options;
-    websocket_put_request(&client->out, options->host, client->port, options->ws_path);
+    websocket_put_request(&client->out, options->host, port_of(client), options->ws_path);
     loop_touch(client->loop, client);
   } else {
     greet(client);
   }
+}
+
+static void shake_hands(struct client *client) {
+  enum tls_progress progress = tls_handshake(client->tls);
+  if (progress == TLS_DONE) return on_stream_open(client);
+  if (progress != TLS_FAILED) return watch(client, progress == TLS_WANTS_WRITE);
+  char why[160];
+  snprintf(why, sizeof why, "the TLS handshake failed: %s", tls_failure());
+  fail(client, why);
+}
+
+static void on_connected(struct client *client) {
+  const struct options *options = client->loop->options;
+  int error = 0;
+  socklen_t size = sizeof error;
+  getsockopt(client->fd, SOL_SOCKET, SO_ERROR, &error, &size);
+  if (error) return fail(client, strerror(error));
+  if (!options->tls) return on_stream_open(client);
+  client->state = CLIENT_HANDSHAKING;
+  client->tls = tls_connect(client->fd, options->server_name);
+  shake_hands(client);
 }
 
 void client_event(struct client *client, uint32_t events) {
@@ -288,6 +315,7 @@ void client_event(struct client *client, uint32_t events) {
     if (events & (EPOLLOUT | EPOLLERR | EPOLLHUP)) on_connected(client);
     return;
   }
+  if (client->state == CLIENT_HANDSHAKING) return shake_hands(client);
   if (events & (EPOLLIN | EPOLLHUP | EPOLLERR)) read_all(client);
   if (events & EPOLLOUT && client->state != CLIENT_CLOSED) client_flush(client);
 }

@@ -1,4 +1,4 @@
-/* One MQTT client over TCP or WebSocket: connects, keeps the protocol's rules, hands messages to the scenario. */
+/* One MQTT client over TCP, TLS or WebSocket: connects, keeps the protocol's rules, hands messages to the scenario. */
 #ifndef CLIENT_H
 #define CLIENT_H
 
@@ -6,15 +6,25 @@
 
 #include "buffer.h"
 #include "loop.h"
+#include "tls.h"
 #include "websocket.h"
 
-enum client_state { CLIENT_UNUSED, CLIENT_CONNECTING, CLIENT_UPGRADING, CLIENT_GREETING, CLIENT_READY, CLIENT_CLOSED };
+enum client_state {
+  CLIENT_UNUSED,
+  CLIENT_CONNECTING,
+  CLIENT_HANDSHAKING,
+  CLIENT_UPGRADING,
+  CLIENT_GREETING,
+  CLIENT_READY,
+  CLIENT_CLOSED,
+};
 
 struct client {
   struct loop *loop;
   void *owner; /* the scenario's */
   int fd;
-  int port; /* 0: the one of the options */
+  SSL *tls; /* NULL without TLS */
+  int port; /* 0: one of the options' ports, chosen by the index */
   uint32_t index; /* counted over all roles; also chooses the source address */
   uint8_t state, version;
   bool websocket, batches, dirty, wants_write, persistent;

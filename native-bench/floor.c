@@ -2,7 +2,8 @@
  * floor: the least that a single-threaded broker can do for its clients, as a yardstick. One epoll loop reads, finds
  * the receivers of a topic in a table that is made at its first PUBLISH, copies the packet to each of them and writes
  * once per connection and turn (--plain: once per message). MQTT 3.1.1, QoS 0 and 1, exact filters and a trailing /+
- * or /# taken as a prefix. No sessions, no authentication, no limits, no checks, no redelivery: not a broker.
+ * or /# taken as a prefix; all $share subscriptions that match a topic are one group. TCP, and TLS on a second port.
+ * No sessions, no authentication, no limits, no checks, no redelivery: not a broker.
  *
  * A receiver that takes less than it is sent is waited for as soon as 4 MiB are due to it, and everybody waits along.
  */
@@ -23,6 +24,7 @@
 #include "base.h"
 #include "buffer.h"
 #include "mqtt.h"
+#include "tls.h"
 
 #define READ_BYTES (256u << 10)
 #define PENDING_BYTES_MAX (4u << 20)
@@ -30,7 +32,9 @@
 
 struct peer {
   int fd;
+  SSL *tls;
   uint16_t last_id;
+  bool listens, secures; /* a listener, and whether its connections speak TLS */
   bool dirty, wants_write, closed;
   struct buffer out;
   uint8_t *carry;
@@ -42,7 +46,7 @@ struct subscription {
   struct peer *peer;
   char *filter;
   uint32_t length;
-  bool prefix;
+  bool prefix, shared;
   uint8_t qos;
 };
 
@@ -54,7 +58,7 @@ struct receiver {
 struct topic {
   struct topic *next;
   struct receiver *receivers;
-  uint32_t count, length;
+  uint32_t count, shared_count, length; /* the members of the group are the last `shared_count` receivers */
   char text[];
 };
 
@@ -65,6 +69,7 @@ static struct subscription *subscriptions;
 static uint32_t subscription_count, subscription_capacity;
 static struct topic *topics[TOPIC_BUCKETS];
 static bool topics_known;
+static uint32_t shared_turn;
 static struct peer **dirty;
 static size_t dirty_count, dirty_capacity;
 static struct peer *doomed;
@@ -79,7 +84,7 @@ static void close_peer(struct peer *peer) {
 
 static void flush(struct peer *peer) {
   if (peer->closed) return;
-  enum buffer_sent sent = buffer_send(&peer->out, peer->fd);
+  enum buffer_sent sent = peer->tls ? tls_send(peer->tls, &peer->out) : buffer_send(&peer->out, peer->fd);
   if (sent == BUFFER_BROKEN) return close_peer(peer);
   if ((sent == BUFFER_BLOCKED) == peer->wants_write) return;
   peer->wants_write = !peer->wants_write;
@@ -127,12 +132,22 @@ static void bury_doomed(void) {
   subscription_count = kept;
   for (struct peer *peer = doomed, *next; peer; peer = next) {
     next = peer->next_doomed;
+    if (peer->tls) tls_close(peer->tls);
     close(peer->fd);
     buffer_free(&peer->out);
     free(peer->carry);
     free(peer);
   }
   doomed = NULL;
+}
+
+static struct subscription read_subscription(struct peer *peer, const char *filter, uint32_t length, uint8_t options) {
+  const char *end = filter + length;
+  const char *group_end = length > 7 && memcmp(filter, "$share/", 7) == 0 ? memchr(filter + 7, '/', length - 7) : NULL;
+  if (group_end) filter = group_end + 1;
+  length = (uint32_t)(end - filter);
+  bool prefix = length > 0 && (end[-1] == '+' || end[-1] == '#');
+  return (struct subscription){peer, strndup(filter, length), length - prefix, prefix, group_end != NULL, options ? 1 : 0};
 }
 
 static void subscribe(struct peer *peer, const uint8_t *body, uint32_t length) {
@@ -145,10 +160,8 @@ static void subscribe(struct peer *peer, const uint8_t *body, uint32_t length) {
       subscription_capacity = subscription_capacity ? 2 * subscription_capacity : 1024;
       subscriptions = reallocate(subscriptions, subscription_capacity * sizeof *subscriptions);
     }
-    const char *filter = (const char *)body + at + 2;
-    bool prefix = text > 0 && (filter[text - 1] == '+' || filter[text - 1] == '#');
     struct subscription *made = &subscriptions[subscription_count++];
-    *made = (struct subscription){peer, strndup(filter, text), text - prefix, prefix, body[at + 2 + text] ? 1 : 0};
+    *made = read_subscription(peer, (const char *)body + at + 2, text, body[at + 2 + text]);
     at += 3 + text;
     ack = buffer_reserve(&peer->out, 5u + codes);
     ack[4 + codes++] = made->qos;
@@ -161,17 +174,23 @@ static void subscribe(struct peer *peer, const uint8_t *body, uint32_t length) {
   touch(peer);
 }
 
+static void add_receivers(struct topic *topic, bool shared) {
+  for (uint32_t i = 0; i < subscription_count; i++) {
+    const struct subscription *s = &subscriptions[i];
+    if (s->shared != shared || (s->prefix ? topic->length < s->length : topic->length != s->length)) continue;
+    if (memcmp(s->filter, topic->text, s->length) != 0) continue;
+    topic->receivers = reallocate(topic->receivers, (topic->count + 1) * sizeof *topic->receivers);
+    topic->receivers[topic->count++] = (struct receiver){s->peer, s->qos};
+    topic->shared_count += shared;
+  }
+}
+
 static struct topic *make_topic(const char *text, uint32_t length) {
   struct topic *topic = allocate(1, sizeof *topic + length);
   topic->length = length;
   memcpy(topic->text, text, length);
-  topic->receivers = allocate(subscription_count, sizeof *topic->receivers);
-  for (uint32_t i = 0; i < subscription_count; i++) {
-    const struct subscription *s = &subscriptions[i];
-    if (s->prefix ? length < s->length : length != s->length) continue;
-    if (memcmp(s->filter, text, s->length) != 0) continue;
-    topic->receivers[topic->count++] = (struct receiver){s->peer, s->qos};
-  }
+  add_receivers(topic, false);
+  add_receivers(topic, true);
   return topic;
 }
 
@@ -209,7 +228,9 @@ static void on_publish(struct peer *peer, uint8_t first, const uint8_t *body, ui
   struct mqtt_publish publish;
   if (!mqtt_read_publish(&publish, 4, first, body, length) || publish.qos == 2) return close_peer(peer);
   const struct topic *topic = find_topic((const char *)publish.topic, publish.topic_length);
-  for (uint32_t i = 0; i < topic->count; i++) deliver(&topic->receivers[i], first, &publish);
+  uint32_t ordinary = topic->count - topic->shared_count;
+  for (uint32_t i = 0; i < ordinary; i++) deliver(&topic->receivers[i], first, &publish);
+  if (topic->shared_count) deliver(&topic->receivers[ordinary + shared_turn++ % topic->shared_count], first, &publish);
   if (!publish.qos) return;
   peer->out.end += mqtt_put_ack(buffer_reserve(&peer->out, 4), MQTT_PUBACK, publish.packet_id);
   touch(peer);
@@ -235,7 +256,9 @@ static void on_packet(struct peer *peer, uint8_t first, const uint8_t *body, uin
 
 static void receive(struct peer *peer) {
   if (peer->carry_length) memcpy(read_buffer, peer->carry, peer->carry_length);
-  ssize_t got = recv(peer->fd, read_buffer + peer->carry_length, READ_BYTES - peer->carry_length, 0);
+  uint8_t *into = read_buffer + peer->carry_length;
+  size_t room = READ_BYTES - peer->carry_length;
+  ssize_t got = peer->tls ? tls_receive(peer->tls, into, room) : recv(peer->fd, into, room, 0);
   if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
   if (got <= 0) return close_peer(peer);
   size_t length = peer->carry_length + (size_t)got, at = 0;
@@ -255,25 +278,26 @@ static void receive(struct peer *peer) {
   if (peer->carry_length) memcpy(peer->carry, read_buffer + at, peer->carry_length);
 }
 
-static void accept_all(int listener) {
+static void accept_all(const struct peer *listener) {
   for (;;) {
-    int fd = accept4(listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC), on = 1;
+    int fd = accept4(listener->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC), on = 1;
     if (fd < 0) return;
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     struct peer *peer = allocate(1, sizeof *peer);
     peer->fd = fd;
+    if (listener->secures) peer->tls = tls_accept(fd);
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = peer};
     epoll_ctl(epoll_fd, EPOLL_CTL_ADD, fd, &event);
   }
 }
 
-static void serve(int listener) {
+static void serve(void) {
   struct epoll_event events[256];
   for (;;) {
     int count = epoll_wait(epoll_fd, events, 256, -1);
     for (int i = 0; i < count; i++) {
       struct peer *peer = events[i].data.ptr;
-      if (!peer) accept_all(listener);
+      if (peer->listens) accept_all(peer);
       else if (!peer->closed && events[i].events & ~EPOLLOUT) receive(peer);
       else if (!peer->closed) touch(peer);
     }
@@ -286,29 +310,35 @@ static void serve(int listener) {
   }
 }
 
-static int listen_on(int port) {
+static void listen_on(int port, bool secures) {
   int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0), on = 1;
   setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
   struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((uint16_t)port)};
   address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
   if (bind(fd, (struct sockaddr *)&address, sizeof address) < 0 || listen(fd, 4096) < 0)
     die("cannot listen on 127.0.0.1:%d: %s", port, strerror(errno));
-  return fd;
+  struct peer *listener = allocate(1, sizeof *listener);
+  *listener = (struct peer){.fd = fd, .listens = true, .secures = secures};
+  struct epoll_event event = {.events = EPOLLIN, .data.ptr = listener};
+  epoll_ctl(epoll_fd, EPOLL_CTL_ADD, fd, &event);
 }
 
 int main(int count, char **arguments) {
-  int port = 1883;
+  int port = 1883, tls_port = 0;
   program_name = "floor";
   for (int i = 1; i < count; i++) {
     if (strcmp(arguments[i], "--plain") == 0) plain = true;
     else if (strcmp(arguments[i], "--port") == 0 && i + 1 < count) port = atoi(arguments[++i]);
-    else die("usage: floor [--port N] [--plain]");
+    else if (strcmp(arguments[i], "--tls") == 0 && i + 3 < count) {
+      tls_port = atoi(arguments[i + 1]);
+      tls_load_certificate(arguments[i + 2], arguments[i + 3]);
+      i += 3;
+    } else die("usage: floor [--port N] [--tls PORT CERTIFICATE KEY] [--plain]");
   }
   signal(SIGPIPE, SIG_IGN);
-  raise_file_limit(20000);
+  raise_file_limit_fully();
   epoll_fd = epoll_create1(EPOLL_CLOEXEC);
-  int listener = listen_on(port);
-  struct epoll_event event = {.events = EPOLLIN, .data.ptr = NULL};
-  epoll_ctl(epoll_fd, EPOLL_CTL_ADD, listener, &event);
-  serve(listener);
+  listen_on(port, false);
+  if (tls_port) listen_on(tls_port, true);
+  serve();
 }

@@ -4,6 +4,7 @@
 
 #include "base.h"
 #include "fleet.h"
+#include "histogram.h"
 #include "report.h"
 
 static struct {
@@ -11,6 +12,8 @@ static struct {
   struct loop loop;
   uint32_t subscribed;
   uint64_t disconnects;
+  uint64_t *due_ns; /* with --rate: when each client was to connect, by index; otherwise 0 */
+  struct histogram latency;
 } idle;
 
 static void on_ready(struct client *client) {
@@ -23,6 +26,7 @@ static void on_suback(struct client *client, uint16_t id, const uint8_t *codes, 
   (void)id;
   if (count != 1 || codes[0] >= 0x80) die("client %u: SUBACK code 0x%02x", client->index, count ? codes[0] : 0xff);
   idle.subscribed++;
+  if (idle.due_ns[client->index]) histogram_add(&idle.latency, idle.loop.now_ns - idle.due_ns[client->index]);
 }
 
 static void on_closed(struct client *client, const char *why) {
@@ -31,9 +35,19 @@ static void on_closed(struct client *client, const char *why) {
 
 static const struct client_handler handler = {.ready = on_ready, .suback = on_suback, .closed = on_closed};
 
-static double open_all(struct client *clients, uint32_t count, uint32_t first) {
+static void open_at_rate(struct client *clients, uint32_t count, uint32_t first, double rate) {
   uint64_t from_ns = clock_ns();
-  fleet_open(&idle.loop, clients, count, first, false);
+  for (uint32_t i = 0; i < count; i++) {
+    idle.due_ns[first + i] = from_ns + (uint64_t)(i * (double)NANOSECONDS / rate);
+    loop_run(&idle.loop, idle.due_ns[first + i]);
+    client_open(&clients[i], &idle.loop, first + i, false);
+  }
+}
+
+static double open_all(struct client *clients, uint32_t count, uint32_t first, double rate) {
+  uint64_t from_ns = clock_ns();
+  if (rate > 0) open_at_rate(clients, count, first, rate);
+  else fleet_open(&idle.loop, clients, count, first, false);
   fleet_await(&idle.loop, &idle.subscribed, first + count, "subscribe");
   return (double)(clock_ns() - from_ns) / (double)NANOSECONDS;
 }
@@ -51,10 +65,11 @@ void idle_run(const struct options *options) {
   loop_start(&idle.loop, options, &handler);
   struct client *primers = fleet_allocate(options->prime), *clients = fleet_allocate(options->connections);
   struct usage_span usage, quiet;
-  open_all(primers, options->prime, 0);
+  idle.due_ns = allocate(options->prime + options->connections, sizeof *idle.due_ns);
+  open_all(primers, options->prime, 0, 0);
   settle();
   usage_begin(&usage, options);
-  double seconds = open_all(clients, options->connections, options->prime);
+  double seconds = open_all(clients, options->connections, options->prime, options->rate);
   settle();
   usage_end(&usage, options, seconds);
   usage_begin(&quiet, options);
@@ -66,6 +81,7 @@ void idle_run(const struct options *options) {
   report_count("disconnects", idle.disconnects);
   report_number("openSeconds", seconds);
   report_number("opensPerSecond", options->connections / seconds);
+  report_latency("latencyUs", &idle.latency);
   if (usage.known) {
     const struct process_usage *from = &usage.broker_from, *to = &usage.broker_to;
     report_open("bytesPerConnection");

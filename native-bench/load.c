@@ -1,7 +1,7 @@
 /*
  * load: an MQTT load generator. One thread, one epoll. `load --help` says how to use it.
  *
- *   options    the command line                 client     one MQTT client over TCP or WebSocket
+ *   options    the command line                 client     one MQTT client over TCP, TLS or WebSocket
  *   loop       the turns of the event loop      fleet      many clients at once
  *   publisher  a window of messages in flight   flow       exact loss, duplicates, disorder
  *   traffic    fan-out, fan-in, pairs, ...      connect, idle, subscribe, retained   the other scenarios

@@ -37,7 +37,7 @@ size_t mqtt_put_connect(uint8_t *out, const struct mqtt_connect *connect) {
   uint8_t *p = put_text(out + 5, "MQTT");
   *p++ = (uint8_t)connect->version;
   *p++ = (uint8_t)((connect->clean ? 0x02 : 0) | (connect->user ? 0x80 : 0) | (connect->password ? 0x40 : 0));
-  p = put16(p, 0);
+  p = put16(p, connect->keep_alive_s);
   if (connect->version == 5) {
     *p++ = connect->session_expiry_s ? 5 : 0;
     if (connect->session_expiry_s) {

@@ -27,6 +27,7 @@ struct mqtt_connect {
   int version; /* 4 or 5 */
   const char *client_id;
   bool clean;
+  uint16_t keep_alive_s;
   uint32_t session_expiry_s; /* MQTT 5 only; 0 leaves the property out */
   const char *user, *password; /* may be NULL */
 };

@@ -1,6 +1,8 @@
 #include "options.h"
 
+#include <arpa/inet.h>
 #include <getopt.h>
+#include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -29,10 +31,13 @@ static const char help[] =
     "  retained    set --retained messages (100000) by -P publishers, then read all by one wildcard\n"
     "\n"
     "Where to:\n"
-    "  --host ADDR (127.0.0.1)   IPv4 address        --port N (1883; 8080 with --ws)\n"
+    "  --host NAME (127.0.0.1)   name or IPv4 address\n"
+    "  --port N[,N...]           clients go to these ports in turn (1883; TLS 8883; WebSocket 8080; both 8443)\n"
+    "  --tls                     over TLS, with a full handshake each time; the certificate is not checked\n"
     "  --ws                      over WebSocket      --ws-path PATH (/mqtt)\n"
     "  --ws-batch                one frame for all packets that a client sends at a time, instead of one for each\n"
     "  --version 4|5 (4)         3.1.1 or 5          --user NAME --password TEXT\n"
+    "  --keep-alive SECONDS (0)  announced in CONNECT; no PINGREQ is sent, so keep it above the run's length\n"
     "  --pid PID[,PID...]        the broker's process, or those of its nodes: report their CPU time and memory\n"
     "  --subscriber-port N[,N...]  subscribers go to these ports in turn: other nodes of the same broker\n"
     "  --sources N (auto)        spread clients over 127.0.0.1 .. 127.0.0.N, 20000 on each\n"
@@ -47,7 +52,7 @@ static const char help[] =
     "                            what ends a message's flight. QoS 0 (default deliveries): as many deliveries\n"
     "                            as it has receivers. QoS 1, 2 (default acks): PUBACK or PUBCOMP. both: later of the two\n"
     "  --rate R                  messages/s of each publisher instead of a window; latency counts from the\n"
-    "                            moment a message was due\n"
+    "                            moment a message was due. For idle: new connections/s\n"
     "  --filters-per-packet N (1)    --wild PERCENT (0) of filters with a '+'   --prime N (500, see idle)\n"
     "\n"
     "Time, in seconds:\n"
@@ -65,7 +70,7 @@ static const char help[] =
     "  load pairs -P 200 --rate 100 --qos 1 --ws\n";
 
 enum {
-  OPTION_HOST = 256, OPTION_PORT, OPTION_WS, OPTION_WS_BATCH, OPTION_WS_PATH, OPTION_VERSION, OPTION_USER, OPTION_PASSWORD, OPTION_PID, OPTION_SUBSCRIBER_PORT,
+  OPTION_HOST = 256, OPTION_PORT, OPTION_TLS, OPTION_KEEP_ALIVE, OPTION_WS, OPTION_WS_BATCH, OPTION_WS_PATH, OPTION_VERSION, OPTION_USER, OPTION_PASSWORD, OPTION_PID, OPTION_SUBSCRIBER_PORT,
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
@@ -74,6 +79,8 @@ enum {
 static const struct option long_options[] = {
     {"host", 1, 0, OPTION_HOST},
     {"port", 1, 0, OPTION_PORT},
+    {"tls", 0, 0, OPTION_TLS},
+    {"keep-alive", 1, 0, OPTION_KEEP_ALIVE},
     {"ws", 0, 0, OPTION_WS},
     {"ws-batch", 0, 0, OPTION_WS_BATCH},
     {"ws-path", 1, 0, OPTION_WS_PATH},
@@ -142,7 +149,9 @@ static enum window_by window_by(const char *text) {
 static void apply(struct options *o, int option, const char *name) {
   switch (option) {
     case OPTION_HOST: o->host = optarg; break;
-    case OPTION_PORT: o->port = (int)whole(name, optarg, 1, 65535); break;
+    case OPTION_PORT: o->ports = several(name, optarg, 65535); break;
+    case OPTION_TLS: o->tls = true; break;
+    case OPTION_KEEP_ALIVE: o->keep_alive_s = whole(name, optarg, 0, 65535); break;
     case OPTION_WS: o->websocket = true; break;
     case OPTION_WS_BATCH: o->websocket = o->ws_batch = true; break;
     case OPTION_WS_PATH: o->ws_path = optarg; break;
@@ -189,6 +198,16 @@ static void set_scenario(struct options *o, const char *name) {
   die("no scenario '%s'; see load --help", name);
 }
 
+static void resolve_host(struct options *o) {
+  if (inet_pton(AF_INET, o->host, &o->address) == 1) return;
+  struct addrinfo hints = {.ai_family = AF_INET, .ai_socktype = SOCK_STREAM}, *found;
+  int error = getaddrinfo(o->host, NULL, &hints, &found);
+  if (error) die("--host %s has no IPv4 address: %s", o->host, gai_strerror(error));
+  o->address = ((struct sockaddr_in *)found->ai_addr)->sin_addr;
+  o->server_name = o->host;
+  freeaddrinfo(found);
+}
+
 static void set_defaults(struct options *o) {
   static const uint32_t publishers[] = {1, 100, 200, 100, 16, 0, 0, 0, 10};
   static const uint32_t subscribers[] = {1000, 1, 0, 10, 1, 0, 0, 0, 1};
@@ -198,11 +217,12 @@ static void set_defaults(struct options *o) {
   if (!o->connections) o->connections = o->scenario == SCENARIO_IDLE ? 10000 : 10;
   if (o->qos < 0) o->qos = o->scenario == SCENARIO_PERSISTENT || o->scenario == SCENARIO_RETAINED ? 1 : 0;
   if (o->subscriber_qos < 0) o->subscriber_qos = o->qos;
-  if (!o->port) o->port = o->websocket ? 8080 : 1883;
+  int usual_port = o->websocket ? (o->tls ? 8443 : 8080) : (o->tls ? 8883 : 1883);
+  if (!o->ports.count) o->ports = (struct numbers){1, {usual_port}};
   if (!o->window_by) o->window_by = o->qos ? WINDOW_BY_ACKS : WINDOW_BY_DELIVERIES;
   if (!o->qos && o->window_by & WINDOW_BY_ACKS) die("--window-by: QoS 0 has no acks");
   uint32_t all = o->publishers + o->subscribers + o->connections + o->prime;
-  if (!o->sources) o->sources = 1 + all / 20000;
+  if (!o->sources) o->sources = ntohl(o->address.s_addr) >> 24 == IN_LOOPBACKNET ? 1 + all / 20000 : 1;
   raise_file_limit(all + o->window + 64);
 }
 
@@ -217,6 +237,7 @@ void options_parse(struct options *o, int count, char **arguments) {
     apply(o, option, long_options[index].name);
   if (optind != count - 1) die("name one scenario; see load --help");
   set_scenario(o, arguments[optind]);
+  resolve_host(o);
   set_defaults(o);
   o->run_id = (uint32_t)(clock_ns() / 1000 ^ (uint64_t)getpid() << 20);
 }

@@ -2,6 +2,7 @@
 #ifndef OPTIONS_H
 #define OPTIONS_H
 
+#include <netinet/in.h>
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -29,10 +30,12 @@ struct options {
   enum scenario scenario;
   const char *scenario_name;
   const char *host, *ws_path, *user, *password;
-  int port, version, qos, subscriber_qos;
-  struct numbers pids, subscriber_ports; /* processes of the broker, or of all nodes of it; ports of further nodes */
-  bool websocket, ws_batch, human, ordered;
-  uint32_t publishers, subscribers, connections, window, payload, sources, connect_burst;
+  const char *server_name; /* the host, unless it is an address */
+  struct in_addr address;
+  int version, qos, subscriber_qos;
+  struct numbers ports, pids, subscriber_ports; /* of the broker, or of its nodes */
+  bool tls, websocket, ws_batch, human, ordered;
+  uint32_t publishers, subscribers, connections, window, payload, sources, connect_burst, keep_alive_s;
   uint32_t filters, filters_per_packet, wild_percent, retained, prime;
   enum window_by window_by;
   double rate, warmup_s, seconds, drain_s, settle_s, stall_s;

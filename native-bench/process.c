@@ -3,20 +3,13 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
-#include <unistd.h>
+#include <time.h>
 
 static bool read_cpu(int pid, struct process_usage *usage) {
-  char path[64], line[1024];
-  snprintf(path, sizeof path, "/proc/%d/stat", pid);
-  FILE *file = fopen(path, "r");
-  if (!file) return false;
-  bool read = fgets(line, sizeof line, file);
-  fclose(file);
-  const char *after_name = read ? strrchr(line, ')') : NULL;
-  unsigned long user, kernel;
-  if (!after_name) return false;
-  if (sscanf(after_name + 2, "%*c %*d %*d %*d %*d %*d %*u %*u %*u %*u %*u %lu %lu", &user, &kernel) != 2) return false;
-  usage->cpu_s = (double)(user + kernel) / (double)sysconf(_SC_CLK_TCK);
+  clockid_t clock;
+  struct timespec used;
+  if (clock_getcpuclockid(pid, &clock) != 0 || clock_gettime(clock, &used) != 0) return false;
+  usage->cpu_s = (double)used.tv_sec + (double)used.tv_nsec / 1e9;
   return true;
 }
 
@@ -35,10 +28,11 @@ static void read_fields(const char *path, const char *const *names, uint64_t *co
   fclose(file);
 }
 
-static bool read_one(int pid, struct process_usage *usage) {
+static bool read_one(int pid, bool with_memory, struct process_usage *usage) {
   char path[64];
   *usage = (struct process_usage){0};
   if (!read_cpu(pid, usage)) return false;
+  if (!with_memory) return true;
   const char *status_names[] = {"VmRSS", "RssAnon", "Threads"};
   uint64_t *status_values[] = {&usage->rss_kb, &usage->anonymous_kb, &usage->threads};
   snprintf(path, sizeof path, "/proc/%d/status", pid);
@@ -50,11 +44,11 @@ static bool read_one(int pid, struct process_usage *usage) {
   return true;
 }
 
-bool process_read(const struct numbers *pids, struct process_usage *sum) {
+bool process_read(const struct numbers *pids, bool with_memory, struct process_usage *sum) {
   *sum = (struct process_usage){0};
   for (int i = 0; i < pids->count; i++) {
     struct process_usage usage;
-    if (!read_one(pids->items[i], &usage)) return false;
+    if (!read_one(pids->items[i], with_memory, &usage)) return false;
     sum->cpu_s += usage.cpu_s;
     sum->rss_kb += usage.rss_kb;
     sum->anonymous_kb += usage.anonymous_kb;

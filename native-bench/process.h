@@ -8,12 +8,12 @@
 #include "options.h"
 
 struct process_usage {
-  double cpu_s; /* user and system time of all its threads, 10 ms steps */
+  double cpu_s; /* user and system time of all its threads */
   uint64_t rss_kb, anonymous_kb, pss_kb, threads;
 };
 
 /* The sum of these processes; false when there are none, or one is not there (or may not be read). */
-bool process_read(const struct numbers *pids, struct process_usage *sum);
+bool process_read(const struct numbers *pids, bool with_memory, struct process_usage *sum);
 
 /* This process's own CPU time in seconds. */
 double process_own_cpu_s(void);

@@ -63,6 +63,7 @@ void report_begin(const struct options *options) {
   if (!human) putchar('{');
   report_text("scenario", options->scenario_name);
   report_text("transport", !options->websocket ? "tcp" : options->ws_batch ? "ws, batched frames" : "ws");
+  report_truth("tls", options->tls);
   report_text("mqtt", options->version == 5 ? "5" : "3.1.1");
 }
 
@@ -82,7 +83,8 @@ void report_latency(const char *section, const struct histogram *histogram) {
 }
 
 void usage_begin(struct usage_span *span, const struct options *options) {
-  span->known = process_read(&options->pids, &span->broker_from);
+  /* Reading the memory map takes milliseconds, which messages that are due would count as latency. */
+  span->known = process_read(&options->pids, options->scenario == SCENARIO_IDLE, &span->broker_from);
   if (options->pids.count && !span->known) die("--pid: no such process, or not readable");
   span->own_from_s = process_own_cpu_s();
 }
@@ -90,7 +92,7 @@ void usage_begin(struct usage_span *span, const struct options *options) {
 void usage_end(struct usage_span *span, const struct options *options, double seconds) {
   span->own_to_s = process_own_cpu_s();
   span->seconds = seconds;
-  if (span->known && !process_read(&options->pids, &span->broker_to)) die("the broker has ended");
+  if (span->known && !process_read(&options->pids, true, &span->broker_to)) die("the broker has ended");
 }
 
 void report_usage(const struct usage_span *span, uint64_t messages) {

@@ -4,6 +4,8 @@
 #include <string.h>
 #include <strings.h>
 
+#include "base.h"
+
 enum { OPCODE_CONTINUE = 0, OPCODE_TEXT = 1, OPCODE_BINARY = 2, OPCODE_CLOSE = 8, OPCODE_PING = 9, OPCODE_PONG = 10 };
 
 void websocket_put_request(struct buffer *out, const char *host, int port, const char *path) {
@@ -13,6 +15,7 @@ void websocket_put_request(struct buffer *out, const char *host, int port, const
                         "Sec-WebSocket-Key: c2hvYWxtcS1sb2FkdGVzdA==\r\nSec-WebSocket-Version: 13\r\n"
                         "Sec-WebSocket-Protocol: mqtt\r\n\r\n",
                         path, host, port);
+  if (length >= (int)sizeof request) die("--ws-path is too long");
   buffer_append(out, request, (size_t)length);
 }
 

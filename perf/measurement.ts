@@ -15,13 +15,14 @@ export interface Duration {
   readonly seconds: number;
 }
 
-function runLoad(args: readonly string[]): Promise<unknown> {
+/** Runs the load generator, and returns its JSON. */
+export function runLoad(args: readonly string[]): Promise<unknown> {
   return new Promise((resolve, reject) => {
     execFile(LOAD, args, { timeout: LOAD_TIMEOUT_MS }, (error, stdout, stderr) => {
       if (error === null) resolve(JSON.parse(stdout));
       else if (error.killed)
         reject(new Error(`the load generator was not done after ${LOAD_TIMEOUT_MS / 1000} s`));
-      else reject(new Error(stderr.trim() || `${error.message} ${error.signal ?? ''}`));
+      else reject(new Error(stderr.trim() || `the load generator ended with ${error.signal ?? error.code}`));
     });
   });
 }

@@ -14,6 +14,7 @@
  *   report.ts       the judgement and the tables
  *   machine.ts      what the figures were measured on
  *   micro.ts        a program of its own: the benchmark.js suites in micro/
+ *   fleet/          `npm run perf -- fleet`: many clients that send single messages, over TCP, TLS and secure WebSocket
  *   rpc.ts          `npm run perf -- rpc`: calls between processes beside plain gRPC
  *   kv.ts           `npm run perf -- kv`: the distributed KV beside LMDB alone
  *   deployments.ts  `npm run perf -- deployments`: nodes that do everything beside nodes with a part each
@@ -42,6 +43,7 @@ import { Command, InvalidArgumentError, Option } from 'commander';
 import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
 import { measureDeployments } from './deployments.js';
+import { measureFleet } from './fleet/fleet.js';
 import { measureKv } from './kv.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
@@ -181,6 +183,7 @@ process.on('SIGINT', () => process.exit(130));
 process.on('SIGTERM', () => process.exit(143));
 const [topic, ...rest] = process.argv.slice(2);
 const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>>> = {
+  fleet: measureFleet,
   rpc: measureRpc,
   kv: measureKv,
   cluster: measureCluster,

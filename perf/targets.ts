@@ -10,6 +10,7 @@ import { openSecurity } from './secured.js';
 export const ROOT = path.resolve(import.meta.dirname, '..', '..');
 const NATIVE = path.join(ROOT, 'native-bench', 'build');
 export const LOAD = path.join(NATIVE, 'load');
+export const FLOOR = path.join(NATIVE, 'floor');
 
 const START_TIMEOUT_MS = 20_000;
 const STOP_TIMEOUT_MS = 10_000;
@@ -30,7 +31,7 @@ interface Ports {
   readonly metrics: number;
 }
 
-interface Launch {
+export interface Launch {
   readonly command: string;
   readonly args: readonly string[];
   /** Ports that must accept before the server counts as started. */
@@ -67,7 +68,7 @@ function launchMosquitto(directory: string, ports: Ports): Launch {
 
 function launchFloor(_directory: string, ports: Ports): Launch {
   return {
-    command: path.join(NATIVE, 'floor'),
+    command: FLOOR,
     args: ['--port', String(ports.tcp)],
     awaits: [ports.tcp],
   };
@@ -82,17 +83,20 @@ const LAUNCHERS: Readonly<Record<TargetName, (directory: string, ports: Ports) =
 /** Builds the load generator and the floor; throws with the compiler's words when that fails. */
 export function buildNative(): void {
   const made = spawnSync('make', ['-s', '-C', path.join(ROOT, 'native-bench')], { encoding: 'utf8' });
-  if (made.status !== 0) throw new Error(`make -C native-bench failed:\n${made.error ?? made.stderr}`);
+  if (made.status !== 0)
+    throw new Error(
+      `make -C native-bench failed. It needs gcc and OpenSSL's headers (libssl-dev):\n${made.error ?? made.stderr}`,
+    );
 }
 
 /** A one-line version, or undefined when the target is not there to be measured. */
-export function targetVersion(name: TargetName): string | undefined {
-  if (name === 'floor') return existsSync(path.join(NATIVE, 'floor')) ? 'native-bench' : undefined;
+export function targetVersion(name: TargetName, root = ROOT): string | undefined {
+  if (name === 'floor') return existsSync(FLOOR) ? 'native-bench' : undefined;
   if (name === 'mosquitto') {
     const help = spawnSync('mosquitto', ['-h'], { encoding: 'utf8' });
     return help.error === undefined ? /version (\S+)/.exec(help.stdout)?.[1] : undefined;
   }
-  const entry = path.join(ROOT, 'dist', 'cli.js');
+  const entry = path.join(root, 'dist', 'cli.js');
   if (!existsSync(entry)) return undefined;
   return execFileSync(process.execPath, [entry, 'version'], { encoding: 'utf8' }).trim().split('\n')[0];
 }
@@ -139,23 +143,15 @@ async function stop(child: ChildProcess, directory: string): Promise<void> {
   rmSync(directory, { recursive: true, force: true });
 }
 
-/** Starts a target on free ports with a directory of its own, and waits until it accepts connections. */
-export async function startTarget(name: TargetName, isSecured = false): Promise<Running> {
-  const directory = mkdtempSync(path.join(os.tmpdir(), `shoalmq-perf-${name}-`));
-  const ports = { tcp: await freePort(), ws: await freePort(), metrics: await freePort() };
-  const launch = LAUNCHERS[name](directory, ports);
-  const security = isSecured && name === 'shoalmq' ? await openSecurity(directory) : undefined;
-  const args = [...launch.args, ...(security?.settings.flatMap(entry => ['--set', entry]) ?? [])];
+/** Starts a server in `directory`, and waits until it accepts connections. `stop` also removes the directory. */
+export async function startServer(directory: string, launch: Launch): Promise<Pick<Running, 'pid' | 'stop'>> {
   const logFile = path.join(directory, 'log');
   const log = openSync(logFile, 'w');
-  const child = spawn(launch.command, args, { cwd: directory, stdio: ['ignore', log, log] });
+  const child = spawn(launch.command, launch.args, { cwd: directory, stdio: ['ignore', log, log] });
   closeSync(log);
   const kill = () => child.kill('SIGKILL');
   process.once('exit', kill);
-  child.once('exit', () => {
-    process.off('exit', kill);
-    security?.close();
-  });
+  child.once('exit', () => process.off('exit', kill));
   const failure = new Promise<never>((_, reject) => child.once('error', reject));
   failure.catch(() => undefined);
   const deadline = Date.now() + START_TIMEOUT_MS;
@@ -164,16 +160,30 @@ export async function startTarget(name: TargetName, isSecured = false): Promise<
       if (ended(child) || Date.now() > deadline) {
         const words = readFileSync(logFile, 'utf8').trim().slice(-2000);
         await stop(child, directory);
-        throw new Error(`${name} did not start:\n${words}`);
+        throw new Error(`the server did not start:\n${words}`);
       }
       await sleep(50);
     }
   }
+  return { pid: child.pid!, stop: () => stop(child, directory) };
+}
+
+/** Starts a target on free ports with a directory of its own. */
+export async function startTarget(name: TargetName, isSecured = false): Promise<Running> {
+  const directory = mkdtempSync(path.join(os.tmpdir(), `shoalmq-perf-${name}-`));
+  const ports = { tcp: await freePort(), ws: await freePort(), metrics: await freePort() };
+  const launch = LAUNCHERS[name](directory, ports);
+  const security = isSecured && name === 'shoalmq' ? await openSecurity(directory) : undefined;
+  const args = [...launch.args, ...(security?.settings.flatMap(entry => ['--set', entry]) ?? [])];
+  const server = await startServer(directory, { ...launch, args }).catch(error => {
+    security?.close();
+    throw error;
+  });
   return {
-    pid: child.pid!,
+    pid: server.pid,
     tcpPort: ports.tcp,
     wsPort: ports.ws,
     loadArguments: security?.loadArguments ?? [],
-    stop: () => stop(child, directory),
+    stop: () => server.stop().finally(() => security?.close()),
   };
 }

@@ -168,8 +168,8 @@ export async function measureScale(args: readonly string[]): Promise<void> {
     .opts<Options>();
   const results: Result[] = [];
   for (const shape of SHAPES.filter(({ name }) => options.only?.split(',').includes(name) ?? true)) {
-    process.stderr.write(`${shape.name}\n`);
     results.push(await measure(shape, options));
+    process.stderr.write(`${results.at(-1)!.cells.join('  ')}\n`);
   }
   const table = alignedTable(
     HEAD,

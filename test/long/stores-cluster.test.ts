@@ -16,7 +16,7 @@ it('three nodes with two stores each keep one replica of a range on every node',
   await startAll(hosts);
   await expectWhole(hosts);
   const [a, b, c] = hosts as [ClusterHost, ClusterHost, ClusterHost];
-  await a.ask('POST', '/kv/rules', { set: { learners: 0, spreadSessions: 20 } });
+  await a.ask('POST', '/kv/rules', { set: { spreadSessions: 20 } });
   await fill(a.broker);
   let turn = 0;
   const clients = await roam(() => hosts[turn++ % 2]!.broker);

@@ -61,6 +61,6 @@ it(
 
 /** Lets the balancers spread a few dozen sessions. */
 function writeRules(dataDir: string): void {
-  const rules = { version: 1, rules: { learners: 0, spreadSessions: 20 }, stopped: [], atMs: 1 };
+  const rules = { version: 1, rules: { spreadSessions: 20 }, stopped: [], atMs: 1 };
   writeFileSync(join(dataDir, 'kv-rules.json'), JSON.stringify(rules));
 }

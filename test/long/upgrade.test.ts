@@ -60,6 +60,8 @@ describe.skipIf(lacksCommit(LAST_RELEASE))(`a cluster of release ${LAST_RELEASE}
     const hosts = await makeHosts('a', 'b', 'c');
     const current = hosts[0].broker.cli;
     for (const { broker } of hosts) broker.cli = previous;
+    // The last release leaves the second thread idle, and must not give that store anything once it runs.
+    hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
     await startAll(hosts);
     await expectWhole(hosts);
     await expectReplicated(hosts);

@@ -1,4 +1,3 @@
-import { SERVICE } from '../keys.js';
 import {
   type ClusterView,
   isChangeUnderWay,
@@ -68,14 +67,14 @@ export function arrival(input: ArrivalInput, own: StoreStatus): Arrival {
 }
 
 function isBehind(
-  { stopped, rules }: ArrivalInput,
+  { stopped }: ArrivalInput,
   store: number,
   local: ReplicaStatus | undefined,
   leader: ReplicaStatus,
   isNew: boolean,
 ): boolean {
   const member = leader.members.find(one => one.store === store);
-  const isOnAll = isEverywhere(leader) || (serviceOf(leader) === SERVICE.SESSIONS && rules.learners === -1);
+  const isOnAll = isEverywhere(leader);
   if (member === undefined) return isOnAll && !stopped.includes(replicaCount.name);
   return local?.replica === member.replica ? local.catchingUp : isOnAll || !isNew;
 }

@@ -141,20 +141,18 @@ function learnersWanted(
 ): readonly number[] {
   const { view, rules } = input;
   const service = serviceOf(replica);
-  const isOnAll =
-    isEverywhere(replica) ||
-    (service === SERVICE.SESSIONS && (rules.learners === -1 || !isSpreadVersion(view)));
-  const kept = replica.members
-    .filter(({ store }) => !voters.includes(store))
-    .filter(({ store, role }) =>
-      isOnAll
-        ? presence(input, store, service) > 0
-        : role === MEMBER.LEARNER && fitness(input, store, service) > 0,
-    )
-    .map(({ store }) => store);
-  const wanted = isOnAll ? MEMBERS_MAX - voters.length : Math.max(0, rules.learners);
+  const isOnAll = isEverywhere(replica) || (service === SERVICE.SESSIONS && !isSpreadVersion(view));
+  const others = replica.members.filter(({ store }) => !voters.includes(store));
+  const fit = storesOf(others, MEMBER.LEARNER).filter(store => fitness(input, store, service) > 0);
+  const present = others.map(({ store }) => store).filter(store => presence(input, store, service) > 0);
+  // Two nodes have one voter. Learners make up for the missing ones, so that no disk holds the only copy of a session.
+  const missing = service === SERVICE.SESSIONS ? rules.voters - voters.length : 0;
+  const wanted = isOnAll || rules.learners === -1 ? MEMBERS_MAX - voters.length : rules.learners + missing;
+  const returning =
+    service === SERVICE.SESSIONS ? present.filter(store => !leavesForGood(statusOf(view, store))) : [];
+  const preferred = isOnAll ? [...present, ...candidates] : [...fit, ...candidates, ...returning];
   const learners: number[] = [];
-  for (const store of [...kept, ...candidates])
+  for (const store of preferred)
     if (learners.length < wanted && !domainsOf(view).sharesNode(store, [...voters, ...learners]))
       learners.push(store);
   return learners.sort((a, b) => a - b);

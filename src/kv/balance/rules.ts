@@ -38,7 +38,7 @@ export interface Rules {
 
 export const DEFAULT_RULES: Rules = {
   voters: 3,
-  learners: -1,
+  learners: 0,
   replaceAfterMs: 300_000,
   deadAfterMs: 15_000,
   bootstrapAfterMs: 1_000,

@@ -99,12 +99,10 @@ function fairShares(view: ClusterView, { voters, learners }: Rules): Map<number,
   const domains = domainsOf(view);
   const stores = eligible(view, SERVICE.SESSIONS).map(({ store }) => store);
   const nodes = domains.countNodes(stores);
-  // The number of voters is odd, also on two nodes.
-  const voting = Math.min(voters, nodes % 2 === 1 ? nodes : nodes - 1);
-  let replicas = learners === -1 ? nodes : Math.min(nodes, voting + learners);
+  let replicas = learners === -1 ? nodes : Math.min(nodes, voters + learners);
   const groups = new Map<string | number, number[]>();
   for (const store of stores) {
-    const domain = replicas > voting ? domains.nodeOf(store) : domains.zoneOf(store);
+    const domain = learners !== 0 ? domains.nodeOf(store) : domains.zoneOf(store);
     groups.set(domain, [...(groups.get(domain) ?? []), store]);
   }
   const perGroupMax = Math.ceil(replicas / groups.size);

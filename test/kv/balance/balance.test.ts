@@ -178,7 +178,7 @@ describe('replica-count', () => {
   it('brings the number down when the rules want fewer, and up by learners first', () => {
     const model = new Model(5);
     const range = model.addRange('a', 'b', [1, 2, 3, 4, 5]);
-    model.rules = { ...DEFAULT_RULES, learners: 2 };
+    model.rules = { ...DEFAULT_RULES, learners: -1 };
     model.settle();
     expect(range.members.filter(({ role }) => role === MEMBER.VOTER).length).toBe(3);
     expect(range.members.filter(({ role }) => role === MEMBER.LEARNER).length).toBe(2);

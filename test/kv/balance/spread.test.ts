@@ -22,7 +22,6 @@ function cluster({
   micros = 0,
 }) {
   const model = new Model(0, [between('s', 't')]);
-  model.rules = { ...DEFAULT_RULES, learners: 0 };
   for (let node = 0; node < nodes; node++) addNode(model, threads, zones === 0 ? '' : `z${node % zones}`);
   model.measure = ({ start, end }) => {
     const [from, to] = [clientAt(start, 0), clientAt(end, sessions)];
@@ -61,6 +60,7 @@ const zonesOf = ({ stores, ranges }: Model) =>
 
 describe('ranges of sessions', () => {
   it.each([
+    { nodes: 2, threads: 1, ranges: 1, share: 1 },
     { nodes: 3, threads: 1, ranges: 1, share: 1 },
     { nodes: 4, threads: 1, ranges: 1, share: 1 },
     { nodes: 6, threads: 1, ranges: 2, share: 0.5 },
@@ -126,6 +126,14 @@ describe('ranges of sessions', () => {
     expect([model.ranges.length, busiest(model)]).toEqual([2, 0.5]);
   });
 
+  it('keep their copy on a draining node if no other node can take it', () => {
+    const model = cluster({ nodes: 2 });
+    model.stores[0]!.draining = true;
+    model.settle(CALM_MS);
+    const { members } = model.ranges[0]!;
+    expect([storesOf(members, MEMBER.VOTER), storesOf(members, MEMBER.LEARNER)]).toEqual([[2], [1]]);
+  });
+
   it('get their voters into three zones once the nodes name them', () => {
     const model = cluster({ nodes: 9 });
     for (const store of model.stores) store.zone = `z${Math.floor((store.id - 1) / 3)}`;
@@ -142,7 +150,6 @@ describe('ranges of sessions', () => {
 describe('range version 7', () => {
   function old() {
     const model = new Model(4, [between('s', 't')]);
-    model.rules = { ...DEFAULT_RULES, learners: 0 };
     for (const store of model.stores) store.level = 7;
     return model;
   }

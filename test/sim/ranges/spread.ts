@@ -48,7 +48,7 @@ function settingsOf(seed: number, hosts: number): RangeSettings {
     timing: {},
     limits: {},
     snapshots: {},
-    rules: { ...DEFAULT_RULES, learners: 0, bootstrapAfterMs: 6000 },
+    rules: { ...DEFAULT_RULES, bootstrapAfterMs: 6000 },
     drift: 0.001,
     deadlineMs: 10_000,
     sessions: { loadOf, zones: stores % ZONES === 0 ? random.pick([0, ZONES]) : 0 },

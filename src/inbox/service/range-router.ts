@@ -153,20 +153,30 @@ export class RangeRouter {
     }
     const { tenant, clientId, attachment } = session;
     const span = this.spanOf(tenant);
-    const line = IN_ORDER.has(kind!) && this.hasLines ? this.lines.find(nameOf(tenant, clientId)) : undefined;
-    const isDetach = kind === INBOX_COMMAND.DETACH;
-    // Messages that were forwarded before the DETACH are routed again if their range splits, and must pass then.
-    if (isDetach && (line !== undefined || proposer.countIn(span) > 1)) this.close(attachment);
-    if (line !== undefined && (isDetach || line.hasWaiting)) {
-      const key = onlyKey(this.keys.client(tenant, clientId));
-      line.add(new KeyCommand(routed, attachment, isDetach, () => this.sendTo(routed, key)));
-      line.advance();
-    } else if (kind === INBOX_COMMAND.RELEASED && !this.isNumbered && proposer.countIn(span) > 1) {
+    const isSplit = proposer.countIn(span) > 1;
+    if (this.isNumbered) {
+      if (IN_ORDER.has(kind!) && this.sendInOrder(routed, session, isSplit)) return;
+    } else if (kind === INBOX_COMMAND.RELEASED && isSplit) {
       const from = { request: routed, tenant, tenantSpan: span, stamp: this.stampOf(session) };
-      this.replicated.release(from, attachment, body.u16());
-    } else if (isDetach && this.replicated.hasOpen(attachment))
-      this.replicated.afterOpen(routed, span, () => this.broadcast(routed, span));
-    else proposer.forward(routed, this.keys.client(tenant, clientId));
+      return this.replicated.release(from, attachment, body.u16());
+    } else if (kind === INBOX_COMMAND.DETACH && this.replicated.hasOpen(attachment))
+      return this.replicated.afterOpen(routed, span, () => this.broadcast(routed, span));
+    proposer.forward(routed, this.keys.client(tenant, clientId));
+  }
+
+  /** Sends a command behind its connection's messages. Returns false if forwarding it keeps that order anyway. */
+  private sendInOrder(routed: RangeRequest, connection: Connection, isSplit: boolean): boolean {
+    const { tenant, clientId, attachment } = connection;
+    const name = nameOf(tenant, clientId);
+    const isDetach = routed.command[0] === INBOX_COMMAND.DETACH;
+    const known = this.lines.find(name);
+    if (!isSplit && (isDetach ? known === undefined : !known?.hasWaiting)) return false;
+    if (isDetach) this.closed.add(connection);
+    const key = onlyKey(this.keys.client(tenant, clientId));
+    const line = this.lines.open(name);
+    line.add(new KeyCommand(routed, attachment, isDetach, () => this.sendTo(routed, key)));
+    line.advance();
+    return true;
   }
 
   /** Sends a command unchanged to the range of `key`. Unlike a forwarded one, it is not routed again after a split. */

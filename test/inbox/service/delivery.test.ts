@@ -8,7 +8,7 @@ import { writeSpans } from '../../../src/contract/spans.js';
 import { WILL_NUMBER_MIN } from '../../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { InboxKeys } from '../../../src/inbox/state/keys.js';
-import { deliveredSetsIn, releaseCommand } from '../../../src/inbox/state/publisher-dedup.js';
+import { notesIn, readNote, releaseCommand } from '../../../src/inbox/state/publisher-dedup.js';
 import { keysOfChunk } from '../../../src/inbox/state/subscriber-chunks.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { raiseCommand } from '../../../src/kv/replicated/commands.js';
@@ -101,9 +101,8 @@ function watch(store): number[][] {
 }
 
 function notes(store) {
-  const session = store.ranges.inbox.localSessions.load(TENANT, 'bob', store.engine);
   return store.ranges.inbox.proposer.ranges.flatMap(({ rangeId }) =>
-    deliveredSetsIn(rangeId, session, store.engine),
+    notesIn(rangeId, store.engine).notes.map(readNote),
   );
 }
 

@@ -125,7 +125,7 @@ const RULES: readonly Omit<Mutation, 'scenario'>[] = [
   {
     name: 'subscribe-overtakes',
     about: 'a SUBSCRIBE does not wait for the messages before it',
-    edits: [edit(ROUTER, '(isDetach || line.hasWaiting)', 'isDetach')],
+    edits: [edit(ROUTER, 'IN_ORDER.has(kind!)', 'kind === INBOX_COMMAND.DETACH')],
   },
   {
     name: 'detach-overtakes',

@@ -1,8 +1,6 @@
 /** Scenarios and checkers for the routing of messages to the ranges of a split tenant, with shared groups. */
-import { ByteWriter } from '../../../src/base/bytes.js';
-import { readProgress } from '../../../src/inbox/state/progress.js';
-import { localKey, prefixEnd, SERVICE } from '../../../src/kv/keys.js';
-import { entriesIn } from '../../../src/kv/kv.js';
+import { notesIn, readNote } from '../../../src/inbox/state/publisher-dedup.js';
+import { SERVICE } from '../../../src/kv/keys.js';
 import { fail } from '../underlay/checkers.js';
 import type { Client } from './client.js';
 import {
@@ -60,7 +58,6 @@ const GROUPS = [
   { share: '$share/g/', filters: ['t/+/0', 'will/+'], members: ['c1g', 'c3g', 'c7g'] },
   { share: '$oshare/h/', filters: ['t/+/0', 't/+/1'], members: ['c2h', 'c6h'] },
 ];
-const KIND_PUBLISHER = 0x70;
 
 /** A shared group whose members keep their sessions and subscriptions, and what they have received together. */
 export class SharedGroup {
@@ -124,12 +121,7 @@ export function leftoverNote({ stores }: SessionWorld): string | undefined {
   for (const { node, replicas, disk } of stores)
     for (const { rangeId, descriptor } of replicas) {
       if (descriptor?.service !== SERVICE.SESSIONS) continue;
-      const start = localKey(new ByteWriter(32), SERVICE.SESSIONS, rangeId, KIND_PUBLISHER).view();
-      // A stamp takes 16 bytes, and a note more.
-      const notes = entriesIn(disk, { start, end: prefixEnd(start) }).filter(
-        ([, value]) => value.length > 16,
-      );
-      if (notes.some(([, value]) => readProgress(value).number > 0))
+      if (notesIn(rangeId, disk).notes.some(note => readNote(note).number > 0))
         return `${node.label} keeps a QoS 2 note in range ${rangeId.toString(36)}`;
     }
   return undefined;

@@ -16,6 +16,7 @@ import { recordsOf } from '../../store/transfer/export.js';
 import { Notes } from '../../store/transfer/notes.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
+import { furtherStoresIn, storeFolder } from '../store-folders.js';
 import { RANGES } from '../threads/open-engine.js';
 import { assertComplete, newestRanges, type StoredRange } from './stored-ranges.js';
 import { V2_LAYOUT, V2_STORE_DIR, V2Store } from './v2-store.js';
@@ -100,7 +101,6 @@ export class StoppedNodeDirs implements Closable {
 }
 
 const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
-const FURTHER_STORES = 'stores';
 const FILE = 'data.mdb';
 
 function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {
@@ -154,8 +154,7 @@ function databasesByGroup(dataDirs: readonly string[]): string[][] {
 
 /** Returns the databases of a group's first store, and of its further ones. */
 function databasesIn(folder: string): string[] {
-  const further = namesIn(join(folder, FURTHER_STORES)).sort();
-  return [folder, ...further.map(name => join(folder, FURTHER_STORES, name))]
+  return [folder, ...furtherStoresIn(folder).map(number => storeFolder(folder, number))]
     .map(store => join(store, RANGES))
     .filter(isDatabase);
 }

@@ -78,7 +78,10 @@ async function examine({ clock }: Env, control: ControlPlane): Promise<Finding[]
   );
   // In a cluster, the findings about members cover the nodes themselves.
   const alarms = cluster === undefined ? (await stats.alarms()).items : [];
-  return [...alarms.map(findingOf), ...(await Promise.all([...storeFindings, placementFindings, ofBridges])).flat()];
+  return [
+    ...alarms.map(findingOf),
+    ...(await Promise.all([...storeFindings, placementFindings, ofBridges])).flat(),
+  ];
 }
 
 /** Full queues are the doing of clients, so they do not make a node faulty. */

@@ -4,7 +4,10 @@ import type { Config } from '../config/config.js';
 import { SPREAD_VERSION, serviceOf } from '../kv/balance/cluster-view.js';
 import type { StoreStatuses } from '../kv/balance/store-statuses.js';
 import { SERVICE } from '../kv/keys.js';
-import { storeFolder } from './store-folders.js';
+import { modulesOf } from './modules.js';
+import { furtherStoresIn, storeFolder } from './store-folders.js';
+import { cpuShare } from './threads/cpus.js';
+import { planThreads, type ThreadPlan } from './threads/plan.js';
 import type { Thread } from './threads/threads.js';
 
 /** A store of the default group besides `apply-0`. It holds ranges of sessions, and nothing else. */
@@ -15,12 +18,24 @@ export interface FurtherStore {
   readonly isRetiring: boolean;
 }
 
-/** Returns the further stores to run: those that are configured, and then the others that are on the disk. */
-export function furtherStores(configured: number, onDisk: readonly number[]): FurtherStore[] {
-  return [
-    ...Array.from({ length: configured }, (_, at) => ({ number: at + 1, isRetiring: false })),
-    ...onDisk.filter(number => number > configured).map(number => ({ number, isRetiring: true })),
+export interface StorePlan {
+  readonly plan: ThreadPlan;
+  /** The stores that are configured, and then the others that are on the disk. */
+  readonly further: readonly FurtherStore[];
+  /** The number of all store threads. */
+  readonly apply: number;
+}
+
+/** Plans the threads of a node. `stores` holds the configuration of each group's first store. */
+export function planWithStores({ threads, storage, node }: Config, stores: readonly Config[]): StorePlan {
+  const modules = stores.reduce((all, store) => all | modulesOf(store), 0);
+  const plan = planThreads(threads, cpuShare(), modules, stores.length, stores[0]!.services.inbox.enabled);
+  const onDisk = storage.kind === 'disk' ? furtherStoresIn(node.dataDir) : [];
+  const further = [
+    ...Array.from({ length: plan.further }, (_, at) => ({ number: at + 1, isRetiring: false })),
+    ...onDisk.filter(number => number > plan.further).map(number => ({ number, isRetiring: true })),
   ];
+  return { plan, further, apply: further.length === 0 ? plan.apply : stores.length + further.length };
 }
 
 /** Returns the configuration of a further store's thread, given that of `apply-0`. */
@@ -63,7 +78,7 @@ export class Gateways {
   }
 
   /** Call this once `apply-0` can serve. */
-  async divide(statuses: StoreStatuses, mqtt: readonly Thread[], log: Log): Promise<void> {
+  async assign(statuses: StoreStatuses, mqtt: readonly Thread[], log: Log): Promise<void> {
     if (this.threads.length < 2 || mqtt.length < 2) return;
     const endMs = performance.now() + VERSION_MS_MAX;
     while (!hasVersion(statuses) && performance.now() < endMs) await sleep(CHECK_MS);

@@ -68,12 +68,12 @@ import { checkBridgeFiles } from './bridges.js';
 import type { NodeLoad } from './cluster/cluster.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
-import { type FurtherStore, furtherStores, Gateways } from './further-stores.js';
+import { type FurtherStore, Gateways, planWithStores } from './further-stores.js';
 import { sampleRings } from './metrics/rings.js';
 import type { NodeStatus } from './metrics/server.js';
 import { announceSys } from './metrics/sys-topics.js';
 import { startVitals, type Vitals } from './metrics/vitals.js';
-import { configOf, groupsOf, modulesOf } from './modules.js';
+import { configOf, groupsOf } from './modules.js';
 import { NodeListeners } from './node-listeners.js';
 import { dieBy } from './process/die.js';
 import { DiskWatch } from './process/disk-watch.js';
@@ -82,12 +82,11 @@ import { listenerHint } from './process/hint.js';
 import { PersistentClock } from './process/persistent-clock.js';
 import { STANDALONE_STATUS } from './relay/relay.js';
 import { Reloads } from './reload.js';
-import { furtherStoresIn, prepareStoreFolders } from './store-folders.js';
-import { cpuShare } from './threads/cpus.js';
+import { prepareStoreFolders } from './store-folders.js';
 import { ThreadInputs } from './threads/inputs.js';
 import type { OpenListener } from './threads/listeners.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
-import { planThreads, type ThreadPlan } from './threads/plan.js';
+import type { ThreadPlan } from './threads/plan.js';
 import {
   errorOf,
   type OpenPool,
@@ -191,24 +190,14 @@ class Node {
   constructor(config: Config, log: Log, openPool: OpenPool, read: (() => Config) | undefined) {
     this.openPool = openPool;
     const stores = groupsOf(config).map(group => configOf(config, group));
-    const onDisk = config.storage.kind === 'disk' ? furtherStoresIn(config.node.dataDir) : [];
     const isKept = stores.some(({ storage }) => storage.kind === 'disk');
     this.config = { ...stores[0]!, storage: { ...config.storage, kind: isKept ? 'disk' : 'memory' } };
     this.log = log;
-    const modules = stores.reduce((all, store) => all | modulesOf(store), 0);
-    this.plan = planThreads(
-      config.threads,
-      cpuShare(),
-      modules,
-      stores.length,
-      stores[0]!.services.inbox.enabled,
-    );
-    const { mqtt, match } = this.plan;
-    const further = (this.further = furtherStores(this.plan.further, onDisk));
-    const apply = (this.applyThreads = Math.max(
-      this.plan.apply,
-      further.length && stores.length + further.length,
-    ));
+    const { plan, further, apply } = planWithStores(config, stores);
+    this.plan = plan;
+    this.further = further;
+    this.applyThreads = apply;
+    const { mqtt, match } = plan;
     const { connectionsMax } = config.limits;
     this.admission = { memory: admissionMemory(mqtt), connectionsMax, isLimitedByOpenFiles: false };
     // The filter of stored clients has a single writer, so it cannot serve several stores.
@@ -304,7 +293,7 @@ class Node {
     await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
-    await this.gateways.divide(control.groups.all[0]!.statuses, this.threadsOf('mqtt'), log);
+    await this.gateways.assign(control.groups.all[0]!.statuses, this.threadsOf('mqtt'), log);
     await this.unlessDead(control.tenantMover.start());
     await control.bridges.start();
     await scope.own(this.listeners).bind(config);

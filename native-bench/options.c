@@ -46,6 +46,7 @@ static const char help[] =
     "Load:\n"
     "  -P, --publishers N   -S, --subscribers N   -C, --connections N\n"
     "  --qos 0|1|2 (0)           QoS of publishers    --sub-qos (as --qos)\n"
+    "  --persistent-subscribers, --persistent-publishers   these clients keep their sessions\n"
     "  --payload BYTES (64)      24 to 131072\n"
     "  --window N (64)           messages in flight, for each publisher\n"
     "  --window-by acks|deliveries|both\n"
@@ -73,6 +74,7 @@ enum {
   OPTION_HOST = 256, OPTION_PORT, OPTION_TLS, OPTION_KEEP_ALIVE, OPTION_WS, OPTION_WS_BATCH, OPTION_WS_PATH, OPTION_VERSION, OPTION_USER, OPTION_PASSWORD, OPTION_PID, OPTION_SUBSCRIBER_PORT,
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
+  OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -106,6 +108,8 @@ static const struct option long_options[] = {
     {"retained", 1, 0, OPTION_RETAINED},
     {"prime", 1, 0, OPTION_PRIME},
     {"ordered", 0, 0, OPTION_ORDERED},
+    {"persistent-subscribers", 0, 0, OPTION_PERSISTENT_SUBSCRIBERS},
+    {"persistent-publishers", 0, 0, OPTION_PERSISTENT_PUBLISHERS},
     {"warmup", 1, 0, OPTION_WARMUP},
     {"seconds", 1, 0, OPTION_SECONDS},
     {"drain", 1, 0, OPTION_DRAIN},
@@ -177,6 +181,8 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_RETAINED: o->retained = whole(name, optarg, 1, 100000000); break;
     case OPTION_PRIME: o->prime = whole(name, optarg, 0, 100000); break;
     case OPTION_ORDERED: o->ordered = true; break;
+    case OPTION_PERSISTENT_SUBSCRIBERS: o->persistent_subscribers = true; break;
+    case OPTION_PERSISTENT_PUBLISHERS: o->persistent_publishers = true; break;
     case OPTION_WARMUP: o->warmup_s = decimal(name, optarg, 86400); break;
     case OPTION_SECONDS: o->seconds = decimal(name, optarg, 86400); break;
     case OPTION_DRAIN: o->drain_s = decimal(name, optarg, 86400); break;
@@ -214,6 +220,7 @@ static void set_defaults(struct options *o) {
   if (!o->publishers) o->publishers = publishers[o->scenario];
   if (!o->subscribers) o->subscribers = subscribers[o->scenario];
   if (o->scenario == SCENARIO_PAIRS) o->subscribers = o->publishers;
+  if (o->scenario == SCENARIO_PERSISTENT) o->persistent_subscribers = true;
   if (!o->connections) o->connections = o->scenario == SCENARIO_IDLE ? 10000 : 10;
   if (o->qos < 0) o->qos = o->scenario == SCENARIO_PERSISTENT || o->scenario == SCENARIO_RETAINED ? 1 : 0;
   if (o->subscriber_qos < 0) o->subscriber_qos = o->qos;

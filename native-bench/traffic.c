@@ -173,7 +173,7 @@ static void open_subscribers(void) {
   const struct numbers *ports = &o->subscriber_ports;
   for (uint32_t i = 0; ports->count && i < o->subscribers; i++)
     traffic.subscribers[i].port = ports->items[i % (uint32_t)ports->count];
-  fleet_open(&traffic.loop, traffic.subscribers, o->subscribers, 0, o->scenario == SCENARIO_PERSISTENT);
+  fleet_open(&traffic.loop, traffic.subscribers, o->subscribers, 0, o->persistent_subscribers);
   for (uint32_t i = 0; i < o->subscribers; i++) {
     filter_of(filter, sizeof filter, i);
     client_subscribe(&traffic.subscribers[i], 1, filter, o->subscriber_qos);
@@ -187,7 +187,7 @@ static void open_publishers(void) {
   traffic.publisher_clients = fleet_allocate(o->publishers);
   traffic.publishers = allocate(o->publishers, sizeof *traffic.publishers);
   traffic.queue = allocate(o->publishers, sizeof *traffic.queue);
-  fleet_open(&traffic.loop, traffic.publisher_clients, o->publishers, o->subscribers, false);
+  fleet_open(&traffic.loop, traffic.publisher_clients, o->publishers, o->subscribers, o->persistent_publishers);
   uint32_t fan = traffic.meeting == MEET_ALL ? o->subscribers : 1;
   for (uint32_t i = 0; i < o->publishers; i++) {
     topic_of(topic, sizeof topic, i);

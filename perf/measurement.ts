@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import type { Row, TargetName } from './scenarios.js';
 import { metric } from './statistics.js';
-import { LOAD, startTarget } from './targets.js';
+import { LOAD, startTarget, type Variant } from './targets.js';
 
 const LOAD_TIMEOUT_MS = 180_000;
 
@@ -32,10 +32,10 @@ export async function measure(
   row: Row,
   target: TargetName,
   duration: Duration,
-  isSecured = false,
+  variant: Variant = {},
 ): Promise<Measurement> {
   try {
-    const server = await startTarget(target, isSecured);
+    const server = await startTarget(target, variant);
     try {
       const port = row.transport === 'ws' ? server.wsPort : server.tcpPort;
       const result = await runLoad([
@@ -46,7 +46,6 @@ export async function measure(
         String(port),
         '--pid',
         String(server.pid),
-
         '--warmup',
         String(Math.max(duration.warmupSeconds, row.warmupMin ?? 0)),
         '--seconds',

@@ -42,11 +42,13 @@ import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
+import { compareBuilds } from './compare.js';
 import { measureDeployments } from './deployments.js';
 import { measureFleet } from './fleet/fleet.js';
 import { measureKv } from './kv.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
+import { positive, rowsNamed } from './options.js';
 import { measureQueues } from './queues.js';
 import { judgeAll, markdownReport, type Setting, textReport } from './report.js';
 import { measureRpc } from './rpc.js';
@@ -65,19 +67,6 @@ interface Options {
   readonly seconds: number;
   readonly warmup: number;
   readonly secured: boolean;
-}
-
-function positive(text: string): number {
-  const value = Number(text);
-  if (!(value > 0 && value <= 3600)) throw new InvalidArgumentError('want a number above 0.');
-  return value;
-}
-
-function rowsNamed(text: string): readonly Row[] {
-  const wanted = text.split(',');
-  const found = ROWS.filter(row => wanted.some(name => row.name.startsWith(name)));
-  if (found.length > 0) return found;
-  throw new InvalidArgumentError(`no such row; there are ${ROWS.map(row => row.name).join(', ')}.`);
 }
 
 function targetsNamed(text: string): readonly TargetName[] {
@@ -143,7 +132,7 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
         row,
         target,
         { warmupSeconds: options.warmup, seconds: options.seconds },
-        options.secured,
+        { isSecured: options.secured },
       ),
     );
   }
@@ -183,6 +172,7 @@ process.on('SIGINT', () => process.exit(130));
 process.on('SIGTERM', () => process.exit(143));
 const [topic, ...rest] = process.argv.slice(2);
 const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>>> = {
+  compare: compareBuilds,
   fleet: measureFleet,
   rpc: measureRpc,
   kv: measureKv,

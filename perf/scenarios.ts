@@ -77,6 +77,18 @@ function fanIn(count: number): Row {
   };
 }
 
+function storedPairs(name: string, who: string, qos: 1 | 2, ...flags: readonly string[]): Row {
+  const pace = ['--window', '1', '--window-by', 'both'];
+  return {
+    name,
+    title: `4,000 pairs with persistent ${who}, QoS ${qos}, one message in flight`,
+    load: ['pairs', '-P', '4000', '--qos', String(qos), ...pace, '--persistent-subscribers', ...flags],
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [overMosquitto(1)],
+  };
+}
+
 /** With this many connections, fixed memory and uncollected garbage barely affect the figure. */
 function idle(transport: 'tcp' | 'ws', bytes: number): Row {
   return {
@@ -177,6 +189,9 @@ export const ROWS: readonly Row[] = [
     targets: BROKERS,
     goals: [{ ...DELIVERIES, against: { kind: 'number' }, bound: 'at-least', value: 40_000 }],
   },
+  storedPairs('stored-subscribers', 'subscribers', 1),
+  storedPairs('stored-both-q1', 'subscribers and publishers', 1, '--persistent-publishers'),
+  storedPairs('stored-both-q2', 'subscribers and publishers', 2, '--persistent-publishers'),
   idle('tcp', 4 * 1024),
   {
     name: 'subscribe',

@@ -38,7 +38,15 @@ export interface Launch {
   readonly awaits: readonly number[];
 }
 
-function launchShoalMq(directory: string, ports: Ports): Launch {
+/** The way in which ShoalMQ is started. Other targets ignore it. */
+export interface Variant {
+  /** True for the settings of secured.ts. */
+  readonly isSecured?: boolean;
+  /** The built checkout that runs; by default this one. */
+  readonly root?: string;
+}
+
+function launchShoalMq(directory: string, ports: Ports, root = ROOT): Launch {
   const settings = [
     `listeners.tcp.port=${ports.tcp}`,
     `listeners.ws.port=${ports.ws}`,
@@ -47,7 +55,7 @@ function launchShoalMq(directory: string, ports: Ports): Launch {
   ];
   return {
     command: process.execPath,
-    args: [path.join(ROOT, 'dist', 'cli.js'), 'start', ...settings.flatMap(s => ['--set', s])],
+    args: [path.join(root, 'dist', 'cli.js'), 'start', ...settings.flatMap(s => ['--set', s])],
     awaits: [ports.tcp, ports.ws],
   };
 }
@@ -74,7 +82,7 @@ function launchFloor(_directory: string, ports: Ports): Launch {
   };
 }
 
-const LAUNCHERS: Readonly<Record<TargetName, (directory: string, ports: Ports) => Launch>> = {
+const LAUNCHERS: Readonly<Record<TargetName, (directory: string, ports: Ports, root?: string) => Launch>> = {
   shoalmq: launchShoalMq,
   mosquitto: launchMosquitto,
   floor: launchFloor,
@@ -169,10 +177,10 @@ export async function startServer(directory: string, launch: Launch): Promise<Pi
 }
 
 /** Starts a target on free ports with a directory of its own. */
-export async function startTarget(name: TargetName, isSecured = false): Promise<Running> {
+export async function startTarget(name: TargetName, { isSecured, root }: Variant = {}): Promise<Running> {
   const directory = mkdtempSync(path.join(os.tmpdir(), `shoalmq-perf-${name}-`));
   const ports = { tcp: await freePort(), ws: await freePort(), metrics: await freePort() };
-  const launch = LAUNCHERS[name](directory, ports);
+  const launch = LAUNCHERS[name](directory, ports, root);
   const security = isSecured && name === 'shoalmq' ? await openSecurity(directory) : undefined;
   const args = [...launch.args, ...(security?.settings.flatMap(entry => ['--set', entry]) ?? [])];
   const server = await startServer(directory, { ...launch, args }).catch(error => {

@@ -225,9 +225,13 @@ export class Broker implements Target {
       if (await this.isReady()) return;
       await sleep(50);
     }
+    const why = await get(this.metricsPort, '/readyz').then(
+      ({ body }) => body.trim(),
+      () => 'no answer',
+    );
     child.kill('SIGKILL');
     await this.exited;
-    throw new Error(`the broker did not become ready:\n${this.log()}`);
+    throw new Error(`the broker did not become ready (${why}):\n${this.log()}`);
   }
 
   private async isReady(): Promise<boolean> {

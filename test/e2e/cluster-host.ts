@@ -181,10 +181,10 @@ export async function startAll(hosts: readonly ClusterHost[]): Promise<void> {
 }
 
 /**
- * Starts three nodes, a, b and c, for the tests of the surrounding block, and waits until all ranges have three voters.
+ * Starts `count` nodes, a, b, c …, for the tests of the surrounding block, and waits until all ranges have three voters.
  * With `SHOALMQ_DEPLOYMENT=independent` these nodes only serve clients, and three further nodes store for them.
  */
-export function useCluster(set: Settings = {}, env: Environment = {}): readonly ClusterHost[] {
+export function useCluster(set: Settings = {}, env: Environment = {}, count = 3): readonly ClusterHost[] {
   const isIndependent = process.env.SHOALMQ_DEPLOYMENT === 'independent';
   const hosts: ClusterHost[] = [];
   const stores: ClusterHost[] = [];
@@ -193,7 +193,7 @@ export function useCluster(set: Settings = {}, env: Environment = {}): readonly 
   beforeAll(async () => {
     for (const name of isIndependent ? ['x', 'y', 'z'] : [])
       stores.push(await ClusterHost.make(name, stores[0], { ...set, ...BACKEND }, env));
-    for (const name of ['a', 'b', 'c'])
+    for (const name of 'abcdefghi'.slice(0, count))
       hosts.push(await ClusterHost.make(name, all()[0], isIndependent ? { ...set, ...FRONTEND } : set, env));
     await startAll(all());
     await expectWhole(hosts);

@@ -72,10 +72,10 @@ export class NetnsCluster {
 
 export const placesOf = (nodes: readonly NetnsNode[]) => nodes.map(({ place }) => place);
 
-/** Starts three nodes in network namespaces for the tests of the surrounding block. */
-export function useNetnsCluster(set: Settings = {}): NetnsCluster {
+/** Starts `count` nodes in network namespaces for the tests of the surrounding block. */
+export function useNetnsCluster(set: Settings = {}, count = 3): NetnsCluster {
   const cluster = new NetnsCluster();
-  beforeAll(() => cluster.open([set, set, set]));
+  beforeAll(() => cluster.open(Array(count).fill(set)));
   afterEach(async context => {
     cutAllClients();
     if (context.task.result?.state === 'fail') cluster.printLogs();

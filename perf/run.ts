@@ -16,6 +16,7 @@
  *   micro.ts        a program of its own: the benchmark.js suites in micro/
  *   fleet/          `npm run perf -- fleet`: many clients that send single messages, over TCP, TLS and secure WebSocket
  *   rpc.ts          `npm run perf -- rpc`: calls between processes beside plain gRPC
+ *   tls.ts          `npm run perf -- tls`: handshakes beside a bare `node:tls` server, and a reconnect storm
  *   kv.ts           `npm run perf -- kv`: the distributed KV beside LMDB alone
  *   deployments.ts  `npm run perf -- deployments`: nodes that do everything beside nodes with a part each
  *   cluster.ts      `npm run perf -- cluster`: one node beside several, and what a node needs to know of another
@@ -57,6 +58,7 @@ import { ROWS, type Row, type TargetName } from './scenarios.js';
 import { measureStored } from './stored.js';
 import { buildNative, ROOT, targetVersion } from './targets.js';
 import { measureTenants } from './tenants.js';
+import { measureTls } from './tls.js';
 
 const TARGETS: readonly TargetName[] = ['shoalmq', 'mosquitto', 'floor'];
 
@@ -175,6 +177,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   compare: compareBuilds,
   fleet: measureFleet,
   rpc: measureRpc,
+  tls: measureTls,
   kv: measureKv,
   cluster: measureCluster,
   stored: measureStored,

@@ -109,7 +109,7 @@ export function targetVersion(name: TargetName, root = ROOT): string | undefined
   return execFileSync(process.execPath, [entry, 'version'], { encoding: 'utf8' }).trim().split('\n')[0];
 }
 
-async function freePort(): Promise<number> {
+export async function freePort(): Promise<number> {
   const server = createServer();
   await new Promise<void>((resolve, reject) => {
     server.once('error', reject);
@@ -121,7 +121,7 @@ async function freePort(): Promise<number> {
   return address.port;
 }
 
-function accepts(port: number): Promise<boolean> {
+export function accepts(port: number): Promise<boolean> {
   return new Promise(resolve => {
     const socket = connect(port, '127.0.0.1');
     socket.once('connect', () => {

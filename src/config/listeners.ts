@@ -150,6 +150,10 @@ function checkTls(listener: TlsListenerSettings, sourceOf: (key: string) => stri
   for (const name of ['certFile', 'keyFile'] as const)
     if (listener[name] === undefined)
       faults.push(`${key}.${name} is missing, ${cause} (from ${sourceOf(cause)}) needs it`);
+  if (listener.clientCertificate === 'off' && listener.crlFile !== undefined)
+    faults.push(
+      `${key}.crlFile (from ${sourceOf(`${key}.crlFile`)}) has no effect while ${key}.clientCertificate is "off"`,
+    );
   if (listener.clientCertificate !== 'off' && listener.caFile === undefined)
     faults.push(
       `${key}.caFile is missing, ${key}.clientCertificate is "${listener.clientCertificate}" (from ${sourceOf(`${key}.clientCertificate`)})`,

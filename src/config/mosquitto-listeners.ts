@@ -218,7 +218,6 @@ function optionObstacles(listener: Listener): string[] {
   const hasCertificate = isOn(options, 'require_certificate');
   refuse('bind_interface', "set the listener's host to the address of that interface");
   refuse('mount_point', 'give the listener a tenant instead');
-  refuse('crlfile', 'revoked certificates would be accepted', hasCertificate);
   refuse(
     'tls_version',
     'TLS 1.2 would be accepted',
@@ -286,6 +285,7 @@ function writeListener(
   }
   if (isOn(options, 'require_certificate')) {
     set('caFile', lastOf(options, 'cafile')?.value);
+    set('crlFile', lastOf(options, 'crlfile')?.value);
     set('clientCertificate', 'required');
     set('auth.certificateLogin', logsInByCertificate(listener) ? 'always' : 'never');
   }

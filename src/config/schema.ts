@@ -69,6 +69,7 @@ const identity = {
 
 const clientIdentity = {
   caFile: text.optional().describe('authorities that client certificates are checked against, PEM'),
+  crlFile: text.optional().describe('revocation lists of all those authorities, PEM'),
   clientCertificate: choice(['off', 'optional', 'required'], 'off', 'ask clients for a certificate'),
 };
 

@@ -26,6 +26,7 @@ import { StoreGroups } from './cluster/store-groups.js';
 import { StoredData } from './cluster/stored-data.js';
 import { TenantMover } from './cluster/tenant-mover.js';
 import { TenantUsage } from './cluster/tenant-usage.js';
+import { TicketSharing } from './cluster/ticket-sharing.js';
 import { TraceAccess } from './cluster/trace-access.js';
 import type { FurtherStore } from './further-stores.js';
 import { EventRelay } from './metrics/event-relay.js';
@@ -77,6 +78,7 @@ export class ControlPlane implements Closable {
   readonly stats: ClusterStats;
   readonly events: EventRelay;
   readonly traces: TraceAccess;
+  readonly tickets: TicketSharing;
   readonly reloads: Reloads;
   readonly bridges: BridgeControl;
   readonly usage: TenantUsage;
@@ -137,6 +139,7 @@ export class ControlPlane implements Closable {
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
     this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
     const views = () => this.groups.all.map(({ statuses }) => statuses.view());
+    this.tickets = scope.own(new TicketSharing(env.clock, mqtt, options.stats.listeners));
     this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost, views);
     this.usage = scope.own(new TenantUsage(env.log, mqtt));
   }
@@ -204,6 +207,7 @@ export class ControlPlane implements Closable {
           replicator,
           this.stats,
           this.traces,
+          this.tickets,
           this.bridges,
           this.usage,
         ],

@@ -415,6 +415,7 @@ class Node {
 
   private listen(thread: Thread): Promise<void> {
     this.control.sendRecords(thread);
+    this.control.tickets.sendTo(thread);
     thread.send({ kind: 'traces', traces: this.control.traces.hub.threadTraces });
     return this.listeners.listen(thread);
   }

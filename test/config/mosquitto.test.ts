@@ -24,7 +24,7 @@ function read(text: string, included?: Record<string, string>, dynamic?: object)
 }
 
 const TLS = 'certfile c.pem; keyfile k.pem';
-const CERTIFICATE = `${TLS}; cafile ca.pem; require_certificate true`;
+const CERTIFICATE = `${TLS}; cafile ca.pem; require_certificate true; crlfile crl.pem`;
 
 describe('a mosquitto.conf', () => {
   it('becomes listeners, users, rights and limits', () => {
@@ -53,6 +53,7 @@ describe('a mosquitto.conf', () => {
       'listeners.tcp.host': '0.0.0.0',
       'listeners.tcp.port': 1883,
       'listeners.tls.caFile': 'ca.pem',
+      'listeners.tls.crlFile': 'crl.pem',
       'listeners.tls.certFile': 'c.pem',
       'listeners.tls.clientCertificate': 'required',
       'listeners.tls.enabled': true,
@@ -125,7 +126,6 @@ describe('a mosquitto.conf', () => {
     `${TLS}; ciphers X`,
     `${TLS}; use_identity_as_username true`,
     `${TLS}; require_certificate true; capath d`,
-    `${CERTIFICATE}; crlfile r`,
     `${CERTIFICATE}; use_subject_as_username true; acl_file a`,
   ])('opens no listener with %j', text => {
     const { open, problems } = read(`allow_anonymous true; listener 1; ${text}`);

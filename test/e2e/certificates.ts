@@ -1,5 +1,5 @@
 /** X.509 certificates (RFC 5280) for tests. Node.js can sign but not write them, so the few DER forms are encoded here. */
-import { createPrivateKey, generateKeyPairSync, type KeyObject, sign } from 'node:crypto';
+import { createPrivateKey, generateKeyPairSync, type KeyObject, sign, X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -22,6 +22,8 @@ export interface Certificates {
   readonly stranger: Identity;
   /** The authority's certificate as PEM. */
   readonly ca: string;
+  /** The authority itself, which issues further certificates and revocation lists. */
+  readonly authority: Issued;
 }
 
 const DAY_MS = 86_400_000;
@@ -53,7 +55,7 @@ const IS_LOCALHOST = extension(
   sequence(der(0x82, Buffer.from('localhost')), der(0x87, hex('7f000001'))),
 );
 /** extendedKeyUsage: clientAuth */
-const IS_CLIENT = extension('551d25', sequence(objectId('2b06010505070302')));
+export const IS_CLIENT = extension('551d25', sequence(objectId('2b06010505070302')));
 
 export interface Issued {
   readonly name: string;
@@ -76,11 +78,32 @@ export function issue(name: string, purpose: Buffer, issuer?: Issued): Issued {
     publicKey.export({ type: 'spki', format: 'der' }),
     der(0xa3, sequence(purpose)),
   );
-  const signature = der(0x03, hex('00'), sign('sha256', signed, issuer?.privateKey ?? privateKey));
-  const base64 = sequence(signed, ECDSA_WITH_SHA256, signature).toString('base64');
-  const cert = `-----BEGIN CERTIFICATE-----\n${base64.match(/.{1,64}/g)!.join('\n')}\n-----END CERTIFICATE-----\n`;
+  const cert = signedPem('CERTIFICATE', signed, issuer?.privateKey ?? privateKey);
   const key = privateKey.export({ type: 'sec1', format: 'pem' }).toString();
   return { name, privateKey, identity: { cert, key } };
+}
+
+function signedPem(label: string, signed: Buffer, key: KeyObject): string {
+  const signature = der(0x03, hex('00'), sign('sha256', signed, key));
+  const base64 = sequence(signed, ECDSA_WITH_SHA256, signature).toString('base64');
+  return `-----BEGIN ${label}-----\n${base64.match(/.{1,64}/g)!.join('\n')}\n-----END ${label}-----\n`;
+}
+
+/** Returns an authority's revocation list as PEM. */
+export function revoke(issuer: Issued, ...revoked: Identity[]): string {
+  const since = time(Date.now() - DAY_MS);
+  const entries = revoked.map(({ cert }) =>
+    sequence(der(0x02, hex(new X509Certificate(cert).serialNumber)), since),
+  );
+  const list = entries.length === 0 ? [] : [sequence(...entries)];
+  const signed = sequence(
+    ECDSA_WITH_SHA256,
+    commonName(issuer.name),
+    since,
+    time(Date.now() + DAY_MS),
+    ...list,
+  );
+  return signedPem('X509 CRL', signed, issuer.privateKey);
 }
 
 export function makeCertificates(): Certificates {
@@ -102,6 +125,7 @@ export function makeCertificates(): Certificates {
     client: client.identity,
     stranger: stranger.identity,
     ca: ca.identity.cert,
+    authority: ca,
   };
 }
 

@@ -75,12 +75,16 @@ function callAuthenticator(handshake: AuthHandshake, hook: () => AuthDecision | 
   try {
     const decision = hook();
     if (!(decision instanceof Promise)) return onDecision(handshake, decision);
+    const { pendingLogins } = handshake.connection.access;
+    pendingLogins.add(handshake, shard.monotonicMs());
     decision.then(
       answer => {
+        pendingLogins.delete(handshake);
         onDecision(handshake, answer);
         shard.endTurn();
       },
       error => {
+        pendingLogins.delete(handshake);
         onPluginFailure(handshake, error);
         shard.endTurn();
       },

@@ -53,8 +53,8 @@ export interface Peer {
   readonly pendingBytes: number;
   /**
    * Writes bytes in order, and returns `pendingBytes` afterwards. A result of 0 means that the kernel has everything
-   * and the memory may be reused. TLS completes a write in the loop's next turn, so it never returns 0, and `onDrain`
-   * follows.
+   * and the memory may be reused. `node:tls` completes a write in the loop's next turn, so it never returns 0, and
+   * `onDrain` follows.
    */
   write(bytes: Buffer): number;
   /**

@@ -1,6 +1,6 @@
 /**
  * A peer on a `net.Socket` or, for TLS, a `tls.TLSSocket`: Node's public interface, hence the fallback for plain
- * TCP and the only way for TLS. All sockets share the same listener functions, which find their peer by a symbol.
+ * TCP and for TLS. All sockets share the same listener functions, which find their peer by a symbol.
  */
 import type { Socket } from 'node:net';
 import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../connection/transport.js';

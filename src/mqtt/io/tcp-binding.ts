@@ -19,10 +19,12 @@ export interface WriteRequest {
 }
 
 export interface TcpHandle {
-  onread: (this: TcpHandle) => void;
+  onread: (this: PeerHandle) => void;
   onconnection: (this: TcpHandle, status: number, client: TcpHandle | undefined) => void;
   readonly fd: number;
   readonly writeQueueSize: number;
+  /** The bytes that were passed to the handle so far, including those in its queue. */
+  readonly bytesWritten: number;
   /** The `HandlePeer` or `HandleListener` that owns this handle. Node does not use this property. */
   owner: unknown;
   open(fd: number): number;
@@ -39,9 +41,24 @@ export interface TcpHandle {
   readStop(): number;
   writeBuffer(request: WriteRequest, bytes: Buffer): number;
   shutdown(request: WriteRequest): number;
-  close(done?: (this: TcpHandle) => void): void;
+  close(done?: (this: PeerHandle) => void): void;
   unref(): void;
 }
+
+/** The calls that a peer makes on its handle. `tls-stream.ts` offers the same for a TLS connection. */
+export type PeerHandle = Pick<
+  TcpHandle,
+  | 'onread'
+  | 'owner'
+  | 'writeQueueSize'
+  | 'getpeername'
+  | 'useUserBuffer'
+  | 'readStart'
+  | 'readStop'
+  | 'writeBuffer'
+  | 'shutdown'
+  | 'close'
+>;
 
 export interface SocketName {
   address?: string;

@@ -2,8 +2,16 @@
 
 import { getSystemErrorName } from 'node:util';
 import { assert } from '../../base/assert.js';
+import { NO_BYTES } from '../../base/bytes.js';
 import { listenError } from '../../base/listen-error.js';
-import { type Accept, type Listener, type ListenerCounters, SLOT } from '../connection/transport.js';
+import {
+  type Accept,
+  type Listener,
+  type ListenerCounters,
+  SLOT,
+  type Slot,
+  type TransportName,
+} from '../connection/transport.js';
 import { AcceptPacer } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { ProxyHeaderParser } from './proxy-protocol.js';
@@ -47,7 +55,7 @@ export class HandleListener implements Listener {
     handle.onconnection = onConnection;
   }
 
-  get transport(): 'tcp' {
+  get transport(): TransportName {
     return 'tcp';
   }
 
@@ -69,13 +77,20 @@ export class HandleListener implements Listener {
     this.counters.accepted++;
     this.#pacer.accepted();
     if (!INHERITS) setSocketOptions(client, this.#options);
-    const peer = new HandlePeer(client, this, slot);
+    const peer = this.newPeer(client, slot);
     this.#remember(peer);
-    if (!this.proxyProtocol) {
-      peer.start(this.#accept);
-      return;
-    }
-    peer.startHeader(this.#options.handshakeTimeoutMs);
+    if (this.proxyProtocol) peer.startHeader(this.#options.handshakeTimeoutMs);
+    else this.begin(peer, NO_BYTES);
+  }
+
+  protected newPeer(client: TcpHandle, slot: Slot): HandlePeer {
+    return new HandlePeer(client, this, slot);
+  }
+
+  /** Starts to serve a peer. `rest` is the input that was read together with its PROXY header. */
+  protected begin(peer: HandlePeer, rest: Buffer): void {
+    peer.start(this.#accept);
+    if (rest.length > 0) peer.receiveRest(rest);
   }
 
   receiveProxyHeader(peer: HandlePeer, parser: ProxyHeaderParser, chunk: Buffer): void {
@@ -88,8 +103,7 @@ export class HandleListener implements Listener {
     peer.proxyHeader = undefined;
     peer.clearTimer();
     if (result.source !== undefined) peer.setRemote(result.source.address, result.source.port);
-    peer.start(this.#accept);
-    if (result.rest.length > 0) peer.receiveRest(result.rest);
+    this.begin(peer, result.rest);
   }
 
   close(): Promise<void> {
@@ -108,8 +122,7 @@ export class HandleListener implements Listener {
     this.#options.slots.release(peer.slot);
     if (peer.handler === undefined) {
       this.counters.handshakeFailed++;
-      const why = 'the connection does not begin with a PROXY header';
-      this.#options.onRejected?.(peer.remoteAddress, peer.remotePort, why);
+      this.#options.onRejected?.(peer.remoteAddress, peer.remotePort, peer.rejection);
     }
     if (peer.previous === undefined) this.#first = peer.next;
     else peer.previous.next = peer.next;
@@ -141,19 +154,27 @@ export class HandleListener implements Listener {
 }
 
 /** Listens with Node's own handle. Throws SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
-export async function listenTcpHandle(options: TcpListenOptions, accept: Accept): Promise<Listener> {
+export function listenTcpHandle(options: TcpListenOptions, accept: Accept): Promise<Listener> {
+  return listenOnHandle('tcp', options, (handle, port) => new HandleListener(handle, port, options, accept));
+}
+
+/** Binds a handle, and listens with the listener that `create` makes for it. */
+export async function listenOnHandle(
+  transport: TransportName,
+  options: TcpListenOptions,
+  create: (handle: TcpHandle, port: number) => HandleListener,
+): Promise<Listener> {
   const binding = loadTcpBinding();
-  assert(binding !== undefined, 'listenTcpHandle without the bindings');
-  const address = await resolveHost('tcp', options.host, options.port);
+  assert(binding !== undefined, 'listenOnHandle without the bindings');
+  const address = await resolveHost(transport, options.host, options.port);
   const handle = new binding.TCP(binding.kindServer);
   let status = bindHandle(handle, address, options);
-  const listener =
-    status === 0 ? new HandleListener(handle, boundPort(handle, options.port), options, accept) : undefined;
+  const listener = status === 0 ? create(handle, boundPort(handle, options.port)) : undefined;
   if (INHERITS && status === 0) setSocketOptions(handle, options);
   if (status === 0) status = handle.listen(options.backlog);
   if (listener === undefined || status !== 0) {
     handle.close();
-    throw listenError('tcp', options.host, options.port, getSystemErrorName(status));
+    throw listenError(transport, options.host, options.port, getSystemErrorName(status));
   }
   return listener;
 }

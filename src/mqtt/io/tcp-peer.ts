@@ -6,14 +6,16 @@ import {
   type Accept,
   type CloseCause,
   type Peer,
+  type PeerCertificate,
   type PeerHandler,
   SLOT,
   type Slot,
+  type TransportName,
 } from '../connection/transport.js';
 import { httpErrorFor } from './http-visitor.js';
 import { plainAddress } from './listening.js';
 import { ProxyHeaderParser } from './proxy-protocol.js';
-import { loadTcpBinding, type SocketName, type TcpHandle, type WriteRequest } from './tcp-binding.js';
+import { loadTcpBinding, type PeerHandle, type SocketName, type WriteRequest } from './tcp-binding.js';
 import type { HandleListener } from './tcp-handle.js';
 
 const UV_EOF = -4095;
@@ -55,7 +57,7 @@ export class HandlePeer implements Peer {
   /** The listener's list of its peers, so that it can destroy them all. */
   next: HandlePeer | undefined = undefined;
   previous: HandlePeer | undefined = undefined;
-  readonly handle: TcpHandle;
+  readonly handle: PeerHandle;
   readonly listener: HandleListener;
   readonly slot: Slot;
   #state = OPEN;
@@ -72,7 +74,7 @@ export class HandlePeer implements Peer {
   #address: string | undefined = undefined;
   #port = 0;
 
-  constructor(handle: TcpHandle, listener: HandleListener, slot: Slot) {
+  constructor(handle: PeerHandle, listener: HandleListener, slot: Slot) {
     handle.useUserBuffer(readBuffer);
     handle.onread = onRead;
     handle.owner = this;
@@ -82,12 +84,17 @@ export class HandlePeer implements Peer {
     this.proxyHeader = listener.proxyProtocol ? new ProxyHeaderParser() : undefined;
   }
 
-  get transport(): 'tcp' {
-    return 'tcp';
+  get transport(): TransportName {
+    return this.listener.transport;
   }
 
-  get certificate(): undefined {
+  get certificate(): PeerCertificate | undefined {
     return undefined;
+  }
+
+  /** The reason for the log if the connection ends before it has a handler. */
+  get rejection(): string {
+    return 'the connection does not begin with a PROXY header';
   }
 
   get admitted(): boolean {
@@ -321,7 +328,7 @@ export class HandlePeer implements Peer {
 }
 
 // All handles share these functions, because closures per connection would waste memory.
-function onRead(this: TcpHandle): void {
+function onRead(this: PeerHandle): void {
   const length = streamState[READ_RESULT]!;
   if (length > 0) (this.owner as HandlePeer).readDone(length);
   else if (length < 0) (this.owner as HandlePeer).readFailed(length);
@@ -346,7 +353,7 @@ function onPeerTimeout(peer: HandlePeer): void {
   peer.timedOut();
 }
 
-function onHandleClosed(this: TcpHandle): void {
+function onHandleClosed(this: PeerHandle): void {
   const peer = this.owner as HandlePeer;
   peer.listener.forget(peer);
   peer.closed();

@@ -1,7 +1,8 @@
-/** Decides whether `tcp-handle.ts` works in this Node, by using it. */
-import { connect } from 'node:net';
+/** Decides whether `tcp-handle.ts` and `tls-handle.ts` work in this Node, by using them. */
+import { connect, type Socket } from 'node:net';
 import { ReceiveMemory } from '../connection/receive-memory.js';
-import { type ConnectionSlots, type Listener, SLOT } from '../connection/transport.js';
+import { type Accept, type ConnectionSlots, type Listener, SLOT } from '../connection/transport.js';
+import type { TcpListenOptions } from './tcp.js';
 import { loadTcpBinding } from './tcp-binding.js';
 import { listenTcpHandle } from './tcp-handle.js';
 
@@ -14,12 +15,21 @@ const PROBE_BYTES = 8 * 1024 * 1024;
  * True when a loopback listener on Node's own handle accepts a connection, echoes eight MiB both ways, and
  * closes in order, all within {@link PROBE_TIMEOUT_MS}; about 15 ms. Never throws.
  */
-export async function probeTcpHandle(): Promise<boolean> {
+export function probeTcpHandle(): Promise<boolean> {
+  return probeHandle(listenTcpHandle, port => connect(port, '127.0.0.1'), PROBE_BYTES);
+}
+
+/** Runs that probe on the listener that `listen` opens, with the client that `dial` connects, and `length` bytes. */
+export async function probeHandle(
+  listen: (options: TcpListenOptions, accept: Accept) => Promise<Listener>,
+  dial: (port: number) => Socket,
+  length: number,
+): Promise<boolean> {
   if (loadTcpBinding() === undefined) return false;
   let listener: Listener | undefined;
   try {
     let closedInOrder = false;
-    listener = await listenTcpHandle(
+    listener = await listen(
       {
         host: '127.0.0.1',
         port: 0,
@@ -42,7 +52,7 @@ export async function probeTcpHandle(): Promise<boolean> {
         },
       }),
     );
-    const echoed = await echoThrough(listener.port);
+    const echoed = await echoThrough(dial(listener.port), length);
     await listener.destroy();
     return echoed && closedInOrder;
   } catch {
@@ -51,9 +61,8 @@ export async function probeTcpHandle(): Promise<boolean> {
   }
 }
 
-function echoThrough(port: number): Promise<boolean> {
+function echoThrough(socket: Socket, length: number): Promise<boolean> {
   return new Promise(resolve => {
-    const socket = connect(port, '127.0.0.1');
     let receivedBytes = 0;
     let intact = true;
     const finish = (result: boolean): void => {
@@ -68,11 +77,11 @@ function echoThrough(port: number): Promise<boolean> {
       intact &&= chunk[0] === patternByte(receivedBytes);
       receivedBytes += chunk.length;
       intact &&= chunk.at(-1) === patternByte(receivedBytes - 1);
-      if (receivedBytes === PROBE_BYTES) socket.end();
+      if (receivedBytes === length) socket.end();
     });
-    socket.on('end', () => finish(intact && receivedBytes === PROBE_BYTES));
-    const bytes = Buffer.allocUnsafeSlow(PROBE_BYTES);
-    for (let i = 0; i < PROBE_BYTES; i++) bytes[i] = patternByte(i);
+    socket.on('end', () => finish(intact && receivedBytes === length));
+    const bytes = Buffer.allocUnsafeSlow(length);
+    for (let i = 0; i < length; i++) bytes[i] = patternByte(i);
     socket.write(bytes);
   });
 }

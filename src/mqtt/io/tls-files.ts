@@ -10,6 +10,8 @@ export interface TlsFiles {
   readonly certificateFile: string;
   /** Authorities that client certificates must come from; the system's when absent. */
   readonly authorityFile?: string | undefined;
+  /** The revocation lists of those authorities. */
+  readonly revocationFile?: string | undefined;
   readonly passphrase?: string | undefined;
 }
 
@@ -23,6 +25,7 @@ export async function checkTlsFiles(files: TlsFiles): Promise<SecureContextOptio
     cert,
     minVersion: 'TLSv1.2',
     ...(ca === undefined ? {} : { ca }),
+    ...(files.revocationFile === undefined ? {} : { crl: await readRevocations(files.revocationFile) }),
     ...(files.passphrase === undefined ? {} : { passphrase: files.passphrase }),
   };
   parseCertificate('certificate', files.certificateFile, cert);
@@ -46,6 +49,19 @@ async function readPart(role: string, file: string): Promise<Buffer> {
     const code = (error as NodeJS.ErrnoException).code ?? 'unreadable';
     throw certificateError(`cannot read the ${role} file ${file} (${code})`, error);
   }
+}
+
+/** Returns each list of a file by itself, because Node.js reads only the first list of a text. */
+async function readRevocations(file: string): Promise<string[]> {
+  const text = (await readPart('revocation', file)).toString();
+  const crl = text.match(/-----BEGIN X509 CRL-----[^-]*-----END X509 CRL-----/g) ?? [];
+  try {
+    if (crl.length === 0) throw new Error('no list is found');
+    createSecureContext({ crl });
+  } catch (error) {
+    throw certificateError(`the revocation file ${file} holds no valid PEM revocation list`, error);
+  }
+  return crl;
 }
 
 function parseCertificate(role: string, file: string, pem: Buffer): void {

@@ -40,6 +40,8 @@
  * - A thread that ends while uWS has open sockets crashes the whole process. `destroy` therefore resolves only when the
  *   app and all its sockets are closed, and an exit hook closes them after `process.exit` or an uncaught error.
  *   `Worker.terminate` and running out of heap run no hook, so the thread must destroy the listener before `terminate`.
+ * - uWS makes its own TLS handshakes and has no call for ticket keys. Its handshakes are therefore not paced, and its
+ *   sessions resume only on the thread that began them.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
  * With `ws`, a pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
@@ -51,11 +53,11 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import type { Accept, Listener } from '../connection/transport.js';
 import type { TcpListenOptions } from './tcp.js';
+import type { TlsOptions } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
-import type { TlsGateOptions } from './tls-gate.js';
 import { HEADER_BYTES_MAX } from './ws-handshake.js';
 
-export interface WsListenOptions extends TcpListenOptions {
+export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls'> {
   /** The URL's path, such as `/mqtt`; literal, without uWS's pattern signs. */
   readonly path: string;
   /** Largest WebSocket message; at least the largest MQTT packet, as most clients send one packet a message. */
@@ -75,7 +77,6 @@ export interface WsListenOptions extends TcpListenOptions {
   readonly exclusive: boolean;
   /** The certificate files for WSS, or undefined for plain WS. */
   readonly tls: TlsFiles | undefined;
-  readonly requestClientCertificate: TlsGateOptions['requestClientCertificate'];
 }
 
 export type WebSocketLibrary = 'uWebSockets.js' | 'ws';

@@ -1,10 +1,12 @@
 import type { Log } from '../../base/env.js';
+import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { isTls, type ListenerSettings, listenersOf } from '../../config/listeners.js';
 import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
 import type { Admission } from '../../mqtt/connection/admission.js';
 import { ListenerSlots } from '../../mqtt/connection/listener-slots.js';
 import type { Listener } from '../../mqtt/connection/transport.js';
+import type { TicketSecrets } from '../../mqtt/io/tls-tickets.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import type { Shard } from '../../mqtt/shard.js';
 import type { Auth } from '../../plugin/io/auth.js';
@@ -20,6 +22,8 @@ interface Entry {
 
 /** The listeners of one mqtt thread. */
 export class ListenerSet {
+  /** The main thread sends these before the first listener opens. */
+  readonly ticketSecrets: TicketSecrets = { all: [] };
   private readonly shard: Shard;
   private readonly admission: Admission;
   private readonly log: Log;
@@ -44,7 +48,13 @@ export class ListenerSet {
     const access = new ListenerAccess(name, auth.byListener.get(name)!);
     const slots = new ListenerSlots(this.admission, shared.memory, shard.links.shard);
     setLimit({ access, slots }, settings);
-    const about = { slots, onRejected: shard.notAdmitted };
+    const areSecretsExposed = isClustered(config) && config.rpc.tls.caFile === undefined;
+    const about = {
+      slots,
+      onRejected: shard.notAdmitted,
+      resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },
+      areLoginsBehind: () => access.pendingLogins.isBehind(shard.monotonicMs()),
+    };
     try {
       const listener = await openListener(settings, config.limits, shared, shard.acceptorOf(access), about);
       access.port = listener.port;
@@ -59,8 +69,8 @@ export class ListenerSet {
   /** Reloads the certificate of a TLS listener whenever its files change. */
   private renewalOf(settings: ListenerSettings, listener: Listener): TlsRenewal | undefined {
     if (!isTls(settings)) return undefined;
-    const { name, certFile, keyFile, caFile, passphraseFile } = settings;
-    const paths = [certFile, keyFile, caFile, passphraseFile].filter(path => path !== undefined);
+    const { name, certFile, keyFile, caFile, crlFile, passphraseFile } = settings;
+    const paths = [certFile, keyFile, caFile, crlFile, passphraseFile].filter(path => path !== undefined);
     return new TlsRenewal(name, listener, () => tlsFiles(settings), paths, this.log);
   }
 

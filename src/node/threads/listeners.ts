@@ -11,6 +11,7 @@ import {
 import type { Accept, Listener, ListenerOptions } from '../../mqtt/connection/transport.js';
 import { listenTcp } from '../../mqtt/io/tcp.js';
 import { listenTls } from '../../mqtt/io/tls.js';
+import type { TlsOptions } from '../../mqtt/io/tls-context.js';
 import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls-files.js';
 import { chooseWebSockets, listenWs, type WebSocketChoice } from '../../mqtt/io/ws.js';
 
@@ -59,7 +60,7 @@ export async function openListener(
   limits: Config['limits'],
   { host, port, fd, isBound }: SharedListener,
   accept: Accept,
-  about: Pick<ListenerOptions, 'slots' | 'onRejected'>,
+  about: Pick<ListenerOptions, 'slots' | 'onRejected'> & Pick<TlsOptions, 'resumption' | 'areLoginsBehind'>,
 ): Promise<Listener> {
   const common = {
     host,
@@ -111,14 +112,14 @@ export function webSocketsOf(settings: ListenerSettings): WebSocketChoice | unde
 }
 
 export async function tlsFiles(settings: TlsListenerSettings): Promise<TlsFiles> {
-  const { name, certFile, keyFile, passphraseFile, caFile } = settings;
+  const { name, certFile, keyFile, passphraseFile, caFile, crlFile } = settings;
   if (certFile === undefined || keyFile === undefined)
     throw new ShoalError(
       'SHOAL_TLS_CERTIFICATE',
       `listeners.${name} is enabled without listeners.${name}.certFile and listeners.${name}.keyFile`,
     );
   const passphrase = passphraseFile === undefined ? undefined : await readPassphrase(passphraseFile);
-  return { keyFile, certificateFile: certFile, authorityFile: caFile, passphrase };
+  return { keyFile, certificateFile: certFile, authorityFile: caFile, revocationFile: crlFile, passphrase };
 }
 
 async function readPassphrase(file: string): Promise<string> {

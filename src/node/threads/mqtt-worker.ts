@@ -99,6 +99,8 @@ export type MqttControl =
   | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
   /** The usage of tenants by all other threads and nodes has changed. */
   | { readonly kind: 'usage-elsewhere'; readonly rows: readonly UsageRow[] }
+  /** Replaces the secrets of TLS session tickets. A new thread gets them before it listens. */
+  | { readonly kind: 'tickets'; readonly secrets: readonly Uint8Array[] }
   /** Replaces the traces that the thread runs. */
   | { readonly kind: 'traces'; readonly traces: readonly ThreadTrace[] }
   /** Replaces the bridges that the thread runs. */
@@ -356,6 +358,9 @@ class MqttWorker {
         return;
       case 'usage-elsewhere':
         this.shard.tenants.setOthers(control.rows);
+        return;
+      case 'tickets':
+        this.listeners.ticketSecrets.all = control.secrets;
         return;
       case 'traces':
         this.monitor.setTraces(control.traces);

@@ -1,13 +1,16 @@
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
-import { connect as connectNet } from 'node:net';
+import { type AddressInfo, connect as connectNet, createServer } from 'node:net';
 import { join } from 'node:path';
+import { Duplex, Writable } from 'node:stream';
 import { connect as connectTls } from 'node:tls';
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
 import type { Listener, Peer } from '../../../src/mqtt/connection/transport.js';
-import { listenTls, type TlsListenOptions } from '../../../src/mqtt/io/tls.js';
+import { listenTls, probeTlsHandle, type TlsListenOptions } from '../../../src/mqtt/io/tls.js';
 import { listenWs } from '../../../src/mqtt/io/ws.js';
-import { Recorder, transportContract, until } from '../../contract/transport.contract.js';
+import { pattern, Recorder, transportContract, until } from '../../contract/transport.contract.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
+import { rotate } from '../../e2e/rotation.js';
 import { type ByteClient, connectBytes } from './byte-client.js';
 import { tcpOptions, wsOptions } from './options.js';
 
@@ -16,18 +19,31 @@ afterAll(() => removeCertificates(certificates));
 const files = { keyFile: certificates.keyFile, certificateFile: certificates.certFile };
 const { ca } = certificates;
 
-transportContract('tls', {
-  transport: 'tls',
-  halfClose: true,
-  sharesDescriptor: true,
-  resetCode: 'ECONNRESET',
-  heldBytesMax: Number.POSITIVE_INFINITY,
-  listen: (settings, accept) =>
-    listenTls({ ...tcpOptions(settings), tls: files, requestClientCertificate: 'off' }, accept),
-  connect: port => connectBytes({ port, tls: { ca } }),
+const IMPLEMENTATIONS = ['handle', 'net'] as const;
+
+it("finds that Node's own handles work", async () => {
+  expect(await probeTlsHandle(files)).toBe(true);
 });
 
-describe('tls', () => {
+for (const [implementation, tier] of rotate('tls', IMPLEMENTATIONS))
+  describe(implementation, tier, () =>
+    transportContract('tls', {
+      transport: 'tls',
+      halfClose: true,
+      sharesDescriptor: true,
+      resetCode: 'ECONNRESET',
+      heldBytesMax: Number.POSITIVE_INFINITY,
+      listen: (settings, accept) =>
+        listenTls(
+          { ...tcpOptions(settings), tls: files, requestClientCertificate: 'off' },
+          accept,
+          implementation,
+        ),
+      connect: port => connectBytes({ port, tls: { ca } }),
+    }),
+  );
+
+describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
   let listener: Listener | undefined;
   let recorders: Recorder[] = [];
   const clients: ByteClient[] = [];
@@ -40,6 +56,7 @@ describe('tls', () => {
         recorders.push(recorder);
         return recorder;
       },
+      implementation,
     );
     return listener;
   };
@@ -115,6 +132,67 @@ describe('tls', () => {
     expect(recorders.length).toBe(0);
   });
 
+  it('holds clients after their handshake while logins are behind, and forgets those that leave', async () => {
+    let isBehind = true;
+    let asked = 0;
+    const areLoginsBehind = () => ++asked > 0 && isBehind;
+    await open({ areLoginsBehind });
+    const [first, leaving, last] = [await connect(), await connect(), await connect()];
+    first.send(Buffer.from('first'));
+    last.send(pattern(100_000));
+    leaving.socket.destroy();
+    await until(() => listener!.connections === 2, 'the client to go');
+    const before = asked;
+    await until(() => asked > before + 2, 'further checks');
+    expect(recorders).toEqual([]);
+    isBehind = false;
+    await until(
+      () => recorders[0]?.receivedBytes === 5 && recorders[1]?.receivedBytes === 100_000,
+      'the input',
+    );
+    expect(recorders[1]!.bytes().equals(pattern(100_000))).toBe(true);
+  });
+
+  it('takes a handshake that begins in the segment of the PROXY header', async () => {
+    await open({ proxyProtocol: true });
+    const raw = connectNet(listener!.port, '127.0.0.1');
+    let header = Buffer.from('PROXY TCP4 192.0.2.7 127.0.0.1 4711 8883\r\n');
+    const writable = new Writable({
+      write(chunk, _encoding, done) {
+        raw.write(Buffer.concat([header, chunk]), done);
+        header = Buffer.alloc(0);
+      },
+    });
+    const socket = connectTls({
+      socket: Duplex.from({ readable: raw, writable }),
+      ca,
+      servername: 'localhost',
+    });
+    socket.on('error', () => {}).write('abc');
+    await until(() => recorders[0]?.receivedBytes === 3, 'bytes');
+    expect(recorders[0]!.peer.remoteAddress).toBe('192.0.2.7');
+    socket.destroy();
+  });
+
+  it('closes a client that sends a broken record', async () => {
+    await open({});
+    const raw = connectNet(listener!.port, '127.0.0.1').on('error', () => {});
+    const relay = createServer(inner =>
+      inner
+        .on('error', () => {})
+        .pipe(raw)
+        .pipe(inner),
+    ).listen(0, '127.0.0.1');
+    await once(relay, 'listening');
+    clients.push(await connectBytes({ port: (relay.address() as AddressInfo).port, tls: { ca } }));
+    relay.close();
+    await until(() => recorders.length === 1, 'the peer');
+    raw.write(Buffer.concat([Buffer.from('1703030020', 'hex'), pattern(32)]));
+    await until(() => recorders[0]!.closes === 1, 'onClose');
+    expect(recorders[0]!.receivedBytes).toBe(0);
+    raw.destroy();
+  });
+
   it('reads the PROXY header before the handshake', async () => {
     const { counters } = await open({ proxyProtocol: true });
     const header = Buffer.from('PROXY TCP6 2001:db8::7 ::1 4711 8883\r\n');
@@ -128,7 +206,7 @@ describe('tls', () => {
     await until(() => counters.handshakeFailed === 1, 'the count');
   });
 
-  it.each(['tls', 'uWebSockets.js', 'ws'] as const)(
+  it.each(implementation === 'handle' ? (['tls'] as const) : (['uWebSockets.js', 'ws'] as const))(
     'uses a renewed certificate for new clients, and keeps open connections (%s)',
     async by => {
       const other = makeCertificates();

@@ -1,0 +1,208 @@
+/**
+ * `npm run perf -- tls`: the CPU time of a new TLS connection with a subscription and the memory of an idle one, beside a
+ * bare `node:tls` server, and a storm of clients with passwords beside connected pairs. CPU time is that of the server's
+ * whole process. The servers take turns within each round, and the first round is a warm-up.
+ */
+import { type ChildProcess, fork, spawn } from 'node:child_process';
+import { pbkdf2Sync, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import os from 'node:os';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Command } from 'commander';
+import { type Certificate, makeCertificate } from './fleet/certificate.js';
+import { describeMachine, machineLine } from './machine.js';
+import { median } from './statistics.js';
+import { accepts, freePort, ROOT } from './targets.js';
+import { inParallel, join, type Latencies, PASSWORD } from './tls-clients.js';
+
+interface Options {
+  readonly only: string;
+  readonly rounds: number;
+  readonly connections: number;
+  readonly storm: number;
+  readonly pairs: number;
+  readonly iterations: number;
+  readonly cli: string;
+}
+
+interface Setup extends Options, Certificate {
+  readonly directory: string;
+}
+
+interface Server {
+  readonly name: string;
+  readonly child: ChildProcess;
+  readonly port: number;
+}
+
+const RATIO_MAX = 1.15;
+const P99_MS_MAX = 100;
+const SETTLE_MS = 300;
+const children = new Set<ChildProcess>();
+
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
+const verdict = (isMet: boolean): string => (isMet ? 'met' : 'MISSED');
+
+function cpuUs({ child: { pid } }: Server): number {
+  const nanosecondsOf = (task: string) =>
+    Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0]);
+  return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosecondsOf(task) / 1000, 0);
+}
+
+function residentBytes({ child: { pid } }: Server): number {
+  return 1024 * Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1]);
+}
+
+async function start(name: string, port: number, args: readonly string[]): Promise<Server> {
+  const child = spawn(process.execPath, args, { stdio: ['ignore', 'ignore', 'inherit'] });
+  children.add(child);
+  while (!(await accepts(port))) {
+    if (child.exitCode !== null) throw new Error(`${name} did not start`);
+    await sleep(100);
+  }
+  return { name, child, port };
+}
+
+async function startBroker(setup: Setup, ...more: string[]): Promise<Server> {
+  const port = await freePort();
+  const tls = { enabled: true, host: '127.0.0.1', port, certFile: setup.certFile, keyFile: setup.keyFile };
+  const settings = [
+    ...Object.entries(tls).map(([key, value]) => `listeners.tls.${key}=${value}`),
+    'listeners.tcp.enabled=false',
+    'listeners.ws.enabled=false',
+    'log.level=error',
+    `metrics.port=${await freePort()}`,
+    `node.dataDir=${mkdtempSync(path.join(setup.directory, 'data-'))}`,
+    ...more,
+  ];
+  return start('ShoalMQ', port, [setup.cli, 'start', ...settings.flatMap(entry => ['--set', entry])]);
+}
+
+async function startBare({ certFile, keyFile }: Setup): Promise<Server> {
+  const port = await freePort();
+  const program = path.join(import.meta.dirname, 'fleet', 'node-floor.js');
+  return start('node:tls', port, [program, '0', String(port), certFile, keyFile]);
+}
+
+function stopAll(): void {
+  for (const child of children) child.kill('SIGKILL');
+  children.clear();
+}
+
+/** Connects, subscribes and leaves `count` times. Returns the server's µs for each, and the tickets. */
+async function churn(server: Server, count: number, tickets: readonly (Buffer | undefined)[] = []) {
+  const beforeUs = cpuUs(server);
+  const sessions = await inParallel(count, async index => {
+    const { socket, session } = await join(server.port, `c${index}`, undefined, tickets[index]);
+    if (socket.isSessionReused() !== tickets.length > 0)
+      throw new Error(`${server.name} has not resumed a session`);
+    await new Promise(resolve => socket.end(Buffer.of(0xe0, 0)).once('close', resolve));
+    return session;
+  });
+  await sleep(SETTLE_MS);
+  return { us: (cpuUs(server) - beforeUs) / count, sessions };
+}
+
+async function measureHandshakes(setup: Setup): Promise<void> {
+  const servers = [await startBroker(setup), await startBare(setup)];
+  const figures = servers.map(() => ({ full: [] as number[], resumed: [] as number[] }));
+  for (let round = 0; round <= setup.rounds; round++)
+    for (const [at, server] of servers.entries()) {
+      const full = await churn(server, setup.connections);
+      const resumed = await churn(server, setup.connections, full.sessions);
+      if (round === 0) continue;
+      figures[at]!.full.push(full.us);
+      figures[at]!.resumed.push(resumed.us);
+    }
+  print(`CPU to connect, subscribe and leave (median of ${setup.rounds} rounds of ${setup.connections})`);
+  for (const [at, { full, resumed }] of figures.entries())
+    print(
+      `  ${servers[at]!.name.padEnd(9)} full handshake ${median(full).toFixed(0)} µs, resumed ${median(resumed).toFixed(0)} µs`,
+    );
+  const ratio = median(figures[0]!.full) / median(figures[1]!.full);
+  print(`  ratio of full handshakes ${ratio.toFixed(2)}, goal ${RATIO_MAX}: ${verdict(ratio <= RATIO_MAX)}`);
+}
+
+/** The first connections are not counted, because the heap and the compiled code grow with them. */
+async function measureMemory(setup: Setup): Promise<void> {
+  const count = 2 * setup.connections;
+  print(`Resident memory of an idle connection with a subscription (${count} after the first ${count})`);
+  for (const server of [await startBroker(setup), await startBare(setup)]) {
+    const first = await inParallel(count, index => join(server.port, `a${index}`));
+    const before = residentBytes(server);
+    const second = await inParallel(count, index => join(server.port, `b${index}`));
+    print(`  ${server.name.padEnd(9)} ${((residentBytes(server) - before) / count / 1000).toFixed(1)} kB`);
+    for (const { socket } of [...first, ...second]) socket.destroy();
+  }
+}
+
+/** Each client is a user of its own, so no check of a password is answered from the cache. */
+function writePasswords({ directory, storm, iterations }: Setup): string {
+  const salt = randomBytes(12);
+  const hash = pbkdf2Sync(PASSWORD, salt, iterations, 64, 'sha512').toString('base64');
+  const line = (user: number) => `u${user}:$7$${iterations}$${salt.toString('base64')}$${hash}\n`;
+  const file = path.join(directory, 'passwords');
+  writeFileSync(file, Array.from({ length: storm + 1 }, (_, user) => line(user)).join(''), { mode: 0o600 });
+  return file;
+}
+
+async function measureStorm(setup: Setup): Promise<void> {
+  const server = await startBroker(setup, `auth.passwordFile=${writePasswords(setup)}`);
+  const pairs = fork(path.join(import.meta.dirname, 'tls-clients.js'), [
+    String(server.port),
+    String(setup.pairs),
+  ]);
+  children.add(pairs);
+  const exit = once(pairs, 'exit').then(() => Promise.reject(new Error('the pairs have failed')));
+  const answer = async () => (await Promise.race([once(pairs, 'message'), exit]))[0];
+  await answer();
+  pairs.send('start');
+  const startMs = performance.now();
+  const outcomes = await Promise.allSettled(
+    Array.from({ length: setup.storm }, (_, index) => join(server.port, `s${index}`, `u${index + 1}`)),
+  );
+  const seconds = (performance.now() - startMs) / 1000;
+  pairs.send('end');
+  const { sent, received, p99Ms, maxMs }: Latencies = await answer();
+  const failures = outcomes.flatMap(outcome =>
+    outcome.status === 'rejected' ? [String(outcome.reason)] : [],
+  );
+  print(
+    `Storm of ${setup.storm} clients with passwords (PBKDF2, ${setup.iterations} iterations) beside ${setup.pairs} pairs`,
+  );
+  print(
+    `  ${setup.storm - failures.length} are in at their first attempt, after ${seconds.toFixed(1)} s: ${verdict(failures.length === 0)}`,
+  );
+  for (const reason of new Set(failures))
+    print(`  ${failures.filter(one => one === reason).length} failed: ${reason}`);
+  const isMet = received === sent && p99Ms < P99_MS_MAX;
+  print(
+    `  the pairs got ${received} of ${sent} messages, p99 ${p99Ms.toFixed(1)} ms, at most ${maxMs.toFixed(0)} ms: ${verdict(isMet)}`,
+  );
+  for (const outcome of outcomes) if (outcome.status === 'fulfilled') outcome.value.socket.destroy();
+}
+
+export async function measureTls(args: readonly string[]): Promise<void> {
+  const parts = { handshakes: measureHandshakes, memory: measureMemory, storm: measureStorm };
+  const options = new Command('perf tls')
+    .option('--only <parts>', 'the parts to measure, comma-separated', Object.keys(parts).join())
+    .option('--rounds <n>', 'rounds of handshakes', Number, 3)
+    .option('--connections <n>', 'connections of a round', Number, 2000)
+    .option('--storm <n>', 'clients that arrive at once', Number, 10_000)
+    .option('--pairs <n>', 'connected pairs beside the storm', Number, 1000)
+    .option('--iterations <n>', 'PBKDF2 iterations of a password', Number, 10_000)
+    .option('--cli <file>', 'the broker to measure', path.join(ROOT, 'dist', 'cli.js'))
+    .parse(args, { from: 'user' })
+    .opts<Options>();
+  const directory = mkdtempSync(path.join(os.tmpdir(), 'shoalmq-perf-tls-'));
+  process.once('exit', () => {
+    stopAll();
+    rmSync(directory, { recursive: true, force: true });
+  });
+  const setup = { ...options, ...makeCertificate(directory), directory };
+  print(machineLine(describeMachine()));
+  for (const [name, measure] of Object.entries(parts))
+    if (options.only.split(',').includes(name)) await measure(setup).finally(stopAll);
+}

@@ -56,6 +56,7 @@ function inputOf(
     index: 0,
     mqttPeers: [0],
     matchPeer: MATCH,
+    replicaOf: new Map(),
     storePeers: [APPLY],
     hasWork: true,
     hashSeed: 1,

@@ -31,6 +31,8 @@ export async function deleteTenant(sources: DeletionSources, tenant: string): Pr
   const { records, clients, timers } = sources;
   await deleteAccess(sources, tenant);
   await timers.sleep(SETTLE_MS);
+  // Until now, another node may have accepted one of the tenant's keys, and stored a user or a rule with it.
+  await deleteAccess(sources, tenant);
   for (
     let pass = 1;
     (await endSessions(clients, tenant)) + (await clients.clearRetained({ tenant })) > 0;

@@ -271,8 +271,12 @@ function writeListener(
   };
   if (kind === 'unix' || key !== `listeners.${kind}`) set('kind', kind);
   set('enabled', isOpen);
-  if (kind === 'unix') set('socketFile', address);
-  else {
+  if (kind === 'unix') {
+    set('socketFile', address);
+    // mosquitto leaves the permissions to its umask, which usually lets only its own user connect.
+    set('socketMode', '600');
+    notes.push(`${nameOf(listener)} admits only the broker's own user: ${key}.socketMode can admit others`);
+  } else {
     set('port', port);
     set('host', address ?? '0.0.0.0');
   }

@@ -147,6 +147,10 @@ export class Tenant {
   retainStore = 0;
   /** The tenant's usage and quotas. Null until a client, the API or a stored will has needed them on this shard. */
   account: TenantAccount | null = null;
+  /** The number of lookups in `topics` at the last search for idle tenants, or -1 if the tenant was in use then. */
+  lookupsWhenIdle = -1;
+  /** True once the router has forgotten this object. */
+  isReleased = false;
   readonly topics: TopicTable<Topic>;
   readonly cache: TopicCache;
   /** Ordinary subscriptions of this shard's sessions, by filter. */

@@ -397,9 +397,12 @@ class Node {
     const { admission, control } = this;
     const { origin } = this.time;
     const { list } = control.remote;
-    await thread.start(
+    const started = thread.start(
       this.inputs.of(thread, { admission, origin, hosts: list, places: control.tenantMover.peers }),
     );
+    // The records come first, because a bridge needs no listener and must find its tenant suspended.
+    if (thread.role === 'mqtt') control.sendRecords(thread);
+    await started;
     const { ended } = thread;
     const onEnd = (error: unknown) => this.replaced.has(ended) || this.onEnd(thread, error);
     ended.then(end => onEnd(end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'), onEnd);
@@ -414,7 +417,6 @@ class Node {
   }
 
   private listen(thread: Thread): Promise<void> {
-    this.control.sendRecords(thread);
     this.control.tickets.sendTo(thread);
     thread.send({ kind: 'traces', traces: this.control.traces.hub.threadTraces });
     return this.listeners.listen(thread);

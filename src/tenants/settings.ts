@@ -109,7 +109,7 @@ function isIn(domain: Domain, value: unknown): boolean {
 
 /**
  * Applies changes to settings, in which null removes a setting. Returns a sentence instead if a change is invalid.
- * `skipsUnknown` ignores the keys that only a later release knows.
+ * `skipsUnknown` ignores the keys and values that only a later release knows.
  */
 export function changeSettings(base: Settings, changes: unknown, skipsUnknown = false): Settings | string {
   if (!isRecord(changes)) return 'the settings must be an object';
@@ -129,7 +129,8 @@ export function changeSettings(base: Settings, changes: unknown, skipsUnknown = 
       }
       if (value === null) delete values[key];
       else if (isIn(domains[key]!, value)) values[key] = value;
-      else if (value !== undefined) return `${section}.${key} must be ${describeDomain(domains[key]!)}`;
+      else if (value !== undefined && !skipsUnknown)
+        return `${section}.${key} must be ${describeDomain(domains[key]!)}`;
     }
   }
   return result as unknown as Settings;

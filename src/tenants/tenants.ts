@@ -88,6 +88,9 @@ export interface UsageReport {
   readonly isFirst: boolean;
 }
 
+/** A thread reports the totals of the tenants that it has forgotten under this name, which no tenant has. */
+export const OTHER_TENANTS = '';
+
 export const NO_FIGURES: Figures = [];
 
 /** Returns `one + factor × other`. */

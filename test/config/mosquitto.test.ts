@@ -144,6 +144,7 @@ describe('a mosquitto.conf', () => {
       [],
     ]);
     const config = loadConfig({ set: [], env: {}, values: settings });
+    expect(listenersOf(config).at(-1)).toMatchObject({ socketMode: '600' });
     expect(
       listenersOf(config)
         .map(listener => authOf(config, listener))

@@ -6,6 +6,7 @@ import tls from 'node:tls';
 import { chromium } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { bridgeSettings } from '../bridge/settings.js';
+import { ApiClient } from '../e2e/api-client.js';
 import { Broker, freePort, runCli } from '../e2e/broker.js';
 import { attempt, connackCode, connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
@@ -155,6 +156,27 @@ describe('a bridge', () => {
     await reader.publish('plant7/site/own', 'down', { qos: 1 });
     await ann.receive({ payload: 'down' });
     expect(stdout + near.log()).not.toContain('hunter2');
+  });
+
+  it('passes nothing while its tenant is suspended, also after a restart, and loses nothing', async () => {
+    const cloud = await start({});
+    const near = await start({ up: { url: `mqtt://127.0.0.1:${cloud.ports.tcp}`, topics } });
+    const suspend = (suspended: boolean) =>
+      new ApiClient(near).send('PUT /api/v1/tenants/default', { suspended });
+    await expectConnected(near, 1);
+    await suspend(true);
+    await expectConnected(near, 0);
+    await (await connect(cloud)).publish('plant7/site/down', 'waited', { qos: 1, retain: true });
+    await near.restart();
+    await eventually(async () => {
+      const [bridge] = await bridgesOf(near);
+      expect(bridge.problem).toContain('the tenant is suspended');
+    });
+    expect(await bridgesOf(near)).toMatchObject([{ connects: 0, in: { forwarded: 0 } }]);
+    await suspend(false);
+    const reader = await eventually(() => connect(near));
+    await reader.subscribe('site/down', { qos: 1 });
+    await reader.receive({ payload: 'waited' });
   });
 
   it('has a queue with limits of its own', async () => {

@@ -1,7 +1,8 @@
 /** A node with several stores (`threads.apply`) spreads one tenant's sessions over them, and takes them back. */
-import { existsSync, renameSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
 import { threadBreaker } from '../e2e/breakage.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { LARGE_QUEUES } from '../e2e/cluster-host.js';
@@ -58,6 +59,25 @@ it(
     await expectFilled(broker);
   },
 );
+
+it('a deleted tenant leaves no session in any store', TIMEOUT, async () => {
+  const broker = new Broker({ set: { 'threads.apply': 2, 'admin.port': 0 } });
+  broker.prepare = dataDir => {
+    mkdirSync(dataDir, { recursive: true });
+    writeRules(dataDir);
+  };
+  brokers.push(broker);
+  await broker.start();
+  await fill(broker);
+  const held = () => Promise.all([heldBy(broker, 0), heldBy(broker, 1)]);
+  await eventually(async () => expect(Math.min(...(await held()))).toBeGreaterThan(0));
+  const api = new ApiClient(broker);
+  await eventually(async () =>
+    expect((await api.send('DELETE /api/v1/tenants/default')).body).toEqual({ deleted: true }),
+  );
+  await eventually(async () => expect(await held()).toEqual([0, 0]));
+  expect((await api.send('GET /api/v1/retained')).body.items).toEqual([]);
+});
 
 /** Lets the balancers spread a few dozen sessions. */
 function writeRules(dataDir: string): void {

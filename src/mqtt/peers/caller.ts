@@ -161,6 +161,11 @@ export class Caller {
     }
   }
 
+  /** The calls that await a reply. */
+  get pending(): Call[] {
+    return this.waiting.all().map(({ call }) => call);
+  }
+
   /** Fails all calls to a dead peer. Their `onLost` may send again at once, and reaches the peer's replacement. */
   peerLost(peer: number): void {
     this.incarnations.set(peer, this.incarnationOf(peer) + 1);

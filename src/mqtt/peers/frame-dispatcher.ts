@@ -87,8 +87,9 @@ export class FrameDispatcher {
 
   private onInvalidate(peer: number, callId: number, reader: ByteReader): void {
     const { tenant: name, filters } = readInvalidation(reader);
+    const tenant = this.router.findTenant(name);
     if (filters.length === 0) this.router.invalidateAll();
-    else for (const filter of filters) this.router.invalidate(this.router.tenant(name), filter);
+    else if (tenant !== undefined) for (const filter of filters) this.router.invalidate(tenant, filter);
     if (callId === 0) return;
     this.caller.beginReply(callId, STATUS.OK);
     this.caller.send(peer);

@@ -159,7 +159,7 @@ export class Ingress {
   private tenantOf(link: IncomingLink, bytes: Buffer): Tenant {
     const { tenantStart, tenantEnd } = this.view;
     const last = link.tenant;
-    if (last !== null && last.nameBytes.length === tenantEnd - tenantStart) {
+    if (last !== null && !last.isReleased && last.nameBytes.length === tenantEnd - tenantStart) {
       const { nameBytes } = last;
       let at = 0;
       while (at < nameBytes.length && nameBytes[at] === bytes[tenantStart + at]) at++;

@@ -1,5 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { WILLS } from '../../base/metrics.js';
+import { STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPublishTenant } from '../../contract/shard.js';
 import type { Flusher } from '../peers/flusher.js';
@@ -72,6 +73,9 @@ export function publishStoredWill(
   reader: ByteReader,
 ): void {
   const tenant = router.tenant(readPublishTenant(reader));
+  // A retained will could outlive the deletion that has ended its session.
+  if (tenants.isDeleting(tenant.name))
+    return router.caller.reply(peer, router.caller.incarnationOf(peer), callId, STATUS.OK);
   tenants.accountOf(tenant.name); // The will is subject to the quotas of stored data.
   const publication = Publication.of(readMessage(reader, new Message()));
   if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);

@@ -73,6 +73,8 @@ export class Router {
   /** The memory that the cached topics of all tenants take. */
   private readonly cacheCost = { bytes: 0 };
   private readonly tenants = new Map<string, Tenant>();
+  /** The cache hits and misses of the tenants that were released. */
+  private readonly released = { hits: 0, misses: 0 };
   private readonly message = new Message();
   private readonly found: Subscription[] = [];
   private readonly stale: Topic[] = [];
@@ -120,6 +122,19 @@ export class Router {
     return tenant;
   }
 
+  findTenant(name: string): Tenant | undefined {
+    return this.tenants.get(name);
+  }
+
+  /** Frees the state of a tenant that has no session on this shard (tenants/idle-tenants.ts). */
+  release(tenant: Tenant): void {
+    tenant.isReleased = true;
+    for (const topic of tenant.topics.clear()) this.forget(topic);
+    this.released.hits += tenant.topics.hits;
+    this.released.misses += tenant.topics.misses;
+    this.tenants.delete(tenant.name);
+  }
+
   /** Returns the store thread that serves a tenant's sessions to this shard. */
   storeOf(name: string): number {
     const store = this.retainStoreOf(name);
@@ -163,8 +178,7 @@ export class Router {
   /** Updates the metrics of the topic cache. */
   readGauges(): void {
     const { values } = this.counters;
-    let hits = 0;
-    let misses = 0;
+    let { hits, misses } = this.released;
     let entries = 0;
     for (const { topics } of this.tenants.values()) {
       hits += topics.hits;
@@ -180,6 +194,8 @@ export class Router {
   topicOf(tenant: Tenant, bytes: Buffer, start: number, end: number): Topic {
     const found = tenant.topics.find(bytes, start, end);
     if (found !== undefined) return found;
+    // No invalidation reaches a released tenant, so its cache must stay empty.
+    if (tenant.isReleased) return this.topicOf(this.tenant(tenant.name), bytes, start, end);
     const topic = new Topic(tenant, bytes.toString('utf8', start, end));
     const evicted = tenant.topics.insert(bytes, start, end, topic);
     if (evicted !== undefined) this.forget(evicted);

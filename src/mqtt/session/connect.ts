@@ -22,6 +22,7 @@ import {
 import { type ClientName, shownUserName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
 import { quotaReached } from '../tenants/account.js';
+import type { Policy } from '../tenants/policy.js';
 import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
 import { refusalKind } from './refusal-kind.js';
@@ -97,7 +98,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
       return this.refuse(shard.redirectReason, 'this node takes no new clients now');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
-    const refusal = checkConnect(packet, connection.policy);
+    const refusal = this.refusalBy(connection.policy);
     if (refusal !== null && !shard.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
     const tenant = connection.remote.bridge?.tenant;
@@ -106,7 +107,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   }
 
   onAuthenticated(accepted: Accepted): void {
-    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && this.connection.remote.bridge === undefined)
+    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && !this.isBridge)
       return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
     const identity = {
@@ -131,18 +132,27 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     const account = tenants.accountOf(identity.tenant);
     const { policy } = account;
     connection.setPolicy(policy);
-    const refusal = checkConnect(this.packet!, policy);
+    const refusal = this.refusalBy(policy);
     if (policy.refusal !== undefined) this.refuse(REASON.notAuthorized, policy.refusal);
     else if (account.isUnsettled)
       this.refuse(REASON.serverUnavailable, "the tenant's settings are unavailable");
     else if (refusal !== null) this.refuse(refusal[0], refusal[1]);
-    else if (!this.isRedirected(identity) && !account.takeConnect())
+    else if (!this.isBridge && !this.isRedirected(identity) && !account.takeConnect())
       this.refuse(REASON.quotaExceeded, quotaReached('connectsPerSecond'));
     return !this.isOver;
   }
 
+  /** True for the local session of a bridge. The operator has configured it, so the rules for admitting clients spare it. */
+  private get isBridge(): boolean {
+    return this.connection.remote.bridge !== undefined;
+  }
+
+  private refusalBy(policy: Policy): ReturnType<typeof checkConnect> {
+    return this.isBridge ? null : checkConnect(this.packet!, policy);
+  }
+
   private isRedirected(identity: Identity): boolean {
-    const redirection = this.connection.shard.tenants.redirectionOf(identity);
+    const redirection = this.connection.shard.tenants.redirectionOf(this.connection, identity);
     if (redirection === undefined) return false;
     this.otherServer = redirection.serverReference;
     this.refuse(redirectionCode(redirection), REDIRECTED);

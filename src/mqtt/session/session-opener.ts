@@ -147,8 +147,13 @@ export class SessionOpener {
 
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
   private get expirySeconds(): number {
-    const { sessionExpirySecondsMax } = this.connection.policy.limits;
-    return clampExpiry(this.packet.sessionExpirySeconds, sessionExpirySecondsMax);
+    const { policy, remote, shard } = this.connection;
+    // A bridge's session is its queue, which a tenant's short expiry would discard during a restart.
+    const floor = remote.bridge === undefined ? 0 : shard.limits.sessionExpirySecondsMax;
+    return clampExpiry(
+      this.packet.sessionExpirySeconds,
+      Math.max(floor, policy.limits.sessionExpirySecondsMax),
+    );
   }
 
   private attachInbox(): void {
@@ -215,8 +220,8 @@ export class SessionOpener {
     if (attachment !== 0)
       session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
     // Only the store knows whether the session is new, so one above the quota is created and ended again.
-    const isNew = attachment !== 0 && !present;
-    if (isNew && !connection.account!.admitStored(AMOUNT.PERSISTENT_SESSIONS)) {
+    const needsRoom = attachment !== 0 && !present && connection.remote.bridge === undefined;
+    if (needsRoom && !this.handshake.isOver && !connection.account!.admitStored(AMOUNT.PERSISTENT_SESSIONS)) {
       this.handshake.refuse(REASON.quotaExceeded, quotaReached('persistentSessions'));
       return this.undoAttach(store, attachment, false, 0);
     }

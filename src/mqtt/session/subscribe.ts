@@ -291,7 +291,7 @@ function refusal(
 
 /** Returns whether the tenant's quota of subscriptions allows a filter. The store counts those of stored sessions. */
 function isWithinQuota({ subscriptions, inboxConsumer, connection }: Session, text: string): boolean {
-  if (subscriptions.get(text) !== undefined) return true;
+  if (subscriptions.get(text) !== undefined || connection.remote.bridge !== undefined) return true;
   const account = connection.account!;
   return inboxConsumer === null
     ? account.admits(AMOUNT.SUBSCRIPTIONS)

@@ -7,6 +7,7 @@ import {
   FIGURE,
   FIGURES_LENGTH,
   type Figures,
+  holdsAnything,
   NO_FIGURES,
   RATE,
   RATES,
@@ -42,12 +43,14 @@ export class TenantAccount {
   rates: readonly (SharedRate | null)[] = NO_RATES;
   /** The clients that wait to be read, and those that wait to be written to, longest first. */
   waiting: { readonly readers: Set<Throttle>; readonly writers: Set<Throttle> } | null = null;
+  /** The sum of the figures of all other threads, stores and nodes. */
+  others = NO_FIGURES;
+  /** The figures of this shard's last report. */
+  reported = NO_FIGURES;
   private readonly owner: AccountOwner;
   private readonly own: number[] = new Array(FIGURES_LENGTH).fill(0);
   /** The usage of each rate in the present period. */
   private readonly used = RATES.map(() => 0);
-  private others = NO_FIGURES;
-  private reported = NO_FIGURES;
   /** True if other threads should learn of a change before the period ends. */
   private isUrgent = false;
   private recent: Map<number, RecentAdmissions> | null = null;
@@ -222,6 +225,11 @@ export class TenantAccount {
     const isUnused = (_: unknown, rate: number) =>
       own[FIGURE.PER_SECOND + rate]! + own[FIGURE.ACTIVE + rate]! === 0;
     return this.waiting === null && RATES.every(isUnused);
+  }
+
+  /** True if the tenant has a connection or stored data anywhere in the cluster. */
+  get holdsAnything(): boolean {
+    return holdsAnything(this.own) || holdsAnything(this.others);
   }
 
   /** Forgets the totals, because the tenant was deleted. */

@@ -3,12 +3,22 @@ import type { Hooks, Identity, Redirection } from '../../plugin/plugin.js';
 import { prefixOf, type RecordChange, readRecord } from '../../records/records.js';
 import { TENANT, type TenantRecord } from '../../records/tenants.js';
 import { changeSettings, NO_SETTINGS, type Settings } from '../../tenants/settings.js';
-import { AMOUNT, type Figures, RATE, type UsageReport, type UsageRow } from '../../tenants/tenants.js';
+import {
+  AMOUNT,
+  addFigures,
+  type Figures,
+  NO_FIGURES,
+  OTHER_TENANTS,
+  RATE,
+  type UsageReport,
+  type UsageRow,
+} from '../../tenants/tenants.js';
 import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { type AccountOwner, TenantAccount } from './account.js';
+import { findIdleTenants, IDLE_SEARCH_MS } from './idle-tenants.js';
 import { type Policy, policyOver, revokesAgreement } from './policy.js';
 import { Throttle } from './throttle.js';
 
@@ -54,6 +64,9 @@ export class ShardTenants implements AccountOwner {
   /** True during a round of sweeps in which the balancer is asked about every client. */
   private isRebalancing = false;
   private periodStartMs: number;
+  private idleSearchAtMs: number;
+  /** The totals of the accounts that were released. They keep the sums over all tenants from falling. */
+  private releasedTotals = NO_FIGURES;
   private hasReported = false;
 
   constructor(shard: Shard, { hooks = {}, report }: TenantOptions = {}) {
@@ -68,7 +81,7 @@ export class ShardTenants implements AccountOwner {
     this.nodePolicy = nodePolicyOf(shard);
     this.settingsVersion = hooks.tenants?.version;
     this.balancerVersion = hooks.balancer?.version;
-    this.periodStartMs = shard.monotonicMs();
+    this.periodStartMs = this.idleSearchAtMs = shard.monotonicMs();
   }
 
   nowMs(): number {
@@ -97,6 +110,10 @@ export class ShardTenants implements AccountOwner {
   /** Returns a tenant's policy. No account is made for a name that has neither a record nor clients. */
   policyOf(name: string): Policy {
     return this.accounts.has(name) || this.records.has(name) ? this.accountOf(name).policy : this.nodePolicy;
+  }
+
+  isDeleting(name: string): boolean {
+    return this.records.get(name)?.state === 'deleting';
   }
 
   /** Applies the changes of records of any kind. */
@@ -154,15 +171,16 @@ export class ShardTenants implements AccountOwner {
     return undefined;
   }
 
-  redirectionOf(identity: Identity): Redirection | undefined {
-    return this.hooks.balancer?.redirect(identity);
+  /** The local session of a bridge is never redirected, because it cannot follow. */
+  redirectionOf({ remote }: Connection, identity: Identity): Redirection | undefined {
+    return remote.bridge === undefined ? this.hooks.balancer?.redirect(identity) : undefined;
   }
 
   // -- Connections -------------------------------------------------------------------------------------------
 
-  /** Counts a connection for its tenant, unless the tenant has as many as its quota allows. */
+  /** Counts a connection for its tenant, unless the tenant has as many as its quota allows. A bridge always gets in. */
   admit(connection: Connection, account: TenantAccount): boolean {
-    if (!account.admits(AMOUNT.CONNECTIONS)) return false;
+    if (connection.remote.bridge === undefined && !account.admits(AMOUNT.CONNECTIONS)) return false;
     account.add(AMOUNT.CONNECTIONS, 1);
     connection.account = account;
     connection.throttle = Throttle.of(connection, account);
@@ -183,7 +201,8 @@ export class ShardTenants implements AccountOwner {
     const account = connection.account!;
     meter(connection, account);
     if (connection.policy !== account.policy) this.renew(session, account);
-    const redirection = this.isRebalancing && connection.peer !== null && this.redirectionOf(identity);
+    const redirection =
+      this.isRebalancing && connection.peer !== null && this.redirectionOf(connection, identity);
     if (redirection)
       connection.redirect(redirectionCode(redirection), REDIRECTED, redirection.serverReference);
     return connection.peer === null;
@@ -227,6 +246,7 @@ export class ShardTenants implements AccountOwner {
   /** Serves the clients that wait for a rate, and reports changes. `endsRound` is true when all connections were swept. */
   tick(nowMs: number, endsRound: boolean): void {
     const rows: UsageRow[] = [];
+    if (nowMs - this.idleSearchAtMs >= IDLE_SEARCH_MS) this.releaseIdle(nowMs, rows);
     for (const account of this.active) {
       account.serveWaiting();
       if (endsRound) account.endPeriod(Math.max(1, nowMs - this.periodStartMs));
@@ -237,6 +257,28 @@ export class ShardTenants implements AccountOwner {
     if (rows.length > 0 || !this.hasReported) this.report?.({ rows, isFirst: !this.hasReported });
     this.hasReported = true;
     if (endsRound) this.beginRound(nowMs);
+  }
+
+  /** Frees the tenants that have neither a record nor any usage, and adds the resulting changes to `rows`. */
+  private releaseIdle(nowMs: number, rows: UsageRow[]): void {
+    const { router } = this.shard;
+    this.idleSearchAtMs = nowMs;
+    const idle = findIdleTenants(
+      router,
+      ({ name, account }) =>
+        account !== null && (this.records.has(name) || this.active.has(account) || account.holdsAnything),
+    );
+    for (const tenant of idle) {
+      const { name, account } = tenant;
+      router.release(tenant);
+      if (account === null) continue;
+      tenant.account = null;
+      this.accounts.delete(name);
+      this.setOthers([[name, account.others]]);
+      this.releasedTotals = addFigures(this.releasedTotals, account.reported);
+      rows.push([name, NO_FIGURES]);
+    }
+    if (rows.length > 0) rows.push([OTHER_TENANTS, this.releasedTotals]);
   }
 
   private beginRound(nowMs: number): void {

@@ -1,7 +1,15 @@
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import type { UsageExchange } from '../../tenants/exchange.js';
-import { AMOUNT, addFigures, FIGURE, type Figures, NO_FIGURES, RATE } from '../../tenants/tenants.js';
+import {
+  AMOUNT,
+  addFigures,
+  FIGURE,
+  type Figures,
+  NO_FIGURES,
+  OTHER_TENANTS,
+  RATE,
+} from '../../tenants/tenants.js';
 import { collected } from './cluster.js';
 import type { CollectedMetric } from './prometheus.js';
 
@@ -26,9 +34,6 @@ const COUNTERS = [
   ['sent_bytes_total', FIGURE.TOTAL + RATE.BYTES_OUT, 'Bytes to clients'],
   ['quota_refusals_total', FIGURE.REFUSALS, 'Connections, subscriptions and messages that a quota refused'],
 ] as const;
-
-/** The label of the sum of all tenants that have no series of their own. No tenant has this name. */
-const OTHERS = '';
 
 /** Returns this node's part of the usage of each tenant. Only `tenantsMax` tenants get series of their own. */
 export function tenantMetrics(
@@ -70,7 +75,7 @@ function chooseTenants(
     tenant,
     rank: (stored.has(prefixOf(TENANT) + tenant) ? 2 : 0) + (before.has(tenant) ? 1 : 0),
     connections: figures[AMOUNT.CONNECTIONS] ?? 0,
-  }));
+  })).filter(({ tenant }) => tenant !== OTHER_TENANTS);
   ranked.sort((one, other) => other.rank - one.rank || other.connections - one.connections);
   return new Set(ranked.slice(0, countMax).map(({ tenant }) => tenant));
 }
@@ -79,6 +84,6 @@ function rowsOf(usage: ReadonlyMap<string, Figures>, shown: ReadonlySet<string>)
   const rows = new Map<string, Figures>();
   for (const [tenant, figures] of usage)
     if (shown.has(tenant)) rows.set(tenant, figures);
-    else rows.set(OTHERS, addFigures(rows.get(OTHERS) ?? NO_FIGURES, figures));
+    else rows.set(OTHER_TENANTS, addFigures(rows.get(OTHER_TENANTS) ?? NO_FIGURES, figures));
   return rows;
 }

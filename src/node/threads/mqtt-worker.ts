@@ -95,7 +95,7 @@ export type MqttControl =
   | { readonly kind: 'places'; readonly places: StorePeers }
   /** The store thread that serves the sessions of the default group. It comes before `listen`. */
   | { readonly kind: 'gateway'; readonly peer: number }
-  /** Stored records, such as bans, have changed. A new thread gets all of them before it listens. */
+  /** Stored records, such as bans, have changed. A new thread gets all of them first. */
   | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
   /** The usage of tenants by all other threads and nodes has changed. */
   | { readonly kind: 'usage-elsewhere'; readonly rows: readonly UsageRow[] }

@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
 import { acceptAll } from '../../../src/plugin/plugin.js';
-import { usageOf } from '../../../src/tenants/tenants.js';
+import { FIGURE, OTHER_TENANTS, RATE, usageOf } from '../../../src/tenants/tenants.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 
@@ -253,11 +253,104 @@ describe('settings', () => {
   it('disconnect and refuse the clients of a suspended tenant, and keep its sessions', () => {
     start();
     const client = broker.connect({ clientId: 'lamp', ...STORED });
-    configure({ state: 'suspended' });
+    // A later release may store a value that this one does not know.
+    configure({ state: 'suspended', limits: { queueDropPolicy: 'largest' } });
     client.take('disconnect', { reasonCode: 0x98, properties: { reasonString: 'the tenant is suspended' } });
     expect(connackOf().reasonCode).toBe(0x87);
     configure({});
     expect(broker.connect({ clientId: 'lamp', ...STORED }).connack.sessionPresent).toBe(true);
+  });
+});
+
+describe('the state of a tenant', () => {
+  const names = () =>
+    broker.shards.map(({ router }) => Array.from(router.allTenants, ({ name }) => name).sort());
+  const rest = () => broker.advance(25_000);
+
+  it('is freed when the tenant has no record, client or data, and begins anew with its next client', () => {
+    start({ quotas: { connectionsMax: 5 } }, { shards: 2 });
+    broker.connect().cut();
+    broker.connect({ username: 'absent', ...STORED }).cut();
+    broker.connect({ username: 'quiet' });
+    const talk = () => {
+      const [reader, writer] = [0, 1].map(shard => broker.connect({ username: 'guest', shard }));
+      reader.subscribe('t');
+      writer.sendPublish('t', 'hello');
+      broker.pump();
+      reader.take('publish', { topic: 't' });
+      for (const client of [reader, writer]) client.cut();
+    };
+    talk();
+    expect(names()[1]).toEqual(['guest']);
+    rest();
+    expect(names()).toEqual([['absent', 'acme', 'quiet'], []]);
+    expect(broker.usage.tenants).not.toContain('guest');
+    expect(broker.usage.ofCluster(OTHER_TENANTS)[FIGURE.TOTAL + RATE.CONNECTS]).toBe(2);
+    talk();
+    for (const { tenants } of broker.shards) tenants.apply([['$records/tenant/acme', undefined]]);
+    rest();
+    expect(names()).toEqual([['absent', 'quiet'], []]);
+  });
+
+  it('stays while a message waits for the store', () => {
+    start();
+    const client = broker.connect();
+    broker.hold(broker.storePeer);
+    client.sendPublish('t', 'kept', { qos: 1, retain: true });
+    broker.pump();
+    client.cut();
+    rest();
+    expect(names()).toEqual([['acme']]);
+    broker.release(broker.storePeer);
+  });
+
+  it('gets no retained will while it is deleted', () => {
+    start();
+    const will = {
+      topic: 'w',
+      payload: Buffer.from('x'),
+      retain: true,
+      properties: { willDelayInterval: 3 },
+    };
+    broker.connect({ will, ...STORED }).cut();
+    configure({ state: 'deleting' });
+    broker.advance(5_000);
+    expect(usage()).toMatchObject({ persistentSessions: 1, retainedMessages: 0 });
+  });
+});
+
+describe('the local session of a bridge', () => {
+  function openBridge() {
+    const client = broker.socket();
+    Object.assign(client.peer, { bridge: { ...broker.limits, tenant: 'acme' } });
+    client.sendConnect({ clientId: '$bridge/cloud', ...STORED });
+    broker.pump();
+    return Object.assign(client, { connack: client.take('connack') });
+  }
+
+  it('is spared by the rules for admitting clients, but not by a suspension', () => {
+    const quotas = {
+      connectionsMax: 1,
+      connectsPerSecondMax: 1,
+      persistentSessionsMax: 1,
+      subscriptionsMax: 1,
+    };
+    const limits = { sessionExpirySecondsMax: 1 };
+    const redirect = ({ clientId }) => (clientId === 'old' ? undefined : { serverReference: 'other' });
+    const settings = { quotas, limits, features: { mqtt5: false } };
+    start(settings, { tenantHooks: { balancer: { redirect } } });
+    broker.connect({ version: 4, clientId: 'old', clean: false }).subscribe('t');
+    const bridge = openBridge();
+    expect(bridge.connack.reasonCode).toBe(0);
+    bridge.sendSubscribe('site/#');
+    broker.pump();
+    expect(bridge.take('suback').granted[0]).toBeLessThan(0x80);
+    configure({ ...settings, state: 'suspended' });
+    bridge.take('disconnect', { reasonCode: 0x98 });
+    expect(openBridge().connack.reasonCode).toBe(0x87);
+    broker.advance(5_000);
+    configure(settings);
+    expect(openBridge().connack.sessionPresent).toBe(true);
   });
 });
 

@@ -1,0 +1,25 @@
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { AckCall } from '../publish/store-calls.js';
+import type { Router } from '../routing/router.js';
+import type { Tenant } from '../tenant.js';
+
+/** Call `findIdleTenants` at this interval. An unused tenant is found after one to two intervals. */
+export const IDLE_SEARCH_MS = 10_000;
+
+/**
+ * Returns the tenants whose state a shard can free, because it has not used them since the last call. A login may name
+ * any tenant, so that state would otherwise grow without bound.
+ */
+export function findIdleTenants(router: Router, isNeeded: (tenant: Tenant) => boolean): Set<Tenant> {
+  const idle = new Set<Tenant>();
+  for (const tenant of router.allTenants) {
+    const isUsed = tenant.name === DEFAULT_TENANT || tenant.routes.size > 0 || isNeeded(tenant);
+    const lookups = isUsed ? -1 : tenant.topics.hits + tenant.topics.misses;
+    if (!isUsed && lookups === tenant.lookupsWhenIdle) idle.add(tenant);
+    tenant.lookupsWhenIdle = lookups;
+  }
+  // A message that waits for a store must learn of a move of its tenant.
+  if (idle.size > 0)
+    for (const call of router.caller.pending) if (call instanceof AckCall) idle.delete(call.tenant);
+  return idle;
+}

@@ -46,6 +46,19 @@ describe('a gateway without a replica', () => {
     expect(payloads(cluster.gateway).sort()).toEqual(['1:m1', '1:m1', '2:m2', '2:m2']);
   });
 
+  it('asks again for an outcome that a later one has overtaken, and replies in order', () => {
+    const cluster = new GatewayCluster();
+    cluster.connect('ann', 't');
+    intercept(cluster, GATEWAY_MESSAGE.OUTCOME);
+    const first = cluster.publish('t', 'm1');
+    cluster.settle();
+    heal(cluster);
+    const second = cluster.publish('t', 'm2');
+    cluster.pass(300);
+    const replies = cluster.gateway.take(OP.REPLY).map(({ callId, body }) => [callId, body[0]]);
+    expect(replies).toEqual([first, second].map(callId => [callId, STATUS.OK]));
+  });
+
   it('asks the halves of a range for the outcomes of its entries, and proposes only the others again', () => {
     const cluster = new GatewayCluster();
     cluster.connect('ann', 't');

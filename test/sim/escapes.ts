@@ -87,6 +87,9 @@ const GATEWAY_TESTED: Readonly<Record<string, Escape>> = {
   'lost-output-confirmed': { test: 'test/inbox/service/lost-outcomes.test.ts' },
   ...Object.fromEntries(
     [
+      'listeners-not-told',
+      'ended-lane-repeated',
+      'lane-last-alone',
       'output-not-kept',
       'epoch-before-duplicate',
       'heir-too-early',

@@ -33,7 +33,6 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a proposal queue does not answer the callers of an entry whose outcome has overtaken an earlier one',
     scenario: 'range-crashes',
-    caught: { scenario: 'range-chaos', seed: 204, hosts: 4, forMs: 300_000 },
     edits: [
       edit(
         'src/kv/propose/proposal-queue',

@@ -146,7 +146,6 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'listeners-not-told',
     about: 'connections of a node that was cut off are not told that their sessions were detached',
     scenario: 'session-parts',
-    caught: { scenario: 'session-parts', seed: 210, hosts: 3, forMs: 60_000 },
     edits: [edit('src/inbox/service/service', 'this.dispatcher.notifyLost(owner);', '')],
   },
   {
@@ -172,7 +171,6 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'ended-lane-repeated',
     about: 'commands that a range had applied before it was split are proposed to its halves again',
     scenario: 'session-ambushes',
-    caught: { scenario: 'session-ambushes', seed: 81 },
     edits: [edit('src/kv/propose/proposal-queue', 'this.inFlight[0]?.isRefused ?? true', 'true')],
   },
   {

@@ -113,9 +113,7 @@ const RULES: readonly Omit<Mutation, 'scenario'>[] = [
   {
     name: 'line-overtaken',
     about: 'a message goes to its ranges while an earlier one waits for its number or member',
-    edits: [
-      edit(ROUTER, "body.will !== 0 && body.publisher === '' ? `${body.will}` : name", '`${request.callId}`'),
-    ],
+    edits: [edit(ROUTER, ': name);', ': name + request.callId);')],
   },
   {
     name: 'one-entry-overtakes',

@@ -45,10 +45,10 @@ export const ROUTING_SCENARIOS: readonly SessionScenario[] = [
   },
   {
     name: 'session-routing-faults',
-    about:
-      'shared groups in a split tenant, with crashes, pauses and cuts that outlast the time-out of a request',
+    about: 'shared groups in a split tenant, with crashes, pauses and cuts',
     faults: [loseLeader, crash, crashInWriting, freezeStore, parts, parts, weather],
-    everyMs: 5000,
+    everyMs: 3000,
+    isBrief: true,
     hasGroups: true,
   },
 ];

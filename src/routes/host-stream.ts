@@ -129,8 +129,8 @@ export class HostStream {
     return arrival;
   }
 
-  /** Removes the leading arrivals for which all caches are clean, and returns their highest numbers. */
-  takeClean(): { readonly seq: number; readonly part: number } {
+  /** Removes the leading arrivals for which all caches are clean, and returns their highest numbers, if any. */
+  takeClean(): { readonly seq: number; readonly part: number } | undefined {
     let [seq, part, count] = [0, 0, 0];
     for (const arrival of this.arrivals) {
       if (!arrival.isClean) break;
@@ -138,7 +138,8 @@ export class HostStream {
       part = Math.max(part, arrival.part);
       count++;
     }
-    if (count > 0) this.arrivals.splice(0, count);
+    if (count === 0) return undefined;
+    this.arrivals.splice(0, count);
     return { seq, part };
   }
 }

@@ -424,7 +424,7 @@ export class Interest {
     return () => {
       arrival.isClean = true;
       const clean = stream.takeClean();
-      if (clean.seq === 0 && clean.part === 0) return;
+      if (clean === undefined) return;
       beginInterest(this.frame, OP.INTEREST_SEEN).u53(clean.seq).u32(clean.part);
       this.send(stream);
     };

@@ -239,7 +239,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'deposed-completes',
     about: 'a leader completes its range set without a linearizable read',
     scenario: 'interest-range-starts',
-    caught: { scenario: 'interest-range-starts', seed: 2, forMs: 12_000 },
+    caught: { scenario: 'interest-range-starts', seed: 4, forMs: 12_000 },
     edits: [
       edit(
         'src/inbox/service/range-announcer',
@@ -295,7 +295,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'ranges-while-holding',
     about: 'a starting node asks for range sets before all hosts wait for it',
     scenario: 'interest-range-starts',
-    caught: { scenario: 'interest-range-starts', seed: 2, forMs: 12_000 },
+    caught: { scenario: 'interest-range-starts', seed: 3, forMs: 12_000 },
     edits: [
       edit('src/routes/interest', 'if (this.open) this.askForRanges(stream);', 'this.askForRanges(stream);'),
     ],

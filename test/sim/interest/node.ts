@@ -1,4 +1,5 @@
 import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/contract/hosts.js';
+import { RANGE_SETS_FRAME_VERSION } from '../../../src/contract/range-sets.js';
 import type { SeededRandom } from '../random.js';
 import { type MatchEndpoint, SimMatch, STORE_PEER } from './match-thread.js';
 import { SimMqtt } from './mqtt-thread.js';
@@ -177,7 +178,8 @@ export class SimNode {
       mqttPorts: [1],
       storePort: 0,
       modules: MODULE.MQTT,
-      frameVersion: FRAME_VERSION,
+      // Nodes without stores pass for those of an older release, which are not asked for range sets.
+      frameVersion: this.store === undefined ? RANGE_SETS_FRAME_VERSION - 1 : FRAME_VERSION,
     }));
     return { kind: 'hosts', self: { id: this.id, name: this.label }, newest: this.numbers.size, hosts };
   }

@@ -1,6 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { OP } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
+import { WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
@@ -110,18 +111,18 @@ describe('a message for stored sessions', () => {
     const broker = open();
     const publisher = broker.connect();
     publisher.publish('t', 'x', { qos: 1 });
-    expect(topicOf(broker, 't').isStored).toBe(false);
+    expect(topicOf(broker, 't').spans).toBeNull();
     broker.kill(broker.storePeer);
     broker.routesService.peerLost(broker.storePeer);
     broker.pump();
     publisher.sendPublish('t', 'y', { qos: 1 });
     broker.pump();
-    expect(topicOf(broker, 't').isStored).toBe(true);
+    expect(topicOf(broker, 't').spans).toBe(WHOLE_TENANT);
     publisher.expectNothing();
     broker.replace(broker.storePeer);
     publisher.take('disconnect', { reasonCode: 0x89 });
     broker.connect().publish('t', 'z', { qos: 1 });
-    expect(topicOf(broker, 't').isStored).toBe(false);
+    expect(topicOf(broker, 't').spans).toBeNull();
   });
 });
 
@@ -153,7 +154,7 @@ describe('among nodes, a message for stored sessions', () => {
 
   it('is inserted by the node that it was published at, and by no other', () => {
     const { a, b, publisher, topic, carry } = pair(WANTS.LIVE | WANTS.QUEUED);
-    topic.isStored = true;
+    topic.spans = WHOLE_TENANT;
     sleepers(b, 2, 't');
     const live = b.connect();
     live.subscribe('t', { qos: 2 });

@@ -2,6 +2,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { OP } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { FLUSH_VERSION } from '../../../src/contract/remote.js';
+import { WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
@@ -25,7 +26,7 @@ function open(isStored = false) {
   a.connect().publish('t', 'for the route');
   const { router } = a.shards[0];
   const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('t'), 0, 1);
-  Object.assign(topic, { hosts: [new HostTarget(B, WANTS.LIVE)], isStored });
+  Object.assign(topic, { hosts: [new HostTarget(B, WANTS.LIVE)], spans: isStored ? WHOLE_TENANT : null });
   return { ...pair, subscriber };
 }
 

@@ -100,8 +100,8 @@ const SCENES = {
     };
   },
   churn: () => ({
-    title: 'Connect and leave: 16 clients at a time, as fast as the broker answers',
-    load: words('connect', '--window', 16),
+    title: 'Connect and leave: 64 clients at a time, as fast as the broker answers',
+    load: words('connect', '--window', 64),
     figures: [cpu('CPU per connection'), latency('time until CONNACK', 'p99')],
   }),
 } as const satisfies Record<string, Scene>;

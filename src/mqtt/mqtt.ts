@@ -156,4 +156,13 @@ export interface ShardOptions {
   readonly takeConnect: () => boolean;
   /** Schedules `flushTurn` for the end of the turn. It may be called many times per turn. */
   readonly schedule: () => void;
+  /** Without it, every turn ends through `schedule`. */
+  readonly reads?: ReadScope;
+}
+
+/** Encloses the handling of one read, and then either calls `flushTurn` at once or schedules it. */
+export interface ReadScope {
+  begin(): void;
+  /** `beganMs` is the monotonic time at which the read's bytes were handed over. */
+  end(beganMs: number): void;
 }

@@ -17,7 +17,7 @@ import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
 import type { Accept, Gatherer, OnRejected } from './connection/transport.js';
 import type { ShardMonitor } from './monitor/shard-monitor.js';
-import type { Features, Limits, ShardOptions } from './mqtt.js';
+import type { Features, Limits, ReadScope, ShardOptions } from './mqtt.js';
 import { DisconnectLog } from './operator/disconnect-log.js';
 import { SessionIndex } from './operator/session-index.js';
 import { Caller, type Wire } from './peers/caller.js';
@@ -62,6 +62,7 @@ export class Shard {
   monitor: ShardMonitor | null = null;
   readonly takeConnect: () => boolean;
   readonly stored: StoredClients | undefined;
+  readonly reads: ReadScope | undefined;
   readonly caller: Caller;
   readonly outbox: Outbox;
   readonly sender: Sender;
@@ -90,7 +91,9 @@ export class Shard {
   private finished: InboxConsumer[] = [];
   private gatherers: Gatherer[] = [];
   private isTurnEnding = false;
-  private ticks = 0;
+  /** The monotonic time at which the wall clock was last read. */
+  private wallReadMs = Number.NEGATIVE_INFINITY;
+  private hasReadClocks = false;
   private draining = false;
 
   constructor(options: ShardOptions) {
@@ -115,6 +118,7 @@ export class Shard {
     this.takeConnect = options.takeConnect;
     this.stored = options.stored;
     this.schedule = options.schedule;
+    this.reads = options.reads;
     this.caller = new Caller(this.wire, env.random.u32());
     this.outbox = new Outbox(this.schedule);
     this.sender = new Sender(this.outbox, counters);
@@ -213,25 +217,41 @@ export class Shard {
     return this.sender.nowMs;
   }
 
+  /** Returns the monotonic time, and updates `wallMs` if a millisecond has passed. */
+  readClocks(): number {
+    const nowMs = this.env.clock.monotonicMs();
+    this.hasReadClocks = true;
+    if (nowMs - this.wallReadMs >= 1) {
+      this.wallReadMs = nowMs;
+      this.sender.nowMs = this.env.clock.wallMs();
+    }
+    return nowMs;
+  }
+
   /** Reads the clocks before bytes, frames or a tick are handled. Returns the monotonic time in milliseconds. */
   beginTurn(): number {
-    this.sender.nowMs = this.env.clock.wallMs();
     if (this.egress !== null) this.egress.hitFullLink = false;
-    return this.router.cacheLease.check(this.env.clock.monotonicMs());
+    return this.router.cacheLease.check(this.readClocks());
   }
 
   /** Checks the time-outs of a tenth of the connections, and updates the gauges once per round. */
   tick(): void {
+    // The monotonic clock stands still while the machine is suspended.
+    this.wallReadMs = Number.NEGATIVE_INFINITY;
     const nowMs = this.beginTurn();
     for (const access of this.listeners) access.refresh();
-    const part = this.ticks++ % TICKS_PER_ROUND;
-    this.connections.sweep(part, nowMs);
+    const part = this.connections.finishPart(nowMs);
     this.tenants.tick(nowMs, part === TICKS_PER_ROUND - 1);
     if (part === 0) this.readGauges();
     this.egress?.tick();
     this.flusher.tick();
     this.paused.tick();
     this.endTurn();
+  }
+
+  /** Does a little of the next tick's checks. The thread calls it after a turn's output is written. */
+  sweepAhead(): void {
+    if (this.connections.hasUnswept) this.connections.sweepSome(this.monotonicMs());
   }
 
   private readGauges(): void {
@@ -255,7 +275,6 @@ export class Shard {
   }
 
   flushTurn(): void {
-    this.sender.nowMs = this.env.clock.wallMs();
     const { gatherers } = this;
     if (gatherers.length > 0) {
       this.gatherers = [];
@@ -270,6 +289,7 @@ export class Shard {
     }
     this.caller.endUnreached();
     this.outbox.flush();
+    this.hasReadClocks = false;
   }
 
   /** Registers a consumer whose finished messages are reported to the inbox at the end of this turn. */
@@ -313,6 +333,7 @@ export class Shard {
 
   /** Handles a frame from another thread or node. The bytes are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
+    if (!this.hasReadClocks) this.readClocks();
     this.frames.onFrame(peer, bytes, start, end);
   }
 

@@ -9,22 +9,36 @@ import type { Peer } from './transport.js';
 
 /** Each connection is checked once in this many ticks. */
 export const TICKS_PER_ROUND = 10;
+/** The number of connections that are checked after one turn. It takes about as long as one message. */
+const SWEEP_SLICE = 32;
 
-/** The open connections of one shard, with the operations that visit all of them. */
+/**
+ * The open connections of one shard, with the operations that visit all of them.
+ *
+ * The connections are divided into parts, and each tick finishes the checks of one part. Checking a connection misses
+ * the CPU's caches, so a whole part of a large fleet takes a millisecond and would decide the tail latency. A thread
+ * with traffic therefore checks the part ahead of its tick, in slices between turns.
+ */
 export class ConnectionTable {
   private readonly shard: Shard;
-  /** All connections, in no order. `Connection.index` is the position in this list. */
-  private readonly list: Connection[] = [];
+  /** A connection's part is its id modulo `TICKS_PER_ROUND`, and `Connection.index` is its position there. */
+  private readonly parts = Array.from({ length: TICKS_PER_ROUND }, (): Connection[] => []);
   /** The same connections by id, oldest first. */
   private readonly byId = new Map<number, Connection>();
   private lastId = 0;
+  /** The part that the next tick finishes. Its first `unswept` connections are unchecked; -1 stands for all. */
+  private part = 0;
+  private unswept = -1;
+  private checksBans = false;
+  private pendingInPart = 0;
+  private readonly pendingByPart = new Float64Array(TICKS_PER_ROUND);
 
   constructor(shard: Shard) {
     this.shard = shard;
   }
 
   get size(): number {
-    return this.list.length;
+    return this.byId.size;
   }
 
   get(id: number): Connection | undefined {
@@ -39,56 +53,86 @@ export class ConnectionTable {
   /** Creates the connection for an accepted socket. */
   add(peer: Peer, access: ListenerAccess): Connection {
     const connection = new Connection(this.shard, peer, this.nextId(), access);
-    connection.index = this.list.push(connection) - 1;
+    connection.index = this.parts[connection.id % TICKS_PER_ROUND]!.push(connection) - 1;
     this.byId.set(connection.id, connection);
     this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;
     return connection;
   }
 
   remove(connection: Connection): void {
-    const last = this.list.pop()!;
+    const list = this.parts[connection.id % TICKS_PER_ROUND]!;
+    const last = list.pop()!;
     if (last !== connection) {
-      this.list[connection.index] = last;
+      list[connection.index] = last;
       last.index = connection.index;
     }
     this.byId.delete(connection.id);
     this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.remote.transport]]! -= 1;
   }
 
-  /** Checks the time-outs and permissions of the connections whose id modulo `TICKS_PER_ROUND` is `part`. */
-  sweep(part: number, nowMs: number): void {
-    const { list } = this;
-    const { limits, bans, tenants } = this.shard;
-    const checksBans = bans.takeSweep();
+  /** True if so many connections of the current part are unchecked that the next tick would be a noticeable pause. */
+  get hasUnswept(): boolean {
+    return (this.unswept < 0 ? this.parts[this.part]!.length : this.unswept) > SWEEP_SLICE;
+  }
+
+  /** Checks a few connections of the current part ahead of its tick. */
+  sweepSome(nowMs: number): void {
+    this.sweep(SWEEP_SLICE, nowMs);
+  }
+
+  /** Checks the rest of the current part, and goes on to the next. Returns the number of the finished part. */
+  finishPart(nowMs: number): number {
+    const { part } = this;
+    this.sweep(this.parts[part]!.length, nowMs);
+    this.pendingByPart[part] = this.pendingInPart;
+    this.part = (part + 1) % TICKS_PER_ROUND;
+    this.unswept = -1;
+    return part;
+  }
+
+  private sweep(countMax: number, nowMs: number): void {
+    const list = this.parts[this.part]!;
+    if (this.unswept < 0) {
+      this.unswept = list.length;
+      this.pendingInPart = 0;
+      this.checksBans = this.shard.bans.takeSweep();
+    }
+    const from = Math.min(this.unswept, list.length);
+    this.unswept = Math.max(0, from - countMax);
     // The loop runs backwards, because closing a connection moves the last one into its position.
-    for (let i = list.length - 1; i >= 0; i--) {
+    for (let i = from - 1; i >= this.unswept; i--) {
       const connection = list[i];
-      if (connection === undefined || connection.id % TICKS_PER_ROUND !== part) continue;
-      if (checksBans && bans.closeIfBanned(connection)) continue;
-      const silentMs = nowMs - connection.lastReceivedMs;
-      const { session } = connection;
-      if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) continue;
-      const { versions } = connection.access;
-      if (session !== null && session.authVersions !== versions) recheck(session, versions);
-      if (session === null) {
-        if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
-      } else if (connection.isPaused) {
-        connection.lastReceivedMs = nowMs; // Silence means nothing while reading is paused.
-      } else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax) {
-        connection.fail(
-          REASON.keepAliveTimeout,
-          'MQTT-3.1.2-22',
-          'no packet arrived within one and a half times the keep-alive',
-        );
-      }
+      if (connection === undefined) continue;
+      this.check(connection, nowMs);
+      if (connection.blocked && connection.peer !== null) this.pendingInPart += connection.peer.pendingBytes;
     }
   }
 
-  /** Returns the bytes of output that the kernel has not taken yet, summed over all connections. */
+  /** Checks a connection's time-outs and permissions. */
+  private check(connection: Connection, nowMs: number): void {
+    const { limits, bans, tenants } = this.shard;
+    if (this.checksBans && bans.closeIfBanned(connection)) return;
+    const silentMs = nowMs - connection.lastReceivedMs;
+    const { session } = connection;
+    if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) return;
+    const { versions } = connection.access;
+    if (session !== null && session.authVersions !== versions) recheck(session, versions);
+    if (session === null) {
+      if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
+    } else if (connection.isPaused) {
+      connection.lastReceivedMs = nowMs; // Silence means nothing while reading is paused.
+    } else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax) {
+      connection.fail(
+        REASON.keepAliveTimeout,
+        'MQTT-3.1.2-22',
+        'no packet arrived within one and a half times the keep-alive',
+      );
+    }
+  }
+
+  /** Returns the bytes of output that the kernel had not taken, summed over the connections at their last checks. */
   pendingBytes(): number {
-    let pending = 0;
-    for (const { blocked, peer } of this.list) if (blocked && peer !== null) pending += peer.pendingBytes;
-    return pending;
+    return this.pendingByPart.reduce((sum, bytes) => sum + bytes);
   }
 
   /**
@@ -106,14 +150,14 @@ export class ConnectionTable {
 
   /** Returns the connections of one listener. */
   of(access: ListenerAccess): Connection[] {
-    return this.list.filter(connection => connection.access === access);
+    return [...this.byId.values()].filter(connection => connection.access === access);
   }
 
   closeAll(): void {
-    for (const connection of [...this.list]) connection.close();
+    for (const connection of [...this.byId.values()]) connection.close();
   }
 
   haltAll(): void {
-    for (const connection of this.list) connection.halt();
+    for (const connection of this.byId.values()) connection.halt();
   }
 }

@@ -97,7 +97,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   ending: DisconnectReason = UNEXPLAINED;
   session: Session | null = null;
   connect: Connect | null = null;
-  /** The connection's position in the list of the `ConnectionTable`. */
+  /** The connection's position in its part of the `ConnectionTable`. */
   index = -1;
   /** The monotonic time of the last input or, before CONNACK, of the socket's acceptance. */
   lastReceivedMs: number;
@@ -148,8 +148,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     return this.shard.outbox.received;
   }
 
-  onData(bytes: Buffer, start: number, end: number): void {
+  onData(bytes: Buffer, start: number, end: number, mayEndTurn = false): void {
     if (this.peer === null) return;
+    const reads = mayEndTurn ? this.shard.reads : undefined;
+    reads?.begin();
     const nowMs = this.shard.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.
     if (this.session !== null) this.lastReceivedMs = nowMs;
@@ -157,6 +159,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.decoder.receive(bytes, this, start, end);
     if (this.decoder.holds) this.memory.keep();
     this.afterInput();
+    reads?.end(nowMs);
   }
 
   onGathering(gatherer: Gatherer): void {
@@ -380,6 +383,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   onDrain(): void {
     this.blocked = false;
+    this.shard.readClocks();
     this.onWritable();
   }
 

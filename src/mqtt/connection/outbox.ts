@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
-import { JoinArena } from './join-arena.js';
+import { JoinArena, SMALL_BYTES_MAX } from './join-arena.js';
 import { ReceiveMemory } from './receive-memory.js';
 import type { Peer } from './transport.js';
 
@@ -53,9 +53,11 @@ export interface Writer {
 }
 
 export class Outbox {
-  private root = new Extent(null, NO_BYTES, 0, 0);
-  private dirty: Writer[] = [];
-  private spare: Writer[] = [];
+  private readonly root = new Extent(null, NO_BYTES, 0, 0);
+  /** The first `dirtyCount` entries have output. Setting an array's length would cost a call into the engine. */
+  private dirty: (Writer | null)[] = [];
+  private dirtyCount = 0;
+  private spare: (Writer | null)[] = [];
   private readonly schedule: () => void;
   private readonly arena = new JoinArena();
   /** Holds this turn's input, which most of the output refers to. */
@@ -74,8 +76,8 @@ export class Outbox {
     let tail = writer.tail;
     if (tail === null) {
       tail = this.root;
-      if (this.dirty.length === 0) this.schedule();
-      this.dirty.push(writer);
+      if (this.dirtyCount === 0) this.schedule();
+      this.dirty[this.dirtyCount++] = writer;
     }
     if (tail.nextBuffer === buffer && tail.nextStart === start && tail.next!.end === end) {
       writer.tail = tail.next;
@@ -109,11 +111,18 @@ export class Outbox {
 
   /** Ends the turn with one write per connection that has output. */
   flush(): void {
-    const { dirty } = this;
+    if (this.dirtyCount > 0) this.writeAll();
+    this.received.endTurn();
+  }
+
+  private writeAll(): void {
+    const { dirty, dirtyCount, root } = this;
     this.dirty = this.spare;
-    this.root = new Extent(null, NO_BYTES, 0, 0);
-    for (let i = 0; i < dirty.length; i++) {
+    this.dirtyCount = 0;
+    root.nextBuffer = root.next = null;
+    for (let i = 0; i < dirtyCount; i++) {
       const writer = dirty[i]!;
+      dirty[i] = null;
       const tail = writer.tail!;
       writer.tail = null;
       if (tail.previous === null || writer.peer === null) continue;
@@ -122,8 +131,6 @@ export class Outbox {
       this.write(writer, writer.peer, tail.joined);
     }
     this.arena.endTurn();
-    this.received.endTurn();
-    dirty.length = 0;
     this.spare = dirty;
   }
 
@@ -140,7 +147,8 @@ export class Outbox {
 }
 
 function join(tail: Extent, arena: JoinArena | null): Buffer {
-  if (tail.previous!.previous === null) return tail.buffer.subarray(tail.start, tail.end);
+  const isOneExtent = tail.previous!.previous === null;
+  if (isOneExtent && arena?.hasSmall(tail.total) !== true) return tail.buffer.subarray(tail.start, tail.end);
   const joined = arena === null ? Buffer.allocUnsafeSlow(tail.total) : arena.take(tail.total);
   for (let extent = tail; extent.previous !== null; extent = extent.previous) {
     const at = extent.previous.total;
@@ -150,7 +158,7 @@ function join(tail: Extent, arena: JoinArena | null): Buffer {
       break;
     }
     const { buffer, start, end } = extent;
-    if (end - start < 48) for (let i = start, o = at; i < end; i++, o++) joined[o] = buffer[i]!;
+    if (end - start <= SMALL_BYTES_MAX) for (let i = start, o = at; i < end; i++, o++) joined[o] = buffer[i]!;
     else buffer.copy(joined, at, start, end);
   }
   return joined;

@@ -5,8 +5,6 @@ import { viewOf, WordCopy } from '../../base/word-copy.js';
 const SLAB_BYTES = 256 * 1024;
 /** The most spare slabs. Together with the slab in use they take 2 MiB per thread. */
 const SPARE_MAX = 7;
-/** Up to this many bytes, a loop is faster than the engine's copy. */
-const LOOP_BYTES_MAX = 32;
 
 /** The most full slabs that wait for their loans to end. Further ones are left to the garbage collector. */
 const LENT_MAX = 16;
@@ -61,11 +59,7 @@ export class ReceiveMemory {
    * for this turn.
    */
   take(source: Uint8Array, length: number): number {
-    const used = this.reserve(length);
-    const { bytes } = this;
-    if (length <= LOOP_BYTES_MAX) for (let i = 0; i < length; i++) bytes[used + i] = source[i]!;
-    else bytes.set(length === source.length ? source : source.subarray(0, length), used);
-    return used;
+    return this.takePart(source, 0, length);
   }
 
   /** Like `take`, but copies the range [start, end) of `source`. */

@@ -91,8 +91,12 @@ export interface Gatherer {
 export interface PeerHandler {
   /** The memory into which the transport copies input if it cannot give its own buffer away. */
   readonly memory: ReceiveMemory;
-  /** Receives the non-empty range [start, end) of `bytes`, in the order sent. The bytes now belong to the handler. */
-  onData(bytes: Buffer, start: number, end: number): void;
+  /**
+   * Receives the non-empty range [start, end) of `bytes`, in the order sent. The bytes now belong to the handler.
+   * `mayEndTurn` says that the event loop has called the transport for these bytes, so that no other work of the shard
+   * is in progress, and that the transport has no further use for the handler's memory.
+   */
+  onData(bytes: Buffer, start: number, end: number, mayEndTurn?: boolean): void;
   /** Announces gathered input. The handler must call `gatherer.deliverGathered` once before the turn ends. */
   onGathering(gatherer: Gatherer): void;
   /** Called once each time `pendingBytes` falls to 0 after a `write` had returned more. */

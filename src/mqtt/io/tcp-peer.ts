@@ -237,7 +237,7 @@ export class HandlePeer implements Peer {
     const handler = this.handler!;
     const { memory } = handler;
     const start = memory.take(readBuffer, length);
-    handler.onData(memory.bytes, start, start + length);
+    handler.onData(memory.bytes, start, start + length, true);
   }
 
   #rejectsHttp(bytes: Buffer, length: number): boolean {

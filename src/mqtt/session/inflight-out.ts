@@ -7,17 +7,18 @@ import { assert } from '../../base/assert.js';
 export const AWAITING = { NOTHING: 0, PUBACK: 1, PUBREC: 2, PUBCOMP: 3, STORED_PUBREC: 4 } as const;
 
 const SLOTS_MIN = 8;
-/** All instances share these arrays until their first message. They are never written. */
-const NO_IDS = new Uint16Array(SLOTS_MIN);
-const NO_STATES = new Uint8Array(SLOTS_MIN);
+const STATE_BITS = 3;
+const STATE_MASK = (1 << STATE_BITS) - 1;
+/** All instances share this table until their first message. It is never written. */
+const NO_SLOTS = new Int32Array(SLOTS_MIN);
 
 /**
  * The packet ids in flight to one client. The table is small and grows only when ids collide, because an idle session
  * must cost almost no memory. Ids are assigned in order, so the slot `id % size` is nearly always free.
  */
 export class InflightOut {
-  private ids = NO_IDS;
-  private states = NO_STATES;
+  /** A slot holds an id above its state, or 0 if it is free. */
+  private slots = NO_SLOTS;
   count = 0;
 
   /** Takes `id`; false when it is in use already. */
@@ -26,19 +27,16 @@ export class InflightOut {
       id > 0 && id <= 65_535 && state !== AWAITING.NOTHING,
       'the packet id is valid and awaits an acknowledgement',
     );
-    if (this.ids === NO_IDS) {
-      this.ids = new Uint16Array(SLOTS_MIN);
-      this.states = new Uint8Array(SLOTS_MIN);
-    }
+    if (this.slots === NO_SLOTS) this.slots = new Int32Array(SLOTS_MIN);
     for (;;) {
-      const slot = id & (this.ids.length - 1);
-      if (this.states[slot] === AWAITING.NOTHING) {
-        this.ids[slot] = id;
-        this.states[slot] = state;
+      const { slots } = this;
+      const at = id & (slots.length - 1);
+      if (slots[at] === 0) {
+        slots[at] = (id << STATE_BITS) | state;
         this.count++;
         return true;
       }
-      if (this.ids[slot] === id) return false;
+      if (slots[at]! >> STATE_BITS === id) return false;
       this.grow();
     }
   }
@@ -51,47 +49,41 @@ export class InflightOut {
     assert(this.count < 65_535, 'a packet id is free');
     for (let id = last; ; ) {
       id = (id % 65_535) + 1;
-      const isSparse = this.count * 2 < this.ids.length;
-      if (isSparse && this.states[id & (this.ids.length - 1)] !== AWAITING.NOTHING) continue;
+      const isSparse = this.count * 2 < this.slots.length;
+      if (isSparse && this.slots[id & (this.slots.length - 1)] !== 0) continue;
       if (this.take(id, state)) return id;
     }
   }
 
   /** Returns the acknowledgement that `id` awaits, or NOTHING if it is not in flight. */
   stateOf(id: number): number {
-    const slot = id & (this.ids.length - 1);
-    return this.ids[slot] === id ? this.states[slot]! : AWAITING.NOTHING;
+    const slot = this.slots[id & (this.slots.length - 1)]!;
+    return slot >> STATE_BITS === id ? slot & STATE_MASK : AWAITING.NOTHING;
   }
 
   /** Returns up to `countMax` of the ids in flight, ascending. */
   someIds(countMax: number): number[] {
-    const ids = this.ids.filter((_, slot) => this.states[slot] !== AWAITING.NOTHING);
-    return Array.from(ids.sort().subarray(0, countMax));
+    const taken = this.slots.filter(slot => slot !== 0).sort();
+    return Array.from(taken.subarray(0, countMax), slot => slot >> STATE_BITS);
   }
 
   /** Moves an id in flight to its next state. */
   advance(id: number, state: number): void {
     assert(this.stateOf(id) !== AWAITING.NOTHING, 'only an id in flight advances');
-    this.states[id & (this.ids.length - 1)] = state;
+    this.slots[id & (this.slots.length - 1)] = (id << STATE_BITS) | state;
   }
 
   release(id: number): void {
     assert(this.stateOf(id) !== AWAITING.NOTHING, 'only an id in flight is released');
-    this.states[id & (this.ids.length - 1)] = AWAITING.NOTHING;
+    this.slots[id & (this.slots.length - 1)] = 0;
     this.count--;
   }
 
   /** Doubles the table. Growth ends at 65,536 slots, where every id has a slot of its own. */
   private grow(): void {
-    const { ids, states } = this;
-    this.ids = new Uint16Array(ids.length * 2);
-    this.states = new Uint8Array(ids.length * 2);
-    const mask = this.ids.length - 1;
-    for (let i = 0; i < ids.length; i++) {
-      if (states[i] === AWAITING.NOTHING) continue;
-      const slot = ids[i]! & mask;
-      this.ids[slot] = ids[i]!;
-      this.states[slot] = states[i]!;
-    }
+    const { slots } = this;
+    this.slots = new Int32Array(slots.length * 2);
+    const mask = this.slots.length - 1;
+    for (const slot of slots) if (slot !== 0) this.slots[(slot >> STATE_BITS) & mask] = slot;
   }
 }

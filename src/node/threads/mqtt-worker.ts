@@ -254,16 +254,12 @@ class MqttWorker {
       tenants: { hooks: auth.tenantHooks, report: usage => this.post({ kind: 'usage', ...usage }) },
       takeConnect: this.admission.takeConnect,
       schedule: () => this.loop.schedule(),
+      reads: { begin: () => this.loop.beginRead(), end: this.endRead },
     });
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.monitor = this.openMonitor();
     this.mesh.onDrained = () => this.shard.onDrained();
-    this.loop = new TurnLoop(this.mesh, () => {
-      this.ownClients?.turn();
-      this.monitor.events?.flush();
-      this.shard.flushTurn();
-      this.links?.deliverer.flush();
-    });
+    this.loop = new TurnLoop(this.mesh, this.flushTurn);
     this.timer = setInterval(this.tick, TICK_MS);
     this.vitals = startVitals(this.counters);
     this.port.on('message', this.onControl);
@@ -319,6 +315,20 @@ class MqttWorker {
   private post(report: MqttReport): void {
     this.port.postMessage(report);
   }
+
+  private readonly endRead = (beganMs: number): void => {
+    // The directory's answers belong to this turn. Delivered during its flush, they would schedule an empty one.
+    this.ownClients?.turn();
+    this.loop.endRead(beganMs);
+  };
+
+  private readonly flushTurn = (): void => {
+    this.ownClients?.turn();
+    this.monitor.events?.flush();
+    this.shard.flushTurn();
+    this.links?.deliverer.flush();
+    this.shard.sweepAhead();
+  };
 
   private readonly tick = (): void => {
     this.shard.tick();

@@ -1,16 +1,25 @@
+import { performance } from 'node:perf_hooks';
 import type { Mesh } from '../mesh.js';
+
+/** A read that begins this long after the last turn has woken the thread. The reads of one wake-up follow sooner. */
+const SLEPT_MS_MIN = 0.015;
 
 /**
  * The turns of one thread: whatever brings work (a socket's bytes, a peer's bell) calls `schedule`, and when the
  * event loop has handed out all that was ready, the turn ends once: frames from peers are handled, `flushTurn`
  * writes what connections gathered, the rings are published. A turn that brought nothing from any peer lets the
  * thread sleep; otherwise the next follows at once, after a look at the sockets.
+ *
+ * A read that wakes the thread is nearly always alone, so its turn ends within the read's own callback. That saves a
+ * second call from the event loop into JavaScript. If more reads were ready, they share the next turn as usual.
  */
 export class TurnLoop {
   private readonly mesh: Mesh;
   private readonly flushTurn: () => void;
   private immediate: NodeJS.Immediate | undefined;
   private closed = false;
+  private isReading = false;
+  private endedMs = 0;
 
   constructor(mesh: Mesh, flushTurn: () => void) {
     this.mesh = mesh;
@@ -21,10 +30,27 @@ export class TurnLoop {
 
   /** Has the turn end after the events at hand; as often as one likes. */
   readonly schedule = (): void => {
-    if (this.immediate !== undefined || this.closed) return;
+    if (this.immediate !== undefined || this.isReading || this.closed) return;
     this.mesh.wake();
     this.immediate = setImmediate(this.endTurn);
   };
+
+  /** Begins a read for which the event loop has called. `endRead` must follow in the same callback. */
+  beginRead(): void {
+    this.isReading = true;
+  }
+
+  /** Ends or schedules the turn of a read that began at `beganMs`, by `performance.now`. */
+  endRead(beganMs: number): void {
+    this.isReading = false;
+    if (this.immediate !== undefined || this.closed) return;
+    if (beganMs - this.endedMs < SLEPT_MS_MIN) return this.schedule();
+    // The mesh still sleeps, so a peer that has sent frames rings the bell, and no poll is needed.
+    this.flushTurn();
+    this.mesh.flush();
+    if (this.mesh.congested) this.schedule();
+    this.endedMs = performance.now();
+  }
 
   /** Stops turning; does not close the mesh. */
   close(): void {
@@ -39,5 +65,6 @@ export class TurnLoop {
     this.flushTurn();
     this.mesh.flush();
     if (frames > 0 || this.mesh.more || !this.mesh.sleep()) this.schedule();
+    this.endedMs = performance.now();
   };
 }

@@ -72,15 +72,16 @@ describe('outbox', () => {
     expect(sinks[49]!.text).toBe('onetwo');
   });
 
-  it('sends extents that touch each other as the very bytes that they are', () => {
+  it('sends long extents that touch each other as the very bytes that they are', () => {
+    const slab = Buffer.from('abcdefghi'.repeat(20));
     const outbox = new Outbox(() => {});
     const sink = new Sink();
     sink.copies = false;
     outbox.append(sink, slab, 0, 3);
     outbox.append(sink, slab, 3, 5);
-    outbox.append(sink, slab, 5, 9);
+    outbox.append(sink, slab, 5, slab.length);
     outbox.flush();
-    expect(sink.text).toBe('abcdefghi');
+    expect(sink.text).toBe(slab.toString());
     expect(sink.written[0]!.buffer).toBe(slab.buffer);
     expect(sink.written[0]!.byteOffset).toBe(slab.byteOffset);
   });
@@ -119,6 +120,19 @@ describe('outbox', () => {
     outbox.flush();
     expect(sink.written).toEqual([]);
     expect(sink.tail).toBe(null);
+  });
+
+  it('writes small output from the same buffer in each turn, until a write keeps it', () => {
+    const outbox = new Outbox(() => {});
+    const sink = new Sink();
+    sink.copies = false;
+    for (const [at, pending] of [0, 1, 0].entries()) {
+      sink.pending = pending;
+      outbox.append(sink, slab, at, at + 4);
+      outbox.flush();
+    }
+    expect(sink.written[1]).toBe(sink.written[0]);
+    expect(sink.written.slice(1).map(String)).toEqual(['bcde', 'cdef']);
   });
 
   it('calls onBlocked for an incomplete write, and onWritable if a sender waits', () => {

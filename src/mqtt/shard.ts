@@ -1,3 +1,4 @@
+import { ByteWriter } from '../base/bytes.js';
 import type { Env, Log } from '../base/env.js';
 import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
@@ -38,6 +39,9 @@ import { InboxConsumers } from './session/inbox-consumers.js';
 import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
+
+/** `ByteWriter.text` writes the length in this many bytes. */
+const TEXT_LENGTH_BYTES = 4;
 
 /**
  * The state of one mqtt thread: its connections, its sessions, and the objects that they share. The thread drives it by
@@ -88,6 +92,7 @@ export class Shard {
   /** `egress` and `ingress` carry messages to and from other nodes. Both are null outside a cluster. */
   private readonly egress: Egress | null = null;
   private readonly ingress: Ingress | null = null;
+  private readonly idWriter = new ByteWriter(256);
   private finished: InboxConsumer[] = [];
   private gatherers: Gatherer[] = [];
   private isTurnEnding = false;
@@ -199,8 +204,8 @@ export class Shard {
   }
 
   sourceKeyOf(clientId: string): number {
-    const bytes = Buffer.from(clientId, 'utf8');
-    return hashBytes(this.keys, bytes, 0, bytes.length) >>> 0;
+    const { bytes, length } = this.idWriter.reset().text(clientId);
+    return hashBytes(this.keys, bytes, TEXT_LENGTH_BYTES, length) >>> 0;
   }
 
   // -- time --------------------------------------------------------------------------------------------------

@@ -52,6 +52,11 @@ const BATCH_BYTES_MAX = 262_144;
 const QUEUED_MAX = 65_536;
 /** Background work, such as re-registration, pauses while a link has this many messages queued. */
 const QUEUED_HIGH_WATER = 4_096;
+/**
+ * For this long after a batch with a claim, releases wait for the next claim instead of taking a batch of their own. A
+ * late release only makes the client's next claim on another host ask this one.
+ */
+const RELEASE_WAIT_MS = 20;
 const RETRY_MS = 50;
 const RETRY_MS_MAX = 1_000;
 /** Claims stop waiting for a host whose batch has been unanswered for this long. */
@@ -78,6 +83,9 @@ export class OutboundLink {
   answeredSequence = 0;
   probeSequence = 1;
   retryAtMs = 0;
+  /** Releases alone are not sent before this time. */
+  releasesWaitUntilMs = 0;
+  hasOnlyReleases = true;
   failures = 0;
 
   constructor(host: number, version: number, epoch: number) {
@@ -181,6 +189,7 @@ export class HostLinks {
     if (link.queued.length >= QUEUED_MAX) this.restart(link);
     else {
       link.queued.push(message);
+      link.hasOnlyReleases &&= message.kind === MESSAGE.RELEASE;
       this.busy.add(link);
     }
   }
@@ -228,9 +237,14 @@ export class HostLinks {
         return;
       }
       const { queued } = link;
+      const mayWait = link.hasOnlyReleases && link.answeredSequence >= link.probeSequence;
+      if (mayWait && this.nowMs < link.releasesWaitUntilMs) return;
       const count = countFitting(queued);
+      if (count === queued.length) link.hasOnlyReleases = true;
       link.inFlight = count === queued.length ? queued : queued.slice(0, count);
       link.queued = count === queued.length ? [] : queued.slice(count);
+      if (link.inFlight.some(({ kind }) => kind === MESSAGE.CLAIM))
+        link.releasesWaitUntilMs = this.nowMs + RELEASE_WAIT_MS;
       link.sequence++;
       link.firstSentMs = this.nowMs;
     }

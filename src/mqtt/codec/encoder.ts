@@ -97,6 +97,23 @@ export function encodeConnack(
       { protocolVersion: 4 },
     ));
   }
+  if (lastConnack?.bytesMax !== bytesMax || !haveSameFields(lastConnack.fields, connack))
+    lastConnack = { fields: connack, bytesMax, bytes: encodeConnack5(connack, sessionPresent, bytesMax) };
+  return lastConnack.bytes;
+}
+
+/** Most MQTT 5 clients get the same CONNACK as the one before, which is costly to encode. */
+let lastConnack:
+  | { readonly fields: Connack; readonly bytesMax: number; readonly bytes: Buffer | null }
+  | undefined;
+
+function haveSameFields(one: Connack, other: Connack): boolean {
+  for (const name in one) if (one[name as keyof Connack] !== other[name as keyof Connack]) return false;
+  for (const name in other) if (!(name in one)) return false;
+  return true;
+}
+
+function encodeConnack5(connack: Connack, sessionPresent: boolean, bytesMax: number): Buffer | null {
   const properties = {
     sessionExpiryInterval: connack.sessionExpirySeconds,
     receiveMaximum: connack.receiveMax,

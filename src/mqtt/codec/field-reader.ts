@@ -1,4 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
+import { readUtf8 } from '../../base/short-text.js';
 import { isValidMqttUtf8 } from '../../base/utf8.js';
 import { REASON, type Violation } from './packet.js';
 
@@ -87,7 +88,7 @@ export class FieldReader {
       this.malformed(clause, 'a string is not UTF-8, or contains U+0000');
       return '';
     }
-    return this.buffer.toString('utf8', at, at + length);
+    return readUtf8(this.buffer, at, at + length);
   }
 
   /** Binary Data, as a copy: what control packets say outlives the received chunk. */

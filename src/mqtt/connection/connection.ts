@@ -99,8 +99,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   connect: Connect | null = null;
   /** The connection's position in its part of the `ConnectionTable`. */
   index = -1;
-  /** The monotonic time of the last input or, before CONNACK, of the socket's acceptance. */
-  lastReceivedMs: number;
+  /**
+   * The monotonic time of the last input or, before CONNACK, of the socket's acceptance. A field that begins as
+   * a number is updated in place. Otherwise each read would allocate a number that survives the next collection.
+   */
+  lastReceivedMs = 0;
   /** The keep-alive time-out, or 0 if there is none. */
   silenceMsMax = 0;
   /** True while the socket has unwritten output. `onDrain` follows. */

@@ -15,12 +15,12 @@ import type { Peer } from './transport.js';
  * allocation and a copy per message and subscriber.
  */
 export class Extent {
-  readonly previous: Extent | null;
-  readonly buffer: Buffer;
-  readonly start: number;
-  end: number;
+  previous: Extent | null = null;
+  buffer: Buffer = NO_BYTES;
+  start = 0;
+  end = 0;
   /** Bytes from the root to here. */
-  total: number;
+  total = 0;
   /** True if more than one writer's path includes this extent, which then must not grow. */
   shared = false;
   joined: Buffer | null = null;
@@ -28,14 +28,19 @@ export class Extent {
   nextStart = 0;
   next: Extent | null = null;
 
-  constructor(previous: Extent | null, buffer: Buffer, start: number, end: number) {
-    this.previous = previous;
-    this.buffer = buffer;
-    this.start = start;
-    this.end = end;
-    this.total = (previous === null ? 0 : previous.total) + end - start;
+  /** Lets go of all buffers, so that the object can be used again. */
+  clear(): void {
+    this.buffer = NO_BYTES;
+    this.shared = false;
+    this.previous = this.joined = this.nextBuffer = this.next = null;
   }
 }
+
+/**
+ * The first extents of each turn are reused. Small turns then allocate nothing, and leave no references from old
+ * connections to young objects, each of which the next collection would have to visit.
+ */
+const REUSED_EXTENTS = 32;
 
 /** A connection's output. `peer` is null once the connection is closed, and appended bytes are then discarded. */
 export interface Writer {
@@ -53,7 +58,9 @@ export interface Writer {
 }
 
 export class Outbox {
-  private readonly root = new Extent(null, NO_BYTES, 0, 0);
+  private readonly root = new Extent();
+  private readonly reused = Array.from({ length: REUSED_EXTENTS }, () => new Extent());
+  private reusedCount = 0;
   /** The first `dirtyCount` entries have output. Setting an array's length would cost a call into the engine. */
   private dirty: (Writer | null)[] = [];
   private dirtyCount = 0;
@@ -90,9 +97,13 @@ export class Outbox {
       tail.end = end;
       return;
     }
-    const next = grows
-      ? new Extent(tail.previous, buffer, tail.start, end)
-      : new Extent(tail, buffer, start, end);
+    const next = this.reusedCount < REUSED_EXTENTS ? this.reused[this.reusedCount++]! : new Extent();
+    const previous = grows ? tail.previous! : tail;
+    next.previous = previous;
+    next.buffer = buffer;
+    next.start = grows ? tail.start : start;
+    next.end = end;
+    next.total = previous.total + end - next.start;
     tail.nextBuffer = buffer;
     tail.nextStart = start;
     tail.next = next;
@@ -132,6 +143,9 @@ export class Outbox {
     }
     this.arena.endTurn();
     this.spare = dirty;
+    // Output that was appended meanwhile belongs to the next turn, and may be in reused extents.
+    if (this.dirtyCount > 0) return;
+    while (this.reusedCount > 0) this.reused[--this.reusedCount]!.clear();
   }
 
   private write(writer: Writer, peer: Peer, bytes: Buffer): void {

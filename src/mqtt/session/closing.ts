@@ -15,7 +15,8 @@ export class ClosingSessions {
 
   /** Records that the connection's session has left this shard, and calls the waiting callbacks. */
   end(connection: number): void {
-    const waiting = this.waiting.get(connection) ?? [];
+    const waiting = this.waiting.get(connection);
+    if (waiting === undefined) return;
     this.waiting.delete(connection);
     for (const done of waiting) done();
   }

@@ -110,13 +110,8 @@ export class Connect implements AuthHandshake, OpeningHandshake {
     if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && !this.isBridge)
       return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
-    const identity = {
-      tenant,
-      user,
-      clientId: this.clientId,
-      attributes: attributes ?? NO_ATTRIBUTES,
-      ...(grant && { grant }),
-    };
+    const plain = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
+    const identity = grant ? { ...plain, grant } : plain;
     this.accepted = accepted;
     this.connection.shard.monitor?.authenticated(this.connection, this.packet!);
     if (this.connection.shard.bans.closeIfBanned(this.connection)) return;

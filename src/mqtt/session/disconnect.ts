@@ -52,13 +52,15 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   const { shard, inboxConsumer, tenant, clientId, connection } = session;
   if (inboxConsumer !== null) shard.inboxConsumers.remove(inboxConsumer);
   if (session.opened) shard.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
-  shard.closingSessions.begin(connection.id);
-  const all = new WaitGroup(() =>
-    releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id }),
-  );
+  let isReleased = false;
+  const all = new WaitGroup(() => {
+    isReleased = true;
+    releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id });
+  });
   removeSession(session, willPolicy, all.add());
   session.whenDelivered(all.add());
   all.close();
+  if (!isReleased) shard.closingSessions.begin(connection.id);
 }
 
 /** Releases a client id in the session directory. Nothing of the connection's session may be left on the shard. */

@@ -9,7 +9,7 @@ import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import { AWAITING } from './inflight-out.js';
-import { QueuedMessage, SendQueue, type SharedRedelivery, takeShared } from './queue.js';
+import { QueuedMessage, SendQueue, SharedInFlight, type SharedRedelivery, takeShared } from './queue.js';
 import type { Session } from './session.js';
 
 /** Returns whether a message of this QoS could be sent to the client without waiting. */
@@ -103,8 +103,8 @@ function transmit(
     return;
   }
   if (subscription.group !== null) {
-    session.sharedInFlight ??= new Map();
-    session.sharedInFlight.set(id, new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
+    session.sharedInFlight ??= new SharedInFlight();
+    session.sharedInFlight.add(id, new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
   }
 }
 

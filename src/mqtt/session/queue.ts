@@ -51,6 +51,50 @@ export class SendQueue {
   }
 }
 
+/**
+ * A member's unacknowledged shared messages, oldest first. Acknowledgements come in that order [MQTT-4.6.0-2], so the
+ * search nearly always ends at the first entry. A Map would allocate a new table whenever it became empty.
+ */
+export class SharedInFlight {
+  private readonly ids: number[] = [];
+  private readonly messages: (QueuedMessage | null)[] = [];
+  private head = 0;
+  private end = 0;
+
+  add(packetId: number, message: QueuedMessage): void {
+    this.ids[this.end] = packetId;
+    this.messages[this.end++] = message;
+  }
+
+  delete(packetId: number): void {
+    const { ids, messages } = this;
+    let at = this.head;
+    while (at < this.end && ids[at] !== packetId) at++;
+    if (at === this.end) return;
+    for (; at > this.head; at--) {
+      ids[at] = ids[at - 1]!;
+      messages[at] = messages[at - 1]!;
+    }
+    messages[this.head++] = null;
+    if (this.head * 2 >= this.end) this.moveToFront();
+  }
+
+  private moveToFront(): void {
+    const { ids, messages, head, end } = this;
+    for (let at = head; at < end; at++) {
+      ids[at - head] = ids[at]!;
+      messages[at - head] = messages[at]!;
+      messages[at] = null;
+    }
+    this.head = 0;
+    this.end = end - head;
+  }
+
+  values(): QueuedMessage[] {
+    return this.messages.filter(message => message !== null);
+  }
+}
+
 /** A message that a shared group must give to another member. */
 export interface SharedRedelivery {
   readonly publication: Publication;
@@ -61,10 +105,7 @@ export interface SharedRedelivery {
  * Takes a member's unacknowledged shared messages, in order. QoS 2 messages already sent are not redelivered
  * [MQTT-4.8.2-5].
  */
-export function takeShared(
-  inFlight: Map<number, QueuedMessage> | null,
-  backlog: SendQueue | null,
-): SharedRedelivery[] {
+export function takeShared(inFlight: SharedInFlight | null, backlog: SendQueue | null): SharedRedelivery[] {
   const taken: SharedRedelivery[] = [];
   for (const { publication, subscription, qos } of inFlight?.values() ?? [])
     if (qos < 2) taken.push({ publication, group: subscription.group!.key });

@@ -75,6 +75,7 @@ export class SessionOpener {
 
   /** Begins with the check that the client may publish its will. */
   open(): void {
+    if (this.packet.will === null) return this.claimId();
     whenDecided(this.connection.shard, this.mayPublishWill(), isAllowed => {
       if (isAllowed) this.claimId();
       else {
@@ -104,9 +105,7 @@ export class SessionOpener {
 
   private mayPublishWill(): Decision | Promise<Decision> {
     const { identity, connection } = this;
-    const { will } = this.packet;
-    if (will === null) return true;
-    const { topic, qos, retain } = will;
+    const { topic, qos, retain } = this.packet.will!;
     if (isReserved(topic) || !connection.access.authorizer.mayPublish(identity, topic, qos, retain))
       return false;
     return decide(connection, identity, 'publish', topic, qos, retain);
@@ -229,6 +228,7 @@ export class SessionOpener {
     if (attached.hasQueueLimits || ownQueueLimits(session) !== undefined) storeQueueLimits(session);
     this.isAwaitingReply = false;
     this.session = session;
+    if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, owed);
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
     whenDecided(shard, decideFilters(connection, identity, requests), decided => {
       if (this.handshake.isOver) return;

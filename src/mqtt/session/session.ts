@@ -16,7 +16,7 @@ import type { InboxConsumer } from './inbox-consumer.js';
 import type { InflightIn } from './inflight-in.js';
 import { InflightOut } from './inflight-out.js';
 import { acknowledgePublish } from './publish-in.js';
-import type { QueuedMessage, SendQueue } from './queue.js';
+import type { SendQueue, SharedInFlight } from './queue.js';
 import type { RetainedFeed } from './retained-feed.js';
 import { storeQueueLimits } from './subscribe.js';
 import { SubscriptionSet } from './subscription-set.js';
@@ -68,8 +68,8 @@ export class Session extends Publisher {
   authVersions: AuthVersions;
   /** Filters deliveries if a subscription is wider than the client's permissions. Null otherwise. */
   readAcl: ReadAcl | null = null;
-  /** The shared-group messages in flight, by packet id. They go to another member if this one disconnects. */
-  sharedInFlight: Map<number, QueuedMessage> | null = null;
+  /** The shared-group messages in flight. They go to another member if this one disconnects. */
+  sharedInFlight: SharedInFlight | null = null;
   /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
 

@@ -1,3 +1,4 @@
+import { ByteWriter } from '../../base/bytes.js';
 import type { Wire } from '../../mqtt/peers/caller.js';
 import { SessionDict } from '../../session-dict/session-dict.js';
 
@@ -20,13 +21,13 @@ export interface OwnClientsOptions {
 export class OwnClients implements Wire {
   private readonly options: OwnClientsOptions;
   private readonly dict: SessionDict;
-  /** Replies and kicks. They are delivered at the end of the turn, as if the main thread had sent them. */
-  private frames: Buffer[] = [];
+  /** Replies and kicks, each behind its length. They are delivered at the end of the turn, as if the main thread had sent them. */
+  private readonly frames = new ByteWriter();
 
   constructor(options: OwnClientsOptions) {
     this.options = options;
     this.dict = new SessionDict((_peer, bytes, start, end) => {
-      this.frames.push(Buffer.from(bytes.subarray(start, end)));
+      this.frames.blob(bytes, start, end);
       options.schedule();
     });
   }
@@ -49,10 +50,13 @@ export class OwnClients implements Wire {
   /** Delivers the queued frames. Call it at the end of a turn, before the turn's output is written. */
   turn(): void {
     const { main, onFrame } = this.options;
-    while (this.frames.length > 0) {
-      const { frames } = this;
-      this.frames = [];
-      for (const frame of frames) onFrame(main, frame, 0, frame.length);
+    const { frames } = this;
+    // A handler may append frames, and so replace `frames.bytes`.
+    for (let at = 0; at < frames.length; ) {
+      const start = at + 4;
+      at = start + frames.bytes.readUInt32LE(at);
+      onFrame(main, frames.bytes, start, at);
     }
+    frames.reset();
   }
 }

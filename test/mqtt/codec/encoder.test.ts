@@ -62,6 +62,19 @@ function properties(packet: AnyPacket): unknown {
 }
 
 describe('CONNACK', () => {
+  it('reuses the last bytes for MQTT 5 only if every field and the size limit are the same', () => {
+    const plain = { reasonCode: 0, sessionPresent: false };
+    const first = encodeConnack(5, plain);
+    expect(encodeConnack(5, { ...plain })).toBe(first);
+    expect(encodeConnack(5, plain, 2)).toBeNull();
+    expect(encodeConnack(5, plain)).toEqual(first);
+    for (const assignedClientId of ['a', 'b']) {
+      const { properties } = parsed(5, encodeConnack(5, { ...plain, assignedClientId })!);
+      expect(properties).toEqual({ assignedClientIdentifier: assignedClientId });
+    }
+    expect(encodeConnack(5, plain)).toEqual(first);
+  });
+
   it('of MQTT 5 is parsed alike by mqtt-packet', () => {
     fc.assert(
       fc.property(connackInput, input => {

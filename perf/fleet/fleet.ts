@@ -106,7 +106,7 @@ function commandOf(): Command {
     )
     .option('--rounds <n>', 'runs of each row on each broker', upTo(100), 3)
     .option('--seconds <s>', 'measured seconds of a run', upTo(SECONDS_MAX), 5)
-    .option('--warmup <s>', 'seconds before them', upTo(SECONDS_MAX), 5)
+    .option('--warmup <s>', 'seconds before them', upTo(SECONDS_MAX), 8)
     .option('--out <file>', 'the HTML page; the JSON goes beside it (default: in perf/results)')
     .addHelpText('after', EXAMPLES);
 }

@@ -44,6 +44,7 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../admin/io/http.js';
 import type { Env, Log } from '../base/env.js';
+import { monotonicMs } from '../base/io/steady-clock.js';
 import {
   CONNECTIONS,
   CONNECTIONS_MAX,
@@ -117,7 +118,7 @@ export interface RunningNode {
   stop(): Promise<void>;
 }
 
-const CLOCK = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
+const CLOCK = { wallMs: () => Date.now(), monotonicMs };
 const RANDOM = { u32: () => randomBytes(4).readUInt32LE(0) };
 const MAIN = 0;
 const TRANSPORTS = Object.keys(TRANSPORT_INDEX).length;

@@ -11,11 +11,26 @@ export interface ClockSource {
   uptimeMs(): number;
 }
 
-const threadStartMs = Number(process.hrtime.bigint()) / 1e6 - performance.now();
+const { hrtime } = process;
+
+function awakeMs(): number {
+  const time = hrtime();
+  return time[0] * 1e3 + time[1] / 1e6;
+}
+
+const threadStartMs = awakeMs() - performance.now();
+
+/**
+ * Returns the same time as `performance.now`, for the path of a message. Node.js 20 checks that method's receiver in a
+ * wrapper that all its validators share, which the compiler cannot inline and which allocates at each call.
+ */
+export function monotonicMs(): number {
+  return awakeMs() - threadStartMs;
+}
 
 export const MACHINE: ClockSource = {
   wallMs: () => Date.now(),
-  awakeMs: () => threadStartMs + performance.now(),
+  awakeMs,
   uptimeMs: () => uptime() * 1000,
 };
 

@@ -3,7 +3,7 @@ import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
 import { type ErrorCode, ShoalError } from '../../base/errors.js';
-import { SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
+import { monotonicMs, SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import type { Bridges } from '../../config/bridges.js';
@@ -161,7 +161,7 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
   const time = new SteadyClock(input.origin);
   const env: Env = {
     // Keep-alive timers exclude system suspend, because packets that clients sent meanwhile are still unread.
-    clock: { wallMs: () => time.nowMs(), monotonicMs: () => performance.now() },
+    clock: { wallMs: () => time.nowMs(), monotonicMs },
     random: { u32: () => randomBytes(4).readUInt32LE(0) },
     log,
   };

@@ -1,4 +1,4 @@
-import { performance } from 'node:perf_hooks';
+import { monotonicMs } from '../../base/io/steady-clock.js';
 import type { Mesh } from '../mesh.js';
 
 /** A read that begins this long after the last turn has woken the thread. The reads of one wake-up follow sooner. */
@@ -40,7 +40,7 @@ export class TurnLoop {
     this.isReading = true;
   }
 
-  /** Ends or schedules the turn of a read that began at `beganMs`, by `performance.now`. */
+  /** Ends or schedules the turn of a read that began at `beganMs`, by `monotonicMs`. */
   endRead(beganMs: number): void {
     this.isReading = false;
     if (this.immediate !== undefined || this.closed) return;
@@ -49,7 +49,7 @@ export class TurnLoop {
     this.flushTurn();
     this.mesh.flush();
     if (this.mesh.congested) this.schedule();
-    this.endedMs = performance.now();
+    this.endedMs = monotonicMs();
   }
 
   /** Stops turning; does not close the mesh. */
@@ -65,6 +65,6 @@ export class TurnLoop {
     this.flushTurn();
     this.mesh.flush();
     if (frames > 0 || this.mesh.more || !this.mesh.sleep()) this.schedule();
-    this.endedMs = performance.now();
+    this.endedMs = monotonicMs();
   };
 }

@@ -401,7 +401,7 @@ export class Broker {
   advance(ms: number): void {
     const steps = Math.max(1, Math.min(200, Math.ceil(ms / TICK_MS)));
     for (let i = 0; i < steps; i++) {
-      this.wallMs += ms / steps;
+      this.wallMs = Math.floor(this.wallMs + ms / steps);
       this.monotonicMs += ms / steps;
       for (const shard of this.shards) shard.tick();
       this.store.raft.tick();
@@ -412,7 +412,6 @@ export class Broker {
         this.routesService.tick();
         this.store.second();
       }
-      this.wallMs = Math.floor(this.wallMs);
       this.pump();
     }
   }

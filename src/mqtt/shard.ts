@@ -96,9 +96,8 @@ export class Shard {
   private finished: InboxConsumer[] = [];
   private gatherers: Gatherer[] = [];
   private isTurnEnding = false;
-  /** The monotonic time at which the wall clock was last read. */
-  private wallReadMs = Number.NEGATIVE_INFINITY;
-  private hasReadClocks = false;
+  /** True if the wall clock was read in this turn. */
+  private hasReadClock = false;
   private draining = false;
 
   constructor(options: ShardOptions) {
@@ -222,27 +221,21 @@ export class Shard {
     return this.sender.nowMs;
   }
 
-  /** Returns the monotonic time, and updates `wallMs` if a millisecond has passed. */
-  readClocks(): number {
-    const nowMs = this.env.clock.monotonicMs();
-    this.hasReadClocks = true;
-    if (nowMs - this.wallReadMs >= 1) {
-      this.wallReadMs = nowMs;
-      this.sender.nowMs = this.env.clock.wallMs();
-    }
-    return nowMs;
+  /** Updates `wallMs`. */
+  readWallClock(): void {
+    this.hasReadClock = true;
+    this.sender.nowMs = this.env.clock.wallMs();
   }
 
   /** Reads the clocks before bytes, frames or a tick are handled. Returns the monotonic time in milliseconds. */
   beginTurn(): number {
+    this.readWallClock();
     if (this.egress !== null) this.egress.hitFullLink = false;
-    return this.router.cacheLease.check(this.readClocks());
+    return this.router.cacheLease.check(this.env.clock.monotonicMs());
   }
 
   /** Checks the time-outs of a tenth of the connections, and updates the gauges once per round. */
   tick(): void {
-    // The monotonic clock stands still while the machine is suspended.
-    this.wallReadMs = Number.NEGATIVE_INFINITY;
     const nowMs = this.beginTurn();
     for (const access of this.listeners) access.refresh();
     const part = this.connections.finishPart(nowMs);
@@ -294,7 +287,7 @@ export class Shard {
     }
     this.caller.endUnreached();
     this.outbox.flush();
-    this.hasReadClocks = false;
+    this.hasReadClock = false;
   }
 
   /** Registers a consumer whose finished messages are reported to the inbox at the end of this turn. */
@@ -338,7 +331,7 @@ export class Shard {
 
   /** Handles a frame from another thread or node. The bytes are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
-    if (!this.hasReadClocks) this.readClocks();
+    if (!this.hasReadClock) this.readWallClock();
     this.frames.onFrame(peer, bytes, start, end);
   }
 

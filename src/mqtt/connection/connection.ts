@@ -386,7 +386,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   onDrain(): void {
     this.blocked = false;
-    this.shard.readClocks();
+    this.shard.readWallClock();
     this.onWritable();
   }
 

@@ -7,7 +7,7 @@ import { freePort, useBroker } from '../e2e/broker.js';
 import { makeCertificates, removeCertificates, revoke } from '../e2e/certificates.js';
 import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { UPGRADE, visit } from '../mqtt/io/tls-visit.js';
+import { UPGRADE, type Visit, visit } from '../mqtt/io/tls-visit.js';
 
 const certificates = makeCertificates();
 const { ca, client, authority, directory } = certificates;
@@ -69,16 +69,14 @@ describe('three nodes with two mqtt threads each', () => {
     const fleet = await Promise.all(
       Array.from({ length: 100 }, async (_, index) => {
         const kind = index % 2 === 0 ? ('tls' as const) : ('wss' as const);
-        const { session } = await dial(2, kind, {
-          ...client,
-          maxVersion: index % 4 < 2 ? 'TLSv1.2' : 'TLSv1.3',
-        });
-        return { kind, session };
+        const maxVersion = index % 4 < 2 ? 'TLSv1.2' : 'TLSv1.3';
+        const { session } = await dial(2, kind, { ...client, maxVersion });
+        return { kind, session, maxVersion };
       }),
     );
     // The clients return without their certificate, so only a resumed identity gets them in.
     const servedBy = async (node: number) => {
-      const visits = await Promise.all(fleet.map(({ kind, session }) => dial(node, kind, { session })));
+      const visits = await Promise.all(fleet.map(({ kind, ...ticket }) => dial(node, kind, ticket)));
       return visits.filter(({ isResumed, answer }) => isResumed && answer !== undefined).length;
     };
     await hosts[2]!.broker.kill9();
@@ -92,7 +90,7 @@ describe('three nodes with two mqtt threads each', () => {
 });
 
 describe('a storm of more TLS clients than may wait for a password check', () => {
-  const [CLIENTS, ITERATIONS] = [900, 20_000];
+  const [CLIENTS, ITERATIONS] = [500, 30_000];
   const passwordFile = join(directory, 'passwords');
   const salt = Buffer.alloc(12);
   const hash = pbkdf2Sync('secret', salt, ITERATIONS, 64, 'sha512').toString('base64');
@@ -102,15 +100,19 @@ describe('a storm of more TLS clients than may wait for a password check', () =>
   });
   const broker = useBroker({
     transports: ['tls'],
-    set: { 'auth.passwordFile': passwordFile, 'limits.authQueueMax': 400, 'threads.mqtt': 1 },
+    set: { 'auth.passwordFile': passwordFile, 'limits.authQueueMax': 280, 'threads.mqtt': 1 },
   });
 
   it('admits every client at its first attempt', async () => {
-    const visits = await Promise.all(
-      Array.from({ length: CLIENTS }, (_, user) =>
-        visit(broker.ports.tls!, connectPacket(`u${user}`, 'secret'), { ca: broker.ca }),
-      ),
-    );
+    const pending: Promise<Visit>[] = [];
+    // The handshakes follow each other, because this one process could not answer all of them in time.
+    for (let user = 0; user < CLIENTS; user++)
+      await new Promise<void>(secured =>
+        pending.push(
+          visit(broker.ports.tls!, connectPacket(`u${user}`, 'secret'), { ca: broker.ca }, secured),
+        ),
+      );
+    const visits = await Promise.all(pending);
     expect(visits.filter(({ answer }) => answer?.equals(CONNACK)).length).toBe(CLIENTS);
   });
 });

@@ -13,12 +13,24 @@ export const UPGRADE =
   'Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n';
 
 /** Connects by TLS, sends `request`, and leaves at the first answer, which follows the server's tickets. */
-export function visit(port: number, request: string | Buffer, options: ConnectionOptions): Promise<Visit> {
+export function visit(
+  port: number,
+  request: string | Buffer,
+  options: ConnectionOptions,
+  onHandshakeEnd = () => {},
+): Promise<Visit> {
   return new Promise(resolve => {
-    const socket = connect({ port, host: '127.0.0.1', servername: 'localhost', ...options });
+    const socket = connect({
+      port,
+      host: '127.0.0.1',
+      servername: 'localhost',
+      ecdhCurve: 'X25519:P-256',
+      ...options,
+    });
     let isResumed = false;
     let session: Buffer | undefined;
     socket.on('error', () => {});
+    socket.once('secureConnect', onHandshakeEnd).once('close', onHandshakeEnd);
     socket.on('session', ticket => (session = ticket));
     socket.on('secureConnect', () => {
       isResumed = socket.isSessionReused();

@@ -70,7 +70,7 @@ describe.skipIf(lacksProgram('make', 'gcc', 'openssl'))('npm run perf -- fleet',
 
   it('plays each scene and each transport without losing a message', { timeout: 120_000 }, async () => {
     const page = path.join(directory, 'fleet.html');
-    const rows = 'pairs-tls,fan-out-wss,shared-tcp,connections-wss,churn-tls';
+    const rows = 'pairs-tls,fan-out-wss,shared-tcp,connections-wss,churn-tcp';
     const options = `--rows ${rows} --targets shoalmq,floor,node-floor --scale 0.01 --rounds 1 --seconds 1 --warmup 0.1`;
     const args = ['dist/perf/run.js', 'fleet', ...options.split(' '), '--out', page];
     await promisify(execFile)(process.execPath, args, { cwd: ROOT });

@@ -62,7 +62,7 @@ describe('InflightOut', () => {
       last = window.takeNext(last, AWAITING.PUBACK);
       window.release(last);
     }
-    expect((window as unknown as { slots: Uint16Array }).slots.length).toBe(8);
+    expect((window as unknown as { slots: Int32Array }).slots.length).toBe(8);
   });
 
   it('holds all ids but one, and refuses the last as a bug', () => {

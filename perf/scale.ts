@@ -96,12 +96,19 @@ async function measure(shape: Shape, { sessions, warmup, seconds }: Options): Pr
     `threads.mqtt=${shape.stores}`,
   ]);
   try {
+    const beganMs = performance.now();
+    const note = (stage: string) =>
+      process.stderr.write(
+        `${shape.name}: ${stage} after ${Math.round((performance.now() - beganMs) / 1000)} s\n`,
+      );
     await Promise.all(nodes.map(node => node.start()));
+    note('ready');
     const load = new ScaleLoad(
       nodes.map(({ port }) => port),
       sessions,
     );
     await load.start();
+    note('subscribed');
     await sleep(warmup * 1000);
     const before = await read(nodes, load);
     await sleep(seconds * 1000);

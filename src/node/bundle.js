@@ -30,6 +30,8 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
   await bundle.write({
     // Tests of crashes import classes from the chunks by name.
     minifyInternalExports: false,
+    // Code that a sole entry always loads stays in one file, even if chunks that are loaded later share it.
+    codeSplitting: names.length > 1 || { groups: [{ name: 'start', tags: ['$initial'] }] },
     dir: `dist/bundle/${folder}`,
     chunkFileNames: '[name].js',
     banner: ({ moduleIds }) => (moduleIds.some(id => /node_modules.zod/.test(id)) ? licence : ''),

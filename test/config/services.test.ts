@@ -21,7 +21,7 @@ function made(...off: string[]) {
 describe('services', () => {
   it('are all there by default, and each takes the threads that it needs', () => {
     expect(made()).toEqual({ names: ['mqtt', 'inbox', 'retain', 'api'], threads: [1, 1, 1] });
-    expect(made('mqtt')).toEqual({ names: ['inbox', 'retain', 'api'], threads: [0, 0, 1] });
+    expect(made('mqtt')).toEqual({ names: ['inbox', 'retain', 'api'], threads: [0, 1, 1] });
     expect(made('inbox', 'retain')).toEqual({ names: ['mqtt', 'api'], threads: [1, 1, 1] });
     expect(made('mqtt', 'inbox', 'retain', 'api')).toEqual({ names: [], threads: [0, 0, 0] });
   });

@@ -34,7 +34,7 @@ it.each([
   [memory(9.5), 'The process uses 9728 MiB of at most 10240 MiB'],
   [memory(9.5, 'mqtt-0'), 'heap of thread mqtt-0'],
   [memory(8), undefined],
-  [{ hasQuorum: false }, 'No majority'],
+  [{ hasQuorum: false }, 'has no majority'],
   [certificate(13, 90), 'expires in 13 days'],
   [certificate(-1, 90), 'has expired'],
   [certificate(15, 365), undefined],

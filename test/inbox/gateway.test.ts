@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { OP, STATUS } from '../../src/contract/contract.js';
+import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import { WAITS, writeDetach } from '../../src/contract/inbox.js';
 import { writeInsert } from '../../src/contract/inbox-messages.js';
 import { Source } from '../../src/inbox/service/pull-server.js';
@@ -31,6 +31,32 @@ const heal = cluster => (cluster.passes = () => true);
 const numbered = count => Array.from({ length: count }, (_, at) => `${at + 1}:m${at + 1}`);
 
 describe('a gateway without a replica', () => {
+  it('refuses the messages for a range while one of its voters has a full disk', () => {
+    const cluster = new GatewayCluster(2);
+    cluster.connect('ann', 't');
+    cluster.connect('zoe', 't');
+    cluster.split('m');
+    cluster.move('zoe', [0, 1, 4]);
+    const requests = [toOne('ann', 'm'), toOne('zoe', 'm'), insertRequest(message('t', 'm'))];
+    const answers = () => {
+      cluster.gossip();
+      return requests.map(request => {
+        const reply = cluster.call(OP.INBOX_INSERT, request);
+        const status = reply.u8();
+        return status === STATUS.OK ? status : [status, reply.u8()];
+      });
+    };
+    const refused = [STATUS.UNAVAILABLE, DISK_FULL];
+    cluster.full.add(4);
+    expect(answers()).toEqual([STATUS.OK, refused, refused]);
+    cluster.full.clear();
+    expect(answers()).toEqual([STATUS.OK, STATUS.OK, STATUS.OK]);
+    // A full store that is lost blocks nothing.
+    cluster.full.add(4);
+    cluster.cutOff.add(4);
+    expect(answers()).toEqual([STATUS.OK, STATUS.OK, STATUS.OK]);
+  });
+
   it('gets the output of an entry from the next leader when the first one dies before its answer arrives', () => {
     const cluster = new GatewayCluster();
     cluster.connect('ann', 't');

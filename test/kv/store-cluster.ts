@@ -20,6 +20,8 @@ export class StoreCluster {
   readonly stores: StoreHarness[] = [];
   /** Nothing goes to or from these. */
   readonly cutOff = new Set<number>();
+  /** These report a full disk in the next `gossip`. */
+  readonly full = new Set<number>();
   /** Returns false for a frame that is to be lost. */
   passes: (from: number, to: number, frame: Uint8Array) => boolean = () => true;
   /** The statuses that all stores see. A test publishes them with `gossip`. */
@@ -82,6 +84,7 @@ export class StoreCluster {
     const stores = this.stores.map(({ ranges: { raft }, nowMs }, at) => ({
       store: raft.id,
       alive: !this.cutOff.has(at),
+      isFull: this.full.has(at),
       replicas: new OwnStatus({ loadOf }).of(raft.replicas, nowMs),
     }));
     this.view = { stores } as unknown as ClusterView;

@@ -4,12 +4,13 @@ import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import type { CounterBlock } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { DISK_FULL, OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
 import { PullReader, writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
 import { readSubscriptions } from '../../contract/subscription.js';
+import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
 import {
@@ -40,6 +41,7 @@ import { Attachments, type Connection } from './attachments.js';
 import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
 import { Claims } from './claims.js';
 import { Dispatcher } from './dispatcher.js';
+import { FullRanges } from './full-ranges.js';
 import { measureSessions } from './gauges.js';
 import { serveMember } from './group-members.js';
 import { serveNote } from './note-sweep.js';
@@ -69,6 +71,8 @@ export interface InboxServiceOptions extends RangeFiltersOptions {
   readonly seed: number;
   /** Returns true if a store of the cluster is known to be gone. */
   readonly isGone: (store: number) => boolean;
+  /** Returns the statuses of all stores. */
+  readonly clusterView?: () => ClusterView | undefined;
   /** The shared filter that tells mqtt threads which clients have nothing stored. It is omitted in a cluster. */
   readonly stored?: StoredClients | undefined;
   /**
@@ -123,6 +127,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Tells match threads which filters the stored sessions subscribe to. */
   readonly filters: StoredFilters;
   private readonly fanout: ChunkedFanout;
+  private readonly fullRanges = new FullRanges();
   private readonly out = new FrameBatch();
   readonly prelude: Buffer;
   /** The delayed refusals of INSERT requests for tenants that have moved out. */
@@ -295,6 +300,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       return this.attachments.grant(peer, attachment, fromSeq, credit);
     }
     const kind = COMMAND_OF[op]!;
+    if (kind === INBOX_COMMAND.INSERT && this.fullRanges.refuses(body))
+      return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
     // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
     // proposed.
     const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
@@ -494,6 +501,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
+    this.fullRanges.update(this.options.clusterView?.(), this.options.store());
     this.numbers.tick();
     this.attachments.tick();
     this.pullServer.tick();

@@ -21,6 +21,8 @@ export interface StoreStatus {
   readonly sinceMs: number;
   /** True if the store is about to leave. It then takes no new replicas and avoids leadership. */
   readonly draining: boolean;
+  /** True while the store's disk is too full for new messages. */
+  readonly isFull: boolean;
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;

@@ -25,6 +25,8 @@ export interface PublishedStore {
   readonly name: string;
   readonly cores: number;
   readonly draining: boolean;
+  /** True while the store's disk is too full for new messages (store/io/disk-guard.ts). */
+  readonly isFull: boolean;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports. */
@@ -130,7 +132,7 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
 }
 
 const stores = table<PublishedStore>({
-  write(builder, { host, node, thread, zone, name, cores, draining, services, level }) {
+  write(builder, { host, node, thread, zone, name, cores, draining, isFull, services, level }) {
     const words = builder.createString(name);
     const place = builder.createString(zone);
     const taken = StoreRecord.createServicesVector(builder, services as number[]);
@@ -145,6 +147,7 @@ const stores = table<PublishedStore>({
       node,
       thread,
       place,
+      isFull,
     );
   },
   read(buffer) {
@@ -157,6 +160,7 @@ const stores = table<PublishedStore>({
       name: found.name() ?? '',
       cores: found.cores(),
       draining: found.draining(),
+      isFull: found.full(),
       services: [...bytesOf(found.servicesArray())],
       level: found.level(),
     };

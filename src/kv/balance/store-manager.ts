@@ -98,6 +98,13 @@ export class StoreManager {
     this.status = { ...status, host, node: host, name, cores };
   }
 
+  /** Publishes whether the store's disk is full. Returns true if that is a change. */
+  setFull(isFull: boolean): boolean {
+    if (isFull === this.status.isFull) return false;
+    this.status = { ...this.status, isFull };
+    return true;
+  }
+
   tick(): void {
     const { store, env, publish } = this.options;
     const nowMs = env.clock.monotonicMs();

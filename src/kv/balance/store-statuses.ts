@@ -239,6 +239,7 @@ export class StoreStatuses {
       alive: known.alive,
       sinceMs: known.sinceMs,
       draining: store?.draining ?? false,
+      isFull: store?.isFull ?? false,
       cores: store?.cores ?? 1,
       name: store?.name ?? '',
       node: store?.node || id,

@@ -240,7 +240,7 @@ class StoreWorker {
         return host && linkIdOf(host, this.statuses!.threadOf(store));
       },
       sendViaMain: this.kv.frame,
-      onFrame: frame => this.host.frame(frame),
+      onFrame: frame => this.storeFrame(frame),
       writeBarrier: () => this.ranges.writeBarrier,
       storeProxy: () => this.storeProxy!,
       onWill: (peer, callId, body) => this.ranges.inbox.publishFor(peer, callId, body),
@@ -392,7 +392,7 @@ class StoreWorker {
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     const op = bytes[start]!;
     try {
-      if (op === OP.STORE_FRAME) this.host.frame(frameIn(bytes, start, end));
+      if (op === OP.STORE_FRAME) this.storeFrame(frameIn(bytes, start, end));
       else if (KvThread.owns(op)) this.control(bytes, start, end);
       else if (this.storeProxy?.takes(peer, bytes, start, end) !== true)
         this.request(peer, bytes, start, end);
@@ -400,6 +400,11 @@ class StoreWorker {
       this.fail(error);
     }
   };
+
+  private storeFrame(frame: Uint8Array): void {
+    this.diskGuard?.countFrame(frame);
+    this.host.frame(frame);
+  }
 
   private control(bytes: Buffer, start: number, end: number): void {
     this.kv.onFrame(this.kvReader.over(bytes, start, end));
@@ -422,6 +427,7 @@ class StoreWorker {
       if (this.diskGuard?.isTooFullForJournal) ranges.journal.drain();
       ranges.turn();
       this.diskGuard?.check(ranges.raft.failures);
+      this.host.setFull(this.diskGuard?.isFull === true);
       this.kv.turned();
       this.storeProxy?.turned();
       this.links?.deliverer.flush();

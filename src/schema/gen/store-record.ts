@@ -81,8 +81,13 @@ zone(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
+full():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 22);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startStoreRecord(builder:flatbuffers.Builder) {
-  builder.startObject(9);
+  builder.startObject(10);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -133,6 +138,10 @@ static addZone(builder:flatbuffers.Builder, zoneOffset:flatbuffers.Offset) {
   builder.addFieldOffset(8, zoneOffset, 0);
 }
 
+static addFull(builder:flatbuffers.Builder, full:boolean) {
+  builder.addFieldInt8(9, +full, +false);
+}
+
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -146,7 +155,7 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, level:number, node:number, thread:number, zoneOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, level:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
@@ -157,6 +166,7 @@ static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:fl
   StoreRecord.addNode(builder, node);
   StoreRecord.addThread(builder, thread);
   StoreRecord.addZone(builder, zoneOffset);
+  StoreRecord.addFull(builder, full);
   return StoreRecord.endStoreRecord(builder);
 }
 }

@@ -27,11 +27,11 @@ export class DiskGuard {
   private readonly counters: CounterBlock;
   private readonly wire: Pick<Mesh, 'send'>;
   /** Becomes true when the free space falls below the reserve, and false when it reaches twice the reserve. */
-  private isFull = true;
+  isFull = true;
   private failures = 0;
   private failedAtMs = Number.NEGATIVE_INFINITY;
   private checkedAtMs = Number.NEGATIVE_INFINITY;
-  /** The free space at the last check, and the size of the requests received since then. */
+  /** The free space at the last check, and the size of the requests and frames received since then. */
   private freeSpaceBytes = 0;
   private receivedBytes = 0;
   private readonly reader = new ByteReader();
@@ -77,6 +77,11 @@ export class DiskGuard {
   /** True if the queue journal could fill the disk, so that queues must write through. */
   get isTooFullForJournal(): boolean {
     return this.isFull || this.freeSpaceBytes < 2 * this.reserveBytes + JOURNAL_BYTES;
+  }
+
+  /** Counts a frame from another store, whose entries take space as requests do. */
+  countFrame(frame: Uint8Array): void {
+    this.receivedBytes += frame.length;
   }
 
   /** Refuses a request that would store a message while the disk is full. Returns true if it has sent the refusal. */

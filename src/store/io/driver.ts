@@ -117,6 +117,7 @@ export class StoreDriver implements Closable, StoreHandler {
         name,
         cores,
         draining: options.isDraining === true,
+        isFull: false,
         level: RANGE_VERSION,
         services: services.map(({ start }) => start[0]!),
       },
@@ -213,6 +214,11 @@ export class StoreDriver implements Closable, StoreHandler {
     const current = hosts.filter(({ frameVersion }) => frameVersion >= RANGE_SETS_FRAME_VERSION);
     this.currentHosts = new Set([self, ...current].map(({ id }) => id));
     this.scheduleManager(MANAGER_SOON_MS);
+  }
+
+  /** Tells the other stores whether this one's disk is full. */
+  setFull(isFull: boolean): void {
+    if (this.manager.setFull(isFull)) this.scheduleManager(0);
   }
 
   // -- Timers --------------------------------------------------------------------------------------------------

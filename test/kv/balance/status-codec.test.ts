@@ -61,6 +61,7 @@ const store: fc.Arbitrary<PublishedStore> = fc.record({
   name: fc.string({ maxLength: 40, unit: 'binary' }),
   cores: fc.integer({ min: 1, max: 1024 }),
   draining: fc.boolean(),
+  isFull: fc.boolean(),
   services: fc.array(fc.integer({ min: 0, max: 255 }), { maxLength: 32 }),
   level: fc.integer({ min: 2, max: 255 }),
 });
@@ -110,11 +111,11 @@ describe('statuses', () => {
   it('of the next release are read without their new fields', () => {
     const builder = new MessageBuilder(64);
     const [name, rack] = [builder.createString('n1'), builder.createString('north')];
-    builder.startObject(10);
+    builder.startObject(11);
     StoreRecord.addHost(builder, 5);
     StoreRecord.addName(builder, name);
     StoreRecord.addCores(builder, 4);
-    builder.addFieldOffset(9, rack, 0);
+    builder.addFieldOffset(10, rack, 0);
     builder.finish(builder.endObject());
     const read = {
       host: 5,
@@ -124,6 +125,7 @@ describe('statuses', () => {
       name: 'n1',
       cores: 4,
       draining: false,
+      isFull: false,
       services: [],
       level: 2,
     };

@@ -36,6 +36,7 @@ export class StoreManagers {
         thread: 0,
         zone: '',
         draining: false,
+        isFull: false,
         services: [SERVICE],
         level: 2,
       },

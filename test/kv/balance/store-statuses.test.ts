@@ -67,7 +67,7 @@ describe('StoreStatuses', () => {
     const here = new Fixture();
     const writer = new StoreStatuses(here.clock, { id: 1, status: STORE });
     const replica = replicaOf({ silent: [{ replica: 3, sinceMs: 1 }] });
-    writer.setOwn(STORE, [replica]);
+    writer.setOwn({ ...STORE, isFull: true }, [replica]);
     here.publish(writer);
     const there = new Fixture();
     there.mono = 90_000;
@@ -83,6 +83,7 @@ describe('StoreStatuses', () => {
       sinceMs: 90_000,
       cores: 2,
       draining: false,
+      isFull: true,
       services: [0x61],
     });
     const [copy] = status!.replicas;

@@ -167,6 +167,7 @@ export class RangeStoreNode implements Process {
         thread: 0,
         zone: world.settings.sessions?.zones ? `z${node.index % world.settings.sessions.zones}` : '',
         draining: false,
+        isFull: false,
         services: [world.service, LEDGER],
         level: world.settings.sessions === undefined ? 2 : 7,
       },

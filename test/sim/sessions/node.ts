@@ -145,6 +145,7 @@ export class StoreNode implements Process {
         thread: 0,
         zone: '',
         draining: false,
+        isFull: false,
         services: SERVICES,
         level: this.level,
       },

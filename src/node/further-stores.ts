@@ -29,7 +29,9 @@ export interface StorePlan {
 /** Plans the threads of a node. `stores` holds the configuration of each group's first store. */
 export function planWithStores({ threads, storage, node }: Config, stores: readonly Config[]): StorePlan {
   const modules = stores.reduce((all, store) => all | modulesOf(store), 0);
-  const plan = planThreads(threads, cpuShare(), modules, stores.length, stores[0]!.services.inbox.enabled);
+  // A store in memory restarts empty. Nothing would recreate its ranges while the other stores hold the rest.
+  const maySpread = stores[0]!.services.inbox.enabled && storage.kind === 'disk';
+  const plan = planThreads(threads, cpuShare(), modules, stores.length, maySpread);
   const onDisk = storage.kind === 'disk' ? furtherStoresIn(node.dataDir) : [];
   const further = [
     ...Array.from({ length: plan.further }, (_, at) => ({ number: at + 1, isRetiring: false })),

@@ -41,14 +41,14 @@ const BYTES_PER_CPU = 84 * 1024 * 1024;
  * `modules` holds MODULE bits. A node that only stores sessions has one match thread, which announces their filters. A
  * node with the mqtt module has a store thread
  * even if it stores nothing, to proxy requests to other nodes (store/proxy/client.ts). `stores` is the number of store
- * groups, each of which has one thread. Only a default group that `hasSessions` gets further ones.
+ * groups, each of which has one thread. Only a default group that `maySpread` its sessions gets further ones.
  */
 export function planThreads(
   threads: Config['threads'],
   { numbers, quota, memoryBytesMax = Number.POSITIVE_INFINITY }: CpuShare,
   modules: number = MODULE.MQTT,
   stores = 1,
-  hasSessions = (modules & MODULE.INBOX) !== 0,
+  maySpread = (modules & MODULE.INBOX) !== 0,
 ): ThreadPlan {
   const cpus = Math.min(quota, threads.cpus === 'auto' ? memoryBytesMax / BYTES_PER_CPU : threads.cpus);
   const whole = Math.max(1, Math.floor(cpus));
@@ -56,7 +56,7 @@ export function planThreads(
   const isBusy = (modules & (MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN)) !== 0;
   const count = (setting: number | 'auto', automatic: number) => (setting === 'auto' ? automatic : setting);
   const autoStores = Math.min(AUTO_STORES_MAX, Math.max(1, Math.floor(whole / CPUS_PER_STORE)));
-  const further = hasSessions ? Math.max(0, count(threads.apply, autoStores + stores - 1) - stores) : 0;
+  const further = maySpread ? Math.max(0, count(threads.apply, autoStores + stores - 1) - stores) : 0;
   // The CPU of the first store also runs the control plane.
   const forClients = whole - 1 - further;
   const forMatching = Math.max(1, Math.floor(count(threads.mqtt, forClients) / THREADS_PER_MATCH));

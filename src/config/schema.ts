@@ -362,7 +362,7 @@ const limits = z.strictObject({
   sharedGroupMembersMax: whole(10_000, 1, 1_000_000, 'members of one shared subscription'),
   authVerificationsMax: whole(2, 1, 64, 'passwords verified at the same time, per mqtt thread'),
   authQueueMax: whole(
-    1024,
+    32_768,
     1,
     1_000_000,
     'clients that wait for a verification before others are refused as busy',

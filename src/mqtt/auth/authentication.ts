@@ -1,6 +1,7 @@
 /** Authentication before CONNACK, including the AUTH exchange of MQTT 5 (4.12). reauthentication.ts handles later AUTH packets. */
 import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
-import { type AuthDecision, type AuthRequest, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
+import { type AuthDecision, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
+import { type QueuedRequest, WAITER, type Waiter } from '../../plugin/semaphore.js';
 import { type AuthPacket, type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { AuthVersions } from './listener-access.js';
@@ -20,15 +21,16 @@ export interface AuthHandshake {
   exchange: object | null;
   /** The number of AUTH challenges so far. */
   exchangeSteps: number;
+  /** The client's place in the queue for a password check. */
+  readonly waiter: Waiter;
   onAuthenticated(accepted: Accepted): void;
   refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
 }
 
 /** Passes a CONNECT to the authenticator. The handshake is then accepted or refused, or the client is sent AUTH. */
 export function authenticate(handshake: AuthHandshake, packet: ConnectPacket): void {
-  const { connection } = handshake;
   callAuthenticator(handshake, () =>
-    handshake.authVersions.hooks.authenticator.authenticate(requestOf(connection, packet)),
+    handshake.authVersions.hooks.authenticator.authenticate(requestOf(handshake, packet)),
   );
 }
 
@@ -52,7 +54,8 @@ export function continueAuthentication(handshake: AuthHandshake, packet: AuthPac
   );
 }
 
-function requestOf({ remote, access }: Connection, packet: ConnectPacket): AuthRequest {
+function requestOf({ connection, waiter }: AuthHandshake, packet: ConnectPacket): QueuedRequest {
+  const { remote, access } = connection;
   return {
     clientId: packet.clientId,
     userName: packet.userName ?? undefined,
@@ -67,6 +70,7 @@ function requestOf({ remote, access }: Connection, packet: ConnectPacket): AuthR
     authMethod: packet.authenticationMethod ?? undefined,
     authData: packet.authenticationData ?? undefined,
     established: undefined,
+    [WAITER]: waiter,
   };
 }
 
@@ -75,16 +79,12 @@ function callAuthenticator(handshake: AuthHandshake, hook: () => AuthDecision | 
   try {
     const decision = hook();
     if (!(decision instanceof Promise)) return onDecision(handshake, decision);
-    const { pendingLogins } = handshake.connection.access;
-    pendingLogins.add(handshake, shard.monotonicMs());
     decision.then(
       answer => {
-        pendingLogins.delete(handshake);
         onDecision(handshake, answer);
         shard.endTurn();
       },
       error => {
-        pendingLogins.delete(handshake);
         onPluginFailure(handshake, error);
         shard.endTurn();
       },

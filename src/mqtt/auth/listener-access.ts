@@ -1,6 +1,5 @@
 import type { Access } from '../../plugin/access.js';
 import { type Authenticator, type Authorizer, permitAll } from '../../plugin/plugin.js';
-import { PendingLogins } from './pending-logins.js';
 
 /** The hooks of a listener with the versions of their rules and users. The object is replaced when any of them changes. */
 export interface AuthVersions {
@@ -11,7 +10,6 @@ export interface AuthVersions {
 
 /** The hooks in force for the connections of one listener. A reload replaces the hooks, and the object stays. */
 export class ListenerAccess {
-  readonly pendingLogins = new PendingLogins();
   /** The name of the listener. */
   readonly name: string;
   /** The bound port, or 0 if there is none. */

@@ -118,7 +118,8 @@ export class ConnectionTable {
     const { versions } = connection.access;
     if (session !== null && session.authVersions !== versions) recheck(session, versions);
     if (session === null) {
-      if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
+      if (connection.connect?.waiter.cancel !== undefined) connection.onStillQueued(nowMs);
+      else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
     } else if (connection.isPaused) {
       connection.lastReceivedMs = nowMs; // Silence means nothing while reading is paused.
     } else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax) {

@@ -158,6 +158,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     const nowMs = this.shard.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.
     if (this.session !== null) this.lastReceivedMs = nowMs;
+    else if (this.stopped) this.peer.pause(); // `onStillQueued` has resumed the socket.
     this.receivedBytes += end - start;
     this.decoder.receive(bytes, this, start, end);
     if (this.decoder.holds) this.memory.keep();
@@ -495,6 +496,15 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** Refers the client to another server, through no fault of its own. */
   redirect(reasonCode: number, why: string, otherServer: string): void {
     this.disconnect(reasonCode, why, 'defer-will', ENDED_BY.SERVER, otherServer);
+  }
+
+  /**
+   * Restarts the time-out of a client that waits for its password check. If the client has sent nothing after CONNECT,
+   * the socket is read until it does, so that a client that gives up is noticed and costs no hash.
+   */
+  onStillQueued(nowMs: number): void {
+    this.lastReceivedMs = nowMs;
+    if (this.decoder.bufferedBytes === 0) this.peer?.resume();
   }
 
   /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */

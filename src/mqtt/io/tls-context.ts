@@ -28,8 +28,6 @@ export interface TlsOptions {
   readonly handshakeTimeoutMs: number;
   /** Without it, sessions resume only on this listener in this thread. */
   readonly resumption?: Resumption | undefined;
-  /** Returns true while so many logins are pending that further clients must wait after their handshake. */
-  readonly areLoginsBehind?: (() => boolean) | undefined;
 }
 
 export class TlsContext {

@@ -22,21 +22,20 @@ const ORDINARY: Origin = { source: undefined, admitted: true };
 
 export class TlsGate {
   readonly #context: TlsContext;
-  readonly #pacer: TlsPacer;
+  readonly #pacer = new TlsPacer();
   /**
    * The origins of proxied or over-limit connections, by remote address and port, which the TLSSocket shares with its
    * raw socket.
    */
   readonly #origins = new Map<string, Origin>();
 
-  private constructor(context: TlsContext, pacer: TlsPacer) {
+  private constructor(context: TlsContext) {
     this.#context = context;
-    this.#pacer = pacer;
   }
 
   /** Throws SHOAL_TLS_CERTIFICATE. */
   static async open(options: TlsOptions): Promise<TlsGate> {
-    return new TlsGate(await TlsContext.open(options), new TlsPacer(options.areLoginsBehind));
+    return new TlsGate(await TlsContext.open(options));
   }
 
   /** Implements `Listener.renewTls`. */
@@ -57,9 +56,7 @@ export class TlsGate {
       const identity = this.#identify(socket);
       if (typeof identity === 'string') return failed(socket, identity);
       const origin = this.#origins.get(socketKey(socket)) ?? ORDINARY;
-      const admit = () => socket.destroyed || take(socket, origin, identity, listener!);
-      socket.once('close', () => this.#pacer.cancel(admit));
-      this.#pacer.beforeLogin(admit);
+      take(socket, origin, identity, listener!);
     });
     return (socket, origin, owner) => {
       listener = owner;

@@ -32,6 +32,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
     void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
     this.handle.awaitHandshake();
     this.#step = () => {
+      this.#step = undefined;
       this.setTimer(handshakeTimeoutMs);
       this.handle.startHandshake(context, rest);
     };
@@ -39,7 +40,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
   }
 
   onSecured(tls: TlsHandle): void {
-    const { context, pacer, accept } = this.listener;
+    const { context, accept } = this.listener;
     this.clearTimer();
     if (context.asksCertificate) {
       const error = tls.verifyError();
@@ -50,12 +51,8 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
       if (typeof identity === 'string') return this.onTlsFailure(identity);
       this.#certificate = identity;
     }
-    this.#step = () => {
-      this.#step = undefined;
-      this.start(accept);
-      this.handle.open();
-    };
-    pacer.beforeLogin(this.#step);
+    this.start(accept);
+    this.handle.open();
   }
 
   onTlsFailure(reason: string): void {
@@ -76,7 +73,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
 
 class TlsHandleListener extends HandleListener {
   readonly context: TlsContext;
-  readonly pacer: TlsPacer;
+  readonly pacer = new TlsPacer();
   readonly accept: Accept;
   readonly handshakeTimeoutMs: number;
 
@@ -89,7 +86,6 @@ class TlsHandleListener extends HandleListener {
   ) {
     super(handle, port, options, accept);
     this.context = context;
-    this.pacer = new TlsPacer(options.areLoginsBehind);
     this.accept = accept;
     this.handshakeTimeoutMs = options.handshakeTimeoutMs;
   }

@@ -16,7 +16,7 @@ import type { TlsContext } from './tls-context.js';
 
 /** The events that a TCP handle does not have. */
 export interface TlsStreamOwner {
-  /** The handshake is complete. Input is held until `open`. */
+  /** The handshake is complete. The owner must call `open` or `close` before it returns. */
   onSecured(tls: TlsHandle): void;
   /** The client has broken the TLS protocol, or has left before `open`. */
   onTlsFailure(reason: string): void;
@@ -24,8 +24,6 @@ export interface TlsStreamOwner {
 
 /** The states, in their order. In FINISHED the handshake is complete, but the owner has not been told. */
 const [RAW, WAITING, HANDSHAKE, FINISHED, SECURED, OPEN, CLOSED] = [0, 1, 2, 3, 4, 5, 6];
-/** Before `open` a stream reads this much ahead, so that it notices a client that gives up. */
-const READ_AHEAD_BYTES = 16 * 1024;
 
 const tcpBinding = loadTcpBinding();
 const tlsBinding = loadTlsBinding();
@@ -181,9 +179,7 @@ export class TlsStream implements PeerHandle {
     const state = this.#state;
     if (state === CLOSED) return;
     const hasRoom =
-      state === RAW || state === OPEN
-        ? this.#isReadWanted && this.#held === undefined
-        : state !== WAITING && (this.#held?.length ?? 0) < READ_AHEAD_BYTES;
+      state === RAW || state === OPEN ? this.#isReadWanted && this.#held === undefined : state !== WAITING;
     const isWanted = hasRoom && this.#endStatus === 0;
     if (isWanted === this.#isReading) return;
     this.#isReading = isWanted;

@@ -7,6 +7,7 @@ import {
 } from '../../base/metrics.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { Identity } from '../../plugin/plugin.js';
+import type { Waiter } from '../../plugin/semaphore.js';
 import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
 import type { AuthVersions } from '../auth/listener-access.js';
@@ -40,6 +41,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   isOver = false;
   exchange: object | null = null;
   exchangeSteps = 0;
+  readonly waiter: Waiter = { cancel: undefined };
   private packet: ConnectPacket | null = null;
   private clientId = '';
   private accepted: Accepted | null = null;
@@ -218,6 +220,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
 
   /** Ends the handshake because the connection closed before CONNACK. */
   abandon(): void {
+    this.waiter.cancel?.();
     this.isOver = true;
     this.opener?.abandon();
   }

@@ -53,7 +53,6 @@ export class ListenerSet {
       slots,
       onRejected: shard.notAdmitted,
       resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },
-      areLoginsBehind: () => access.pendingLogins.isBehind(shard.monotonicMs()),
     };
     try {
       const listener = await openListener(settings, config.limits, shared, shard.acceptorOf(access), about);

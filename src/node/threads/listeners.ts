@@ -60,7 +60,7 @@ export async function openListener(
   limits: Config['limits'],
   { host, port, fd, isBound }: SharedListener,
   accept: Accept,
-  about: Pick<ListenerOptions, 'slots' | 'onRejected'> & Pick<TlsOptions, 'resumption' | 'areLoginsBehind'>,
+  about: Pick<ListenerOptions, 'slots' | 'onRejected'> & Pick<TlsOptions, 'resumption'>,
 ): Promise<Listener> {
   const common = {
     host,

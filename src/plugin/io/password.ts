@@ -11,7 +11,7 @@ import {
   refuse,
   unknownMethod,
 } from '../plugin.js';
-import { Semaphore } from '../semaphore.js';
+import { type QueuedRequest, Semaphore, WAITER, type Waiter } from '../semaphore.js';
 import { isPasswordOfSync, type PasswordCheck } from './password-hash.js';
 import { prepared } from './prepared.js';
 import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
@@ -21,8 +21,8 @@ import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
  *
  * - An unknown user takes the same time as a wrong password, and gets the same refusal. SCRAM gives it a salt derived
  *   from its name, which is the same in every thread.
- * - At most `verificationsMax` verifications run and `queueMax` wait. Further clients are refused as busy, so a storm
- *   of reconnects cannot queue up minutes of hashing.
+ * - At most `verificationsMax` verifications run and `queueMax` wait. Further clients are refused as busy. A client
+ *   that leaves gives up its place, and a client that needs no hash never waits.
  * - A correct password is cached briefly as an HMAC under a key that never leaves this thread, so a reconnect costs
  *   microseconds. An entry is bound to the hash that it was verified against, so it never admits a changed or deleted
  *   user.
@@ -101,7 +101,7 @@ export class PasswordAuthenticator implements Authenticator {
     return first !== undefined && this.users.has(this.scramLoginOf(first.login));
   }
 
-  authenticate(request: AuthRequest): AuthDecision | Promise<AuthDecision> {
+  authenticate(request: QueuedRequest): AuthDecision | Promise<AuthDecision> {
     const { authMethod, userName, password, certificate } = request;
     if (authMethod !== undefined) {
       return authMethod === SCRAM_METHOD ? this.beginScram(request.authData) : unknownMethod(authMethod);
@@ -112,7 +112,7 @@ export class PasswordAuthenticator implements Authenticator {
       return refuse(REFUSE.NOT_AUTHORIZED, 'anonymous clients are not let in');
     }
     if (!userName || password === undefined) return WRONG;
-    return this.checkPassword(userName, password);
+    return this.checkPassword(userName, password, request[WAITER]);
   }
 
   isKnown({ tenant, user, attributes }: Identity): boolean {
@@ -128,26 +128,30 @@ export class PasswordAuthenticator implements Authenticator {
     return { kind: 'accept', ...splitLogin(login), data: final };
   }
 
-  private checkPassword(login: string, password: Uint8Array): AuthDecision | Promise<AuthDecision> {
+  private checkPassword(
+    login: string,
+    password: Uint8Array,
+    waiter: Waiter | undefined,
+  ): AuthDecision | Promise<AuthDecision> {
     const hash = this.users.get(login)?.hash;
     const mac = this.options.cacheEntriesMax > 0 ? this.macOf(login, password) : undefined;
     if (hash !== undefined && mac && this.isProved(login, hash, mac)) return accept(login);
     const against = hash ?? this.decoyHash;
     if (against === undefined) return WRONG;
-    const turn = this.semaphore.enter();
+    const turn = this.semaphore.enter(waiter);
     if (!turn) return BUSY;
     return this.verify(turn, login, hash, against, Buffer.from(password), mac);
   }
 
   private async verify(
-    turn: Promise<void>,
+    turn: Promise<boolean>,
     login: string,
     hash: string | undefined,
     against: string,
     password: Buffer,
     mac: Buffer | undefined,
   ): Promise<AuthDecision> {
-    await turn;
+    if (!(await turn)) return BUSY;
     try {
       const isRight = await (this.options.check ?? isPasswordOfSync)(against, password);
       if (!isRight || hash === undefined || this.users.get(login)?.hash !== hash) return WRONG;

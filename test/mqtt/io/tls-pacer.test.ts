@@ -1,6 +1,5 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { afterEach, expect, it, vi } from 'vitest';
-import { PendingLogins } from '../../../src/mqtt/auth/pending-logins.js';
 import { TlsPacer, WAITING_MAX } from '../../../src/mqtt/io/tls-pacer.js';
 
 afterEach(() => void vi.restoreAllMocks());
@@ -34,15 +33,4 @@ it('prefers accepting to handshakes, but does not starve them', async () => {
   expect(started).toBe(5);
   await turn();
   expect(started).toBe(8);
-});
-
-it('finds logins behind if they are many or slow, and forgets those that have ended unanswered', () => {
-  const pending = new PendingLogins();
-  const logins = Array.from({ length: 256 }, () => ({ isOver: false }));
-  for (const login of logins) pending.add(login, 0);
-  expect(pending.isBehind(0)).toBe(true);
-  pending.delete(logins[0]!);
-  expect([pending.isBehind(1000), pending.isBehind(1001)]).toEqual([false, true]);
-  for (const login of logins.slice(0, 241)) login.isOver = true;
-  expect(pending.isBehind(1001)).toBe(false);
 });

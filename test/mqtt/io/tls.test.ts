@@ -132,27 +132,6 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     expect(recorders.length).toBe(0);
   });
 
-  it('holds clients after their handshake while logins are behind, and forgets those that leave', async () => {
-    let isBehind = true;
-    let asked = 0;
-    const areLoginsBehind = () => ++asked > 0 && isBehind;
-    await open({ areLoginsBehind });
-    const [first, leaving, last] = [await connect(), await connect(), await connect()];
-    first.send(Buffer.from('first'));
-    last.send(pattern(100_000));
-    leaving.socket.destroy();
-    await until(() => listener!.connections === 2, 'the client to go');
-    const before = asked;
-    await until(() => asked > before + 2, 'further checks');
-    expect(recorders).toEqual([]);
-    isBehind = false;
-    await until(
-      () => recorders[0]?.receivedBytes === 5 && recorders[1]?.receivedBytes === 100_000,
-      'the input',
-    );
-    expect(recorders[1]!.bytes().equals(pattern(100_000))).toBe(true);
-  });
-
   it('takes a handshake that begins in the segment of the PROXY header', async () => {
     await open({ proxyProtocol: true });
     const raw = connectNet(listener!.port, '127.0.0.1');

@@ -244,6 +244,23 @@ describe('a gateway without a replica', () => {
     expect(cluster.stores[0].ranges.inbox.localSessions.attached.size).toBe(0);
   });
 
+  it.each(['READ_ANSWER', 'OUTCOME'])(
+    'may not retire after a restart while it lacks the %s of a range',
+    kind => {
+      const cluster = new GatewayCluster();
+      cluster.connect('ann', 't');
+      intercept(cluster, GATEWAY_MESSAGE[kind]);
+      cluster.restart(GATEWAY);
+      const { inbox } = cluster.gateway.ranges;
+      expect(inbox.hasDetachedEarlier).toBe(false);
+      cluster.pass(500);
+      expect(inbox.hasDetachedEarlier).toBe(false);
+      heal(cluster);
+      cluster.until(() => inbox.hasDetachedEarlier);
+      expect(cluster.stores[0].ranges.inbox.localSessions.attached.size).toBe(0);
+    },
+  );
+
   it('reads every key once from ranges that it does not know yet', () => {
     const cluster = new GatewayCluster();
     for (const { ranges } of cluster.stores)

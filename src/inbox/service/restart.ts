@@ -26,6 +26,8 @@ const ROUND_SECONDS: ReadonlySet<number> = new Set([1, 2, 3, 5, 8, 12, 20, 35, 6
 export class Restart {
   private readonly context: RestartContext;
   private seconds = 0;
+  /** The number of rounds that a range has yet to answer. */
+  private openRounds = 0;
 
   constructor(context: RestartContext) {
     this.context = context;
@@ -42,9 +44,15 @@ export class Restart {
     if (ROUND_SECONDS.has(++this.seconds)) this.ask(false);
   }
 
+  /** True if all ranges have answered the rounds so far, and have applied what this store has proposed. */
+  get isSettled(): boolean {
+    return this.openRounds === 0 && this.context.proposer.isEmpty;
+  }
+
   private ask(isFirst: boolean): void {
     const { proposer, reads, store, nowMs } = this.context;
     const body = new ByteWriter(8).u53(proposer.incarnation).view();
+    this.openRounds++;
     reads.askEach(
       { kind: READ.EARLIER, span: wholeService(SERVICE.SESSIONS), body, timeoutMs: Number.POSITIVE_INFINITY },
       ({ span, body: [hasAny, hasDeferred] }) => {
@@ -56,7 +64,7 @@ export class Restart {
           .u53(proposer.incarnation);
         proposer.submitIn(span, command.u53(nowMs()).u8(Number(isAlone)).view());
       },
-      () => undefined,
+      () => this.openRounds--,
     );
   }
 

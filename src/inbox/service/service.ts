@@ -235,6 +235,11 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     return this.isCaughtUp || (this.proposer.directory.isGateway && !this.proposer.hasAllRanges);
   }
 
+  /** True if the sessions of this thread's earlier incarnations are detached in all ranges. */
+  get hasDetachedEarlier(): boolean {
+    return this.hasStarted && this.restart.isSettled;
+  }
+
   /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
   get sessions(): Sessions | undefined {
     return this.router.loadedSessions;

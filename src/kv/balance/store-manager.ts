@@ -226,9 +226,10 @@ export class StoreManager {
 
   /**
    * Removes a draining store from the shared map once it has held nothing for a while, and returns true. The caller
-   * must not tick after that. The wait lets a leader that still counts it as a member be heard.
+   * must not tick after that. The wait lets a leader that still counts it as a member be heard. The store stays
+   * while it `hasWork` in ranges of other stores.
    */
-  retire(): boolean {
+  retire(hasWork: boolean): boolean {
     const { store, env, publish } = this.options;
     const nowMs = env.clock.monotonicMs();
     const view = this.statuses.view();
@@ -237,7 +238,7 @@ export class StoreManager {
     );
     const isEmpty = [...store.replicas].length === 0 && store.table.garbage.isEmpty;
     if (!this.isSettled || isMember || !isEmpty) this.emptySinceMs = nowMs;
-    if (nowMs - (this.emptySinceMs ??= nowMs) < EMPTY_MS) return false;
+    if (nowMs - (this.emptySinceMs ??= nowMs) < EMPTY_MS || hasWork) return false;
     publish(this.statuses.deletionsFor(store.id));
     return true;
   }

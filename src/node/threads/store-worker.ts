@@ -341,6 +341,8 @@ class StoreWorker {
       isDraining: kept.size === 0 || isRetiring,
       mayBootstrap: isClustered(config) && further === undefined,
       onRetired: isRetiring ? () => this.retired() : undefined,
+      // No sweeper detaches the sessions of a store that has no status.
+      mayRetire: () => ranges.inbox.hasDetachedEarlier,
       turnSoon: () => this.turnSoon(),
       failed: error => this.fail(error),
     });

@@ -35,6 +35,8 @@ export interface StoreDriverOptions {
   readonly mayBootstrap?: boolean;
   /** If this is set, the store leaves the shared map once it has handed over all ranges, and then calls it. */
   readonly onRetired?: (() => void) | undefined;
+  /** Returns false while a retiring store has work left that no other store would do. */
+  mayRetire?(): boolean;
   /** Applies changes to the cluster's shared map. */
   publish(changes: readonly Publication[]): void;
   /** Schedules a turn of the store. The turn must not run within this call. */
@@ -271,8 +273,8 @@ export class StoreDriver implements Closable, StoreHandler {
     const isCurrent = [...hosts].every(host => this.currentHosts?.has(host) !== false);
     this.manager.hostsLevel = isCurrent ? RANGE_VERSION : SPREAD_VERSION - 1;
     this.manager.tick();
-    const { onRetired } = this.options;
-    if (onRetired !== undefined && this.manager.retire()) {
+    const { onRetired, mayRetire } = this.options;
+    if (onRetired !== undefined && this.manager.retire(mayRetire?.() === false)) {
       this.isRetired = true;
       return onRetired();
     }

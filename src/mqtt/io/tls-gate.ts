@@ -45,7 +45,8 @@ export class TlsGate {
 
   /** Returns the function to which one `NetListener` passes its sockets for the TLS handshake. */
   socketHandler(take: TakeSecured): TakeSocket {
-    const { server } = this.#context;
+    const { server, deadlines } = this.#context;
+    if (deadlines !== undefined) server.on('keylog', (line, socket) => deadlines.onKeyLog(socket, line));
     let listener: NetListener | undefined;
     const failed = (socket: Socket, why: string): void =>
       listener!.reject(socket, `the TLS handshake failed: ${why}`);

@@ -3,6 +3,7 @@
  * that all threads and nodes share, and from the listener's scope, so a ticket opens only under the rules that issued it.
  */
 import { hkdfSync, randomFillSync } from 'node:crypto';
+import type { SessionDeadlines } from './tls-deadlines.js';
 
 /** A client may use a ticket for this long. */
 export const TICKET_SECONDS = 3 * 24 * 3600;
@@ -28,15 +29,19 @@ interface Key {
 /** The results of OpenSSL's ticket key callback. */
 const [UNKNOWN, USE, USE_AND_RENEW] = [0, 1, 2];
 const PART_BYTES = 16;
+/** A ticket's key name, which its HMAC covers, is the id of the key and then the session's deadline, if it has one. */
+const [ID_BYTES, DEADLINE_BYTES] = [10, 6];
 
 export class TicketKeys {
   readonly #secrets: TicketSecrets;
   readonly #scope: Buffer;
+  readonly #deadlines: SessionDeadlines | undefined;
   readonly #iv = Buffer.alloc(PART_BYTES);
   #derivedFrom: readonly Uint8Array[] = [];
   #keys: readonly Key[] = [];
 
-  constructor(secrets: TicketSecrets, scope: Buffer) {
+  constructor(secrets: TicketSecrets, scope: Buffer, deadlines: SessionDeadlines | undefined) {
+    this.#deadlines = deadlines;
     this.#secrets = secrets;
     this.#scope = scope;
   }
@@ -59,12 +64,20 @@ export class TicketKeys {
   readonly select = (name: Buffer, _iv: Buffer, isSealing: boolean): (number | Buffer)[] => {
     const keys = this.#current();
     const first = keys[0]!;
-    if (isSealing) return [USE, first.hmac, first.aes, first.name, randomFillSync(this.#iv)];
-    const key = keys.find(one => one.name.equals(name));
+    if (isSealing) return [USE, first.hmac, first.aes, this.#nameOf(first), randomFillSync(this.#iv)];
+    const key = keys.find(one => one.name.compare(name, 0, ID_BYTES, 0, ID_BYTES) === 0);
     // Node demands keys even with UNKNOWN, after which OpenSSL makes a full handshake.
-    if (key === undefined) return [UNKNOWN, first.hmac, first.aes];
+    if (key === undefined || this.#deadlines?.admit(name.readUIntBE(ID_BYTES, DEADLINE_BYTES)) === false)
+      return [UNKNOWN, first.hmac, first.aes];
     return [key === first ? USE : USE_AND_RENEW, key.hmac, key.aes];
   };
+
+  #nameOf(key: Key): Buffer {
+    if (this.#deadlines === undefined) return key.name;
+    const name = Buffer.from(key.name);
+    name.writeUIntBE(this.#deadlines.next(), ID_BYTES, DEADLINE_BYTES);
+    return name;
+  }
 
   #current(): readonly Key[] {
     const { all } = this.#secrets;

@@ -36,6 +36,13 @@ function write(name: string, text: string): string {
   return file;
 }
 
+/** Returns a function that sets `Date.now` to some hours from now. OpenSSL keeps the real time. */
+function mockHours(): (hours: number) => void {
+  const nowMs = Date.now();
+  const now = vi.spyOn(Date, 'now');
+  return hours => void now.mockReturnValue(nowMs + hours * 3_600_000);
+}
+
 const VARIANTS = (['handle', 'net', 'wss'] as const).flatMap(by =>
   (['TLSv1.2', 'TLSv1.3'] as const).map(maxVersion => ({ by, maxVersion })),
 );
@@ -147,9 +154,29 @@ for (const [{ by, maxVersion }, tier] of rotate('resumption', VARIANTS))
 
     it('end when their certificate expires', async () => {
       const listener = await open();
+      const setHours = mockHours();
+      setHours(24);
       const ticket = await ticketOf(listener);
-      vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 3 * 86_400_000);
+      setHours(49);
       expect((await dial(listener, ticket)).answer).toBeUndefined();
+    });
+
+    it('end three days after their full handshake at the latest, however often they are renewed', async () => {
+      const nodes = [await open(), await open()];
+      const setHours = mockHours();
+      setHours(-72);
+      let ticket = await ticketOf(nodes[0]!);
+      const resumed: boolean[] = [];
+      for (const [step, hours] of [-60, -37, -25, -13, -1, 0].entries()) {
+        setHours(hours);
+        // The other client's handshake interleaves with this one. Only a resumption admits a client without a certificate.
+        const node = nodes[step % 2]!;
+        const [{ answer, session }] = await Promise.all([dial(node, ticket), dial(node, client)]);
+        resumed.push(answer !== undefined);
+        if (answer !== undefined && session !== undefined) ticket = { session };
+      }
+      expect([resumed[0], resumed[1], resumed.at(-1)]).toEqual([true, true, false]);
+      expect(await resumes(nodes[0]!, ticket)).toBe(false);
     });
 
     it('give no identity to a client that had none or was refused', async () => {

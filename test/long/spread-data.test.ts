@@ -1,6 +1,6 @@
 /**
  * Five nodes hold the sessions of one tenant in three ranges, and none holds all. The sessions are restored, counted,
- * listed, backed up, and moved to another group. Each test continues the one before.
+ * listed, backed up, moved to another group, and imported from the stopped nodes. Each test continues the one before.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -16,8 +16,8 @@ import { useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { Operator } from '../e2e/operator.js';
 import { randomFor } from '../seed.js';
-import { openAlone, refused, run } from './backups.js';
-import { inGroup, Reshaper, spreadSessions } from './spread.js';
+import { dataOf, openAlone, refused, run } from './backups.js';
+import { inGroup, Reshaper, rangesOf, spreadSessions, votersOf } from './spread.js';
 
 const LAYOUT = { '': ['a', 'b', 'c'], h: ['c', 'd', 'e'], p: ['a', 'd', 'e'] };
 const IDS = [...'adhkpz'].flatMap(letter => Array.from({ length: 10 }, (_, at) => `${letter}${at}`));
@@ -115,4 +115,26 @@ it('a backup and the move of the tenant leave nothing out while ranges split, me
     const { total } = await new Operator(hosts[0]).ask('GET /stats');
     expect(total).toMatchObject({ offlineSessions: IDS.length, queuedMessages: IDS.length * texts.length });
   });
+});
+
+it('the directories of the stopped nodes are imported together, and refused if a range is missing', async () => {
+  const [ranges, target] = await Promise.all([
+    rangesOf(hosts[0]),
+    openAlone(undefined, { 'threads.apply': 2 }),
+  ]);
+  const lacking = hosts.filter(({ name }) => !votersOf(ranges[0]).includes(name));
+  // After an orderly stop, the other nodes would take over the ranges.
+  await Promise.all(hosts.map(({ broker }) => broker.kill9()));
+  const dirs = (some: typeof hosts) => some.map(({ dataDir }) => dataDir);
+  expect(await refused(target, 'import', ...dirs(lacking))).toMatch(
+    /ranges of sessions from the first key to .* are not in/,
+  );
+  await run(target, 'import', ...dirs(hosts));
+  await expectBackup(target, 'imported');
+  await target.stop();
+  const copy = await openAlone();
+  await run(copy, 'import', dataOf(target));
+  for (const clientId of ['a0', 'k5', 'z9'])
+    expect(await (await connect(copy, sessionOf(clientId))).receiveTexts(texts.length)).toEqual(texts);
+  await Promise.all(hosts.map(({ broker }) => broker.launch()));
 });

@@ -167,6 +167,7 @@ class StoreWorker {
       this.links = scope.own(this.openLinks(input, linkPort));
       this.wire = this.openWire(this.links.deliverer);
       this.storeProxy = this.openStoreProxy(input, this.links.deliverer);
+      this.storeProxy.proxyServer.hosts(input.remote!.hosts);
     }
     this.siblings = this.openSiblings(input);
     this.ranges = this.openRanges(input, new MeteredEngine(engine, this.counters));
@@ -270,6 +271,7 @@ class StoreWorker {
       mqttPeers,
       matchPeer,
       stateOf: module => this.ranges.stateOf(servicesOf(module)),
+      isGateway: () => this.ranges.inbox.proposer.directory.isGateway,
       joins: peer => this.ranges.inbox.filters.join(peer),
       leaves: peer => this.ranges.inbox.filters.leave(peer),
       handle: (peer, bytes, start, end) => this.request(peer, bytes, start, end),

@@ -17,11 +17,9 @@ export interface TlsHandle {
   onread: (this: TlsHandle) => void;
   onhandshakedone: (this: TlsHandle) => void;
   onerror: (this: TlsHandle, error: Error & { reason?: string }) => void;
-  onkeylog: (this: TlsHandle, line: Buffer) => void;
   /** The encrypted bytes whose write has not completed. */
   readonly writeQueueSize: number;
   setVerifyMode(asksCertificate: boolean, requiresCertificate: boolean): void;
-  enableKeylogCallback(): void;
   useUserBuffer(buffer: Buffer): void;
   /** Takes encrypted input that was read before the handle existed. */
   receive(bytes: Buffer): void;
@@ -40,7 +38,6 @@ export interface TlsBinding {
 const NODE_MAJOR_MAX = 26;
 const METHODS = [
   'setVerifyMode',
-  'enableKeylogCallback',
   'useUserBuffer',
   'receive',
   'getPeerCertificate',

@@ -7,7 +7,6 @@ import {
   type Server,
 } from 'node:tls';
 import type { PeerCertificate } from '../connection/transport.js';
-import { SessionDeadlines } from './tls-deadlines.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 import { type NativeContext, TICKET_SECONDS, TicketKeys, type TicketSecrets } from './tls-tickets.js';
 
@@ -36,8 +35,6 @@ export class TlsContext {
   readonly server: Server;
   readonly asksCertificate: boolean;
   readonly requiresCertificate: boolean;
-  /** Set only if the listener asks for certificates. It must get the key log of every connection. */
-  readonly deadlines: SessionDeadlines | undefined;
   readonly #mode: string;
   readonly #resumption: Resumption;
   /** Set only if this Node.js takes a single ticket key. */
@@ -47,7 +44,6 @@ export class TlsContext {
     this.#mode = mode;
     this.asksCertificate = mode !== 'off';
     this.requiresCertificate = mode === 'required';
-    this.deadlines = this.asksCertificate ? new SessionDeadlines(TICKET_SECONDS * 1000) : undefined;
     this.#resumption = resumption ?? {
       secrets: { all: [randomBytes(32)] },
       listener: '',
@@ -83,16 +79,13 @@ export class TlsContext {
       sessionIdContext: 'shoalmq',
       sessionTimeout: TICKET_SECONDS,
     });
-    const keys = new TicketKeys(this.#resumption.secrets, this.#scopeOf(identity), this.deadlines);
+    const keys = new TicketKeys(this.#resumption.secrets, this.#scopeOf(identity), this.asksCertificate);
     this.#singleKey = keys.install(this.native) ? undefined : keys;
   }
 
   /** Must be called before each handshake. */
   prepare(): void {
-    if (this.#singleKey === undefined) return;
-    const key = this.#singleKey.sealingKey();
-    // A single key cannot carry deadlines, so a session that needs one gets a key that is not used again.
-    this.server.setTicketKeys(this.deadlines === undefined ? key : randomBytes(key.length));
+    if (this.#singleKey !== undefined) this.server.setTicketKeys(this.#singleKey.sealingKey());
   }
 
   /** Returns a digest of everything that a session must not outlive. The server's certificate is not part of it. */

@@ -45,8 +45,7 @@ export class TlsGate {
 
   /** Returns the function to which one `NetListener` passes its sockets for the TLS handshake. */
   socketHandler(take: TakeSecured): TakeSocket {
-    const { server, deadlines } = this.#context;
-    if (deadlines !== undefined) server.on('keylog', (line, socket) => deadlines.onKeyLog(socket, line));
+    const { server } = this.#context;
     let listener: NetListener | undefined;
     const failed = (socket: Socket, why: string): void =>
       listener!.reject(socket, `the TLS handshake failed: ${why}`);

@@ -90,11 +90,6 @@ export class TlsStream implements PeerHandle {
     tls.onerror = onError;
     tls.useUserBuffer(this.#readBuffer);
     if (context.asksCertificate) tls.setVerifyMode(true, context.requiresCertificate);
-    const { deadlines } = context;
-    if (deadlines !== undefined) {
-      tls.onkeylog = line => deadlines.onKeyLog(this, line);
-      tls.enableKeylogCallback();
-    }
     if (rest.length > 0) tls.receive(rest);
     this.#updateReading();
   }

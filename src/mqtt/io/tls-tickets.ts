@@ -1,9 +1,11 @@
 /**
  * The keys that seal a listener's session tickets (RFC 8446, section 4.6.1; RFC 5077). They are derived from secrets
  * that all threads and nodes share, and from the listener's scope, so a ticket opens only under the rules that issued it.
+ *
+ * A ticket holds the verdict on the client's certificate, and a renewed ticket would hold it for a new lifetime. A ticket
+ * with a deadline is therefore never renewed. The deadline is random, so that a fleet's sessions do not end together.
  */
-import { hkdfSync, randomFillSync } from 'node:crypto';
-import type { SessionDeadlines } from './tls-deadlines.js';
+import { hkdfSync, randomBytes, randomFillSync, randomInt } from 'node:crypto';
 
 /** A client may use a ticket for this long. */
 export const TICKET_SECONDS = 3 * 24 * 3600;
@@ -29,25 +31,28 @@ interface Key {
 /** The results of OpenSSL's ticket key callback. */
 const [UNKNOWN, USE, USE_AND_RENEW] = [0, 1, 2];
 const PART_BYTES = 16;
-/** A ticket's key name, which its HMAC covers, is the id of the key and then the session's deadline, if it has one. */
+/** A ticket's key name, which its HMAC covers, is the id of the key and then the deadline, if there is one. */
 const [ID_BYTES, DEADLINE_BYTES] = [10, 6];
+const TICKET_MS = TICKET_SECONDS * 1000;
 
 export class TicketKeys {
   readonly #secrets: TicketSecrets;
   readonly #scope: Buffer;
-  readonly #deadlines: SessionDeadlines | undefined;
+  readonly #hasDeadlines: boolean;
   readonly #iv = Buffer.alloc(PART_BYTES);
   #derivedFrom: readonly Uint8Array[] = [];
   #keys: readonly Key[] = [];
 
-  constructor(secrets: TicketSecrets, scope: Buffer, deadlines: SessionDeadlines | undefined) {
-    this.#deadlines = deadlines;
+  constructor(secrets: TicketSecrets, scope: Buffer, hasDeadlines: boolean) {
     this.#secrets = secrets;
     this.#scope = scope;
+    this.#hasDeadlines = hasDeadlines;
   }
 
   /** Returns the sealing key in the form of `tls.Server.setTicketKeys`, which knows no older keys. */
   sealingKey(): Buffer {
+    // OpenSSL renews every ticket of such a key and knows no deadline, so a key that is not used again prevents resumption.
+    if (this.#hasDeadlines) return randomBytes(3 * PART_BYTES);
     const { name, hmac, aes } = this.#current()[0]!;
     return Buffer.concat([name, hmac, aes]);
   }
@@ -66,16 +71,16 @@ export class TicketKeys {
     const first = keys[0]!;
     if (isSealing) return [USE, first.hmac, first.aes, this.#nameOf(first), randomFillSync(this.#iv)];
     const key = keys.find(one => one.name.compare(name, 0, ID_BYTES, 0, ID_BYTES) === 0);
+    const hasExpired = this.#hasDeadlines && name.readUIntBE(ID_BYTES, DEADLINE_BYTES) <= Date.now();
     // Node demands keys even with UNKNOWN, after which OpenSSL makes a full handshake.
-    if (key === undefined || this.#deadlines?.admit(name.readUIntBE(ID_BYTES, DEADLINE_BYTES)) === false)
-      return [UNKNOWN, first.hmac, first.aes];
-    return [key === first ? USE : USE_AND_RENEW, key.hmac, key.aes];
+    if (key === undefined || hasExpired) return [UNKNOWN, first.hmac, first.aes];
+    return [key === first || this.#hasDeadlines ? USE : USE_AND_RENEW, key.hmac, key.aes];
   };
 
   #nameOf(key: Key): Buffer {
-    if (this.#deadlines === undefined) return key.name;
+    if (!this.#hasDeadlines) return key.name;
     const name = Buffer.from(key.name);
-    name.writeUIntBE(this.#deadlines.next(), ID_BYTES, DEADLINE_BYTES);
+    name.writeUIntBE(Date.now() + randomInt(TICKET_MS / 2, TICKET_MS), ID_BYTES, DEADLINE_BYTES);
     return name;
   }
 

@@ -9,7 +9,6 @@
  * | --- | --- |
  * | tls-files.ts, tls-context.ts | the certificates of a listener, and its verdict on a client's certificate |
  * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
- * | tls-deadlines.ts | the time after which a session with a certificate needs a full handshake again |
  * | tls-pacer.ts | the queue before the handshake |
  * | tls-handle.ts, tls-stream.ts, tls-binding.ts | the listener and connection on Node's handles |
  */

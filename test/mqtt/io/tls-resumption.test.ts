@@ -96,7 +96,7 @@ for (const [{ by, maxVersion }, tier] of rotate('resumption', VARIANTS))
 
     it('outlive a rotation, get a ticket under the new key, and end with their secret', async () => {
       const secrets = { all: [secret(1)] };
-      const listener = await open({}, { secrets });
+      const listener = await open({ requestClientCertificate: 'off' }, { secrets });
       const old = await ticketOf(listener);
       secrets.all = [secret(2), secret(1)];
       const { isResumed, session } = await dial(listener, old);
@@ -161,22 +161,17 @@ for (const [{ by, maxVersion }, tier] of rotate('resumption', VARIANTS))
       expect((await dial(listener, ticket)).answer).toBeUndefined();
     });
 
-    it('end three days after their full handshake at the latest, however often they are renewed', async () => {
-      const nodes = [await open(), await open()];
+    it('with a certificate are not renewed, and end 36 to 72 hours after their full handshake', async () => {
+      const secrets = { all: [secret(1)] };
+      const listener = await open({}, { secrets });
       const setHours = mockHours();
       setHours(-72);
-      let ticket = await ticketOf(nodes[0]!);
-      const resumed: boolean[] = [];
-      for (const [step, hours] of [-60, -37, -25, -13, -1, 0].entries()) {
-        setHours(hours);
-        // The other client's handshake interleaves with this one. Only a resumption admits a client without a certificate.
-        const node = nodes[step % 2]!;
-        const [{ answer, session }] = await Promise.all([dial(node, ticket), dial(node, client)]);
-        resumed.push(answer !== undefined);
-        if (answer !== undefined && session !== undefined) ticket = { session };
-      }
-      expect([resumed[0], resumed[1], resumed.at(-1)]).toEqual([true, true, false]);
-      expect(await resumes(nodes[0]!, ticket)).toBe(false);
+      const ticket = await ticketOf(listener);
+      secrets.all = [secret(2), secret(1)];
+      setHours(-37);
+      expect(await dial(listener, ticket)).toMatchObject({ isResumed: true, session: undefined });
+      setHours(0);
+      expect(await resumes(listener, ticket)).toBe(false);
     });
 
     it('give no identity to a client that had none or was refused', async () => {

@@ -39,19 +39,18 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
     if (!pacer.beforeHandshake(this.#step)) this.onTlsFailure(TOO_MANY_WAITING);
   }
 
-  onSecured(tls: TlsHandle): void {
-    const { context, accept } = this.listener;
+  checkCertificate(tls: TlsHandle): void {
+    const { context } = this.listener;
+    if (!context.asksCertificate) return;
+    const error = tls.verifyError();
+    const identity = context.identify(tls.getPeerCertificate(false), error ? String(error.code) : undefined);
+    if (typeof identity === 'string') this.onTlsFailure(identity);
+    else this.#certificate = identity;
+  }
+
+  onSecured(): void {
     this.clearTimer();
-    if (context.asksCertificate) {
-      const error = tls.verifyError();
-      const identity = context.identify(
-        tls.getPeerCertificate(false),
-        error ? String(error.code) : undefined,
-      );
-      if (typeof identity === 'string') return this.onTlsFailure(identity);
-      this.#certificate = identity;
-    }
-    this.start(accept);
+    this.start(this.listener.accept);
     this.handle.open();
   }
 

@@ -16,8 +16,13 @@ import type { TlsContext } from './tls-context.js';
 
 /** The events that a TCP handle does not have. */
 export interface TlsStreamOwner {
+  /**
+   * Is called from inside OpenSSL, before the server's last records are written. If the owner closes now, the client
+   * gets no ticket, with which it would resume into the same refusal.
+   */
+  checkCertificate(tls: TlsHandle): void;
   /** The handshake is complete. The owner must call `open` or `close` before it returns. */
-  onSecured(tls: TlsHandle): void;
+  onSecured(): void;
   /** The client has broken the TLS protocol, or has left before `open`. */
   onTlsFailure(reason: string): void;
 }
@@ -97,13 +102,14 @@ export class TlsStream implements PeerHandle {
   handshakeDone(): void {
     if (this.#state !== HANDSHAKE) return;
     this.#state = FINISHED;
+    (this.owner as TlsStreamOwner).checkCertificate(this.#tls!);
     setImmediate(onSecuredDue, this);
   }
 
   reportSecured(): void {
     if (this.#state !== FINISHED) return;
     this.#state = SECURED;
-    (this.owner as TlsStreamOwner).onSecured(this.#tls!);
+    (this.owner as TlsStreamOwner).onSecured();
   }
 
   /** Lets the owner's `readStart` and `readStop` decide about input from now on. */

@@ -174,6 +174,15 @@ for (const [{ by, maxVersion }, tier] of rotate('resumption', VARIANTS))
       expect(await resumes(listener, ticket)).toBe(false);
     });
 
+    it('do not begin for a client that is refused for its certificate', async () => {
+      for (const requestClientCertificate of ['optional', 'required'] as const) {
+        const listener = await open({ requestClientCertificate });
+        // The client sends nothing, so the refusal does not depend on input that follows the handshake.
+        const { session } = await visit(listener.port, '', { ca, maxVersion, ...certificates.stranger });
+        expect(await resumes(listener, { session })).toBe(false);
+      }
+    });
+
     it('give no identity to a client that had none or was refused', async () => {
       const listener = await open({ requestClientCertificate: 'optional' });
       const { session } = await dial(listener);

@@ -30,8 +30,9 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
   await bundle.write({
     // Tests of crashes import classes from the chunks by name.
     minifyInternalExports: false,
-    // Code that a sole entry always loads stays in one file, even if chunks that are loaded later share it.
-    codeSplitting: names.length > 1 || { groups: [{ name: 'start', tags: ['$initial'] }] },
+    // Code that is always loaded stays in one file, even if later chunks share it. That would deadlock the command,
+    // whose entry awaits those chunks at its top level.
+    codeSplitting: folder !== 'src/embed' || { groups: [{ name: 'start', tags: ['$initial'] }] },
     dir: `dist/bundle/${folder}`,
     chunkFileNames: '[name].js',
     banner: ({ moduleIds }) => (moduleIds.some(id => /node_modules.zod/.test(id)) ? licence : ''),

@@ -32,13 +32,14 @@
  */
 import type { Env } from '../base/env.js';
 import { LimitedLog } from '../base/limited-log.js';
-import { type BridgeSettings, shownUrl } from '../config/bridges.js';
+import type { BridgeSettings } from '../config/bridges.js';
 import {
   BRIDGE_ID_PREFIX,
   type BridgeDrop,
   type BridgeState,
   type BridgeStatus,
   noFlowCounts,
+  shownUrl,
 } from '../contract/bridges.js';
 import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../mqtt/codec/packet.js';
 import { Client, type Stream, type StreamHandler } from './client.js';

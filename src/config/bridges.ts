@@ -126,8 +126,3 @@ export type BridgeSettings = z.infer<typeof bridge>;
 export type BridgeTopic = z.infer<typeof topic>;
 /** The settings of each bridge, by its name. */
 export type Bridges = Readonly<Record<string, BridgeSettings>>;
-
-/** Returns a URL without its query, which may hold a token. */
-export function shownUrl(url: string): string {
-  return url.replace(/\?.*/s, '');
-}

@@ -9,7 +9,7 @@ import { bridgeFaults } from './bridges.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, isSecret, leafOf, unknownKeyText } from './keys.js';
-import { checkListenerKeys, checkListeners } from './listeners.js';
+import { checkListenerKeys, checkListeners } from './listener-checks.js';
 import { configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
 import { resolveServices } from './services.js';
@@ -25,7 +25,8 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | bridges.ts | the keys of a bridge |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
- * | listeners.ts | the listeners as a list, the access settings that apply to each, and their checks |
+ * | listeners.ts | the listeners as a list, and the access settings that apply to each |
+ * | listener-checks.ts | the rules between the keys of the listeners |
  * | reload.ts | which changes a running node can take, and which need a restart |
  * | security.ts | the listeners' addresses, and the check that none is opened to other machines by accident |
  * | contradictions.ts | warnings about settings that defeat each other |

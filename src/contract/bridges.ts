@@ -65,3 +65,8 @@ export function noFlowCounts(): FlowCounts {
 export function droppedOf({ dropped }: FlowCounts): number {
   return Object.values(dropped).reduce((sum, count) => sum + count, 0);
 }
+
+/** Returns a URL without its query, which may hold a token. */
+export function shownUrl(url: string): string {
+  return url.replace(/\?.*/s, '');
+}

@@ -1,10 +1,10 @@
 import { NO_BYTES } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
 import type { Closable } from '../base/scope.js';
-import { type Bridges, shownUrl } from '../config/bridges.js';
+import type { Bridges } from '../config/bridges.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
-import { type BridgeStatus, noFlowCounts } from '../contract/bridges.js';
+import { type BridgeStatus, noFlowCounts, shownUrl } from '../contract/bridges.js';
 import type { Agent, AgentMember } from '../overlay/agent.js';
 import type { ClusterContext, ClusterPart } from './cluster/part.js';
 import { everyTick } from './threads/every-tick.js';

@@ -17,6 +17,7 @@ const ENTRIES = { 'src/cli': ['cli'], 'src/embed': ['embed'], workers: ['mqtt', 
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
 const external = Object.keys(dependencies).filter(name => name !== 'zod');
 const licence = `/*! Of zod, which is part of this file:\n\n${readFileSync('node_modules/zod/LICENSE', 'utf8')}*/`;
+const hasZod = ({ moduleIds }) => moduleIds.some(id => /node_modules.zod/.test(id));
 
 rmSync('dist/bundle', { recursive: true, force: true });
 for (const [folder, names] of Object.entries(ENTRIES)) {
@@ -27,16 +28,23 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     external,
     checks: { ineffectiveDynamicImport: false },
   });
-  await bundle.write({
+  const { output } = await bundle.write({
     // Tests of crashes import classes from the chunks by name.
     minifyInternalExports: false,
     // Code that is always loaded stays in one file, even if later chunks share it. That would deadlock the command,
     // whose entry awaits those chunks at its top level.
     codeSplitting: folder !== 'src/embed' || { groups: [{ name: 'start', tags: ['$initial'] }] },
+    // V8 keeps the source of each file in each thread's heap, and takes two bytes a character if one is not Latin-1.
+    comments: { legal: true, annotation: false, jsdoc: false },
+    minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
     dir: `dist/bundle/${folder}`,
     chunkFileNames: '[name].js',
-    banner: ({ moduleIds }) => (moduleIds.some(id => /node_modules.zod/.test(id)) ? licence : ''),
+    banner: chunk => (hasZod(chunk) ? licence : ''),
   });
+  if (folder === 'workers' && output.some(hasZod))
+    throw new Error(
+      'A worker imports zod, which takes megabytes in each thread. Import only types from schemas.',
+    );
 }
 await bundleDashboard('dist/bundle/dashboard');
 writeFileSync('dist/cli.js', "#!/usr/bin/env node\nimport './bundle/src/cli/cli.js';\n", { mode: 0o755 });

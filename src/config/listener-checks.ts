@@ -1,0 +1,98 @@
+import { resolve } from 'node:path';
+import type { Config } from './config.js';
+import { unknownKeyText } from './keys.js';
+import {
+  authOf,
+  isAuthenticated,
+  isTls,
+  type ListenerSettings,
+  listenersOf,
+  STANDARD_LISTENERS,
+  type TlsListenerSettings,
+} from './listeners.js';
+import { namedListener } from './schema.js';
+
+/** Linux and macOS cut a longer path short without an error. */
+const SOCKET_PATH_BYTES_MAX = 103;
+
+/** Checks that each listener has a kind, the keys that this kind needs, and no key of another kind. */
+export function checkListenerKeys(
+  given: ReadonlyMap<string, { readonly value: unknown; readonly source: string }>,
+  faults: string[],
+): void {
+  const seen = new Set<string>();
+  for (const [key, { value, source }] of given) {
+    const [section, name = '', field = ''] = key.split('.');
+    if (section !== 'listeners') continue;
+    const standard = STANDARD_LISTENERS.find(kind => kind === name);
+    const kind = standard ?? given.get(`listeners.${name}.kind`)?.value;
+    const shape = namedListener.options.find(({ shape }) => shape.kind.value === kind)?.shape;
+    const needed = `listeners.${name}.${kind === 'unix' ? 'socketFile' : 'port'}`;
+    if (shape !== undefined && !(field in shape))
+      faults.push(`${key} (from ${source}) is not a key of a ${kind} listener`);
+    else if (field === 'kind' && value !== kind)
+      faults.push(
+        `${key} is "${value}" (from ${source}), allowed is ${kind}: give this listener another name`,
+      );
+    else if (field === 'kind' && standard === undefined && !given.has(needed))
+      faults.push(`${needed} is missing, ${key} (from ${source}) needs it`);
+    else if (shape === undefined && !seen.has(name))
+      faults.push(`${unknownKeyText(key, source)} (a further listener needs listeners.${name}.kind)`);
+    seen.add(name);
+  }
+}
+
+/** Checks the rules that involve several keys of the listeners. */
+export function checkListeners(config: Config, sourceOf: (key: string) => string, faults: string[]): void {
+  const listeners = listenersOf(config);
+  const owners = new Map<string, string>();
+  for (const listener of listeners) {
+    const key = `listeners.${listener.name}`;
+    const isStandard = STANDARD_LISTENERS.some(name => name === listener.name);
+    if (isTls(listener)) checkTls(listener, sourceOf, faults);
+    if (listener.kind === 'unix' && Buffer.byteLength(listener.socketFile) > SOCKET_PATH_BYTES_MAX)
+      faults.push(
+        `${key}.socketFile (from ${sourceOf(`${key}.socketFile`)}) is too long, allowed are ${SOCKET_PATH_BYTES_MAX} bytes`,
+      );
+    const address =
+      listener.kind === 'unix' ? resolve(listener.socketFile) : `${listener.host}:${listener.port}`;
+    if (owners.has(address) && !isStandard && !address.endsWith(':0'))
+      faults.push(`${key} and ${owners.get(address)} both listen on ${address}`);
+    owners.set(address, key);
+    if (listener.auth.anonymous === false && admitsNobody(config, listener))
+      faults.push(
+        `${key}.auth.anonymous is false (from ${sourceOf(`${key}.auth.anonymous`)}) while the listener has no source of logins, so nobody could connect`,
+      );
+  }
+  if (
+    config.auth.anonymous === false &&
+    listeners.length > 0 &&
+    listeners.every(one => admitsNobody(config, one))
+  )
+    faults.push(
+      `auth.anonymous is false (from ${sourceOf('auth.anonymous')}) while neither auth.passwordFile nor auth.plugin is set, so nobody could connect`,
+    );
+}
+
+function admitsNobody(config: Config, listener: ListenerSettings): boolean {
+  const auth = authOf(config, listener);
+  const hasCertificates =
+    isTls(listener) && listener.clientCertificate !== 'off' && auth.certificateLogin !== 'never';
+  return auth.anonymous === false && !isAuthenticated(auth) && !hasCertificates;
+}
+
+function checkTls(listener: TlsListenerSettings, sourceOf: (key: string) => string, faults: string[]): void {
+  const key = `listeners.${listener.name}`;
+  const cause = `${key}.${listener.name === listener.kind ? 'enabled' : 'kind'}`;
+  for (const name of ['certFile', 'keyFile'] as const)
+    if (listener[name] === undefined)
+      faults.push(`${key}.${name} is missing, ${cause} (from ${sourceOf(cause)}) needs it`);
+  if (listener.clientCertificate === 'off' && listener.crlFile !== undefined)
+    faults.push(
+      `${key}.crlFile (from ${sourceOf(`${key}.crlFile`)}) has no effect while ${key}.clientCertificate is "off"`,
+    );
+  if (listener.clientCertificate !== 'off' && listener.caFile === undefined)
+    faults.push(
+      `${key}.caFile is missing, ${key}.clientCertificate is "${listener.clientCertificate}" (from ${sourceOf(`${key}.clientCertificate`)})`,
+    );
+}

@@ -221,11 +221,8 @@ export const RETAINED_SYS = gauge(
   'Retained messages under $SYS, which are not stored.',
 );
 export const RETAINED_BYTES = gauge('retained_bytes', 'Bytes of retained messages.');
-export const QUEUED = gauge('queued_messages', 'Messages that wait in the sessions of local replicas.');
-export const QUEUED_BYTES = gauge(
-  'queued_bytes',
-  'Bytes of messages that wait in the sessions of local replicas.',
-);
+export const QUEUED = gauge('queued_messages', 'Messages that wait in persistent sessions.');
+export const QUEUED_BYTES = gauge('queued_bytes', 'Bytes of messages that wait in persistent sessions.');
 export const LED_QUEUED = gauge(
   'leader_queued_messages',
   'Messages that wait in the ranges that this store leads.',

@@ -61,7 +61,7 @@ export interface ControlPlaneOptions {
   readonly fullDisk: () => string | undefined;
   /** Called when an operator has evicted this node from its cluster. */
   readonly evicted: () => void;
-  readonly stats: StatsOptions;
+  readonly stats: Omit<StatsOptions, 'usage'>;
   readonly reloads: Reloads;
 }
 
@@ -115,9 +115,8 @@ export class ControlPlane implements Closable {
       check: checkBridgeFiles,
       apply: ({ bridges }) => this.bridges.configure(bridges),
     });
-    this.stats = scope.own(
-      new ClusterStats({ ...options.stats, bridges: () => this.bridges.statuses }, lost),
-    );
+    const parts = { bridges: () => this.bridges.statuses, usage: () => this.usage.exchange.total };
+    this.stats = scope.own(new ClusterStats({ ...options.stats, ...parts }, lost));
     this.events = scope.own(new EventRelay(config.events, mqtt));
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);

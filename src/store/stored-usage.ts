@@ -2,8 +2,8 @@ import { InboxCoprocessor } from '../inbox/inbox.js';
 import { RetainCoprocessor } from '../retain/retain.js';
 import {
   AMOUNT,
-  AMOUNTS,
   areSameFigures,
+  FIGURE,
   type Figures,
   NO_FIGURES,
   trimFigures,
@@ -44,17 +44,18 @@ function measure({ raft }: StoreRanges): Map<string, number[]> {
   const byTenant = new Map<string, number[]>();
   const figuresOf = (tenant: string) => {
     let figures = byTenant.get(tenant);
-    if (figures === undefined) byTenant.set(tenant, (figures = AMOUNTS.map(() => 0)));
+    if (figures === undefined) byTenant.set(tenant, (figures = Array(FIGURE.QUEUED_MESSAGES + 1).fill(0)));
     return figures;
   };
   for (const { isLeader, state } of raft.replicas) {
     const coprocessor = isLeader ? state?.coprocessor : undefined;
     if (coprocessor instanceof InboxCoprocessor)
-      for (const [tenant, { sessions, subscriptions, bytes }] of coprocessor.tally.byTenant) {
+      for (const [tenant, { sessions, subscriptions, messages, bytes }] of coprocessor.tally.byTenant) {
         const figures = figuresOf(tenant);
         figures[AMOUNT.PERSISTENT_SESSIONS]! += sessions;
         figures[AMOUNT.SUBSCRIPTIONS]! += subscriptions;
         figures[AMOUNT.QUEUED_BYTES]! += bytes;
+        figures[FIGURE.QUEUED_MESSAGES]! += messages;
       }
     else if (coprocessor instanceof RetainCoprocessor)
       for (const [tenant, { messages, bytes }] of coprocessor.tenants.byTenant) {

@@ -25,6 +25,8 @@ const REPORT_LENGTH_MAX = 64 * 1024;
 /** The figures of several sources, and their sum for each tenant. */
 class Ledger<Source> {
   readonly sums = new Map<string, Figures>();
+  /** The sum over all tenants. */
+  total = NO_FIGURES;
   /** The tenants whose sums have changed since this set was last cleared. */
   readonly changed = new Set<string>();
   private readonly sources = new Map<Source, Map<string, Figures>>();
@@ -54,6 +56,7 @@ class Ledger<Source> {
 
   private add(tenant: string, figures: Figures, factor: number): void {
     put(this.sums, tenant, addFigures(this.sumOf(tenant), figures, factor));
+    this.total = addFigures(this.total, figures, factor);
     this.changed.add(tenant);
   }
 }
@@ -85,6 +88,11 @@ export class UsageExchange {
   /** The tenants that have figures on any node. */
   get tenants(): Set<string> {
     return new Set([...this.local.sums.keys(), ...this.remote.sums.keys()]);
+  }
+
+  /** The usage of all tenants together, on the whole cluster. */
+  get total(): Figures {
+    return addFigures(this.local.total, this.remote.total);
   }
 
   ofCluster(tenant: string): Figures {

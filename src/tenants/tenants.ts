@@ -60,7 +60,7 @@ export const AMOUNT = {
 /** The positions in {@link RATES}. */
 export const RATE = { CONNECTS: 0, MESSAGES_IN: 1, BYTES_IN: 2, MESSAGES_OUT: 3, BYTES_OUT: 4 } as const;
 
-/** The positions in {@link Figures} after the amounts. All but `REFUSALS` begin a block with one figure for each rate. */
+/** The positions in {@link Figures} after the amounts. Five of them begin a block with one figure for each rate. */
 export const FIGURE = {
   /** The usage in the last second. */
   PER_SECOND: 6,
@@ -68,13 +68,15 @@ export const FIGURE = {
   TOTAL: 11,
   /** The connections, subscriptions and messages that a quota has refused since the thread started. */
   REFUSALS: 16,
+  /** The messages that wait in persistent sessions. No quota limits their number. */
+  QUEUED_MESSAGES: 17,
   /** These three are the fields of `Demand` (shared-rate.ts). They are 0 for a rate without a quota. */
-  ACTIVE: 17,
-  THROTTLED: 22,
-  UNTHROTTLED_USAGE: 27,
+  ACTIVE: 18,
+  THROTTLED: 23,
+  UNTHROTTLED_USAGE: 28,
 } as const;
 
-export const FIGURES_LENGTH = 32;
+export const FIGURES_LENGTH = 33;
 
 /** The usage of one tenant by one source, or a sum of sources. Zeros at the end are left out. */
 export type Figures = readonly number[];

@@ -80,7 +80,8 @@ it('each session is counted and listed once', async () => {
     });
     expect(await sum('shoalmq_sessions', /persistent_stored/)).toBe(IDS.length);
     expect(await sum('shoalmq_leader_queued_messages')).toBe(queuedMessages);
-    expect(await sum('shoalmq_queued_messages')).toBe(3 * queuedMessages);
+    for (const { broker } of hosts)
+      expect(await broker.metric('shoalmq_queued_messages')).toBe(queuedMessages);
   });
   expect(await operator.ids({ limit: 25 })).toEqual(IDS);
   expect((await operator.all('/receivers', { topic: 'to/all' })).map(({ clientId }) => clientId)).toEqual(

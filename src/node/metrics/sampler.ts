@@ -14,6 +14,8 @@ import {
   LOOP_UTILIZATION,
   METRICS,
   PUBLISHES,
+  QUEUED,
+  QUEUED_BYTES,
   RETAINED,
   RETAINED_SYS,
   SESSIONS,
@@ -21,7 +23,9 @@ import {
   SUBSCRIPTIONS,
   total,
 } from '../../base/metrics.js';
+import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
+import { MODULE } from '../../contract/hosts.js';
 import {
   ALARM_NAMES,
   Alarms,
@@ -33,7 +37,8 @@ import { History } from '../../monitor/history.js';
 import { Meter, rounded } from '../../monitor/meter.js';
 import type { NodeState } from '../../monitor/monitor.js';
 import type { Figures } from '../../monitor/reports.js';
-import { groupsOf } from '../modules.js';
+import { AMOUNT, FIGURE, type Figures as UsageFigures } from '../../tenants/tenants.js';
+import { groupsOf, modulesOf } from '../modules.js';
 import { packageVersion } from '../process/version.js';
 import type { OpenListener } from '../threads/listeners.js';
 import type { Thread } from '../threads/threads.js';
@@ -59,6 +64,8 @@ export interface SampledNode {
   readonly threads: readonly Pick<Thread, 'name' | 'role' | 'block'>[];
   readonly listeners: () => readonly OpenListener[];
   readonly hasQuorum: () => boolean;
+  /** Returns the usage of all tenants on the whole cluster. */
+  readonly usage: () => UsageFigures;
 }
 
 /** Keeps the rates, the history and the alarms of this node. */
@@ -87,6 +94,7 @@ export class Sampler {
   sample(): void {
     const { node, blocks, alarms, disk, memory, certificates } = this;
     const { clock } = node.env;
+    this.sampleRemoteQueues();
     this.history.add(this.meter.sample(readingOf(blocks), clock.monotonicMs()), clock.wallMs());
     if (this.samplesUntilProbe-- === 0) void this.probe();
     alarms.update({
@@ -98,6 +106,17 @@ export class Sampler {
     });
     for (const [at, name] of ALARM_NAMES.entries())
       node.block.values[ALARMS + at] = Number(alarms.list.some(alarm => alarm.name === name));
+  }
+
+  /** Counts the queues of which this node has no replica, so that its threads add up to the cluster's total. */
+  private sampleRemoteQueues(): void {
+    const { config, block, threads, usage } = this.node;
+    if (!isClustered(config) || (modulesOf(config) & MODULE.INBOX) === 0) return;
+    const figures = usage();
+    const blocks = threads.map(thread => thread.block);
+    const rest = (gauge: number, at: number) => Math.max(0, (figures[at] ?? 0) - total(blocks, gauge));
+    block.values[QUEUED] = rest(QUEUED, FIGURE.QUEUED_MESSAGES);
+    block.values[QUEUED_BYTES] = rest(QUEUED_BYTES, AMOUNT.QUEUED_BYTES);
   }
 
   /** The next probe is scheduled only when this one has ended, so a hung disk blocks one thread of libuv's pool at most. */

@@ -1,7 +1,7 @@
 /**
  * Component `dashboard` is the operator's web page, written with Preact. It runs in the browser and reaches the node only
- * through the HTTP API, so it can do nothing that the caller's API key cannot. It imports only types from other
- * components. node/bundle.js builds it, and api/routes/dashboard.ts serves it.
+ * through the HTTP API, so it can do nothing that the caller's API key cannot. From other components it imports
+ * only types and the tenants' table of settings. node/bundle.js builds it, and api/routes/dashboard.ts serves it.
  *
  * | files | contents |
  * | --- | --- |

@@ -249,6 +249,10 @@ describe('a bridge', () => {
       cloud: { url: `mqtt://127.0.0.1:${far.ports.tcp}`, topics },
       away: { url: `mqtt://127.0.0.1:${await freePort()}`, topics },
     });
+    await eventually(async () => {
+      const { items } = (await new ApiClient(near).send('GET /api/v1/receivers?topic=site/shown')).body;
+      expect(items).toHaveLength(2);
+    });
     await (await connect(near)).publish('site/shown', '', { qos: 1 });
     const args = [
       '--disable-gpu',

@@ -200,6 +200,8 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
   it('creates a tenant, limits it, gives it a user and rules, suspends it and deletes it', async () => {
     const stored = async (path: string) => hosts[0].ask('GET', `/api/v1/${path}`);
     await open('Tenants');
+    // The page of a client has chosen that client's tenant.
+    await page.getByRole('link', { name: 'All tenants' }).click();
     await page.getByRole('link', { name: 'default', exact: true }).waitFor();
     await picture('tenants');
     await fill('Name', 'acme');

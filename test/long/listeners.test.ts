@@ -30,7 +30,10 @@ async function proxyTo(port: number, address: string): Promise<number> {
   const proxy = createServer().on('upgrade', ({ url: path, headers }, client) => {
     client.on('error', () => undefined);
     request({ host, port, path, headers: { ...headers, 'x-forwarded-for': address } })
-      .on('response', ({ statusCode }) => client.end(`HTTP/1.1 ${statusCode} Refused\r\n\r\n`))
+      .on('response', response => {
+        response.destroy();
+        client.resume().end(`HTTP/1.1 ${response.statusCode} Refused\r\n\r\n`);
+      })
       .on('upgrade', (response, broker) => {
         const lines = Object.entries(response.headers).map(([name, value]) => `${name}: ${value}\r\n`);
         client.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`);

@@ -60,13 +60,20 @@ it('a cluster merges the old data of all its nodes, although one of them crashes
     hosts[at].broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(hosts[at].broker);
   }
-  await Promise.all(brokers.map(broker => broker.start().catch(ignoreKill)));
   const crashing = hosts[1].broker;
-  for (const writes of [...laterWrites, Number.POSITIVE_INFINITY]) {
+  const crash = async () => {
+    await crashing.start().catch(ignoreKill);
+    for (const writes of laterWrites) {
+      await crashing.kill9();
+      breaker.dieAfter(writes);
+      await crashing.launch().catch(ignoreKill);
+    }
     await crashing.kill9();
-    breaker.dieAfter(writes);
-    await crashing.launch().catch(ignoreKill);
-  }
+    breaker.dieAfter(Number.POSITIVE_INFINITY);
+    await crashing.launch();
+  };
+  // The others may need the crashing node for a majority, and become ready only when it is back.
+  await Promise.all([crash(), hosts[0].broker.start(), hosts[2].broker.start()]);
   await expectWhole(hosts);
   for (const [at, name] of names.entries()) await expectStored(hosts[(at + 1) % 3].broker, name, 0);
   const client = await connect(hosts[0].broker, {

@@ -80,7 +80,7 @@ export function commandOfNext(): string {
     if (raised === text) throw new Error(`${file} has no ${name}`);
     writeFileSync(file, raised);
   }
-  cpSync('src/dashboard', join(folder, 'src/dashboard'), { recursive: true });
+  cpSync('src', join(folder, 'src'), { recursive: true });
   cpSync('tsconfig.json', join(folder, 'tsconfig.json'));
   execFileSync(process.execPath, [resolve('src/node/bundle.js')], { cwd: folder });
   return join(folder, 'dist/cli.js');

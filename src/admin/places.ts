@@ -12,7 +12,7 @@ import {
   STATE_REQUEST,
   type StateRequest,
 } from '../contract/state.js';
-import { FULLY_REPLICATED, SERVICE } from '../kv/keys.js';
+import { SERVICE, TENANT_SERVICES } from '../kv/keys.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import type { Directive } from '../rpc/traffic.js';
 import { MoveStalled, type Sleep, TenantMove } from './moving.js';
@@ -121,7 +121,7 @@ export class Places {
     const source = this.read.get(place.group)?.leaving.get(place.tenant)?.source;
     if (place.to === undefined || source === undefined) return place;
     let copied = 0;
-    for (const service of FULLY_REPLICATED) {
+    for (const service of TENANT_SERVICES) {
       const answer = await this.ask(place.to, {
         kind: STATE_REQUEST.IMPORT,
         service,
@@ -175,7 +175,7 @@ export class Places {
    * get stuck must not start.
    */
   private async unfit(group: string): Promise<string | undefined> {
-    for (const service of FULLY_REPLICATED) {
+    for (const service of TENANT_SERVICES) {
       const state = (await this.placements(group, service, Number.MAX_SAFE_INTEGER))?.state;
       if (state === STATE.OLD)
         return `the stores of ${groupWords(group)} cannot move tenants yet: upgrade all nodes to this release, and wait a few seconds`;
@@ -208,7 +208,7 @@ export class Places {
   /** Moves the tenants whose data is not in the group that their directive selects, one at a time. */
   async followDirectives(): Promise<void> {
     for (const group of this.read.keys())
-      for (const service of FULLY_REPLICATED)
+      for (const service of TENANT_SERVICES)
         for await (const tenant of this.tenants(group, service)) {
           const wanted = this.directedTo(tenant);
           if (wanted === undefined || wanted === this.placeOf(tenant).group) continue;

@@ -12,8 +12,8 @@ import { readUtf8, writeUtf8 } from '../base/short-text.js';
  */
 export const SERVICE = { MAP: 0x6d, SESSIONS: 0x73, RETAINED: 0x74 } as const;
 
-/** Every node serves these services. It replicates all retained messages, and below range version 7 all sessions. */
-export const FULLY_REPLICATED: ReadonlySet<number> = new Set([SERVICE.SESSIONS, SERVICE.RETAINED]);
+/** The services that hold the data of tenants. A store serves both unless its node runs only one of their modules. */
+export const TENANT_SERVICES: ReadonlySet<number> = new Set([SERVICE.SESSIONS, SERVICE.RETAINED]);
 
 /** These two key kinds are followed by a client id and by a topic. Operators can name such keys in commands. */
 export const KIND_CLIENT = 0x7a;

@@ -15,7 +15,7 @@ import { upgradeAlone } from '../kv/balance/lone-upgrade.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
-import { FULLY_REPLICATED, SERVICE } from '../kv/keys.js';
+import { SERVICE, TENANT_SERVICES } from '../kv/keys.js';
 import { type Coprocessor, wholeService } from '../kv/kv.js';
 import { MapCoprocessor } from '../kv/map/map.js';
 import { GatewayWire } from '../kv/propose/gateway-wire.js';
@@ -89,7 +89,7 @@ export interface StoreRangesOptions {
   readonly mqttPeers: readonly number[];
   /** The match thread to which stored filters are announced, or undefined if there is none. */
   readonly matchPeer: number | undefined;
-  /** The services whose ranges this store replicates. The default is all of {@link FULLY_REPLICATED}. */
+  /** The services whose ranges this store replicates. The default is all of {@link TENANT_SERVICES}. */
   readonly services?: ReadonlySet<number>;
   /** Sends a frame to another thread of this node. */
   readonly send: FrameSender;
@@ -191,7 +191,7 @@ export class StoreRanges {
     );
     const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
     this.proposers = [sessions, retained];
-    const { services = FULLY_REPLICATED } = options;
+    const { services = TENANT_SERVICES } = options;
     // Without the service, another node's store reports to the match thread through the proxy.
     const reportsFilters = services.has(SERVICE.SESSIONS) && !options.isFurther;
     if (matchPeer !== undefined && reportsFilters) this.inbox.filters.join(matchPeer);
@@ -230,7 +230,7 @@ export class StoreRanges {
     const held = new Set([...raft.replicas].map(({ descriptor }) => descriptor?.service));
     // After the first start, the siblings may hold all sessions.
     if (options.hasSiblings && held.size > 0) return;
-    for (const service of FULLY_REPLICATED)
+    for (const service of TENANT_SERVICES)
       if (!held.has(service))
         raft.bootstrap({
           ...firstRange(wholeService(service), raft.id, options.env.random),
@@ -274,7 +274,7 @@ export class StoreRanges {
 
   /** Returns true if all ranges of the service have local replicas. */
   has(service: number): boolean {
-    return FULLY_REPLICATED.has(service) && this.serviceOf(service).proposer.hasAllRanges;
+    return TENANT_SERVICES.has(service) && this.serviceOf(service).proposer.hasAllRanges;
   }
 
   /** True once the store can serve its threads, and its retained messages include those from before its start. */
@@ -412,7 +412,7 @@ export class StoreRanges {
   marks(): Marks {
     const marks = new Map(this.options.proxiedWrites?.marks());
     for (const { rangeId, descriptor, appliedIndex } of this.raft.replicas)
-      if (FULLY_REPLICATED.has(descriptor?.service ?? 0)) marks.set(rangeId, appliedIndex);
+      if (TENANT_SERVICES.has(descriptor?.service ?? 0)) marks.set(rangeId, appliedIndex);
     return marks;
   }
 

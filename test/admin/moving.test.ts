@@ -4,7 +4,7 @@ import type { Stores } from '../../src/admin/store-requests.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
-import { FULLY_REPLICATED, SERVICE } from '../../src/kv/keys.js';
+import { SERVICE, TENANT_SERVICES } from '../../src/kv/keys.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { TransferHandler } from '../../src/store/transfer/handler.js';
 import { hashKeys } from '../../src/topic/hash.js';
@@ -251,7 +251,7 @@ describe('a tenant that is moved', () => {
         if (random() < 0.3) change();
         if (random() < 0.02) any(groups).restart();
         if (seed % 2 === 0 && random() < 0.1) {
-          const [{ store }, service] = [any(groups), any([...FULLY_REPLICATED])];
+          const [{ store }, service] = [any(groups), any([...TENANT_SERVICES])];
           if (random() < 0.5) store.merge(service);
           else store.split(service, any(PLACES));
           store.pass(1000);

@@ -4,7 +4,7 @@ import { OP } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { writeReleased, writeSeqs } from '../../src/contract/inbox-messages.js';
 import { writeFilters } from '../../src/contract/subscription.js';
-import { FULLY_REPLICATED } from '../../src/kv/keys.js';
+import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, type StoreHarness } from '../kv/store-harness.js';
 import { lookRequest, readPages, setRequest } from '../retain/retain-calls.js';
@@ -139,7 +139,7 @@ class Play {
   }
 
   expectAlike(): void {
-    for (const service of FULLY_REPLICATED) {
+    for (const service of TENANT_SERVICES) {
       const [first, ...others] = this.cluster.states(service);
       expect(first!.length).toBeGreaterThan(4);
       for (const other of others) expect(other).toEqual(first);
@@ -158,7 +158,7 @@ describe('the sessions and retained messages of a cluster', () => {
       play.expectAlike();
       // A new store gets a snapshot, and must rebuild from it the same memory that the others have.
       const late = cluster.add();
-      for (const service of FULLY_REPLICATED) cluster.join(service, late);
+      for (const service of TENANT_SERVICES) cluster.join(service, late);
       cluster.until(() => late.ranges.isStored);
       play.finale();
       play.expectAlike();

@@ -1,6 +1,6 @@
 import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { OwnStatus } from '../../src/kv/balance/own-status.js';
-import { FULLY_REPLICATED } from '../../src/kv/keys.js';
+import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../src/kv/kv.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
@@ -31,7 +31,7 @@ export class StoreCluster {
   /** These stores are the voters of the sessions and retained messages. */
   constructor(voters: number, level = RANGE_VERSION) {
     for (let index = 0; index < voters; index++) this.add();
-    for (const service of FULLY_REPLICATED) {
+    for (const service of TENANT_SERVICES) {
       const first = firstRange(wholeService(service), 0, { u32: () => service });
       const members = this.stores.map(({ ranges }, at) => ({
         replica: at + 1,

@@ -22,7 +22,7 @@ import {
 import type { FrameSender } from '../../src/kv/coprocessor/frame-batch.js';
 import type { KvWriter } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { FULLY_REPLICATED } from '../../src/kv/keys.js';
+import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { firstRange } from '../../src/kv/replicated/descriptor.js';
 import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
@@ -319,7 +319,7 @@ export class Broker {
   /** The cluster makes its first ranges. */
   found(): void {
     const { raft } = this.store;
-    for (const service of FULLY_REPLICATED)
+    for (const service of TENANT_SERVICES)
       raft.bootstrap(firstRange(wholeService(service), raft.id, { u32: () => service }));
     this.advance(TICK_MS);
   }

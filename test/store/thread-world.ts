@@ -9,7 +9,7 @@ import { writeRetain } from '../../src/contract/retain.js';
 import { type AttemptAnswer, readAnswer, writeAttempt } from '../../src/kv/client/attempt-codec.js';
 import { ASK } from '../../src/kv/client/client.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { FULLY_REPLICATED, SERVICE } from '../../src/kv/keys.js';
+import { SERVICE, TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { decodeMapAnswer, encodeGet, encodePut, type MapAnswer } from '../../src/kv/map/map-codec.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
@@ -37,7 +37,7 @@ export interface NodeOptions {
   readonly ringBytes?: number;
 }
 
-const SERVICES = [SERVICE.MAP, ...FULLY_REPLICATED];
+const SERVICES = [SERVICE.MAP, ...TENANT_SERVICES];
 const NO_PEERS = { peers: () => [], ask: () => undefined, answer: () => undefined };
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 const TICK_MS = 100;

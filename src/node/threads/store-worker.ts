@@ -24,7 +24,7 @@ import { journalLimitsFor } from '../../inbox/state/journal.js';
 import { keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
-import { FULLY_REPLICATED, SERVICE } from '../../kv/keys.js';
+import { SERVICE, TENANT_SERVICES } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
@@ -194,7 +194,7 @@ class StoreWorker {
       this.reportStored();
       return;
     }
-    if (servicesOf(this.modules).size < FULLY_REPLICATED.size)
+    if (servicesOf(this.modules).size < TENANT_SERVICES.size)
       throw new ShoalError(
         'SHOAL_CONFIG_INVALID',
         `${this.dataDir} holds sessions and retained messages of an older release, which only a node with all modules can migrate: start it once with services.inbox.enabled and services.retain.enabled`,

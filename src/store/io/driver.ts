@@ -2,6 +2,7 @@ import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { VarintReader } from '../../base/varint.js';
 import type { HostList } from '../../contract/hosts.js';
+import { RANGE_SETS_FRAME_VERSION } from '../../contract/range-sets.js';
 import { SPREAD_VERSION } from '../../kv/balance/cluster-view.js';
 import { BOUNDARY_BYTES_MAX } from '../../kv/balance/status-codec.js';
 import { StoreManager } from '../../kv/balance/store-manager.js';
@@ -47,8 +48,6 @@ export interface StoreDriverOptions {
   failed(error: unknown): void;
 }
 
-/** From this frame version on, a node's match thread learns from the ranges which of them want a topic. */
-const RANGE_SETS_FRAME_VERSION = 4;
 const MANAGER_MS = 1_000;
 /** The manager runs this long after a range has changed, once for all changes in the meantime. */
 const MANAGER_SOON_MS = 20;

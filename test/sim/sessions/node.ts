@@ -3,7 +3,7 @@ import type { Marks } from '../../../src/contract/stores.js';
 import type { JournalLimits } from '../../../src/inbox/state/journal.js';
 import type { InboxLimits } from '../../../src/inbox/state/queue.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
-import { FULLY_REPLICATED } from '../../../src/kv/keys.js';
+import { TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
 import type { WriteBarrierWire } from '../../../src/kv/propose/write-barrier.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
@@ -30,7 +30,7 @@ export type Parcel =
 
 const TICK_MS = 100;
 const MANAGER_MS = 500;
-const SERVICES = [...FULLY_REPLICATED];
+const SERVICES = [...TENANT_SERVICES];
 const FRAME_BYTES_MAX = 1200;
 
 /** A node of the cluster: its store thread and one mqtt thread (front.ts), both the product's. */

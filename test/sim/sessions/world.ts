@@ -1,6 +1,6 @@
 import type { Session } from '../../../src/inbox/state/session.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
-import { FULLY_REPLICATED, SERVICE } from '../../../src/kv/keys.js';
+import { SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { stateSpans } from '../../../src/kv/replicated/spans.js';
 import type { StoreTuning } from '../../../src/store/store.js';
 import { LAN, type LinkSettings, Network } from '../network.js';
@@ -154,7 +154,7 @@ export class SessionWorld {
 
   #unequal(): string | undefined {
     const { isSpread } = this.settings;
-    const services: number[] = isSpread ? [SERVICE.RETAINED] : [...FULLY_REPLICATED];
+    const services: number[] = isSpread ? [SERVICE.RETAINED] : [...TENANT_SERVICES];
     const lacking = this.stores.find(({ ranges }) => services.some(service => !ranges.has(service)));
     if (lacking !== undefined) return `${lacking.node.label} lacks a range`;
     const all = this.stores.flatMap(store =>

@@ -14,6 +14,8 @@ static SSL_CTX *make_context(const SSL_METHOD *method) {
   if (!context) die("OpenSSL: %s", tls_failure());
   /* A buffer may move or grow between two attempts to send it. */
   SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS);
+  // A system's openssl.cnf may put P-384 first, whose key exchange costs several times the rest of a handshake.
+  if (SSL_CTX_set1_groups_list(context, "X25519:P-256") != 1) die("OpenSSL: %s", tls_failure());
   SSL_CTX_set_options(context, SSL_OP_IGNORE_UNEXPECTED_EOF);
   /* Otherwise a record takes two system calls: one for its header and one for its body. */
   SSL_CTX_set_read_ahead(context, 1);

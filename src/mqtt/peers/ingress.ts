@@ -8,7 +8,7 @@ import { Publication } from '../publish/publication.js';
 import { Publisher } from '../publish/publisher.js';
 import { statusOf } from '../publish/store-calls.js';
 import type { Router } from '../routing/router.js';
-import { remoteBurstCapacity } from '../session/publish-out.js';
+import { burstCapacity } from '../session/publish-out.js';
 import type { Tenant, Topic } from '../tenant.js';
 import type { Remote } from './remote.js';
 
@@ -205,7 +205,7 @@ export class Ingress {
         extendBurst(
           publication,
           end + shift,
-          view.qos === 0 ? PENDING_MAX : remoteBurstCapacity(publication, end - start),
+          view.qos === 0 ? PENDING_MAX : burstCapacity(publication, end - start),
         );
         next = publication.passEnd - shift;
       }

@@ -22,13 +22,16 @@ const PLAIN_PUBLISH = 0x30;
 
 /**
  * Returns whether a topic's receivers can take bursts. Shared groups cannot, because they choose a member per message.
- * At QoS 1 all receivers must be on other nodes, because local sessions assign a packet id per message.
+ * At QoS 1 this node may have one subscriber at most, on this shard, because the burst will carry its packet ids.
  */
 export function allowsBursts(topic: Topic, qos: number): boolean {
   if (topic.groups.length > 0 || qos === 2) return false;
   return (
     qos === 0 ||
-    (topic.localSubscribers.length + topic.shards.length === 0 && topic.resolved && topic.spans === null)
+    (topic.localSubscribers.length <= 1 &&
+      topic.shards.length === 0 &&
+      topic.resolved &&
+      topic.spans === null)
   );
 }
 
@@ -63,6 +66,7 @@ export function extendBurst(burst: Publication, limit: number, countMax: number)
   const nameAt = burst.payloadStart - headBytes;
   // `sameWords` needs at least four bytes.
   if (nameBytes < 4) return;
+  const packetIds = qos === 0 ? null : (burst.laterPacketIds ??= []);
   let at = burst.passEnd;
   let count = 1;
   let heads = 0;
@@ -75,7 +79,11 @@ export function extendBurst(burst: Publication, limit: number, countMax: number)
       length = (length & 0x7f) | (high << 7);
     }
     if (length < headBytes || body + length > last || !sameWords(words, nameAt, body, nameBytes)) break;
-    if (qos > 0 && words.getUint16(body + nameBytes) === 0) break;
+    if (packetIds !== null) {
+      const packetId = words.getUint16(body + nameBytes);
+      if (packetId === 0) break;
+      packetIds[count - 1] = packetId;
+    }
     if (passIsV5 && buffer[body + headBytes - 1] !== 0) break;
     heads += body + headBytes - at;
     at = body + length;

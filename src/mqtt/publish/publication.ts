@@ -52,6 +52,8 @@ export class Publication {
 
   /** The packet id to acknowledge for a QoS 1 or 2 PUBLISH, or 0 if there is none. */
   packetId = 0;
+  /** In a QoS 1 burst, the ids of the packets after the first. A subscriber's ids may replace them in `buffer`. */
+  laterPacketIds: number[] | null = null;
   /** The number of replies that must arrive before the message is acknowledged. */
   waits = 0;
   /** The number of receivers found so far. */

@@ -62,7 +62,7 @@ export class Router {
   readonly shared: SharedRouter;
   readonly cacheLease: CacheLease;
   readonly wills: WillNumbers;
-  readonly parts = new BurstParts();
+  private readonly parts = new BurstParts();
   readonly wallMs: () => number;
   private readonly keys: HashKeys;
   private readonly cacheEntriesMax: number;

@@ -12,6 +12,7 @@ import { isUtf8Payload } from '../publish/publish-checks.js';
 import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
 import type { Topic } from '../tenant.js';
 import { InflightIn } from './inflight-in.js';
+import { burstCapacity } from './publish-out.js';
 import type { Session } from './session.js';
 
 /**
@@ -72,6 +73,11 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
     limits.inflightInboundMax - (inbound?.open ?? 0),
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
+  const { localSubscribers } = publication.topic!;
+  if (view.qos > 0 && localSubscribers.length > 0) {
+    if (localSubscribers[0]!.session === session) return;
+    capacity = Math.min(capacity, burstCapacity(publication, view.burstLimit - packetStart) - 1);
+  }
   takeBurst(publication, view, capacity, counters);
   if (throttle !== null) throttle.received(publication.count - 1, view.packetEnd - packetEnd);
   if (inbound !== null) inbound.open += publication.count - 1;
@@ -220,15 +226,15 @@ export function acknowledgePublish(session: Session, publication: Publication): 
   const isV5 = session.connection.version === 5;
   let reasonCode = isV5 ? failure : 0;
   if (isV5 && failure === 0 && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
-  if (publication.count === 1) return answer(session, publication, reasonCode);
-  const { parts } = session.router;
   const lacking = isV5 ? publication.queueFullIndexes : null;
-  for (let at = 0, part = parts.first(publication); part !== null; at++, part = parts.next())
-    answer(session, part, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
+  for (let at = 0; at < publication.count; at++) {
+    const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
+    answer(session, publication, packetId, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
+  }
 }
 
-function answer(session: Session, publication: Publication, reasonCode: number): void {
-  const { qos, packetId } = publication;
+function answer(session: Session, publication: Publication, packetId: number, reasonCode: number): void {
+  const { qos } = publication;
   const { connection } = session;
   const type = qos === 1 ? PUBACK : PUBREC;
   session.inflightIn!.answer(qos, packetId, reasonCode);

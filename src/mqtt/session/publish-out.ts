@@ -56,27 +56,14 @@ export function deliverOrQueue(
 }
 
 /**
- * Returns how many QoS 1 messages from another node may form a burst. The topic must have a single subscriber, whose
- * packet ids the burst will carry.
+ * Returns how many QoS 1 messages may form a burst that begins with `first`, within `inputBytes`. The topic must have a
+ * single subscriber on this node, whose packet ids the burst will carry.
  */
-export function remoteBurstCapacity(first: Publication, bytes: number): number {
+export function burstCapacity(first: Publication, inputBytes: number): number {
   const { localSubscribers, shards, resolved } = first.topic!;
   if (first.qos !== 1 || !resolved || localSubscribers.length !== 1 || shards.length > 0) return 0;
-  return burstCapacity(
-    localSubscribers[0]!.session,
-    first,
-    localSubscribers[0]!,
-    Math.min(bytes, BURST_BYTES_MAX),
-  );
-}
-
-/** Returns how many QoS 1 messages the session can take at once, in a burst of `bytes` that begins with `first`. */
-function burstCapacity(
-  session: Session,
-  first: Publication,
-  { qos, ids }: Subscription,
-  bytes: number,
-): number {
+  const { session, qos, ids } = localSubscribers[0]!;
+  const bytes = Math.min(inputBytes, BURST_BYTES_MAX);
   const isPlain = qos > 0 && ids === null && session.inboxConsumer === null && session.queuedCount === 0;
   if (!isPlain || !session.connection.acceptsBurst(first, bytes)) return 0;
   const free = session.inflightOutMax - session.inflightOut.count;
@@ -84,7 +71,7 @@ function burstCapacity(
   return throttle === null ? free : Math.min(free, throttle.outputCapacity(bytes));
 }
 
-/** Writes the session's packet ids into a QoS 1 burst and sends it. `remoteBurstCapacity` has ensured that it fits. */
+/** Writes the session's packet ids into a QoS 1 burst and sends it. `burstCapacity` has ensured that it fits. */
 export function sendBurst(session: Session, burst: Publication): void {
   session.lastPacketId = renumber(burst, session.inflightOut, session.lastPacketId);
   session.connection.sendBurst(burst, null);

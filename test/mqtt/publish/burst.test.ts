@@ -8,11 +8,11 @@ import { WANTS } from '../../../src/contract/interest.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { cases } from '../../seed.js';
-import type { BrokerOptions } from '../harness.js';
+import { Broker, type BrokerOptions } from '../harness.js';
 import { B, openPair } from '../two-nodes.js';
 
-/** All have subscribers on node b; `far/a` has none on a, and `job/a` has a shared group. */
-const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'x'];
+/** All have subscribers on node b. On a, `far/a` has none, `job/a` a shared group, and `one/N` and `own` a single one. */
+const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'x', 'own', 'one/0', 'one/1', 'one/2', 'one/3'];
 const KINDS = [
   { version: 4 },
   { version: 5 },
@@ -24,15 +24,16 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}) {
   const pair = openPair({ a: { shards: 2, limits }, b: { shards: 2 } });
   const { a, b, carry } = pair;
   const publisher = a.connect({ version });
-  publisher.subscribe('all/b', { nl: true });
+  publisher.subscribe(['all/b', 'own'], { nl: true });
   const clients = [publisher];
   for (const broker of [a, b])
     for (const shard of [0, 1])
-      for (const kind of KINDS) {
+      for (const [at, kind] of KINDS.entries()) {
         const client = broker.connect({ shard, ...kind });
         client.subscribe(broker === a ? ['all/+', 'x'] : '#', { qos: 1 });
         if (kind.version === 5) client.subscribe('all/b', { id: 7 });
         if (broker === a && shard === 0) client.subscribe('$share/g/job/a');
+        if (broker === a && shard === 0) client.subscribe(`one/${at}`, { qos: 1 });
         clients.push(client);
       }
   const { router } = a.shards[0]!;
@@ -89,6 +90,7 @@ const tight = fc.constantFrom(
   { packetBytesMax: 1024 },
   { inflightInboundMax: 4 },
   { pendingPublishMax: 3 },
+  { inflightOutboundMax: 2 },
 );
 
 it('clients and counters cannot tell a burst from single packets', () => {
@@ -125,6 +127,37 @@ it.each([0, 1] as const)('a burst of QoS %i for another node is routed once, and
   expect(acknowledged()).toEqual(qos === 1 ? [1, 2, 3, 4] : []);
   for (const client of far)
     expect(client.messages().map(({ payload }) => payload.length)).toEqual([1, 0, 130, 2]);
+});
+
+it.each([4, 5] as const)(
+  'QoS 1 for one local subscriber is routed once for its window, in MQTT level %i',
+  version => {
+    const broker = new Broker({ limits: { inflightOutboundMax: 4 } });
+    const [publisher, subscriber] = [broker.connect({ version }), broker.connect({ version })];
+    subscriber.subscribe('one', { qos: 1 });
+    publisher.publish('one', 'known', { qos: 1 });
+    const dispatch = vi.spyOn(broker.shards[0]!.router, 'dispatch');
+    publisher.peer.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3, 4])));
+    broker.pump();
+    expect(dispatch).toHaveBeenCalledTimes(2);
+    expect(publisher.peer.packets.map(({ messageId }) => messageId)).toEqual([1, 2, 3, 4]);
+    expect(subscriber.messages().map(({ messageId, payload }) => [messageId, payload.length])).toEqual([
+      [1, 5],
+      [2, 1],
+      [3, 130],
+      [4, 3],
+    ]);
+  },
+);
+
+it('No Local holds for a burst of QoS 1', () => {
+  const broker = new Broker();
+  const client = broker.connect({ version: 5 });
+  client.subscribe('own', { qos: 1, nl: true });
+  client.publish('own', 'known');
+  client.peer.send(Buffer.concat(packetsOf(5, 'own', 1, [1, 2])));
+  broker.pump();
+  expect(client.peer.packets.map(({ cmd }) => cmd)).toEqual(['puback', 'puback']);
 });
 
 it.each([0, 1].flatMap(shard => KINDS.map(kind => ({ shard, kind }))))(

@@ -245,8 +245,9 @@ describe('a bridge', () => {
   });
 
   it.skipIf(lacksProgram('chromium'))('shows in the dashboard', async ({ onTestFinished }) => {
+    const cloud = await start({});
     const near = await start({
-      cloud: { url: `mqtt://127.0.0.1:${far.ports.tcp}`, topics },
+      cloud: { url: `mqtt://127.0.0.1:${cloud.ports.tcp}`, topics },
       away: { url: `mqtt://127.0.0.1:${await freePort()}`, topics },
     });
     await eventually(async () => {

@@ -37,6 +37,7 @@ async function proxyTo(port: number, address: string): Promise<number> {
       .on('upgrade', (response, broker) => {
         const lines = Object.entries(response.headers).map(([name, value]) => `${name}: ${value}\r\n`);
         client.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`);
+        broker.on('close', () => client.end(() => client.destroy()));
         client.pipe(broker.on('error', () => undefined)).pipe(client);
       })
       .end();

@@ -10,7 +10,7 @@ import path from 'node:path';
 import { Command } from 'commander';
 import { ByteReader, ByteWriter } from '../src/base/bytes.js';
 import { OP } from '../src/contract/contract.js';
-import { readAttached, writeAttach } from '../src/contract/inbox.js';
+import { readAttached, WILL, writeAttach, writeDetach } from '../src/contract/inbox.js';
 import {
   PushReader,
   writeAddressees,
@@ -110,6 +110,10 @@ class LoadedStore {
       const subscription = { filter, options: 1, subscriptionId: 0 };
       this.ask(OP.INBOX_SUBSCRIBE, frame => writeSubscriptions(frame.u53(attachment), [subscription]));
       if (isOnline) this.ask(OP.INBOX_PULL, frame => writePull(frame, attachment, 1, 1e9));
+      else
+        this.ask(OP.INBOX_DETACH, frame =>
+          writeDetach(frame, { ...request, attachment, will: WILL.KEEP, sentSeq: 0 }),
+        );
       message.topic = Buffer.from(filter);
       writeInsert(this.frame.reset().u8(OP.INBOX_INSERT).u32(1), TENANT, 0, 0, 'publisher', true, message);
       writeAddressees(this.frame, []);

@@ -163,7 +163,9 @@ export class ByteReader {
 
   u53(): number {
     const low = this.u32();
-    return low + this.u32() * 0x1_0000_0000;
+    const high = this.u32();
+    // V8 boxes the result of the multiplication even if it is small, and then every field that ever holds one.
+    return high === 0 ? low : low + high * 0x1_0000_0000;
   }
 
   f64(): number {

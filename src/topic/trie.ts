@@ -97,13 +97,14 @@ export class TopicTrie<V> {
     this.matchBytes(TEXT.bytes, 0, length, out);
   }
 
-  /** As `match`, for a topic in UTF-8 at `bytes[start, end)`. */
-  matchBytes(bytes: Uint8Array, start: number, end: number, out: V[]): void {
+  /** As `match`, for a topic in UTF-8 at `bytes[start, end)`. Returns the number of filters that match. */
+  matchBytes(bytes: Uint8Array, start: number, end: number, out: V[]): number {
     const { tree } = this;
     const { nodes, keys } = tree;
     PLUS_KEY.read(keys, PLUS_BYTES, 0, 1);
     let from = FRONTIERS.near;
     let count = 1;
+    let filters = 0;
     from[0] = 0;
     // [MQTT-4.7.2-1]: a filter that starts with a wildcard does not match a topic that starts with $.
     let wild = bytes[start] !== DOLLAR || start === end;
@@ -115,7 +116,7 @@ export class TopicTrie<V> {
         const id = from[i]!;
         if (wild) {
           const below = nodes.get((id << STRIDE_SHIFT) + VALUE_BELOW);
-          if (below !== 0) this.emit(below, out);
+          if (below !== 0) filters += this.emit(below, out);
           const plus = tree.findPlus(id, PLUS_KEY);
           if (plus !== 0) to[next++] = plus;
         }
@@ -131,10 +132,11 @@ export class TopicTrie<V> {
     for (let i = 0; i < count; i++) {
       const field = from[i]! << STRIDE_SHIFT;
       const here = nodes.get(field + VALUE);
-      if (here !== 0) this.emit(here, out);
+      if (here !== 0) filters += this.emit(here, out);
       const below = nodes.get(field + VALUE_BELOW);
-      if (below !== 0) this.emit(below, out);
+      if (below !== 0) filters += this.emit(below, out);
     }
+    return filters;
   }
 
   /** Every (filter, value), in no order. The trie must not change until the iteration has ended. */
@@ -178,11 +180,13 @@ export class TopicTrie<V> {
     return word === VALUE ? path : id === 0 ? '#' : `${path}/#`;
   }
 
-  private emit(index: number, out: V[]): void {
-    if (index === 0) return;
+  /** Appends the values of a filter, and returns 1 if it has any. */
+  private emit(index: number, out: V[]): number {
+    if (index === 0) return 0;
     const held = this.held.get(index);
     if (held instanceof Bag) for (const item of held.items) out.push(item);
     else out.push(held);
+    return 1;
   }
 
   /** Position in `tree.nodes` of the word that holds the values of `filter`; -1 if absent and not `create`. */

@@ -67,6 +67,7 @@ const JOURNAL_TESTED: Readonly<Record<string, Escape>> = Object.fromEntries(
     'journal-not-replayed',
     'journal-outlives-failure',
     'removal-not-replayed',
+    'receipt-not-replayed',
     'close-not-replayed',
     'tail-id-reused',
     'counters-not-restored',

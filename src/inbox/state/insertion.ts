@@ -61,14 +61,15 @@ export class Insertion {
   }
 
   private insertAndMark(session: Session, chunk: Chunk, writer: KvWriter): void {
-    const { keys } = this.sessions;
+    const { keys, journal } = this.sessions;
     const { packetId } = this.request;
-    const stored = writer.get(keys.received(session, packetId));
+    const stored = journal.getReceipt(session, packetId, writer);
     if (stored?.length === 0) return;
     const mark = readProgress(stored);
     const noted = deliveredIn(this.publishers.noteOf(session, packetId, writer), mark.number);
     const before = join(mark.delivered, noted);
     const served = this.deliver(session.tenant, chunk, before, writer);
+    if (stored === undefined && chunk.to === '') return journal.addReceipt(session, packetId, writer);
     const value =
       chunk.to === ''
         ? NO_BYTES
@@ -83,7 +84,7 @@ export class Insertion {
     const packetId = input.u16();
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
-    const stored = writer.get(sessions.keys.received(session, packetId));
+    const stored = sessions.journal.getReceipt(session, packetId, writer);
     if (stored?.length === 0) return;
     const mark = readProgress(stored);
     const number = mark.number || meta.nextNumber();

@@ -16,6 +16,9 @@ const LINE = {
   REMOVE: 5,
   /** The tail was written to its keys, or its range has left the store. Layout: tail. */
   CLOSE: 6,
+  /** Both have the layout tail, u53 receipt (keys.ts). */
+  ADD_RECEIPT: 7,
+  REMOVE_RECEIPT: 8,
 } as const;
 
 /** A record counts as at least this large, which bounds the number of records. */
@@ -27,6 +30,8 @@ export interface LineVisitor {
   open(tail: Tail): void;
   append(id: number, value: Uint8Array): void;
   remove(id: number, seq: number, valueBytes: number): void;
+  addReceipt(id: number, receipt: number): void;
+  removeReceipt(id: number, receipt: number): void;
   close(id: number): void;
 }
 
@@ -64,14 +69,15 @@ export class JournalRecord {
   }
 
   /** Notes an appended value, whose Message starts at `messageAt`. Returns a copy that stays valid. */
-  append(id: number, { bytes, length }: ByteWriter, messageAt: number): Uint8Array {
+  append(id: number, source: ByteWriter, messageAt: number): Uint8Array {
+    const { bytes, length } = source;
     const { lines } = this;
     let { value } = this;
     if (value === undefined) lines.u8(LINE.MESSAGE).blob(bytes, messageAt, length);
     if (value?.length !== length || !startsAlike(value, bytes, messageAt)) {
       lines.u8(LINE.TARGET).blob(bytes, 0, messageAt);
       this.value = value = this.allocate(length);
-      bytes.copy(value, 0, 0, length);
+      value.set(source.view());
     }
     lines.u8(LINE.APPEND).u32(id);
     return value;
@@ -79,6 +85,14 @@ export class JournalRecord {
 
   remove(id: number, seq: number, valueBytes: number): void {
     this.lines.u8(LINE.REMOVE).u32(id).u53(seq).u32(valueBytes);
+  }
+
+  addReceipt(id: number, receipt: number): void {
+    this.lines.u8(LINE.ADD_RECEIPT).u32(id).u53(receipt);
+  }
+
+  removeReceipt(id: number, receipt: number): void {
+    this.lines.u8(LINE.REMOVE_RECEIPT).u32(id).u53(receipt);
   }
 
   close(id: number): void {
@@ -110,6 +124,8 @@ export class JournalRecord {
         value.set(target);
         value.set(message, target.length);
       } else if (kind === LINE.OPEN) visitor.open(readTail(reader));
+      else if (kind === LINE.ADD_RECEIPT) visitor.addReceipt(reader.u32(), reader.u53());
+      else if (kind === LINE.REMOVE_RECEIPT) visitor.removeReceipt(reader.u32(), reader.u53());
       else if (kind === LINE.CLOSE) visitor.close(reader.u32());
       else
         throw new ShoalError(

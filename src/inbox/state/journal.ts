@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, isEmpty, overlap, type StoreJournal, wholeService } from '../../kv/kv.js';
@@ -39,6 +39,8 @@ export function journalLimitsFor(memoryBytes: number): Partial<JournalLimits> {
 const VALUE_BYTES_MAX = 64 * 1024;
 /** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
 const TAIL_SEQS_MAX = 8192;
+/** Further receipts get keys, because a tail searches its receipts one by one. */
+const TAIL_RECEIPTS_MAX = 1024;
 /** The deletion of a record counts as this much of a step. */
 const DELETION_BYTES = 256;
 /** A checkpoint starts when no queue has changed for this long. */
@@ -47,6 +49,7 @@ const IDLE_SECONDS = 3;
 const DRAIN_SECONDS = 5;
 /** A checkpoint waits this long after a failed transaction, so that smaller transactions can free some space. */
 const RETRY_SECONDS = 5;
+const NO_RECEIPTS: readonly number[] = [];
 const RECORDS = recordSpan(RECORD.JOURNAL);
 const ALL = wholeService(SERVICE.SESSIONS);
 
@@ -55,12 +58,14 @@ const ALL = wholeService(SERVICE.SESSIONS);
  * would otherwise dirty pages of its own. The journal is local to the store, and no command depends on it.
  *
  * A session whose queue has changed has a tail (tail.ts) in memory. A message that is acknowledged while it is in the
- * tail never gets a key. A checkpoint writes the tails to their keys, in key order and in steps, and then deletes the
- * records from before its start. Readers of an engine snapshot see only keys, so they wait until the journal is empty.
+ * tail never gets a key, nor does a QoS 2 receipt (keys.ts) that is removed in that time. A checkpoint writes the tails
+ * to their keys, in key order and in steps, and then deletes the records from before its start. Readers of an engine
+ * snapshot see only keys, so they wait until the journal is empty.
  *
  * Invariants
  * - A queue consists of its keys and its tail. While a session has a tail, nothing else writes the keys of its queue,
  *   and the session neither ends nor changes its key layout.
+ * - A receipt is in the tail or has a key, never both. Receipts that the tail lacks may be written at any time.
  * - Each change to a tail has a line (journal-record.ts) in the record of the same transaction. A replay of the records
  *   therefore rebuilds exactly the tails of the last commit. It needs no other entry, and writes nothing.
  * - A record is deleted only when all tails that it opens are closed, and the oldest record goes first. A replay thus
@@ -163,6 +168,38 @@ export class QueueJournal implements StoreJournal {
     return true;
   }
 
+  // -- Receipts ------------------------------------------------------------------------------------------------
+
+  /** Returns the value of a receipt, or undefined if the session has none of that number. */
+  getReceipt(owner: QueueOwner, receipt: number, reader: KvReader): Uint8Array | undefined {
+    return this.receiptsOf(owner).includes(receipt)
+      ? NO_BYTES
+      : reader.get(this.keys.receipt(owner, receipt));
+  }
+
+  /** Returns those receipts of a session that have no key. */
+  receiptsOf(owner: QueueOwner): readonly number[] {
+    return this.tailOf(owner)?.receipts ?? NO_RECEIPTS;
+  }
+
+  /** Stores an empty value for a receipt that the session does not have. */
+  addReceipt(owner: QueueOwner, receipt: number, writer: KvWriter): void {
+    const tail = this.tailToChange(owner);
+    if (tail === undefined || tail.receipts.length === TAIL_RECEIPTS_MAX)
+      return writer.put(this.keys.receipt(owner, receipt), NO_BYTES);
+    this.record.addReceipt(tail.id, receipt);
+    this.tailsBytes += tail.addReceipt(receipt);
+  }
+
+  removeReceipt(owner: QueueOwner, receipt: number, writer: KvWriter): void {
+    const tail = this.tailOf(owner);
+    if (!tail?.receipts.includes(receipt)) return writer.remove(this.keys.receipt(owner, receipt));
+    this.record.removeReceipt(tail.id, receipt);
+    this.tailsBytes += tail.removeReceipt(receipt);
+  }
+
+  // -- Tails ---------------------------------------------------------------------------------------------------
+
   private tailToChange(owner: QueueOwner): Tail | undefined {
     if (this.exceeds(2)) return undefined;
     this.idleSeconds = 0;
@@ -194,6 +231,7 @@ export class QueueJournal implements StoreJournal {
     for (const seq of removed ?? []) writer.remove(keys.seq(tail, DATA.QUEUED, seq));
     for (const [at, value] of appended.entries())
       if (value !== undefined) writer.put(keys.seq(tail, DATA.QUEUED, firstSeq + at), value);
+    for (const receipt of tail.receipts) writer.put(keys.receipt(tail, receipt), NO_BYTES);
     this.close(tail);
   }
 
@@ -276,6 +314,12 @@ export class QueueJournal implements StoreJournal {
       },
       remove: (id, seq, valueBytes) => {
         this.tailsBytes += open.get(id)?.remove(seq, valueBytes) ?? 0;
+      },
+      addReceipt: (id, receipt) => {
+        this.tailsBytes += open.get(id)?.addReceipt(receipt) ?? 0;
+      },
+      removeReceipt: (id, receipt) => {
+        this.tailsBytes += open.get(id)?.removeReceipt(receipt) ?? 0;
       },
       close: id => {
         const tail = open.get(id);

@@ -52,6 +52,12 @@ export const NUMBER_BYTES = 7;
 /** The size of the suffix of a `v`, `x` or `g` key, which consists of the kind, the time and the instance. */
 export const DUE_BYTES = 1 + 2 * NUMBER_BYTES;
 
+/**
+ * A *receipt* is a session's `r` or `o` entry, which one number names: the packet id of an `r` entry, or this constant
+ * plus the sequence number of an `o` entry.
+ */
+export const OWED_FROM = 0x1_0000;
+
 export interface Client {
   readonly tenant: string;
   readonly clientId: string;
@@ -160,6 +166,12 @@ export class InboxKeys {
       .u8(packetId >>> 8)
       .u8(packetId & 255)
       .view();
+  }
+
+  receipt(address: SessionAddress, receipt: number): Uint8Array {
+    return receipt < OWED_FROM
+      ? this.received(address, receipt)
+      : this.seq(address, DATA.OWED, receipt - OWED_FROM);
   }
 }
 

@@ -16,7 +16,7 @@ import { PHASE, readPlacement } from '../../contract/placement.js';
 import { readWillNumber } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
-import { DATA, KIND, type SessionAddress } from './keys.js';
+import { DATA, KIND, OWED_FROM, type SessionAddress } from './keys.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type Session } from './session.js';
@@ -138,20 +138,9 @@ export class SessionLifecycle {
 
   private answer(output: ByteWriter, session: Session, isPresent: boolean, reader: KvReader): void {
     const { attachment, nextSeq, sentSeq } = session;
-    const received: number[] = [];
-    const owed: number[] = [];
-    if (isPresent) {
-      const marks = this.sessions.keys.data(session).u8(DATA.RECEIVED).copy();
-      reader.scan(marks, prefixEnd(marks), (key, delivered) => {
-        if (delivered.length === 0) received.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
-        return true;
-      });
-      const releases = this.sessions.keys.data(session).u8(DATA.OWED).copy();
-      reader.scan(releases, prefixEnd(releases), key => {
-        owed.push(readOrdered53(key, releases.length));
-        return true;
-      });
-    }
+    const receipts = isPresent ? this.receiptsOf(session, reader) : [];
+    const received = receipts.filter(receipt => receipt < OWED_FROM);
+    const owed = receipts.slice(received.length).map(receipt => receipt - OWED_FROM);
     const subscriptions = isPresent ? this.sessions.subscriptions(session, reader) : [];
     const attached = {
       attachment,
@@ -165,6 +154,23 @@ export class SessionLifecycle {
     };
     writeAttached(output.u8(STATUS.OK), attached);
     output.u53(session.instance).u53(session.lastAttachment);
+  }
+
+  /** Returns a session's receipts in ascending order, without the partial marks. */
+  private receiptsOf(session: Session, reader: KvReader): number[] {
+    const { keys, journal } = this.sessions;
+    const receipts = [...journal.receiptsOf(session)];
+    const marks = keys.data(session).u8(DATA.RECEIVED).copy();
+    reader.scan(marks, prefixEnd(marks), (key, delivered) => {
+      if (delivered.length === 0) receipts.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
+      return true;
+    });
+    const releases = keys.data(session).u8(DATA.OWED).copy();
+    reader.scan(releases, prefixEnd(releases), key => {
+      receipts.push(OWED_FROM + readOrdered53(key, releases.length));
+      return true;
+    });
+    return receipts.sort((one, other) => one - other);
   }
 
   /** Prepares an existing session for a new connection by cancelling its expiry and its will. */

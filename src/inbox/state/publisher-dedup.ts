@@ -220,7 +220,7 @@ export class PublisherDedup {
    * PUBREL reaches only the publisher's range, so such a note in another range would swallow the next message.
    */
   private fold(tenant: string, copies: Boundary, writer: KvWriter): void {
-    const { keys } = this.sessions;
+    const { keys, journal } = this.sessions;
     if (this.meta.partOf(keys.ofTenant(tenant)) !== undefined) return;
     for (const [key, value] of entriesIn(writer, this.span)) {
       const name = { ...readName(key, this.span.start.length), isByClient: true };
@@ -231,7 +231,7 @@ export class PublisherDedup {
       const record = writer.get(keys.session(name));
       const session = record && new Session(tenant, name.clientId).read(new ByteReader(record));
       if (session?.instance !== name.instance) continue;
-      const stored = writer.get(keys.received(session, name.packetId));
+      const stored = journal.getReceipt(session, name.packetId, writer);
       if (stored?.length === 0) continue;
       const mark = readProgress(stored);
       const delivered = foldNotes(mark, [note])!;

@@ -1,5 +1,4 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { NO_BYTES } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type QueueLimits } from '../../contract/inbox.js';
 import {
@@ -11,7 +10,7 @@ import {
   writeTargetPart,
 } from '../../contract/inbox-messages.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
-import { DATA } from './keys.js';
+import { DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
@@ -54,9 +53,9 @@ export class Queue {
     const isCurrent = session?.lastAttachment === lastAttachment && !this.meta.placements.isMovedOut(tenant);
     output.u8(isCurrent ? STATUS.OK : STATUS.GONE);
     if (!isCurrent) return;
-    const key = this.sessions.keys.received(session, input.u16());
-    if (input.u8() === 1) writer.put(key, NO_BYTES);
-    else writer.remove(key);
+    const packetId = input.u16();
+    this.sessions.journal.removeReceipt(session, packetId, writer);
+    if (input.u8() === 1) this.sessions.journal.addReceipt(session, packetId, writer);
   }
 
   /** Appends a message to a client's queue, and returns one of INSERT_RESULT. */
@@ -131,7 +130,7 @@ export class Queue {
     for (let left = readSeqCount(input); left > 0; left--) {
       const seq = readSeq(input);
       if (session !== undefined && !this.unqueue(session, seq, writer))
-        writer.remove(this.sessions.keys.seq(session, DATA.OWED, seq));
+        this.sessions.journal.removeReceipt(session, OWED_FROM + seq, writer);
     }
   }
 
@@ -139,10 +138,12 @@ export class Queue {
     const session = this.sessions.attachedIn(this.meta, input.u53());
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
+    const { journal } = this.sessions;
     for (let left = readSeqCount(input); left > 0; left--) {
       const seq = readSeq(input);
       this.unqueue(session, seq, writer);
-      if (seq < session.nextSeq) writer.put(this.sessions.keys.seq(session, DATA.OWED, seq), NO_BYTES);
+      if (seq < session.nextSeq && journal.getReceipt(session, OWED_FROM + seq, writer) === undefined)
+        journal.addReceipt(session, OWED_FROM + seq, writer);
     }
   }
 
@@ -151,7 +152,7 @@ export class Queue {
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     const packetId = readReleased(input);
-    writer.remove(this.sessions.keys.received(session, packetId));
+    this.sessions.journal.removeReceipt(session, packetId, writer);
     this.publishers.release(session, packetId, writer);
   }
 }

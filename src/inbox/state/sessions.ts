@@ -187,12 +187,11 @@ export class Sessions {
     session.queueMessages += messages;
     session.queueBytes += bytes;
     assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'the totals of a queue are never negative');
-    const tenantState = this.tenantStateOf(session.tenant);
     this.messages += messages;
     const tally = this.tallies.of(session);
     tally.messages += messages;
     tally.bytes += bytes;
-    tenantState.queueLengths.set(session.clientId, session.queueMessages);
+    if (!session.isResized) this.tenantStateOf(session.tenant).queueLengths.noteResized(session);
   }
 
   /** Prepares a direct change to the keys of a session's queue. */
@@ -326,8 +325,10 @@ export class Sessions {
   /** Evicts detached sessions from memory. They are read from storage again when needed. */
   private trim(): void {
     this.loaded = 0;
-    for (const { byClient } of this.tenantStates.values())
+    for (const { byClient, queueLengths } of this.tenantStates.values()) {
+      queueLengths.catchUp();
       for (const [clientId, session] of byClient) if (!session.isAttached) byClient.delete(clientId);
+    }
   }
 
   /** Reads the ranges that have been opened since the last call. It must be called before any other use. */

@@ -27,7 +27,7 @@ export class MatchedSession {
   readonly clientId: string;
   qos = 0;
   retain = false;
-  readonly ids: number[] = [];
+  ids: readonly number[] = NONE;
 
   constructor(clientId: string) {
     this.clientId = clientId;
@@ -37,7 +37,7 @@ export class MatchedSession {
   add(options: number, id: number, isRetained: boolean, qos: number): void {
     const effective = Math.min(qos, options & OPTION.QOS);
     if (effective > this.qos) this.qos = effective;
-    if (id !== 0 && this.ids.length < IDS_MAX) this.ids.push(id);
+    if (id !== 0 && this.ids.length < IDS_MAX) this.ids = [...this.ids, id];
     if ((options & OPTION.RETAIN_AS_PUBLISHED) !== 0 && isRetained) this.retain = true;
   }
 }
@@ -204,8 +204,9 @@ export class Subscribers {
   ): readonly MatchedSession[] {
     const { qos, retain: isRetained, topicStart, topicEnd } = insert.message;
     let matched: string[] = [];
+    let isOneFilter = false;
     if (chunk.from === '' && chunk.to === '')
-      this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched);
+      isOneFilter = this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched) === 1;
     else matched = this.matchChunk(insert.topic, chunk);
     if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
     if (matched.length === 0) return NONE;
@@ -213,6 +214,11 @@ export class Subscribers {
       const session = matchedSessionOf(matched[0]!, qos, isRetained, insert);
       return session === undefined ? NONE : [session];
     }
+    // A client has one subscription to a filter, so there is nothing to merge.
+    if (isOneFilter)
+      return matched
+        .map(text => matchedSessionOf(text, qos, isRetained, insert))
+        .filter(one => one !== undefined);
     const byClient = new Map<string, MatchedSession>();
     const separate: string[] = [];
     for (const text of matched) {

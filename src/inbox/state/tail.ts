@@ -43,6 +43,8 @@ export class Tail implements SessionAddress, QueueCounters {
   readonly appended: (Uint8Array | undefined)[] = [];
   /** The sequence numbers of the removed messages that still have keys. */
   removed: Set<number> | undefined;
+  /** The receipts (keys.ts) that have an empty value and no key yet, in any order. */
+  readonly receipts: number[] = [];
   /** The one object whose `tail` is this tail. */
   private owner: QueueOwner | undefined;
 
@@ -95,6 +97,20 @@ export class Tail implements SessionAddress, QueueCounters {
     appended[seq - this.firstSeq] = undefined;
     while (appended.length > 0 && appended[0] === undefined) appended.shift();
     return this.grow(-this.keyBytes - valueBytes);
+  }
+
+  /** Adds a receipt, and returns the growth of `bytes`. */
+  addReceipt(receipt: number): number {
+    this.receipts.push(receipt);
+    return this.grow(this.keyBytes);
+  }
+
+  /** Removes a receipt that the tail holds, and returns the growth of `bytes`, which is negative. */
+  removeReceipt(receipt: number): number {
+    const { receipts } = this;
+    receipts[receipts.indexOf(receipt)] = receipts[receipts.length - 1]!;
+    receipts.pop();
+    return this.grow(-this.keyBytes);
   }
 
   private grow(bytes: number): number {

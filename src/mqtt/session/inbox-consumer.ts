@@ -18,6 +18,8 @@ import type { Session } from './session.js';
 /** The messages requested beyond the in-flight limit, so that the next one is always at hand. */
 const CREDIT_AHEAD = 64;
 const NAMED_MS = 1000;
+/** The number of packet ids. */
+const IDS = 65_535;
 
 /** A message from the inbox that waits for a free in-flight slot. */
 class Waiting {
@@ -49,11 +51,10 @@ export class InboxConsumer {
   /** The mesh peer of the store thread that holds the session. */
   readonly store: number;
   readonly inflight = new InflightOut();
-  /**
-   * Maps in-flight packet ids to sequence numbers, since a queue may have gaps and more messages than there are ids.
-   * Created lazily.
-   */
-  private seqs: Map<number, number> | null = null;
+  /** A packet id in flight plus this multiple of `IDS` is its sequence number, unless `otherSeqs` has the id. */
+  private seqBase = 0;
+  /** The sequence numbers of the packet ids that were in flight when `seqBase` changed. */
+  private otherSeqs: Map<number, number> | null = null;
   /** The highest sequence number ever sent. A message up to this number is a redelivery when it is sent again. */
   sentSeq: number;
   private readonly redeliverTo: number;
@@ -166,7 +167,8 @@ export class InboxConsumer {
         this.finish(id);
     }
     if (this.head === waiting.length) {
-      waiting.length = this.head = 0;
+      empty(waiting);
+      this.head = 0;
       if (this.copyBalance?.isObsolete(session.shard.monotonicMs())) this.copyBalance = null;
     } else if (this.head > 512) {
       waiting.splice(0, this.head);
@@ -184,9 +186,16 @@ export class InboxConsumer {
   }
 
   private take(seq: number, state: number): boolean {
-    const isFree = this.inflight.take(idOf(seq), state);
-    if (isFree) (this.seqs ??= new Map()).set(idOf(seq), seq);
-    return isFree;
+    const id = idOf(seq);
+    if (seq - id !== this.seqBase) {
+      this.otherSeqs = new Map(this.inflight.someIds(IDS).map(other => [other, this.seqOf(other)]));
+      this.seqBase = seq - id;
+    }
+    return this.inflight.take(id, state);
+  }
+
+  private seqOf(id: number): number {
+    return this.otherSeqs?.get(id) ?? this.seqBase + id;
   }
 
   onPuback(id: number): void {
@@ -223,7 +232,7 @@ export class InboxConsumer {
       status => this.onPubrecStored(id, status),
       () => this.session.onStoreLost(),
     );
-    writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqs!.get(id)!);
+    writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqOf(id));
     router.caller.send(this.store);
     return true;
   }
@@ -255,8 +264,8 @@ export class InboxConsumer {
 
   private finish(id: number): void {
     if (this.finished.length === 0) this.session.shard.reportFinished(this);
-    this.finished.push(this.seqs!.get(id)!);
-    this.seqs!.delete(id);
+    this.finished.push(this.seqOf(id));
+    if (this.otherSeqs?.delete(id) && this.otherSeqs.size === 0) this.otherSeqs = null;
     this.inflight.release(id);
   }
 
@@ -267,10 +276,15 @@ export class InboxConsumer {
     const { router } = this.session.shard;
     writeSeqs(router.caller.begin(OP.INBOX_ACKED, null), this.attachment, finished);
     router.caller.send(this.store);
-    finished.length = 0;
+    empty(finished);
   }
 }
 
+/** Empties an array. Setting its length would call into the engine, and make the next push allocate. */
+function empty(items: unknown[]): void {
+  while (items.length > 0) items.pop();
+}
+
 function idOf(seq: number): number {
-  return ((seq - 1) % 65_535) + 1;
+  return ((seq - 1) % IDS) + 1;
 }

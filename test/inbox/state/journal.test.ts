@@ -6,7 +6,7 @@ import { ByteReader, type ByteWriter } from '../../../src/base/bytes.js';
 import { ShoalError } from '../../../src/base/errors.js';
 import { OP } from '../../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../../src/contract/inbox.js';
-import { writePull, writeSeqs } from '../../../src/contract/inbox-messages.js';
+import { writePull, writeReleased, writeSeqs } from '../../../src/contract/inbox-messages.js';
 import { readSessionExport } from '../../../src/inbox/state/import.js';
 import { applyJournal, type JournalLimits } from '../../../src/inbox/state/journal.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
@@ -108,27 +108,31 @@ class Twins {
   private connect(clientId: string): void {
     const { random } = this;
     const request = attachRequest({ clientId, cleanStart: random.chance(0.2) });
-    const [attachment] = this.stores.map(
-      store => readAttachReply(store.call(1, OP.INBOX_ATTACH, request)).attachment,
+    const [seen, expected] = this.stores.map(store =>
+      readAttachReply(store.call(1, OP.INBOX_ATTACH, request)),
     );
-    this.attachments.set(clientId, attachment!);
+    expect([seen!.received, seen!.owed]).toEqual([expected!.received, expected!.owed]);
+    const { attachment } = seen!;
+    this.attachments.set(clientId, attachment);
     const subscription = to(random.pick(['#', 'x', 'y']), random.pick([1, 2]), random.pick([0, 0, 7, 8]));
-    this.ask(OP.INBOX_SUBSCRIBE, subscribeRequest(attachment!, subscription));
+    this.ask(OP.INBOX_SUBSCRIBE, subscribeRequest(attachment, subscription));
   }
 
   private request(): void {
     const { random } = this;
     const clientId = random.pick(CLIENTS);
     const attachment = this.attachments.get(clientId)!;
-    const kind = random.below(20);
+    const kind = random.below(23);
+    const packetId = random.pick([1, 2, 65_535]);
     if (kind < 10) {
       const made = message(random.pick(['x', 'y']), `${++this.published}`, { qos: random.pick([1, 2]) });
-      this.ask(OP.INBOX_INSERT, insertRequest(made));
+      this.ask(OP.INBOX_INSERT, insertRequest(made, made.qos === 2 ? { source: attachment, packetId } : {}));
     } else if (kind < 19) {
       const nextSeq = this.stores[1]!.ranges.inbox.sessions!.attached.get(attachment)?.nextSeq ?? 1;
       const seqs = [2, 5, 25].map(back => Math.max(1, nextSeq - random.below(back)));
       this.ask(kind < 17 ? OP.INBOX_ACKED : OP.INBOX_RECEIVED, writer => writeSeqs(writer, attachment, seqs));
-    } else {
+    } else if (kind < 22) this.ask(OP.INBOX_RELEASED, writer => writeReleased(writer, attachment, packetId));
+    else {
       const detached = { attachment, expirySeconds: FOREVER, nowMs: 1000, will: WILL.KEEP, sentSeq: 0 };
       this.ask(OP.INBOX_DETACH, writer => writeDetach(writer, detached));
     }
@@ -238,6 +242,26 @@ describe('a store with a queue journal', () => {
     acked(store, first!, 1);
     store.pass(5000);
     expect([copiesOf('the payload', store), copiesOf('the payload', store, SESSIONS)]).toEqual([0, 2]);
+  });
+
+  it('gives the steps of QoS 2 no keys, and remembers them after a crash', () => {
+    let store = new StoreHarness();
+    const [subscriber] = subscribed(store, 'a');
+    const source = attach(store, { clientId: 'p' }).attachment;
+    const stored = entriesIn(store.engine, SESSIONS);
+    for (const packetId of [9, 7, 8, 7])
+      store.call(1, OP.INBOX_INSERT, insertRequest(message('a/b', 'x', { qos: 2 }), { source, packetId }));
+    store.call(1, OP.INBOX_RECEIVED, writer => writeSeqs(writer, subscriber!, [3, 1, 2, 2]));
+    acked(store, subscriber!, 2);
+    store.call(1, OP.INBOX_RELEASED, writer => writeReleased(writer, source, 8));
+    expect(entriesIn(store.engine, SESSIONS)).toEqual(stored);
+    store = store.restarted();
+    for (const waitMs of [0, 10_000]) {
+      store.pass(waitMs);
+      expect(attach(store, { clientId: 'p' }).received).toEqual([7, 9]);
+      expect(attach(store, { clientId: 'a' })).toMatchObject({ nextSeq: 4, owed: [1, 3] });
+    }
+    expect(store.ranges.journal.isEmpty).toBe(true);
   });
 
   it('writes through at twice its limit, and when a message is large', () => {

@@ -21,8 +21,10 @@ it('matches the current subscribers in each chunk, although subscriptions change
   const random = randomFor('subscriber chunks');
   const subscribers = new Subscribers('t', hashKeys(1), new Want(), () => undefined);
   const change = (kind: 'add' | 'remove') => {
-    const subscription = { filter: random.pick(FILTERS), options: 1 + random.below(2), subscriptionId: 0 };
-    subscribers[kind](`c${random.below(CLIENTS)}`, subscription);
+    const [client, filter] = [random.below(CLIENTS), random.pick(FILTERS)];
+    // A client has at most one subscription to a filter.
+    const options = 1 + ((client + filter.length) % 2);
+    subscribers[kind](`c${client}`, { filter, options, subscriptionId: 0 });
   };
   const names = wanted => wanted.map(({ clientId, qos }) => `${clientId} ${qos}`).sort();
   for (let left = 3 * CLIENTS; left > 0; left--) change('add');
@@ -48,7 +50,7 @@ it('gives own copies in the same order on every replica, and none below their ra
     const subscribers = new Subscribers('t', hashKeys(seed), new Want(), () => undefined);
     for (const subscription of order) subscribers.add('c', subscription);
     const idsOf = hasCopies =>
-      subscribers.match(insertOf('a/b'), EVERYBODY, hasCopies).map(({ ids }) => ids.sort());
+      subscribers.match(insertOf('a/b'), EVERYBODY, hasCopies).map(({ ids }) => ids.toSorted());
     expect(idsOf(true)).toEqual([[1], [2], [3]]);
     expect(idsOf(false)).toEqual([[1, 2, 3]]);
   }

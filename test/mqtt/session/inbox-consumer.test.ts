@@ -142,6 +142,15 @@ describe('a persistent session', () => {
       [2, '65537'],
       [3, '65538'],
     ]);
+    client.send({ cmd: 'puback', messageId: 2 });
+    broker.pump();
+    client.cut();
+    expect(
+      broker
+        .connect(KEEP)
+        .messages()
+        .map(({ payload }) => String(payload)),
+    ).toEqual(['65536', '65538']);
   });
 
   it('drops what expired before it was sent, completes what was sent [MQTT-3.3.2-5] [MQTT-4.3.3-7]', () => {

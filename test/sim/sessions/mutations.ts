@@ -23,7 +23,9 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the receipt of a QoS 2 message is not recorded',
     scenario: 'session-crashes',
     caught: { scenario: 'session-crashes', seed: 206, hosts: 3, forMs: 60_000 },
-    edits: [edit('src/inbox/state/insertion', 'writer.put(keys.received(session, packetId), value);', '')],
+    edits: [
+      edit('src/inbox/state/insertion', 'return journal.addReceipt(session, packetId, writer);', 'return;'),
+    ],
   },
   {
     name: 'own-settings',
@@ -105,8 +107,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/inbox/state/queue',
-        'this.unqueue(session, seq, writer);\n            if (seq < session.nextSeq)',
-        'if (seq < 0)',
+        'this.unqueue(session, seq, writer); if (seq < session.nextSeq &&',
+        'if (seq < 0 &&',
       ),
     ],
   },
@@ -280,6 +282,12 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'a replay brings acknowledged messages back',
     scenario: 'session-crashes',
     edits: [edit('src/inbox/state/journal', 'open.get(id)?.remove(seq, valueBytes) ?? 0', '0')],
+  },
+  {
+    name: 'receipt-not-replayed',
+    about: 'a replay forgets which QoS 2 messages were received',
+    scenario: 'session-crashes',
+    edits: [edit('src/inbox/state/journal', 'open.get(id)?.addReceipt(receipt) ?? 0', '0')],
   },
   {
     name: 'close-not-replayed',

@@ -51,15 +51,16 @@ it('a single node may crash after any write of its migration', {
  * One of the retained messages of a topic remains.
  */
 it('a cluster merges the old data of all its nodes, although one of them crashes', async () => {
-  const names = ['1', '2', '2b'];
+  // The seed brings the only map, because nodes with different maps do not form a cluster. The third node has no data.
+  const names = ['2', '1'];
   const [firstWrites, ...laterWrites] = CLUSTER_WRITES;
   breaker.dieAfter(firstWrites);
   const hosts: ClusterHost[] = [];
-  for (const [at, name] of names.entries()) {
+  for (const at of [0, 1, 2]) {
     hosts.push(await ClusterHost.make(`node-${at}`, hosts[0], SET, at === 1 ? breaker.env : {}));
-    hosts[at].broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(hosts[at].broker);
   }
+  for (const [at, name] of names.entries()) hosts[at].broker.prepare = dataDir => unpack(name, dataDir);
   const crashing = hosts[1].broker;
   const crash = async () => {
     await crashing.start().catch(ignoreKill);

@@ -36,6 +36,7 @@ export class Registrar {
   private readonly closes = new Map<number, Close>();
   private readonly send: (host: number, message: DictMessage) => void;
   private lastClose = 0;
+  /** The position of the sweep, which runs once after a link has closed. */
   private cursor: Iterator<[string, Registration]> | undefined;
 
   /** `send` delivers a message to the host of a connection, which may be this host. */
@@ -112,7 +113,7 @@ export class Registrar {
   /** Stops waiting for CLOSED messages from a link that has closed. */
   onInboundClosed(inbound: InboundLink): void {
     for (const [closeId, close] of this.closes) if (close.inbound === inbound) this.onClosed(closeId);
-    this.cursor = undefined;
+    this.cursor = this.entries.entries();
   }
 
   /** Resends the unanswered CLOSE messages for a host, because they may have been lost with its link. */
@@ -121,9 +122,9 @@ export class Registrar {
       if (inbound.host === host) this.send(host, { kind: MESSAGE.CLOSE, key, claim, value });
   }
 
-  /** Checks up to `count` entries and removes those of closed links. Returns true when a full pass is complete. */
+  /** Checks up to `count` entries and removes those of closed links. Returns true when none is left to check. */
   sweep(count: number): boolean {
-    this.cursor ??= this.entries.entries();
+    if (this.cursor === undefined) return true;
     for (let left = count; left > 0; left--) {
       const { done, value } = this.cursor.next();
       if (done === true) {

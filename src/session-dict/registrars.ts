@@ -196,7 +196,7 @@ export class Registrars {
     localMessages.length = 0;
   }
 
-  /** Checks up to `count` ids of the local registrar. Returns true when a full pass is complete. */
+  /** Checks up to `count` ids of the local registrar. Returns true when none is left to check. */
   sweep(count: number): boolean {
     return this.local.sweep(count);
   }

@@ -460,7 +460,7 @@ export class SessionDict {
       waiting.awaitsRegistrar = false;
       this.settle(waiting.owner);
     }
-    if (!this.isMoving) this.sweep(registrars);
+    if (!this.isMoving) registrars.sweep(ENTRIES_PER_TURN);
     registrars.wake();
   }
 

@@ -5,8 +5,9 @@ import { fileURLToPath } from 'node:url';
 export const PASSWORD = 'secret';
 const [CONNACK, PUBLISH, SUBACK] = [0x20, 0x30, 0x90];
 const SEND_EVERY_MS = 10;
-/** The key exchange is fixed, because its cost differs severalfold between the defaults of clients. */
-const secureContext = createSecureContext({ ecdhCurve: 'X25519:P-256' });
+/** The key exchange is fixed, because a machine's openssl.cnf may prefer one that costs several times as much. */
+export const GROUP = 'X25519';
+const secureContext = createSecureContext({ ecdhCurve: `${GROUP}:P-256` });
 
 export interface Client {
   readonly socket: TLSSocket;

@@ -1,7 +1,7 @@
 /**
  * `npm run perf -- tls`: the CPU time of a new TLS connection with a subscription and the memory of an idle one, beside a
- * bare `node:tls` server, and a storm of clients with passwords beside connected pairs. CPU time is that of the server's
- * whole process. The servers take turns within each round, and the first round is a warm-up.
+ * bare `node:tls` server; the clients of a killed node on another; and a storm of clients with passwords beside connected
+ * pairs. CPU time is that of the server's whole process. The servers take turns within each round, after a warm-up.
  */
 import { type ChildProcess, fork, spawn } from 'node:child_process';
 import { pbkdf2Sync, randomBytes } from 'node:crypto';
@@ -11,14 +11,16 @@ import os from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command } from 'commander';
+import { ClusterNode } from './cluster-node.js';
 import { type Certificate, makeCertificate } from './fleet/certificate.js';
 import { describeMachine, machineLine } from './machine.js';
 import { median } from './statistics.js';
 import { accepts, freePort, ROOT } from './targets.js';
-import { inParallel, join, type Latencies, PASSWORD } from './tls-clients.js';
+import { GROUP, inParallel, join, type Latencies, PASSWORD } from './tls-clients.js';
 
 interface Options {
   readonly only: string;
+  readonly warmup: number;
   readonly rounds: number;
   readonly connections: number;
   readonly storm: number;
@@ -33,7 +35,7 @@ interface Setup extends Options, Certificate {
 
 interface Server {
   readonly name: string;
-  readonly child: ChildProcess;
+  readonly pid: number;
   readonly port: number;
 }
 
@@ -45,13 +47,13 @@ const children = new Set<ChildProcess>();
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 const verdict = (isMet: boolean): string => (isMet ? 'met' : 'MISSED');
 
-function cpuUs({ child: { pid } }: Server): number {
+function cpuUs({ pid }: Server): number {
   const nanosecondsOf = (task: string) =>
     Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0]);
   return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosecondsOf(task) / 1000, 0);
 }
 
-function residentBytes({ child: { pid } }: Server): number {
+function residentBytes({ pid }: Server): number {
   return 1024 * Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))![1]);
 }
 
@@ -62,18 +64,23 @@ async function start(name: string, port: number, args: readonly string[]): Promi
     if (child.exitCode !== null) throw new Error(`${name} did not start`);
     await sleep(100);
   }
-  return { name, child, port };
+  return { name, pid: child.pid!, port };
+}
+
+function listenerSettings({ certFile, keyFile }: Setup, port: number): string[] {
+  const tls = { enabled: true, host: '127.0.0.1', port, certFile, keyFile };
+  return Object.entries(tls).map(([key, value]) => `listeners.tls.${key}=${value}`);
 }
 
 async function startBroker(setup: Setup, ...more: string[]): Promise<Server> {
   const port = await freePort();
-  const tls = { enabled: true, host: '127.0.0.1', port, certFile: setup.certFile, keyFile: setup.keyFile };
   const settings = [
-    ...Object.entries(tls).map(([key, value]) => `listeners.tls.${key}=${value}`),
+    ...listenerSettings(setup, port),
     'listeners.tcp.enabled=false',
     'listeners.ws.enabled=false',
     'log.level=error',
-    `metrics.port=${await freePort()}`,
+    'metrics.port=0',
+    'admin.port=0',
     `node.dataDir=${mkdtempSync(path.join(setup.directory, 'data-'))}`,
     ...more,
   ];
@@ -91,32 +98,41 @@ function stopAll(): void {
   children.clear();
 }
 
-/** Connects, subscribes and leaves `count` times. Returns the server's µs for each, and the tickets. */
+/** Connects, subscribes and leaves `count` times. Returns the server's µs for each, the tickets, and how many resumed. */
 async function churn(server: Server, count: number, tickets: readonly (Buffer | undefined)[] = []) {
   const beforeUs = cpuUs(server);
+  let resumed = 0;
   const sessions = await inParallel(count, async index => {
     const { socket, session } = await join(server.port, `c${index}`, undefined, tickets[index]);
-    if (socket.isSessionReused() !== tickets.length > 0)
-      throw new Error(`${server.name} has not resumed a session`);
+    const { name } = socket.getEphemeralKeyInfo() as { name?: string };
+    if (socket.isSessionReused()) resumed++;
+    else if (name !== GROUP) throw new Error(`${server.name} has chosen ${name} for the key exchange`);
     await new Promise(resolve => socket.end(Buffer.of(0xe0, 0)).once('close', resolve));
     return session;
   });
   await sleep(SETTLE_MS);
-  return { us: (cpuUs(server) - beforeUs) / count, sessions };
+  return { us: (cpuUs(server) - beforeUs) / count, sessions, resumed };
+}
+
+async function warmUp(server: Server, { warmup }: Setup): Promise<void> {
+  const count = Math.ceil(warmup / 2);
+  await churn(server, count, (await churn(server, count)).sessions);
 }
 
 async function measureHandshakes(setup: Setup): Promise<void> {
+  const { rounds, connections } = setup;
   const servers = [await startBroker(setup), await startBare(setup)];
   const figures = servers.map(() => ({ full: [] as number[], resumed: [] as number[] }));
-  for (let round = 0; round <= setup.rounds; round++)
+  for (const server of servers) await warmUp(server, setup);
+  for (let round = 0; round < rounds; round++)
     for (const [at, server] of servers.entries()) {
-      const full = await churn(server, setup.connections);
-      const resumed = await churn(server, setup.connections, full.sessions);
-      if (round === 0) continue;
+      const full = await churn(server, connections);
+      const again = await churn(server, connections, full.sessions);
+      if (again.resumed < connections) throw new Error(`${server.name} has not resumed a session`);
       figures[at]!.full.push(full.us);
-      figures[at]!.resumed.push(resumed.us);
+      figures[at]!.resumed.push(again.us);
     }
-  print(`CPU to connect, subscribe and leave (median of ${setup.rounds} rounds of ${setup.connections})`);
+  print(`CPU to connect with ${GROUP}, subscribe and leave (median of ${rounds} rounds of ${connections})`);
   for (const [at, { full, resumed }] of figures.entries())
     print(
       `  ${servers[at]!.name.padEnd(9)} full handshake ${median(full).toFixed(0)} µs, resumed ${median(resumed).toFixed(0)} µs`,
@@ -135,6 +151,30 @@ async function measureMemory(setup: Setup): Promise<void> {
     const second = await inParallel(count, index => join(server.port, `b${index}`));
     print(`  ${server.name.padEnd(9)} ${((residentBytes(server) - before) / count / 1000).toFixed(1)} kB`);
     for (const { socket } of [...first, ...second]) socket.destroy();
+  }
+}
+
+/** The clients of the third node return to the first, whose CPU time is counted. */
+async function measureFailover(setup: Setup): Promise<void> {
+  const ports = [await freePort(), await freePort(), await freePort()];
+  const directory = mkdtempSync(path.join(setup.directory, 'cluster-'));
+  const nodes = await ClusterNode.make(directory, 3, at => listenerSettings(setup, ports[at]!));
+  const serverAt = (at: number): Server => ({ name: `node ${at}`, pid: nodes[at]!.pid, port: ports[at]! });
+  try {
+    await Promise.all(nodes.map(node => node.start()));
+    const [survivor, killed] = [serverAt(0), serverAt(2)];
+    await warmUp(survivor, setup);
+    const { sessions } = await churn(killed, setup.connections);
+    process.kill(killed.pid, 'SIGKILL');
+    const returned = await churn(survivor, setup.connections, sessions);
+    const full = await churn(survivor, setup.connections);
+    print(`${setup.connections} clients of a killed node return to one of the two others`);
+    print(`  ${returned.resumed} resume their sessions: ${verdict(returned.resumed === setup.connections)}`);
+    print(
+      `  CPU of that node: resumed ${returned.us.toFixed(0)} µs, full handshake ${full.us.toFixed(0)} µs`,
+    );
+  } finally {
+    await Promise.all(nodes.map(node => node.stop()));
   }
 }
 
@@ -185,9 +225,15 @@ async function measureStorm(setup: Setup): Promise<void> {
 }
 
 export async function measureTls(args: readonly string[]): Promise<void> {
-  const parts = { handshakes: measureHandshakes, memory: measureMemory, storm: measureStorm };
+  const parts = {
+    handshakes: measureHandshakes,
+    memory: measureMemory,
+    failover: measureFailover,
+    storm: measureStorm,
+  };
   const options = new Command('perf tls')
     .option('--only <parts>', 'the parts to measure, comma-separated', Object.keys(parts).join())
+    .option('--warmup <n>', 'connections to each server before the first round', Number, 6000)
     .option('--rounds <n>', 'rounds of handshakes', Number, 3)
     .option('--connections <n>', 'connections of a round', Number, 2000)
     .option('--storm <n>', 'clients that arrive at once', Number, 10_000)

@@ -89,6 +89,28 @@ describe('three nodes with two mqtt threads each', () => {
   });
 });
 
+describe.each([
+  ["OpenSSL's defaults", '', ['X25519', 'P-256', 'P-384']],
+  [
+    'a policy of the machine',
+    'nodejs_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = policy\n[policy]\nGroups = P-384:P-256\n',
+    ['P-256', 'P-384'],
+  ],
+])('the key exchange under %s', (_name, configuration, expected) => {
+  const file = join(directory, `openssl-${configuration.length}.cnf`);
+  writeFileSync(file, configuration);
+  const broker = useBroker({ transports: ['tls'], env: { OPENSSL_CONF: file } });
+
+  it('uses the elliptic curves that are allowed, and no large finite field', async () => {
+    const accepted: string[] = [];
+    for (const ecdhCurve of ['X25519', 'P-256', 'P-384', 'ffdhe8192']) {
+      const { answer } = await visit(broker.ports.tls!, connectPacket(), { ca: broker.ca, ecdhCurve });
+      if (answer !== undefined) accepted.push(ecdhCurve);
+    }
+    expect(accepted).toEqual(expected);
+  });
+});
+
 describe('a storm of TLS clients with passwords', () => {
   const [CLIENTS, ITERATIONS] = [500, 30_000];
   const passwordFile = join(directory, 'passwords');

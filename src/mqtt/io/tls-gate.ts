@@ -8,7 +8,7 @@ import type { PeerCertificate } from '../connection/transport.js';
 import type { NetListener, Origin, TakeSocket } from './net-listener.js';
 import { TlsContext, type TlsOptions } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
-import { TlsPacer, TOO_MANY_WAITING } from './tls-pacer.js';
+import { type Step, TlsPacer, TOO_MANY_WAITING, WAITING_BYTES_MAX } from './tls-pacer.js';
 
 /** Takes a connection after the handshake. */
 export type TakeSecured = (
@@ -18,24 +18,29 @@ export type TakeSecured = (
   listener: NetListener,
 ) => void;
 
-const ORDINARY: Origin = { source: undefined, admitted: true };
+interface Handshake {
+  readonly origin: Origin;
+  /** The pacer's number of the handshake. */
+  readonly number: number;
+}
+
+const HAS_LEFT = 'the client has closed the connection';
 
 export class TlsGate {
   readonly #context: TlsContext;
+  readonly #timeoutMs: number;
   readonly #pacer = new TlsPacer();
-  /**
-   * The origins of proxied or over-limit connections, by remote address and port, which the TLSSocket shares with its
-   * raw socket.
-   */
-  readonly #origins = new Map<string, Origin>();
+  /** The handshakes in progress by their addresses, which a TLSSocket shares with its raw socket. */
+  readonly #handshakes = new Map<string, Handshake>();
 
-  private constructor(context: TlsContext) {
+  private constructor(context: TlsContext, timeoutMs: number) {
     this.#context = context;
+    this.#timeoutMs = timeoutMs;
   }
 
   /** Throws SHOAL_TLS_CERTIFICATE. */
   static async open(options: TlsOptions): Promise<TlsGate> {
-    return new TlsGate(await TlsContext.open(options));
+    return new TlsGate(await TlsContext.open(options), options.handshakeTimeoutMs);
   }
 
   /** Implements `Listener.renewTls`. */
@@ -53,27 +58,64 @@ export class TlsGate {
     server.on('tlsClientError', (error, socket) => failed(socket, error.message));
     server.on('secureConnection', socket => {
       socket.on('error', closeOnError);
+      const handshake = this.#endHandshake(socketKey(socket));
+      if (handshake === undefined) return failed(socket, HAS_LEFT);
       const identity = this.#identify(socket);
       if (typeof identity === 'string') return failed(socket, identity);
-      const origin = this.#origins.get(socketKey(socket)) ?? ORDINARY;
-      take(socket, origin, identity, listener!);
+      take(socket, handshake.origin, identity, listener!);
     });
     return (socket, origin, owner) => {
       listener = owner;
-      if (!this.#pacer.beforeHandshake(() => this.#startHandshake(socket, origin)))
-        failed(socket, TOO_MANY_WAITING);
+      this.#awaitHandshake(socket, origin, why => failed(socket, why));
     };
   }
 
-  #startHandshake(socket: Socket, origin: Origin): void {
-    if (socket.destroyed) return;
-    if (origin.source !== undefined || !origin.admitted) {
-      const key = socketKey(socket);
-      this.#origins.set(key, origin);
-      socket.once('close', () => this.#origins.delete(key));
-    }
+  /** Holds a connection's input until the pacer starts its handshake. */
+  #awaitHandshake(socket: Socket, origin: Origin, failed: (why: string) => void): void {
+    const key = socketKey(socket); // The log needs the address too, which a socket remembers once it is read.
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    const stop = (): void => {
+      clearTimeout(timer);
+      this.#pacer.cancel(start);
+      socket.off('data', received).off('close', closed).pause();
+    };
+    const fail = (why: string): void => {
+      stop();
+      failed(why);
+    };
+    const closed = (): void => fail(HAS_LEFT);
+    const timer = setTimeout(fail, this.#timeoutMs, 'it has timed out');
+    const start: Step = number => {
+      if (socket.destroyed) return this.#pacer.ended(number);
+      stop();
+      socket.unshift(Buffer.concat(chunks));
+      this.#startHandshake(socket, key, { origin, number });
+    };
+    const received = (chunk: Buffer): void => {
+      bytes += chunk.length;
+      if (bytes >= WAITING_BYTES_MAX) socket.pause();
+      if (chunks.push(chunk) > 1) return;
+      clearTimeout(timer);
+      if (!this.#pacer.enqueue(start)) fail(TOO_MANY_WAITING);
+    };
+    this.#pacer.accepted();
+    socket.on('data', received).on('close', closed).resume();
+  }
+
+  #startHandshake(socket: Socket, key: string, handshake: Handshake): void {
+    this.#handshakes.set(key, handshake);
+    socket.once('close', () => {
+      if (this.#handshakes.get(key) === handshake) this.#endHandshake(key);
+    });
     this.#context.prepare();
     this.#context.server.emit('connection', socket);
+  }
+
+  #endHandshake(key: string): Handshake | undefined {
+    const handshake = this.#handshakes.get(key);
+    if (this.#handshakes.delete(key)) this.#pacer.ended(handshake!.number);
+    return handshake;
   }
 
   #identify(socket: TLSSocket): ReturnType<TlsContext['identify']> {
@@ -84,7 +126,7 @@ export class TlsGate {
 }
 
 function socketKey(socket: Socket): string {
-  return `${socket.remoteAddress} ${socket.remotePort}`;
+  return `${socket.remoteAddress} ${socket.remotePort} ${socket.localAddress}`;
 }
 
 /** Node reports a broken record as an error, but leaves the socket open. */

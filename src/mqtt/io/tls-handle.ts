@@ -17,6 +17,8 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
   #failure: string | undefined = undefined;
   /** The step that waits in the pacer. */
   #step: Step | undefined = undefined;
+  /** The pacer's number of the handshake, or 0 before it has started. */
+  #number = 0;
 
   override get certificate(): PeerCertificate | undefined {
     return this.#certificate;
@@ -28,15 +30,22 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
   }
 
   awaitHandshake(rest: Buffer): void {
-    const { context, pacer, handshakeTimeoutMs } = this.listener;
     void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
-    this.handle.awaitHandshake();
-    this.#step = () => {
+    this.listener.pacer.accepted();
+    this.setTimer(this.listener.handshakeTimeoutMs);
+    this.handle.awaitHandshake(rest);
+  }
+
+  onClientHello(): void {
+    const { context, pacer, handshakeTimeoutMs } = this.listener;
+    this.clearTimer();
+    this.#step = number => {
       this.#step = undefined;
+      this.#number = number;
       this.setTimer(handshakeTimeoutMs);
-      this.handle.startHandshake(context, rest);
+      this.handle.startHandshake(context);
     };
-    if (!pacer.beforeHandshake(this.#step)) this.onTlsFailure(TOO_MANY_WAITING);
+    if (!pacer.enqueue(this.#step)) this.onTlsFailure(TOO_MANY_WAITING);
   }
 
   checkCertificate(tls: TlsHandle): void {
@@ -50,6 +59,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
 
   onSecured(): void {
     this.clearTimer();
+    this.listener.pacer.ended(this.#number);
     this.start(this.listener.accept);
     this.handle.open();
   }
@@ -66,6 +76,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
 
   override destroy(): void {
     if (this.#step !== undefined) this.listener.pacer.cancel(this.#step);
+    this.listener.pacer.ended(this.#number);
     super.destroy();
   }
 }

@@ -1,57 +1,94 @@
 /**
  * Paces the new connections of one TLS listener in one thread, so that a reconnect storm neither delays connected
- * clients nor makes the new ones time out. Connections wait in the order of arrival for their handshake, which takes
- * about a millisecond. A turn starts only a few. Accepting comes first, because libuv accepts one connection in a turn,
- * and the kernel drops clients when its backlog is full.
+ * clients nor makes the new ones time out. A handshake takes about a millisecond, so a turn starts only a few. Accepting
+ * comes first, because libuv accepts one connection in a turn, and the kernel drops clients when its backlog is full.
  *
- * No time-out of the broker runs in the queue. A connection that finds WAITING_MAX others waiting is closed.
+ * A connection joins the queue with its first bytes, so a silent one takes no place. No time-out of the broker runs in
+ * the queue. A connection that finds WAITING_MAX others waiting is closed.
+ *
+ * Handshakes in progress are limited by a sliding window: at most WINDOW of them are started after the newest one that
+ * has ended. Clients behind a common bottleneck therefore get handshakes only as fast as they finish them. A client that
+ * others have overtaken is slow by itself, and holds nobody up. If no handshake ends for STALL_MS, the window opens again.
  */
 
-/** Starts the handshake of one connection. */
-export type Step = () => void;
+/** Starts the handshake of one connection. `number` must be passed to `ended` when the handshake succeeds or fails. */
+export type Step = (number: number) => void;
 
 export const WAITING_MAX = 32_768;
 export const TOO_MANY_WAITING = `${WAITING_MAX} connections wait for a handshake already`;
+/** A waiting connection is read, so that a client that gives up costs no handshake, until it has sent this much. */
+export const WAITING_BYTES_MAX = 8192;
+export const WINDOW = 512;
+export const STALL_MS = 1000;
 const STEPS_PER_TURN = 4;
 /** While every turn brings a new connection, handshakes start only this often. */
 const ACCEPTING_MS = 5;
 
 export class TlsPacer {
-  readonly #handshakes = new Set<Step>();
+  readonly #waiting = new Set<Step>();
   #hasAccepted = false;
   #startedMs = Number.NEGATIVE_INFINITY;
+  /** The numbers of the last handshake that was started, and of the one after which the window begins. */
+  #lastStarted = 0;
+  #windowStart = 0;
   #immediate: NodeJS.Immediate | undefined;
+  /** The timer runs while the window is full. */
+  #stall: NodeJS.Timeout | undefined;
 
-  /** Calls `start` when a new connection may make its handshake. Returns false if the connection must be closed. */
-  beforeHandshake(start: Step): boolean {
-    if (this.#handshakes.size >= WAITING_MAX) return false;
-    this.#handshakes.add(start);
+  /** Must be called for each accepted connection. */
+  accepted(): void {
     this.#hasAccepted = true;
-    this.#immediate ??= setImmediate(this.#turn);
+  }
+
+  /** Calls `start` when a connection may make its handshake. Returns false if the connection must be closed. */
+  enqueue(start: Step): boolean {
+    if (this.#waiting.size >= WAITING_MAX) return false;
+    this.#waiting.add(start);
+    this.#schedule();
     return true;
   }
 
   /** Forgets the step of a connection that has closed. */
   cancel(step: Step): void {
-    this.#handshakes.delete(step);
+    this.#waiting.delete(step);
+  }
+
+  /** Records the end of a handshake. A repeated call has no effect. */
+  ended(number: number): void {
+    if (number <= this.#windowStart) return;
+    this.#windowStart = number;
+    clearTimeout(this.#stall);
+    this.#stall = undefined;
+    this.#schedule();
+  }
+
+  get #room(): number {
+    return this.#windowStart + WINDOW - this.#lastStarted;
+  }
+
+  #schedule(): void {
+    if (this.#waiting.size === 0) return;
+    if (this.#room > 0) this.#immediate ??= setImmediate(this.#turn);
+    else this.#stall ??= setTimeout(() => this.ended(this.#lastStarted), STALL_MS).unref();
   }
 
   readonly #turn = (): void => {
     const nowMs = performance.now();
-    if (this.#handshakes.size > 0 && (!this.#hasAccepted || nowMs - this.#startedMs >= ACCEPTING_MS)) {
+    if (!this.#hasAccepted || nowMs - this.#startedMs >= ACCEPTING_MS) {
       this.#startedMs = nowMs;
-      runSome(this.#handshakes);
+      this.#start(Math.min(STEPS_PER_TURN, this.#room));
     }
     this.#hasAccepted = false;
-    this.#immediate = this.#handshakes.size > 0 ? setImmediate(this.#turn) : undefined;
+    this.#immediate = undefined;
+    this.#schedule();
   };
-}
 
-function runSome(steps: Set<Step>): void {
-  let left = STEPS_PER_TURN;
-  for (const step of steps) {
-    steps.delete(step);
-    step();
-    if (--left === 0) return;
+  #start(countMax: number): void {
+    let left = countMax;
+    for (const step of this.#waiting) {
+      if (left-- === 0) return;
+      this.#waiting.delete(step);
+      step(++this.#lastStarted);
+    }
   }
 }

@@ -1,7 +1,7 @@
 /**
  * A TLS connection on Node's own handles that behaves like a TCP handle, so that `HandlePeer` serves both. It takes any
  * number of writes, reports a write that the kernel took whole as done, and delivers nothing after `readStop`. Until
- * `startHandshake` it passes raw input through, for the PROXY header.
+ * `awaitHandshake` it passes raw input through, for the PROXY header.
  */
 import { NO_BYTES } from '../../base/bytes.js';
 import {
@@ -13,9 +13,12 @@ import {
 } from './tcp-binding.js';
 import { loadTlsBinding, type TlsHandle } from './tls-binding.js';
 import type { TlsContext } from './tls-context.js';
+import { WAITING_BYTES_MAX } from './tls-pacer.js';
 
 /** The events that a TCP handle does not have. */
 export interface TlsStreamOwner {
+  /** The first bytes of the handshake have arrived. The owner may call `startHandshake` from now on. */
+  onClientHello(): void;
   /**
    * Is called from inside OpenSSL, before the server's last records are written. If the owner closes now, the client
    * gets no ticket, with which it would resume into the same refusal.
@@ -29,6 +32,7 @@ export interface TlsStreamOwner {
 
 /** The states, in their order. In FINISHED the handshake is complete, but the owner has not been told. */
 const [RAW, WAITING, HANDSHAKE, FINISHED, SECURED, OPEN, CLOSED] = [0, 1, 2, 3, 4, 5, 6];
+const HAS_LEFT = 'the client has closed the connection';
 
 const tcpBinding = loadTcpBinding();
 const tlsBinding = loadTlsBinding();
@@ -45,7 +49,7 @@ export class TlsStream implements PeerHandle {
   #readBuffer: Buffer = NO_BYTES;
   #isReadWanted = false;
   #isReading = false;
-  /** The input that the owner has not taken yet. */
+  /** The input that the owner, or before the handshake OpenSSL, has not taken yet. */
   #held: Buffer | undefined = undefined;
   /** The end or error that follows the held input. It is 0 while input goes on, and positive once it is delivered. */
   #endStatus = 0;
@@ -60,6 +64,7 @@ export class TlsStream implements PeerHandle {
   constructor(tcp: TcpHandle) {
     this.#tcp = tcp;
     tcp.owner = this;
+    tcp.onread = onRawRead;
   }
 
   /** The bytes, before encryption, of the requests that have not completed. */
@@ -77,14 +82,20 @@ export class TlsStream implements PeerHandle {
 
   // -- the handshake -------------------------------------------------------------------------------------------
 
-  /** Leaves further input in the kernel until `startHandshake`. */
-  awaitHandshake(): void {
+  /** Holds input for `startHandshake`. `rest` is the input that was read together with a PROXY header. */
+  awaitHandshake(rest: Buffer): void {
     this.#state = WAITING;
-    this.#updateReading();
+    this.#holdHello(rest);
   }
 
-  /** `rest` is the start of the handshake, if it was read together with a PROXY header. */
-  startHandshake(context: TlsContext, rest: Buffer): void {
+  #holdHello(bytes: Buffer): void {
+    const held = this.#held;
+    if (bytes.length > 0) this.#held = Buffer.concat([held ?? NO_BYTES, bytes]);
+    this.#updateReading();
+    if (held === undefined && this.#held !== undefined) (this.owner as TlsStreamOwner).onClientHello();
+  }
+
+  startHandshake(context: TlsContext): void {
     context.prepare();
     const tls = tlsBinding!.wrap(this.#tcp, context.native!, true, false);
     this.#tls = tls;
@@ -95,7 +106,9 @@ export class TlsStream implements PeerHandle {
     tls.onerror = onError;
     tls.useUserBuffer(this.#readBuffer);
     if (context.asksCertificate) tls.setVerifyMode(true, context.requiresCertificate);
-    if (rest.length > 0) tls.receive(rest);
+    const hello = this.#held!;
+    this.#held = undefined;
+    tls.receive(hello);
     this.#updateReading();
   }
 
@@ -127,13 +140,10 @@ export class TlsStream implements PeerHandle {
 
   useUserBuffer(buffer: Buffer): void {
     this.#readBuffer = buffer;
+    this.#tcp.useUserBuffer(buffer);
   }
 
   readStart(): number {
-    if (this.#state === RAW) {
-      this.#tcp.useUserBuffer(this.#readBuffer);
-      this.#tcp.onread = onRawRead;
-    }
     this.#isReadWanted = true;
     if (this.#state === RAW || this.#state === OPEN) this.#resumeInput();
     return 0;
@@ -145,11 +155,18 @@ export class TlsStream implements PeerHandle {
     return 0;
   }
 
+  /** Takes the length of input that has arrived before `startHandshake`, or a negative status. */
+  receivedRaw(result: number): void {
+    if (this.#state === RAW) this.onread();
+    else if (result < 0) this.fail(HAS_LEFT);
+    else this.#holdHello(this.#readBuffer.subarray(0, result));
+  }
+
   /** Takes the length of decrypted input in the read buffer, or a negative status. */
   received(result: number): void {
     if (this.#state === FINISHED) this.reportSecured();
     if (this.#state === CLOSED || this.#endStatus !== 0 || result === 0) return;
-    if (result < 0 && this.#state !== OPEN) return this.fail('the client has closed the connection');
+    if (result < 0 && this.#state !== OPEN) return this.fail(HAS_LEFT);
     if (this.#state === OPEN && this.#isReadWanted && this.#held === undefined) return this.#deliver(result);
     if (result < 0) this.#endStatus = result;
     else this.#held = Buffer.concat([this.#held ?? NO_BYTES, this.#readBuffer.subarray(0, result)]);
@@ -185,7 +202,9 @@ export class TlsStream implements PeerHandle {
     const state = this.#state;
     if (state === CLOSED) return;
     const hasRoom =
-      state === RAW || state === OPEN ? this.#isReadWanted && this.#held === undefined : state !== WAITING;
+      state === RAW || state === OPEN
+        ? this.#isReadWanted && this.#held === undefined
+        : state !== WAITING || (this.#held?.length ?? 0) < WAITING_BYTES_MAX;
     const isWanted = hasRoom && this.#endStatus === 0;
     if (isWanted === this.#isReading) return;
     this.#isReading = isWanted;
@@ -274,7 +293,7 @@ export class TlsStream implements PeerHandle {
 
 // All handles share these functions, because closures per connection would waste memory.
 function onRawRead(this: PeerHandle): void {
-  (this.owner as TlsStream).onread();
+  (this.owner as TlsStream).receivedRaw(streamState[READ_RESULT]!);
 }
 
 function onRead(this: TlsHandle): void {

@@ -1,15 +1,18 @@
 import { setImmediate as turn } from 'node:timers/promises';
 import { afterEach, expect, it, vi } from 'vitest';
-import { TlsPacer, WAITING_MAX } from '../../../src/mqtt/io/tls-pacer.js';
+import { STALL_MS, TlsPacer, WAITING_MAX, WINDOW } from '../../../src/mqtt/io/tls-pacer.js';
 
-afterEach(() => void vi.restoreAllMocks());
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.useRealTimers();
+});
 
 it('starts a few handshakes in a turn, in order, and refuses connections above its bound', async () => {
   const pacer = new TlsPacer();
   const started: number[] = [];
   const steps = Array.from({ length: WAITING_MAX }, (_, index) => () => void started.push(index));
-  expect(steps.every(step => pacer.beforeHandshake(step))).toBe(true);
-  expect(pacer.beforeHandshake(() => {})).toBe(false);
+  expect(steps.every(step => pacer.enqueue(step))).toBe(true);
+  expect(pacer.enqueue(() => {})).toBe(false);
   pacer.cancel(steps[1]!);
   await turn();
   expect(started).toEqual([0, 2, 3, 4]);
@@ -23,7 +26,8 @@ it('prefers accepting to handshakes, but does not starve them', async () => {
   const pacer = new TlsPacer();
   let started = 0;
   const accept = () => {
-    pacer.beforeHandshake(() => started++);
+    pacer.accepted();
+    pacer.enqueue(() => started++);
     return turn();
   };
   for (let i = 0; i < 7; i++) await accept();
@@ -33,4 +37,26 @@ it('prefers accepting to handshakes, but does not starve them', async () => {
   expect(started).toBe(5);
   await turn();
   expect(started).toBe(8);
+});
+
+it('keeps a window of handshakes in progress, which neither slow nor stalled clients hold up', async () => {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] });
+  const pacer = new TlsPacer();
+  let last = 0;
+  const lastStarted = async () => {
+    for (let before = -1; before < last; await turn()) before = last;
+    return last;
+  };
+  for (let i = 0; i < 2 * WINDOW + 20; i++) pacer.enqueue(number => (last = number));
+  expect(await lastStarted()).toBe(WINDOW);
+  vi.advanceTimersByTime(STALL_MS - 1);
+  pacer.ended(10);
+  pacer.ended(3);
+  expect(await lastStarted()).toBe(WINDOW + 10);
+  vi.advanceTimersByTime(STALL_MS - 1);
+  expect(await lastStarted()).toBe(WINDOW + 10);
+  vi.advanceTimersByTime(1);
+  expect(await lastStarted()).toBe(2 * WINDOW + 10);
+  pacer.ended(2 * WINDOW);
+  expect(await lastStarted()).toBe(2 * WINDOW + 20);
 });

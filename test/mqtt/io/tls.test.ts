@@ -4,9 +4,10 @@ import { type AddressInfo, connect as connectNet, createServer } from 'node:net'
 import { join } from 'node:path';
 import { Duplex, Writable } from 'node:stream';
 import { connect as connectTls } from 'node:tls';
-import { afterAll, afterEach, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, describe, expect, it, vi } from 'vitest';
 import type { Listener, Peer } from '../../../src/mqtt/connection/transport.js';
 import { listenTls, probeTlsHandle, type TlsListenOptions } from '../../../src/mqtt/io/tls.js';
+import { TlsPacer } from '../../../src/mqtt/io/tls-pacer.js';
 import { listenWs } from '../../../src/mqtt/io/ws.js';
 import { pattern, Recorder, transportContract, until } from '../../contract/transport.contract.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
@@ -68,6 +69,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
   };
 
   afterEach(async () => {
+    vi.restoreAllMocks();
     for (const client of clients.splice(0)) client.socket.destroy();
     await listener?.destroy();
     listener = undefined;
@@ -130,6 +132,32 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     for (const socket of [plain, silent, old]) socket.destroy();
     await until(() => listener!.connections === 0, 'all to go');
     expect(recorders.length).toBe(0);
+  });
+
+  it('queues a connection at its first bytes, and gives up its place when the client leaves', async () => {
+    const enqueue = vi.spyOn(TlsPacer.prototype, 'enqueue').mockReturnValue(true);
+    const cancel = vi.spyOn(TlsPacer.prototype, 'cancel');
+    const { counters, port } = await open({});
+    const raw = connectNet(port, '127.0.0.1');
+    await until(() => listener!.connections === 1, 'the connection');
+    expect(enqueue).not.toHaveBeenCalled();
+    raw.end(Buffer.of(0x16, 3, 1));
+    await until(() => counters.handshakeFailed === 1, 'the count');
+    expect(enqueue).toHaveBeenCalledOnce();
+    expect(cancel).toHaveBeenCalledWith(enqueue.mock.calls[0]![0]);
+  });
+
+  it('reports the end of each handshake to the pacer', async () => {
+    const ended = vi.spyOn(TlsPacer.prototype, 'ended');
+    const { port } = await open({});
+    await connect();
+    await until(() => recorders.length === 1, 'the peer');
+    expect(ended).toHaveBeenLastCalledWith(1);
+    connectNet(port, '127.0.0.1')
+      .on('error', () => {})
+      .resume()
+      .end('\x10\x0c\0\x04MQTT');
+    await until(() => ended.mock.lastCall?.[0] === 2, 'the failed handshake');
   });
 
   it('takes a handshake that begins in the segment of the PROXY header', async () => {

@@ -7,6 +7,8 @@ import { ROOT } from './targets.js';
 
 const START_MS = 60_000;
 const LOOK_MS = 20;
+/** An error about a start quotes this much of the end of the log. */
+const LOG_LENGTH_MAX = 4096;
 
 /** A broker in a process of its own, which can start again with what it has stored. */
 export class ClusterNode {
@@ -55,9 +57,15 @@ export class ClusterNode {
   /** Starts the node, and returns the milliseconds until its listeners were open. */
   async start(): Promise<number> {
     const startMs = performance.now();
-    this.child = spawn(process.execPath, this.args, { stdio: 'ignore' });
+    const child = (this.child = spawn(process.execPath, this.args, { stdio: ['ignore', 'pipe', 'pipe'] }));
+    let log = '';
+    let end: string | undefined;
+    for (const stream of [child.stdout, child.stderr])
+      stream.setEncoding('utf8').on('data', (text: string) => (log = (log + text).slice(-LOG_LENGTH_MAX)));
+    child.once('close', (code, signal) => (end = `has ended with ${signal ?? `exit code ${code}`}`));
     while (!(await this.isReady())) {
-      if (performance.now() - startMs > START_MS) throw new Error('a node does not start');
+      if (performance.now() - startMs > START_MS) end ??= `is not ready after ${START_MS / 1000} s`;
+      if (end !== undefined) throw new Error(`the node with port ${this.port} ${end}; its log ends:\n${log}`);
       await sleep(LOOK_MS);
     }
     return performance.now() - startMs;

@@ -29,6 +29,13 @@ function open(port: number, clientId: string, clean: boolean, onPacket: (packet:
   return socket;
 }
 
+/** Returns a copy of a PUBLISH with another packet id. */
+function withId(publish: Buffer, id: number): Buffer {
+  const packet = Buffer.from(publish);
+  packet.writeUInt16BE(id, packet.length - PAYLOAD.length - 2);
+  return packet;
+}
+
 const topicOf = (device: number) => `device/${device}`;
 
 /** One tenant's devices, which are online with persistent sessions, and publishers that send QoS 1 to each in turn. */
@@ -95,8 +102,7 @@ export class ScaleLoad {
     let id = 0;
     const publish = () => {
       if (!this.isPublishing) return;
-      const packet = Buffer.from(this.packets[device]!);
-      packet.writeUInt16BE((id = (id % 65_535) + 1), packet.length - PAYLOAD.length - 2);
+      const packet = withId(this.packets[device]!, (id = (id % 65_535) + 1));
       device = device + PUBLISHERS < devices ? device + PUBLISHERS : number;
       this.sent++;
       socket.write(packet);
@@ -120,5 +126,20 @@ export class ScaleLoad {
     const faults = Math.abs(this.sent - this.delivered) + this.disconnects;
     for (const socket of this.sockets) socket.destroy();
     return faults;
+  }
+
+  /** Leaves one message in the queue of each device. Call it after `stop`. */
+  fillQueues(): Promise<void> {
+    return new Promise((filled, failed) => {
+      let [sent, waiting] = [0, 1];
+      const socket = open(this.ports[0]!, 'filler', true, () => {
+        for (waiting--; waiting < WINDOW && sent < this.packets.length; waiting++)
+          socket.write(withId(this.packets[sent]!, (sent++ % 65_535) + 1));
+        if (waiting > 0) return;
+        filled();
+        socket.destroy();
+      });
+      socket.on('error', failed).once('close', () => failed(new Error('the publisher was disconnected')));
+    });
   }
 }

@@ -38,6 +38,8 @@ const SHAPES: readonly Shape[] = [
 const CPU_RATIO_MAX = 1.25;
 /** The unit of the CPU times in /proc. */
 const TICK_MICROS = 10_000;
+/** A store updates its metrics once a second. */
+const METRICS_MS = 1500;
 
 interface Options {
   readonly only?: string;
@@ -49,6 +51,7 @@ interface Options {
 /** The counters of all stores and processes at one time. */
 interface Reading {
   readonly sessions: readonly number[];
+  readonly queuedBytes: readonly number[];
   readonly entries: readonly number[];
   readonly commands: readonly number[];
   readonly applySeconds: readonly number[];
@@ -74,6 +77,7 @@ async function read(nodes: readonly ClusterNode[], load: ScaleLoad): Promise<Rea
     );
   return {
     sessions: of('sessions'),
+    queuedBytes: of('queued_bytes'),
     entries: of('applied_entries_total'),
     commands: of('applied_commands_total'),
     applySeconds: of('apply_seconds_total'),
@@ -113,7 +117,12 @@ async function measure(shape: Shape, { sessions, warmup, seconds }: Options): Pr
     const before = await read(nodes, load);
     await sleep(seconds * 1000);
     const after = await read(nodes, load);
-    return resultOf(shape, before, after, seconds, await load.stop());
+    const faults = await load.stop();
+    // The queues of connected devices are nearly empty, so the stored bytes are counted while the devices are away.
+    await load.fillQueues();
+    await sleep(METRICS_MS);
+    const { queuedBytes } = await read(nodes, load);
+    return resultOf(shape, before, { ...after, queuedBytes }, seconds, faults);
   } finally {
     await Promise.all(nodes.map(node => node.stop()));
     rmSync(directory, { recursive: true, force: true });
@@ -125,10 +134,9 @@ function resultOf(shape: Shape, before: Reading, after: Reading, seconds: number
     after[figure].map((value, at) => value - before[figure][at]!);
   const replicas = Math.min(3, shape.nodes);
   const shareOf = (figures: readonly number[]) => (Math.max(...figures) * replicas) / sum(figures);
-  // The stores of one process have no counters of their own for the bytes.
-  const shares = [after.sessions, gain('commands'), ...(shape.stores > 1 ? [] : [gain('written')])].map(
-    shareOf,
-  );
+  // The stores of one process have no counters of their own for the written bytes.
+  const written = shape.stores > 1 ? [] : [gain('written')];
+  const shares = [after.sessions, after.queuedBytes, gain('commands'), ...written].map(shareOf);
   const messages = after.delivered - before.delivered;
   const cpuMicros = (after.cpuMicros - before.cpuMicros) / messages;
   const figures = [
@@ -141,7 +149,7 @@ function resultOf(shape: Shape, before: Reading, after: Reading, seconds: number
   const isMet = faults === 0 && shares.every(share => share <= shape.shareMax);
   const cells = [
     shape.name,
-    ...[0, 1, 2].map(at => shares[at]?.toFixed(2) ?? '-'),
+    ...[0, 1, 2, 3].map(at => shares[at]?.toFixed(2) ?? '-'),
     shape.shareMax.toFixed(2),
     ...figures.map(formatNumber),
     String(faults),
@@ -153,8 +161,9 @@ function resultOf(shape: Shape, before: Reading, after: Reading, seconds: number
 const HEAD = [
   'shape',
   'busiest: sessions',
+  'stored bytes',
   'commands',
-  'bytes',
+  'written bytes',
   'at most',
   'commands an entry',
   'a message: bytes',

@@ -65,6 +65,8 @@ export interface ReplicaStatus {
   readonly load: RangeLoad;
   /** The followers that do not respond, and since when. Only the leader's own store knows them. */
   readonly silent: readonly Silence[];
+  /** The time at which the number of sessions last grew by a tenth. Only the replica's own store knows it. */
+  readonly grewAtMs?: number;
 }
 
 export const MEMBER = { VOTER: 0, LEARNER: 1 } as const;

@@ -25,8 +25,12 @@ interface Known {
   status: ReplicaStatus;
   /** For a range led here, maps each lagging follower to its match index and the time since which that is unchanged. */
   lagging: Map<ReplicaId, { readonly match: number; readonly sinceMs: number }> | undefined;
+  /** The lowest number of sessions since `status.grewAtMs`. */
+  sessionsMin: number;
   scan: number;
 }
+
+const GROWTH = 1.1;
 
 /**
  * Builds the statuses of a store's own replicas. An unchanged status stays the same object, and so does an unchanged
@@ -71,8 +75,10 @@ export class OwnStatus {
     const isSameEpoch = previous?.descriptor.epoch === epoch;
     const epochSinceMs = isSameEpoch ? previous.epochSinceMs : nowMs;
     const leads = replica.isLeader;
+    const load = this.loadOf(replica, nowMs);
     const known: Known = {
       descriptor,
+      sessionsMin: load.sessions,
       epochSinceMs,
       lagging: previous?.lagging,
       scan: 0,
@@ -91,7 +97,7 @@ export class OwnStatus {
         changing: changing || merging !== undefined,
         catchingUp: replica.isCatchingUp,
         restored: replica.raft.isRestored,
-        load: { ...this.loadOf(replica, nowMs), epochSinceMs },
+        load: { ...load, epochSinceMs },
         silent: NOBODY_SILENT,
       },
     };
@@ -123,8 +129,11 @@ export class OwnStatus {
     )
       return;
     const { epochSinceMs } = known;
+    const hasGrown = load.sessions > known.sessionsMin * GROWTH;
+    if (hasGrown || load.sessions < known.sessionsMin) known.sessionsMin = load.sessions;
     known.status = {
       ...status,
+      ...(hasGrown && { grewAtMs: nowMs }),
       replica: replica.id,
       leads,
       term,

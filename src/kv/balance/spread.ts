@@ -13,11 +13,15 @@ import { LOAD_PUBLISH_MS } from './store-statuses.js';
 const OVERLOAD = 1.35;
 /** After a split or merge, the new ranges have measured and published their load within this time. */
 const MEASURING_MS = 2 * LOAD_PUBLISH_MS;
+/** The median of a range that is filling up is soon far from its middle, so a split waits this long after growth. */
+const GROWN_MS = LOAD_PUBLISH_MS;
 
 interface Step {
   /** The store that leads the range, and must issue the command. */
   readonly leader: number;
   readonly command: Command;
+  /** The earliest time for the command. */
+  readonly atMs?: number;
 }
 
 /**
@@ -49,7 +53,8 @@ export const spread: Balancer = {
         !isMerging(at + 1),
     );
     const step = bestMove(input, shares, free) ?? bestSplit(input, shares, free);
-    return step?.leader === self ? step.command : NO_ACTION;
+    if (step?.leader !== self) return NO_ACTION;
+    return step.atMs !== undefined && nowMs < step.atMs ? { kind: 'later', atMs: step.atMs } : step.command;
   },
 };
 
@@ -97,8 +102,9 @@ function bestSplit(input: BalancerInput, shares: Shares, ranges: readonly Leader
     const [largest] = splittable
       .filter(({ replica }) => replica.members.some(member => member.store === store))
       .sort((one, other) => shareOf(other.replica) - shareOf(one.replica));
-    if (largest !== undefined && shareOf(largest.replica) >= shares.fairMin * SPREAD_SHARE_MIN)
-      return { leader: largest.status.store, command: splitOf(largest.replica) };
+    if (largest === undefined || shareOf(largest.replica) < shares.fairMin * SPREAD_SHARE_MIN) continue;
+    const { grewAtMs = Number.NEGATIVE_INFINITY } = largest.replica;
+    return { leader: largest.status.store, command: splitOf(largest.replica), atMs: grewAtMs + GROWN_MS };
   }
   return undefined;
 }

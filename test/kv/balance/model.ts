@@ -48,6 +48,7 @@ interface ModelRange {
   leader: number;
   term: number;
   load: RangeLoad;
+  grewAtMs?: number;
 }
 
 /**
@@ -163,7 +164,7 @@ export class Model {
       changing: false,
       catchingUp: false,
       restored: false,
-
+      grewAtMs: range.grewAtMs,
       load: leads ? load : { ...IDLE, bytes: load.bytes },
       silent: leads
         ? members

@@ -91,6 +91,22 @@ describe('ranges of sessions', () => {
     );
   });
 
+  it('are split in the middle when the sessions have arrived, and not at their first median', () => {
+    const model = cluster({ nodes: 6, sessions: 400 });
+    const { measure } = cluster({ nodes: 1 });
+    const [range] = model.ranges;
+    for (let sessions = 600; sessions <= SESSIONS; sessions += 600) {
+      const load = { sessions, splitKey: keyOf(sessions / 2) };
+      Object.assign(range, { load: { ...range.load, ...load }, grewAtMs: model.nowMs });
+      for (const store of model.stores) store.seen = -1;
+      model.settle(2000);
+    }
+    expect(model.ranges).toHaveLength(1);
+    model.measure = measure;
+    model.settle(CALM_MS);
+    expect([model.ranges.length, busiest(model)]).toEqual([2, 0.5]);
+  });
+
   it('stay one while they are few, and while a small zone must hold them all anyway', () => {
     expect(cluster({ nodes: 9, sessions: 400 }).ranges).toHaveLength(1);
     const model = cluster({ nodes: 3, zones: 3 });

@@ -37,7 +37,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
   private readonly tenant: string;
   private readonly deadlineMs: number;
   private readonly deadlineAtMs: number;
-  private readonly callback: (result: RpcResult<Response>) => void;
+  private callback: ((result: RpcResult<Response>) => void) | undefined;
   /** The server of the current attempt, and that of the last attempt. */
   private server: Server | undefined;
   private lastServer: Server | undefined;
@@ -230,6 +230,10 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.weigh(0);
     this.scope.context.agenda.cancel(this);
     this.release();
-    this.callback(result);
+    // The transport's objects refer to this call until a major collection, and must not keep the result alive.
+    const { callback } = this;
+    this.callback = undefined;
+    this.body = undefined;
+    callback!(result);
   }
 }

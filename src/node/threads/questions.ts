@@ -21,28 +21,35 @@ export interface AnswerReport {
 /** The most questions that wait for this node's threads. Further ones get no answer. */
 const WAITING_MAX = 4_096;
 
+interface Waiting {
+  readonly timer: NodeJS.Timeout;
+  resolve: ((answer: unknown) => void) | undefined;
+}
+
 /** The main thread's side. */
 export class ThreadQuestions {
-  private readonly waiting = new Map<number, (answer: unknown) => void>();
+  private readonly waiting = new Map<number, Waiting>();
   private lastId = 0;
 
   /** Resolves with the thread's answer, or with undefined if none comes in time. */
   ask(thread: { send(control: QuestionControl): void }, question: Question): Promise<unknown> {
     if (this.waiting.size >= WAITING_MAX) return Promise.resolve(undefined);
     const id = ++this.lastId;
+    const timer = setTimeout(() => this.onAnswer({ id, answer: undefined }), ANSWER_MS_MAX).unref();
     return new Promise(resolve => {
-      const timer = setTimeout(() => this.onAnswer({ id, answer: undefined }), ANSWER_MS_MAX).unref();
-      this.waiting.set(id, answer => {
-        clearTimeout(timer);
-        resolve(answer);
-      });
+      this.waiting.set(id, { timer, resolve });
       thread.send({ kind: 'question', id, question });
     });
   }
 
   onAnswer({ id, answer }: Omit<AnswerReport, 'kind'>): void {
-    this.waiting.get(id)?.(answer);
+    const waiting = this.waiting.get(id);
+    if (waiting === undefined) return;
     this.waiting.delete(id);
+    clearTimeout(waiting.timer);
+    waiting.resolve?.(answer);
+    // V8 keeps a map's former tables until a major collection, and they must not keep the answer alive.
+    waiting.resolve = undefined;
   }
 }
 

@@ -30,6 +30,8 @@ const STREAMS = ['v5/1', 'v3/1', 'v5/2'];
 /** A persistent client that publishes numbered messages on each stream, and notes those of the other side. */
 class Party {
   sent = 0;
+  /** The numbers that were published again as new messages, and so may arrive twice at any QoS. */
+  readonly republished = new Set<number>();
   readonly echoes: string[] = [];
   readonly received = new Map(STREAMS.map(stream => [stream, [] as number[]]));
   readonly client: mqtt.MqttClient;
@@ -68,7 +70,12 @@ class Party {
       const publishing = STREAMS.map(stream => {
         const qos = Number(stream.at(-1)) as 1 | 2;
         return eventually(() =>
-          this.client.publishAsync(this.prefix + stream, `${this.name} ${this.sent}`, { qos }),
+          this.client
+            .publishAsync(this.prefix + stream, `${this.name} ${this.sent}`, { qos })
+            .catch(error => {
+              this.republished.add(this.sent);
+              throw error;
+            }),
         );
       });
       await Promise.all([...publishing, sleep((1_000 * STREAMS.length) / RATE)]);
@@ -180,6 +187,8 @@ describe.skipIf(lacksProgram('mosquitto'))('bridges from a cluster to a mosquitt
         console.info(`${at === 0 ? 'in' : 'out'} ${stream}: ${all.length} sent, ${numbers.length} received`);
         expect([...new Set(numbers)], `${stream} at party ${at}`).toEqual(all);
       }
+      const once = received.get('v5/2')!.filter(number => !parties[1 - at]!.republished.has(number));
+      expect(once, `QoS 2 at party ${at}`).toEqual([...new Set(once)]);
     }
   });
 });

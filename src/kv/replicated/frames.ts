@@ -33,7 +33,7 @@ export class Frames {
   /** A change of this number tells the receivers that this store has restarted. */
   starts: number;
   private readonly send: StoreSender;
-  private readonly byStore = new Map<number, VarintWriter>();
+  private byStore = new Map<number, VarintWriter>();
   private readonly body = new VarintWriter(1024);
   sent = 0;
   items = 0;
@@ -52,7 +52,9 @@ export class Frames {
   add(store: number, kind: number, range: number, body: Uint8Array): void {
     this.items++;
     const frame = this.open(store).byte(kind).number(range).blob(body);
-    if (frame.length > FRAME_BYTES_MAX) this.flushOne(store, frame);
+    if (frame.length <= FRAME_BYTES_MAX) return;
+    this.byStore.delete(store);
+    this.flushOne(store, frame);
   }
 
   /** Returns the pending frame for `store`, and starts one if needed. */
@@ -71,8 +73,11 @@ export class Frames {
   }
 
   flush(): void {
-    if (this.byStore.size === 0) return;
-    for (const [store, frame] of this.byStore) this.flushOne(store, frame);
+    const { byStore } = this;
+    if (byStore.size === 0) return;
+    // The obsolete tables of a long-lived map would carry sent frames into the old generation.
+    this.byStore = new Map();
+    for (const [store, frame] of byStore) this.flushOne(store, frame);
   }
 
   clear(): void {
@@ -80,7 +85,6 @@ export class Frames {
   }
 
   private flushOne(store: number, frame: VarintWriter): void {
-    this.byStore.delete(store);
     this.sent++;
     this.send(store, frame.view());
   }

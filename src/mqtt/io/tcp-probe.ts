@@ -6,14 +6,15 @@ import type { TcpListenOptions } from './tcp.js';
 import { loadTcpBinding } from './tcp-binding.js';
 import { listenTcpHandle } from './tcp-handle.js';
 
-const PROBE_TIMEOUT_MS = 2_000;
+/** The probe fails after this long without progress. A busy machine must not fail it, because the result is kept. */
+const PROBE_TIMEOUT_MS = 10_000;
 const ONE_SLOT: ConnectionSlots = { take: () => SLOT.ADMITTED, release: () => {} };
 /** More than a loopback socket takes in one write, so that the asynchronous path is exercised too. */
 const PROBE_BYTES = 8 * 1024 * 1024;
 
 /**
  * True when a loopback listener on Node's own handle accepts a connection, echoes eight MiB both ways, and
- * closes in order, all within {@link PROBE_TIMEOUT_MS}; about 15 ms. Never throws.
+ * closes in order. That takes about 15 ms. Never throws.
  */
 export function probeTcpHandle(): Promise<boolean> {
   return probeHandle(listenTcpHandle, port => connect(port, '127.0.0.1'), PROBE_BYTES);
@@ -73,6 +74,7 @@ function echoThrough(socket: Socket, length: number): Promise<boolean> {
     const timer = setTimeout(finish, PROBE_TIMEOUT_MS, false);
     socket.on('error', () => finish(false));
     socket.on('data', (chunk: Buffer) => {
+      timer.refresh();
       // A sample of each chunk tells whether bytes were lost or swapped.
       intact &&= chunk[0] === patternByte(receivedBytes);
       receivedBytes += chunk.length;

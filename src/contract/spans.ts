@@ -44,11 +44,9 @@ export function writeSpans(writer: ByteWriter, spans: readonly Span[]): ByteWrit
 export function readSpans(reader: ByteReader): readonly Span[] {
   const count = reader.u32();
   if (count === 0) return NONE;
-  return Array.from({ length: count }, () => ({
-    start: reader.blob(),
-    end: reader.blob(),
-    weight: reader.u32(),
-  }));
+  const spans: Span[] = [];
+  while (spans.length < count) spans.push({ start: reader.blob(), end: reader.blob(), weight: reader.u32() });
+  return spans;
 }
 
 /** The spans that an INBOX_INSERT names. An empty or missing list means the whole tenant. */

@@ -40,7 +40,7 @@
  * second. A thread that hangs cannot be replaced, so the watchdog (threads/watchdog.ts) kills the process.
  */
 
-import { randomBytes } from 'node:crypto';
+import { randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../admin/io/http.js';
 import type { Env, Log } from '../base/env.js';
@@ -119,7 +119,7 @@ export interface RunningNode {
 }
 
 const CLOCK = { wallMs: () => Date.now(), monotonicMs };
-const RANDOM = { u32: () => randomBytes(4).readUInt32LE(0) };
+const RANDOM = { u32: () => randomInt(2 ** 32) };
 const MAIN = 0;
 const TRANSPORTS = Object.keys(TRANSPORT_INDEX).length;
 const SAMPLE_MS = 1000;

@@ -121,6 +121,24 @@ describe('a gateway without a replica', () => {
     expect(payloads(cluster.gateway)).toEqual(['1:m1']);
   });
 
+  it('queues a message once if its two ranges merge before they get it', () => {
+    const cluster = new GatewayCluster();
+    cluster.split('m');
+    cluster.gossip();
+    cluster.connect('ann', 't');
+    cluster.connect('zoe', 't');
+    cluster.passes = (_from, _to, frame) => !holds(frame, GATEWAY_MESSAGE.PROPOSE);
+    const call = cluster.publish('t', 'm1');
+    cluster.settle();
+    cluster.stores[cluster.leaderOf('zoe')].merge(SERVICE.SESSIONS);
+    cluster.until(() => cluster.stores[0].starts(SERVICE.SESSIONS).length === 1);
+    cluster.gossip();
+    heal(cluster);
+    expect(readInsertReply(cluster.reply(call))).toMatchObject({ status: STATUS.OK, receivers: 2 });
+    cluster.pass(2000);
+    expect(payloads(cluster.gateway)).toEqual(['1:m1', '1:m1']);
+  });
+
   it('gets no final refusal from a replica that has yet to inherit the keys', () => {
     const cluster = new GatewayCluster();
     cluster.split('m');

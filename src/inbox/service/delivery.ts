@@ -198,8 +198,10 @@ export class Delivery extends LineCommand {
   }
 
   send(): void {
-    const { addressees, total } = this;
-    const { chunk } = this.insert;
+    const { addressees, spans, total } = this;
+    const { chunk, stamp } = this.insert;
+    const isPlain = stamp === undefined && this.will === 0 && addressees.length === 0 && chunk === EVERYBODY;
+    if (isPlain && spans.length === 1) return this.sendPlain(spans[0]!);
     for (const { clientId } of addressees) if (clientId === '') total.addDropped('', INSERT_RESULT.GONE);
     const spanCount = this.spansIn(chunk).length;
     const scopes = this.scopes(chunk, addressees);
@@ -211,6 +213,20 @@ export class Delivery extends LineCommand {
         for (const output of outputs) total.add(new ByteReader(output, 1));
         if (--open === 0) this.mark();
       });
+    });
+  }
+
+  /** Takes step 3 for ordinary subscribers in one span. A range whose clients all lie in it gets the shorter INSERT. */
+  private sendPlain(span: Boundary): void {
+    const { request, tenantSpan } = this.insert;
+    const write: CommandEncoder = (writer, scope, range) =>
+      covers(scope, intersection(range, tenantSpan))
+        ? writer.raw(request.command, 0, this.messageEnd)
+        : this.writePart(writer, scope, true);
+    this.scatter(span, write, outputs => {
+      if (outputs.length === 1) return this.context.proposer.finish(request, outputs[0]);
+      for (const output of outputs) this.total.add(new ByteReader(output, 1));
+      this.answer();
     });
   }
 

@@ -309,18 +309,6 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return this.byPeer.get(peer)?.stuckTicks ?? 0;
   }
 
-  /**
-   * Returns the end position of the stream to this peer, to compare with `acknowledged`. It restarts after `onReset`.
-   */
-  sent(peer: number): number {
-    return this.byPeer.get(peer)?.outgoing.end ?? 0;
-  }
-
-  /** Returns the stream position up to which the peer has handled frames. It lags by at most one tick. */
-  acknowledged(peer: number): number {
-    return this.byPeer.get(peer)?.outgoing.acknowledged ?? 0;
-  }
-
   /** Stops reading from this peer until `release`. Frames that have already been read are still delivered. */
   hold(peer: number): void {
     this.byPeer.get(peer)?.hold();

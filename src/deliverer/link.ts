@@ -4,6 +4,8 @@ import { Outgoing, type SlabPool } from './outgoing.js';
 
 /** After this many unacknowledged bytes have arrived, an ACK is sent without waiting for outgoing data. */
 const OWED_BYTES_MAX = 128 * 1024;
+/** A tick acknowledges this many bytes. Fewer cannot congest a link, and are not worth waking the other thread. */
+const OWED_BYTES_MIN = 4096;
 /** A link is given up above this many pending bytes. Only a user that ignores `congested` gets there. */
 const BACKLOG_BYTES_MAX = 256 * 1024 * 1024;
 /** A heartbeat is sent after this many ticks without a write. */
@@ -38,7 +40,8 @@ export interface LinkOwner {
  *
  * Acknowledgements are frames of the stream. They are cumulative, so resending them is harmless, and a turn's frames
  * and its acknowledgement make one write. An acknowledgement goes out with the next write, after
- * {@link OWED_BYTES_MAX}, or at the next tick. The same frame is the heartbeat of an idle link.
+ * {@link OWED_BYTES_MAX}, or at the next tick after {@link OWED_BYTES_MIN}. The same frame is the heartbeat of an idle
+ * link.
  */
 export class Link implements FrameSink {
   /** The number by which the user addresses the other end. */
@@ -69,7 +72,6 @@ export class Link implements FrameSink {
   private isBlocked = false;
   private isHeld = false;
   private owed = 0;
-  private owesData = false;
   private quietTicks = 0;
   private stuckAt = 0;
   private readonly ack = Buffer.alloc(8);
@@ -130,7 +132,6 @@ export class Link implements FrameSink {
     ack.writeUInt32LE(Math.floor(received / 0x1_0000_0000), 4);
     this.outgoing.append(KIND.ACK, this.frameVersion, ack, 0, ack.length);
     this.lastFrame = this.owed = 0;
-    this.owesData = false;
   }
 
   // -- connections -------------------------------------------------------------------------------------------
@@ -172,7 +173,6 @@ export class Link implements FrameSink {
       this.checkDrained();
     } else {
       this.framesIn++;
-      this.owesData = true;
       this.owner.onFrame(this, bytes, start + HEADER_BYTES, end);
     }
     if (this.owed >= OWED_BYTES_MAX && !this.isDirty) this.owner.onDirty(this);
@@ -216,7 +216,7 @@ export class Link implements FrameSink {
     }
     if (this.connection === null) return;
     if (!this.isHeld) this.silentTicks++;
-    if (this.owesData || ++this.quietTicks >= HEARTBEAT_TICKS) {
+    if (this.owed >= OWED_BYTES_MIN || ++this.quietTicks >= HEARTBEAT_TICKS) {
       this.quietTicks = 0;
       this.appendAck();
       if (!this.isDirty) this.owner.onDirty(this);

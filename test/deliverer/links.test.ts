@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { cases, SEED } from '../seed.js';
 import { SeededRandom } from '../sim/random.js';
 import { pair, peerOf, type Thread, World } from './world.js';
@@ -123,6 +123,22 @@ describe('links between the threads of nodes', () => {
     a!.tell();
     world.run(1_000);
     expectAll(world);
+  });
+
+  it('acknowledge a few bytes only with the next frame', () => {
+    const world = new World(new SeededRandom(8), ['a', 'b'], 1);
+    const [a, b] = world.hosts;
+    world.run(1_000);
+    const [sender] = a.mqtt;
+    const peer = peerOf(a, b);
+    sender.send(peer);
+    world.run(250);
+    const write = vi.spyOn(sender.deliverer.byPeer.get(peer).connection, 'write');
+    for (let n = 0; n < 10; n++) {
+      sender.send(peer);
+      world.run(250);
+    }
+    expect(write).toHaveBeenCalledTimes(10);
   });
 
   it('report congestion and its end, each link separately', () => {

@@ -1,3 +1,4 @@
+import { renewedMap } from '../base/renewed-map.js';
 import type { InboundLink } from './links.js';
 import { type DictMessage, MESSAGE } from './messages.js';
 
@@ -32,10 +33,11 @@ interface Close {
  * this class does not need the membership view.
  */
 export class Registrar {
-  private readonly entries = new Map<string, Registration>();
+  private entries = new Map<string, Registration>();
   private readonly closes = new Map<number, Close>();
   private readonly send: (host: number, message: DictMessage) => void;
   private lastClose = 0;
+  private added = 0;
   /** The position of the sweep, which runs once after a link has closed. */
   private cursor: Iterator<[string, Registration]> | undefined;
 
@@ -52,8 +54,7 @@ export class Registrar {
   onOwnerMessage(inbound: InboundLink, { kind, key, claim, value }: DictMessage): void {
     const known = this.entries.get(key);
     if (kind === MESSAGE.RELEASE && known === undefined) return;
-    const entry = known ?? new Registration();
-    if (known === undefined) this.entries.set(key, entry);
+    const entry = known ?? this.add(key);
     if (kind <= MESSAGE.REGISTER)
       this.claim(key, entry, { inbound, claim, sinceMs: value }, kind === MESSAGE.CLAIM);
     else if (entry.owner === inbound && entry.claim <= claim) {
@@ -61,6 +62,13 @@ export class Registrar {
       entry.awaitsGrant = false;
     }
     this.settle(key, entry);
+  }
+
+  private add(key: string): Registration {
+    const entry = new Registration();
+    if (this.cursor === undefined) this.entries = renewedMap(this.entries, ++this.added);
+    this.entries.set(key, entry);
+    return entry;
   }
 
   private claim(key: string, entry: Registration, claimant: Claimant, isNew: boolean): void {

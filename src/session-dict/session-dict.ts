@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { renewedMap } from '../base/renewed-map.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { KICK, readOwnership } from '../contract/session-dict.js';
@@ -112,9 +113,9 @@ const ENTRIES_PER_TURN = 1_000;
 const LONG_AGO_MS = 1e12;
 
 export class SessionDict {
-  private readonly entries = new Map<string, Owner>();
+  private entries = new Map<string, Owner>();
   /** Unanswered claims by claim number, and therefore oldest first. */
-  private readonly waiting = new Map<number, PendingClaim>();
+  private waiting = new Map<number, PendingClaim>();
   private readonly evictions = new Map<string, Eviction>();
   private readonly kicks = new Map<number, Kick>();
   private readonly send: Send;
@@ -200,6 +201,8 @@ export class SessionDict {
     const sinceMs = registrars?.nowMs ?? 0;
     const previous = this.entries.get(key);
     const owner = new Owner(peer, connection, ++this.lastClaim, sinceMs);
+    if (this.cursor === undefined) this.entries = renewedMap(this.entries, owner.claim);
+    this.waiting = renewedMap(this.waiting, owner.claim);
     this.entries.set(key, owner);
     registrars?.onConnectedHere(key);
     this.wills?.set(key, will);

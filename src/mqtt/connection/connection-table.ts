@@ -1,4 +1,5 @@
 import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
+import { renewedMap } from '../../base/renewed-map.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { closeIfExpired, recheck } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
@@ -24,7 +25,7 @@ export class ConnectionTable {
   /** A connection's part is its id modulo `TICKS_PER_ROUND`, and `Connection.index` is its position there. */
   private readonly parts = Array.from({ length: TICKS_PER_ROUND }, (): Connection[] => []);
   /** The same connections by id, oldest first. */
-  private readonly byId = new Map<number, Connection>();
+  private byId = new Map<number, Connection>();
   private lastId = 0;
   /** The part that the next tick finishes. Its first `unswept` connections are unchecked; -1 stands for all. */
   private part = 0;
@@ -54,6 +55,7 @@ export class ConnectionTable {
   add(peer: Peer, access: ListenerAccess): Connection {
     const connection = new Connection(this.shard, peer, this.nextId(), access);
     connection.index = this.parts[connection.id % TICKS_PER_ROUND]!.push(connection) - 1;
+    this.byId = renewedMap(this.byId, connection.id);
     this.byId.set(connection.id, connection);
     this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;
     return connection;

@@ -49,7 +49,7 @@ import { RangeTally } from './state/tallies.js';
  * | state/queue.ts | queued messages and QoS 2 state |
  * | state/queue-lengths.ts | the index of the queues that are not empty |
  * | state/journal.ts, state/journal-record.ts, state/tail.ts | recent changes to queues, which have no keys yet |
- * | state/subscribers.ts | the index of subscriptions |
+ * | state/subscribers.ts, state/recent-matches.ts | the index of subscriptions |
  * | state/deadlines.ts | the index of expiries, will delays and pending deletions |
  * | state/insertion.ts | putting a message into the queues of its receivers |
  * | state/delivered-set.ts | the clients that already have a message |

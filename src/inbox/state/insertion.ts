@@ -190,7 +190,9 @@ export class Insertion {
     const hasCopies = this.meta.version >= COPIES_VERSION;
     const matched = this.sessions.subscribersOf(tenant)?.match(request, chunk, hasCopies, clientFilter);
     for (const wanted of matched ?? NONE) {
-      const result = this.queue.enqueue(tenant, wanted, request, writer);
+      if (wanted.session?.isCached !== true)
+        wanted.session = this.sessions.load(tenant, wanted.clientId, writer);
+      const result = this.queue.enqueue(wanted.session, wanted, request, writer);
       if (result !== INSERT_RESULT.GONE) this.outcome.add(wanted.clientId, result);
     }
   }
@@ -198,7 +200,8 @@ export class Insertion {
   private toAddressees(tenant: string, all: readonly Addressee[], writer: KvWriter): void {
     for (const one of all) {
       const isShared = one.group !== '' && this.meta.version >= COPIES_VERSION;
-      this.outcome.add(one.clientId, this.queue.enqueue(tenant, one, this.request, writer, isShared));
+      const session = this.sessions.load(tenant, one.clientId, writer);
+      this.outcome.add(one.clientId, this.queue.enqueue(session, one, this.request, writer, isShared));
     }
   }
 

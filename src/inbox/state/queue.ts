@@ -58,15 +58,14 @@ export class Queue {
     if (input.u8() === 1) this.sessions.journal.addReceipt(session, packetId, writer);
   }
 
-  /** Appends a message to a client's queue, and returns one of INSERT_RESULT. */
+  /** Appends a message to the queue of a session, if that exists, and returns one of INSERT_RESULT. */
   enqueue(
-    tenant: string,
-    { clientId, qos, retain, ids }: Omit<Addressee, 'group' | 'draw'>,
+    session: Session | undefined,
+    { qos, retain, ids }: Omit<Addressee, 'group' | 'draw'>,
     { messageAt, messageEnd, bytes }: InsertReader,
     writer: KvWriter,
     isShared = false,
   ): number {
-    const session = this.sessions.load(tenant, clientId, writer);
     if (session === undefined) return INSERT_RESULT.GONE;
     const value = writeTargetPart(this.sessions.value.reset(), qos, retain, ids, isShared);
     const targetBytes = value.length;

@@ -51,6 +51,8 @@ export class Session {
   dropped = 0;
   /** True if the session's record must be written at the end of the transaction. */
   isDirty = false;
+  /** True while this object is the one that `Sessions.load` returns for the client. */
+  isCached = false;
   /** True while the index of queue lengths has yet to learn of a change to `queueMessages`. */
   isResized = false;
   /** True once the session has ended, so that its record is not written again. */

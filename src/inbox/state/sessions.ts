@@ -132,7 +132,7 @@ export class Sessions {
   }
 
   private cache(session: Session): Session {
-    this.tenantStateOf(session.tenant).byClient.set(session.clientId, session);
+    this.tenantStateOf(session.tenant).cache(session);
     this.loaded++;
     return session;
   }
@@ -159,7 +159,7 @@ export class Sessions {
 
   private drop(session: Session): void {
     const tenantState = this.tenantStateOf(session.tenant);
-    tenantState.byClient.delete(session.clientId);
+    tenantState.evict(session.clientId);
     this.countSession(session, -1);
     if (tenantState.isEmpty) this.tenantStates.delete(session.tenant);
   }
@@ -325,9 +325,10 @@ export class Sessions {
   /** Evicts detached sessions from memory. They are read from storage again when needed. */
   private trim(): void {
     this.loaded = 0;
-    for (const { byClient, queueLengths } of this.tenantStates.values()) {
-      queueLengths.catchUp();
-      for (const [clientId, session] of byClient) if (!session.isAttached) byClient.delete(clientId);
+    for (const tenantState of this.tenantStates.values()) {
+      tenantState.queueLengths.catchUp();
+      for (const [clientId, session] of tenantState.byClient)
+        if (!session.isAttached) tenantState.evict(clientId);
     }
   }
 

@@ -11,6 +11,8 @@ import {
   parseFilter,
 } from '../../topic/topic.js';
 import { TopicTrie } from '../../topic/trie.js';
+import { RECENT_MATCH_MIN, RecentMatches } from './recent-matches.js';
+import type { Session } from './session.js';
 import { boundOf, type Chunk, SubscriberChunks } from './subscriber-chunks.js';
 
 /** The members of a shared group that have persistent sessions. */
@@ -28,6 +30,8 @@ export class MatchedSession {
   qos = 0;
   retain = false;
   ids: readonly number[] = NONE;
+  /** Spares the next message the look-up of the session, as long as that is cached. */
+  session: Session | undefined;
 
   constructor(clientId: string) {
     this.clientId = clientId;
@@ -58,6 +62,7 @@ export class Subscribers {
   private readonly groups = new Map<string, Group>();
   /** The cached matches of each topic whose message is between its first and its last chunk. */
   private matchCache: Map<string, SubscriberChunks> | undefined;
+  private recent: RecentMatches<readonly MatchedSession[]> | undefined;
   private readonly changed: FilterSink;
   private readonly want: Want;
 
@@ -203,38 +208,27 @@ export class Subscribers {
     isMeant?: (clientId: string) => boolean,
   ): readonly MatchedSession[] {
     const { qos, retain: isRetained, topicStart, topicEnd } = insert.message;
-    let matched: string[] = [];
-    let isOneFilter = false;
-    if (chunk.from === '' && chunk.to === '')
-      isOneFilter = this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched) === 1;
-    else matched = this.matchChunk(insert.topic, chunk);
+    const isWhole = chunk.from === '' && chunk.to === '';
+    let matched = isWhole ? [] : this.matchChunk(insert.topic, chunk);
+    const isOneFilter = isWhole && this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched) === 1;
     if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
     if (matched.length === 0) return NONE;
     if (matched.length === 1) {
       const session = matchedSessionOf(matched[0]!, qos, isRetained, insert);
       return session === undefined ? NONE : [session];
     }
-    // A client has one subscription to a filter, so there is nothing to merge.
-    if (isOneFilter)
-      return matched
-        .map(text => matchedSessionOf(text, qos, isRetained, insert))
-        .filter(one => one !== undefined);
-    const byClient = new Map<string, MatchedSession>();
-    const separate: string[] = [];
-    for (const text of matched) {
-      if (hasCopies && (text.charCodeAt(0) & OWN_COPY_BIT) !== 0) separate.push(text);
-      else {
-        const session = matchedSessionOf(text, qos, isRetained, insert, byClient);
-        if (session !== undefined) byClient.set(session.clientId, session);
-      }
-    }
-    const copies = [...byClient.values()].filter(session => session.qos > 0);
-    // The order of the trie differs between replicas, but all must give a session's copies the same sequence numbers.
-    for (const text of separate.sort()) {
-      const session = matchedSessionOf(text, qos, isRetained, insert);
-      if (session !== undefined) copies.push(session);
-    }
-    return copies;
+    const mayBeRecent = isWhole && matched.length >= RECENT_MATCH_MIN;
+    const variant = qos | (isRetained ? 4 : 0) | (hasCopies ? 8 : 0);
+    const known = mayBeRecent ? this.recent?.get(matched, variant) : undefined;
+    if (known !== undefined) return known;
+    // A client has one subscription to a filter, so a single filter leaves nothing to merge.
+    const sessions = isOneFilter
+      ? matched.map(text => matchedSessionOf(text, qos, isRetained, insert)).filter(one => one !== undefined)
+      : merged(matched, insert, hasCopies);
+    // With No Local, the result also depends on the publisher.
+    if (mayBeRecent && !matched.some(text => (text.charCodeAt(0) & OPTION.NO_LOCAL) !== 0))
+      (this.recent ??= new RecentMatches()).set(matched, variant, sessions, 2 * this.trie.sizeValues);
+    return sessions;
   }
 
   private matchChunk(topic: string, chunk: Chunk): string[] {
@@ -322,6 +316,27 @@ function textOf(clientId: string, { options, subscriptionId }: Subscription): st
 
 function clientOf(text: string): string {
   return text.slice(text.indexOf('\0') + 1);
+}
+
+/** Merges the subscriptions of each client, apart from those that get copies of their own. */
+function merged(matched: readonly string[], insert: InsertReader, hasCopies: boolean): MatchedSession[] {
+  const { qos, retain: isRetained } = insert.message;
+  const byClient = new Map<string, MatchedSession>();
+  const separate: string[] = [];
+  for (const text of matched) {
+    if (hasCopies && (text.charCodeAt(0) & OWN_COPY_BIT) !== 0) separate.push(text);
+    else {
+      const session = matchedSessionOf(text, qos, isRetained, insert, byClient);
+      if (session !== undefined) byClient.set(session.clientId, session);
+    }
+  }
+  const copies = [...byClient.values()].filter(session => session.qos > 0);
+  // The order of the trie differs between replicas, but all must give a session's copies the same sequence numbers.
+  for (const text of separate.sort()) {
+    const session = matchedSessionOf(text, qos, isRetained, insert);
+    if (session !== undefined) copies.push(session);
+  }
+  return copies;
 }
 
 function matchedSessionOf(

@@ -29,6 +29,19 @@ export class TenantState {
     return this.count + this.deadlines.size === 0;
   }
 
+  cache(session: Session): void {
+    this.evict(session.clientId);
+    this.byClient.set(session.clientId, session);
+    session.isCached = true;
+  }
+
+  evict(clientId: string): void {
+    const session = this.byClient.get(clientId);
+    if (session === undefined) return;
+    this.byClient.delete(clientId);
+    session.isCached = false;
+  }
+
   addDue(key: Uint8Array): void {
     const kind = key[key.length - DUE_BYTES]!;
     if (!this.deadlines.has(kind)) this.deadlines.set(kind, new Deadlines());

@@ -89,7 +89,7 @@ export class TopicCache {
 
   /** Gives the topic the lists of other topics with the same reply. Returns false if there are none. */
   shareAnswer(topic: Topic, frame: Uint8Array, start: number, end: number): boolean {
-    if (end - start < SHARED_FRAME_BYTES_MIN) return false;
+    if (this.answers.size === 0) return false;
     const answer = this.answers.get(hashBytes(this.keys, frame, start, end));
     if (answer === undefined || answer.frame.compare(frame, start, end) !== 0) return false;
     topic.shards = answer.shards;
@@ -102,13 +102,16 @@ export class TopicCache {
     return true;
   }
 
-  /** Counts the lists that were built from this reply, and makes them available for sharing if the reply is large. */
+  /**
+   * Counts the lists that were built from this reply, and makes them available for sharing if the reply is large or has
+   * shared groups. A group with a topic for each device then has one state, which stays in the CPU's caches.
+   */
   keepAnswer(topic: Topic, frame: Uint8Array, start: number, end: number): void {
     if (topic.slot < 0) return;
     const { shards, hosts, spans, groups } = topic;
     let bytes = bytesOf(spans);
     for (const group of groups) bytes += GROUP_BYTES + bytesOf(group.spans);
-    if (end - start < SHARED_FRAME_BYTES_MIN) {
+    if (end - start < SHARED_FRAME_BYTES_MIN && groups.length === 0) {
       topic.answerBytes = bytes;
       this.count(bytes);
       return;

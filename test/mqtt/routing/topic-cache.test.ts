@@ -74,6 +74,16 @@ test('topics with the same connected sessions have one list of them', () => {
   expect(topics.every(({ localSubscribers }) => localSubscribers.length === 40)).toBe(true);
 });
 
+test('topics with the same shared group have one state of it', () => {
+  open();
+  broker.connect().subscribe('$share/g/jobs/+');
+  publishAll(broker.connect(), 3, i => `jobs/${i}`);
+  const topics: Topic[] = [];
+  tenant().topics.collect('jobs/#', topics);
+  expect(topics.map(({ groups }) => groups.length)).toEqual([1, 1, 1]);
+  expect(new Set(topics.map(({ groups }) => groups[0])).size).toBe(1);
+});
+
 test('the counted memory matches the cached topics after any changes', () => {
   open({ limits: { topicCacheEntriesMax: 64 } });
   sleepers(20, 'jobs/#');

@@ -40,11 +40,16 @@ describe('the turn of a read', () => {
     expect(turns).toBe(1);
   });
 
-  it('is shared by the reads that follow each other closely', async () => {
-    for (const hasSlept of [false, false, true]) read(hasSlept);
-    expect(turns).toBe(0);
+  it('is shared after eight reads without a sleep, until the thread sleeps again', async () => {
+    for (let reads = 0; reads < 20; reads++) read(reads === 0 || reads === 19);
+    expect(turns).toBe(8);
     await nextTurn();
-    expect(turns).toBe(1);
+    read(false);
+    expect(turns).toBe(9);
+    await nextTurn();
+    read(true);
+    read(false);
+    expect(turns).toBe(12);
   });
 
   it('leaves the bell armed for frames that arrive meanwhile', async () => {

@@ -3,6 +3,8 @@ import type { Mesh } from '../mesh.js';
 
 /** A read that begins this long after the last turn has woken the thread. The reads of one wake-up follow sooner. */
 const SLEPT_MS_MIN = 0.015;
+/** After this many reads in a row without a sleep, the thread is busy enough to gain from turns that reads share. */
+const EAGER_READS_MAX = 8;
 
 /**
  * The turns of one thread: whatever brings work (a socket's bytes, a peer's bell) calls `schedule`, and when the
@@ -11,7 +13,8 @@ const SLEPT_MS_MIN = 0.015;
  * thread sleep; otherwise the next follows at once, after a look at the sockets.
  *
  * A read that wakes the thread is nearly always alone, so its turn ends within the read's own callback. That saves a
- * second call from the event loop into JavaScript. If more reads were ready, they share the next turn as usual.
+ * second call from the event loop into JavaScript. The few reads that follow it closely, such as the answers to its
+ * output, end their turns at once too. Further reads share turns, until the thread has slept again.
  */
 export class TurnLoop {
   private readonly mesh: Mesh;
@@ -20,6 +23,7 @@ export class TurnLoop {
   private closed = false;
   private isReading = false;
   private endedMs = 0;
+  private readsSinceSleep = 0;
 
   constructor(mesh: Mesh, flushTurn: () => void) {
     this.mesh = mesh;
@@ -44,7 +48,9 @@ export class TurnLoop {
   endRead(beganMs: number): void {
     this.isReading = false;
     if (this.immediate !== undefined || this.closed) return;
-    if (beganMs - this.endedMs < SLEPT_MS_MIN) return this.schedule();
+    if (beganMs - this.endedMs >= SLEPT_MS_MIN) this.readsSinceSleep = 0;
+    if (this.readsSinceSleep === EAGER_READS_MAX) return this.schedule();
+    this.readsSinceSleep++;
     // The mesh still sleeps, so a peer that has sent frames rings the bell, and no poll is needed.
     this.flushTurn();
     this.mesh.flush();

@@ -20,6 +20,8 @@ interface Shape {
   readonly stores: number;
   /** The highest share of the busiest store that meets the goal. */
   readonly shareMax: number;
+  /** The seconds that are added to the warm-up, because the balancers need several splits in a row. */
+  readonly settleSeconds?: number;
 }
 
 const cluster = (nodes: number): Shape => ({
@@ -31,7 +33,7 @@ const cluster = (nodes: number): Shape => ({
 const SHAPES: readonly Shape[] = [
   cluster(3),
   cluster(6),
-  cluster(9),
+  { ...cluster(9), settleSeconds: 30 },
   { name: 'apply-4', nodes: 1, stores: 4, shareMax: 0.4 },
 ];
 /** Six nodes may take this multiple of the CPU time that three take for a message. */
@@ -113,7 +115,7 @@ async function measure(shape: Shape, { sessions, warmup, seconds }: Options): Pr
     );
     await load.start();
     note('subscribed');
-    await sleep(warmup * 1000);
+    await sleep((warmup + (shape.settleSeconds ?? 0)) * 1000);
     const before = await read(nodes, load);
     await sleep(seconds * 1000);
     const after = await read(nodes, load);

@@ -25,8 +25,8 @@ interface Known {
   status: ReplicaStatus;
   /** For a range led here, maps each lagging follower to its match index and the time since which that is unchanged. */
   lagging: Map<ReplicaId, { readonly match: number; readonly sinceMs: number }> | undefined;
-  /** The lowest number of sessions since `status.grewAtMs`. */
-  sessionsMin: number;
+  /** The number of sessions at `status.grewAtMs`. It never falls, so a number that swings does not count as growth. */
+  grownTo: number;
   scan: number;
 }
 
@@ -78,7 +78,7 @@ export class OwnStatus {
     const load = this.loadOf(replica, nowMs);
     const known: Known = {
       descriptor,
-      sessionsMin: load.sessions,
+      grownTo: load.sessions,
       epochSinceMs,
       lagging: previous?.lagging,
       scan: 0,
@@ -129,8 +129,8 @@ export class OwnStatus {
     )
       return;
     const { epochSinceMs } = known;
-    const hasGrown = load.sessions > known.sessionsMin * GROWTH;
-    if (hasGrown || load.sessions < known.sessionsMin) known.sessionsMin = load.sessions;
+    const hasGrown = load.sessions > known.grownTo * GROWTH;
+    if (hasGrown) known.grownTo = load.sessions;
     known.status = {
       ...status,
       ...(hasGrown && { grewAtMs: nowMs }),

@@ -168,11 +168,12 @@ async function measureFailover(setup: Setup): Promise<void> {
     process.kill(killed.pid, 'SIGKILL');
     const returned = await churn(survivor, setup.connections, sessions);
     const full = await churn(survivor, setup.connections);
+    const again = await churn(survivor, setup.connections, sessions);
+    const [during, fullUs, resumedUs] = [returned, full, again].map(({ us }) => us.toFixed(0));
     print(`${setup.connections} clients of a killed node return to one of the two others`);
     print(`  ${returned.resumed} resume their sessions: ${verdict(returned.resumed === setup.connections)}`);
-    print(
-      `  CPU of that node: resumed ${returned.us.toFixed(0)} µs, full handshake ${full.us.toFixed(0)} µs`,
-    );
+    print(`  CPU of that node: ${during} µs each, with its share of the cluster's recovery`);
+    print(`  afterwards: full handshake ${fullUs} µs, resumed ${resumedUs} µs`);
   } finally {
     await Promise.all(nodes.map(node => node.stop()));
   }

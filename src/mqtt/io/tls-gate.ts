@@ -87,7 +87,8 @@ export class TlsGate {
     const closed = (): void => fail(HAS_LEFT);
     const timer = setTimeout(fail, this.#timeoutMs, 'it has timed out');
     const start: Step = number => {
-      if (socket.destroyed) return this.#pacer.ended(number);
+      // The client has left, and 'close' follows.
+      if (socket.destroyed || socket.readableEnded) return this.#pacer.ended(number);
       stop();
       socket.unshift(Buffer.concat(chunks));
       this.#startHandshake(socket, key, { origin, number });

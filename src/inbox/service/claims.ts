@@ -14,6 +14,7 @@ import { type Client, InboxKeys } from '../state/keys.js';
 import { ATTACH } from '../state/lifecycle.js';
 import { nameOf, type Sessions } from '../state/sessions.js';
 import type { Attachments, Connection } from './attachments.js';
+import { ClientLookups } from './client-lookups.js';
 import type { RangeFilters } from './range-filters.js';
 import { READ } from './read-kinds.js';
 
@@ -37,17 +38,16 @@ export interface ClaimsContext {
  * session.
  */
 const SUPERSEDED_RETRY_MS = 1000;
-/** A clean start waits this long for a current answer, and then this long for that of any replica. */
-const CLEAN_READ = { staleAfterMs: 1000, timeoutMs: 1300 };
 /** A replica holds a READ.WILL_PUBLISHED until the gateway has repeated it. */
 const PARKED_MS = 2000;
 
 /**
  * Handles INBOX_ATTACH. A connection that asks for no session costs no command unless its client has something stored,
- * which a READ of the client's range finds out. If no replica answers, the client is let in.
+ * which `ClientLookups` finds out.
  */
 export class Claims {
   private readonly context: ClaimsContext;
+  private readonly lookups: ClientLookups;
   private lastClaim = 0;
   /** The number of times that each thread has died. */
   private readonly deaths = new Map<number, number>();
@@ -58,7 +58,7 @@ export class Claims {
 
   constructor(context: ClaimsContext) {
     this.context = context;
-    context.reads.serve(READ.CLIENT, read => this.describe(read));
+    this.lookups = new ClientLookups(context);
     context.reads.serve(READ.WILL_PUBLISHED, read => {
       const { tenant, clientId } = readAttach(new ByteReader(read.body));
       this.parked.push({ name: nameOf(tenant, clientId), read, dueMs: context.monotonicMs() + PARKED_MS });
@@ -71,10 +71,11 @@ export class Claims {
     const request = readAttach(body);
     if (request.expirySeconds > 0 || request.hasWill) return this.claim(peer, callId, request, bytes);
     const kept = Buffer.from(bytes);
-    this.ask(peer, request, { kind: READ.CLIENT, body: kept, ...CLEAN_READ }, answer => {
-      const reader = answer && new ByteReader(answer.body);
-      if (reader?.u8() !== 1) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
-      this.context.attachments.heard(request, reader.u53());
+    const deaths = this.deaths.get(peer);
+    this.lookups.ask(request, newest => {
+      if (this.deaths.get(peer) !== deaths) return;
+      if (newest === undefined) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
+      this.context.attachments.heard(request, newest);
       this.claim(peer, callId, request, kept);
     });
   }
@@ -179,29 +180,15 @@ export class Claims {
     this.deaths.set(peer, (this.deaths.get(peer) ?? 0) + 1);
   }
 
-  // -- Serving -------------------------------------------------------------------------------------------------
-
-  private describe({ body, replica, answer }: ServedRead): void {
-    const { tenant, clientId } = readAttach(new ByteReader(body));
-    const { meta } = replica.state!.coprocessor as InboxCoprocessor;
-    const sessions = this.context.sessions();
-    const isKnown =
-      // The client's session may be in the store group to which its tenant has moved.
-      meta.placements.isMovedOut(tenant) ||
-      sessions.load(tenant, clientId, this.context.engine) !== undefined ||
-      sessions.firedWills.has(nameOf(tenant, clientId));
-    answer(isKnown ? new ByteWriter(16).u8(1).u53(meta.newest).view() : UNKNOWN_CLIENT);
-  }
-
-  /** Answers the gateways whose clients have waited for their wills. Call it after each turn. */
+  /** Sends the lookups, and answers the gateways whose clients have waited for their wills. Call it after each turn. */
   turned({ firedWills }: Sessions): void {
+    this.lookups.flush();
     if (this.parked.length === 0) return;
     for (const { read } of this.parked.take(({ name }) => !firedWills.has(name))) read.answer();
     this.parked.refuseOverdue(this.context.monotonicMs());
   }
 }
 
-const UNKNOWN_CLIENT = Uint8Array.of(0);
 const UNAVAILABLE = Uint8Array.of(STATUS.UNAVAILABLE);
 const NOT_ATTACHED_REPLY = (() => {
   const writer = new ByteWriter(64).u8(STATUS.OK);

@@ -1,7 +1,7 @@
 /** The kinds of READ requests that ranges of sessions answer (kv/propose/range-reads.ts). */
 export const READ = {
-  /** Asks whether a client has anything stored (claims.ts). Body: that of INBOX_ATTACH [u8 isKnown, u53 newest]. */
-  CLIENT: 1,
+  /** Asks whether clients have anything stored. Layout: n × (tenant, client id) [u53 newest, n × u8]. */
+  CLIENTS: 1,
   /** Is answered once no will of the client is being published. Body: that of INBOX_ATTACH. */
   WILL_PUBLISHED: 2,
   /** Asks for the sessions of a store's earlier incarnations (restart.ts). Body: u53 incarnation [u8 any, u8 isAlone]. */

@@ -34,6 +34,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { createLog, setLogLevel } from '../process/log.js';
+import { ClaimBatches } from './claim-batches.js';
 import { HashPool } from './hash-pool.js';
 import {
   type LinksControl,
@@ -191,6 +192,7 @@ class MqttWorker {
   private readonly mesh: Mesh;
   private readonly links: ThreadLinks | undefined;
   private readonly ownClients: OwnClients | undefined;
+  private readonly claims: ClaimBatches | undefined;
   private readonly shard: Shard;
   private readonly monitor: ShardMonitor;
   private readonly loop: TurnLoop;
@@ -236,6 +238,7 @@ class MqttWorker {
     );
     if (linkPort !== undefined) this.links = this.openLinks(input, env, linkPort);
     if (input.remote === undefined && links.shards.length === 1) this.ownClients = this.openOwn(links);
+    else this.claims = this.openClaims(links);
     const keys = hashKeys(input.hashSeed);
     this.shard = new Shard({
       env,
@@ -243,7 +246,7 @@ class MqttWorker {
       features: config.features,
       serverReference: config.shutdown.serverReference,
       links,
-      wire: this.ownClients ?? this.mesh,
+      wire: this.ownClients ?? this.claims!,
       remote: this.links?.deliverer,
       counters: this.counters,
       keys,
@@ -293,6 +296,10 @@ class MqttWorker {
     });
   }
 
+  private openClaims({ main }: Links): ClaimBatches {
+    return new ClaimBatches({ wire: this.mesh, main, monotonicMs, schedule: () => this.loop.schedule() });
+  }
+
   private openLinks(input: MqttWorkerInput, env: Env, port: LinkPort): ThreadLinks {
     return new ThreadLinks({
       config: input.config,
@@ -328,6 +335,7 @@ class MqttWorker {
     this.shard.flushTurn();
     this.links?.deliverer.flush();
     this.shard.sweepAhead();
+    this.claims?.turn();
   };
 
   private readonly tick = (): void => {

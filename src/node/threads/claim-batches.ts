@@ -1,0 +1,65 @@
+import { ByteWriter } from '../../base/bytes.js';
+import type { Wire } from '../../mqtt/peers/caller.js';
+
+export interface ClaimBatchesOptions {
+  readonly wire: Wire;
+  /** The mesh index of the main thread, which holds the session directory. */
+  readonly main: number;
+  readonly monotonicMs: () => number;
+  readonly schedule: () => void;
+}
+
+/** A batch is sent at the end of the turn in which it reaches this age. */
+export const BATCH_MS_MAX = 2;
+/** A read may end a turn of its own, so only the second turn after it is sure to follow a look at the sockets. */
+const QUIET_TURNS = 2;
+
+/**
+ * Gathers an mqtt thread's frames for the session directory while clients keep arriving. libuv accepts one connection in
+ * a turn, so each claim would otherwise travel alone: to the main thread, to the registrar, and as a read to the store.
+ *
+ * The thread never sleeps on a batch. It takes another turn at once, and sends the batch when turns add no more frames.
+ */
+export class ClaimBatches implements Wire {
+  private readonly options: ClaimBatchesOptions;
+  /** The frames of the batch, each behind its length. */
+  private readonly frames = new ByteWriter();
+  private beganMs = 0;
+  /** The number of turns that have ended since the last frame was added. */
+  private turns = 0;
+
+  constructor(options: ClaimBatchesOptions) {
+    this.options = options;
+  }
+
+  get congested(): boolean {
+    return this.options.wire.congested;
+  }
+
+  send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
+    const { wire, main, monotonicMs } = this.options;
+    if (peer !== main) return wire.send(peer, bytes, start, end);
+    if (this.frames.length === 0) this.beganMs = monotonicMs();
+    this.frames.blob(bytes, start, end);
+    this.turns = 0;
+    return true;
+  }
+
+  publish(peer: number): void {
+    this.options.wire.publish(peer);
+  }
+
+  /** Sends the batch, or asks for another turn. Call it at the end of each turn, before the rings are published. */
+  turn(): void {
+    const { frames } = this;
+    if (frames.length === 0) return;
+    const { wire, main, monotonicMs, schedule } = this.options;
+    if (this.turns++ < QUIET_TURNS && monotonicMs() - this.beganMs < BATCH_MS_MAX) return schedule();
+    for (let at = 0; at < frames.length; ) {
+      const start = at + 4;
+      at = start + frames.bytes.readUInt32LE(at);
+      wire.send(main, frames.bytes, start, at);
+    }
+    frames.reset();
+  }
+}

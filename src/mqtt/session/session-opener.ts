@@ -59,6 +59,8 @@ export class SessionOpener {
   private claimed = false;
   /** True while a step awaits the reply of another thread. */
   private isAwaitingReply = false;
+  /** The tenant's persistent sessions as they were reported when INBOX_ATTACH was sent. */
+  private sessionsBefore = 0;
   /** The subscriptions that were restored from the stored session. */
   private readonly stored: RestoredSubscription[] = [];
   /** The restored subscriptions that the authorizer no longer allows. */
@@ -179,6 +181,7 @@ export class SessionOpener {
     // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
     if (hasWill) this.will = { ...will, number: shard.router.wills.next() };
+    this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
     const nowMs = shard.wallMs();
     const writer = shard.caller.begin(OP.INBOX_ATTACH, call);
     writeAttach(writer, {
@@ -220,7 +223,7 @@ export class SessionOpener {
       session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
     // Only the store knows whether the session is new, so one above the quota is created and ended again.
     const needsRoom = attachment !== 0 && !present && connection.remote.bridge === undefined;
-    if (needsRoom && !this.handshake.isOver && !connection.account!.admitStored(AMOUNT.PERSISTENT_SESSIONS)) {
+    if (needsRoom && !this.handshake.isOver && !this.admitNewSession()) {
       this.handshake.refuse(REASON.quotaExceeded, quotaReached('persistentSessions'));
       return this.undoAttach(store, attachment, false, 0);
     }
@@ -238,6 +241,14 @@ export class SessionOpener {
       this.refused = this.stored.filter((_, i) => decided[i] === false);
       this.addStored(session, present, owed);
     });
+  }
+
+  /** A report that has risen since INBOX_ATTACH was sent may already count the new session. */
+  private admitNewSession(): boolean {
+    const account = this.connection.account!;
+    const reported = account.ofOthers(AMOUNT.PERSISTENT_SESSIONS);
+    const others = reported > this.sessionsBefore ? reported - 1 : reported;
+    return account.admitStored(AMOUNT.PERSISTENT_SESSIONS, others);
   }
 
   private addStored(session: Session, present: boolean, owed: readonly number[]): void {

@@ -88,11 +88,15 @@ export class TenantAccount {
 
   // -- Amounts -----------------------------------------------------------------------------------------------
 
+  /** Returns the amount that the stores and the other threads have reported. */
+  ofOthers(amount: number): number {
+    return this.others[amount] ?? 0;
+  }
+
   /** Returns whether the tenant may have one more of an amount. If not, the refusal is counted. */
-  admits(amount: number): boolean {
+  admits(amount: number, reported = this.ofOthers(amount)): boolean {
     const quota = this.policy.quotas[AMOUNT_QUOTAS[amount]!];
     if (quota === undefined) return true;
-    const reported = this.others[amount] ?? 0;
     const elsewhere = this.recent?.get(amount)?.estimate(reported, this.owner.nowMs()) ?? reported;
     if (this.own[amount]! + elsewhere < quota) return true;
     this.countRefusal();
@@ -107,12 +111,12 @@ export class TenantAccount {
   }
 
   /** Like `admits`, for an amount that a store will report. An admission counts at once. */
-  admitStored(amount: number): boolean {
+  admitStored(amount: number, reported = this.ofOthers(amount)): boolean {
     if (this.policy.quotas[AMOUNT_QUOTAS[amount]!] === undefined) return true;
-    if (!this.admits(amount)) return false;
+    if (!this.admits(amount, reported)) return false;
     const recent = (this.recent ??= new Map()).get(amount) ?? new RecentAdmissions();
     this.recent.set(amount, recent);
-    recent.add(this.others[amount] ?? 0, this.owner.nowMs());
+    recent.add(reported, this.owner.nowMs());
     return true;
   }
 

@@ -75,6 +75,24 @@ describe('quotas of amounts', () => {
     broker.connect(STORED);
   });
 
+  it.each([
+    [1, 0],
+    [2, QUOTA_EXCEEDED],
+  ])(
+    'do not count a new session against itself if a report of %i overtakes the store',
+    (count, reasonCode) => {
+      start({ quotas: { persistentSessionsMax: 1 } });
+      const client = broker.socket();
+      broker.hold(broker.storePeer);
+      client.sendConnect({ clientId: 'first', ...STORED });
+      broker.pump();
+      broker.shards[0].tenants.setOthers([['acme', [0, count]]]);
+      broker.release(broker.storePeer);
+      broker.pump();
+      client.take('connack', { reasonCode });
+    },
+  );
+
   it('count the subscriptions of clean and of absent sessions, each once', () => {
     start({ quotas: { subscriptionsMax: 3 } });
     const stored = broker.connect(STORED);

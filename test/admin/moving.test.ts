@@ -313,6 +313,8 @@ describe('a directive', () => {
 /** Clients that subscribe and publish, and remember what was acknowledged. */
 class Clients {
   private readonly queues = new Map<string, string[]>();
+  /** If one range refuses a message, the sessions of other ranges may have it (docs/guarantees.md). */
+  private readonly refused = new Set<number>();
   private readonly retained = new Map<string, string>();
   private readonly random: () => number;
   private sent = 0;
@@ -338,8 +340,9 @@ class Clients {
       subscribe(store, attachment, to('t'));
       if (!this.queues.has(clientId)) this.queues.set(clientId, []);
     } else if (kind === 1) {
-      if (ask(OP.INBOX_INSERT, insertRequest(message('t', text)))?.u8() !== STATUS.OK) return;
-      for (const queue of this.queues.values()) queue.push(text);
+      const status = ask(OP.INBOX_INSERT, insertRequest(message('t', text)))?.u8();
+      if (status === STATUS.OK) for (const queue of this.queues.values()) queue.push(text);
+      else this.refused.add(this.sent);
     } else if (kind === 2) {
       // They stand before the others in a copy, and fall due while it is made.
       const brief = { expirySeconds: 1 + below(8), publishedAtMs: store.nowMs };
@@ -354,7 +357,8 @@ class Clients {
     const short = (text: string) => `${Number.parseInt(text, 10)} of ${text.length}`;
     for (const [clientId, queue] of this.queues) {
       const found = waiting(group, clientId).map(text => short(text.slice(text.indexOf(':') + 1)));
-      expect(found, `queue of ${clientId}`).toEqual(queue.map(short));
+      const accepted = found.filter(text => !this.refused.has(Number.parseInt(text, 10)));
+      expect(accepted, `queue of ${clientId}`).toEqual(queue.map(short));
     }
     const { messages } = page(group.store, 'r/#', { bytesMax: 2 ** 30 });
     expect(messages.map(({ topic, payload }) => `${topic} ${short(String(payload))}`).sort()).toEqual(

@@ -21,7 +21,7 @@ export interface KvDoctorInput {
   readonly view: ClusterView;
   readonly rules: Rules;
   readonly stopped: readonly string[];
-  /** The services of which this node has ever seen a range with data (node/cluster/bootstrap-marker.ts). */
+  /** The services of which this node has ever seen an established range (node/cluster/bootstrap-marker.ts). */
   readonly bootstrapped: ReadonlySet<number>;
   /** The current time, on the same clock as the times in the cluster view. */
   readonly nowMs: number;
@@ -323,7 +323,7 @@ function missing({ view, rules, bootstrapped }: KvDoctorInput): Finding[] {
       bootstrapped.has(service)
         ? wrong(
             `No known store has any range of ${serviceWords(service)}, although such ranges existed: all nodes that have them are down.`,
-            `Start their nodes. No new range is created until then, so that it cannot hide the existing data. If their disks are gone for good, that data is lost: remove the file begun-${hex(service)} from the data directory of one node while it is stopped, and start that node again.`,
+            `Start their nodes. No new range is created until then, so that it cannot hide the existing data. If their disks are gone for good, that data is lost: remove the file begun-${hex(service)} from the data directory of each node while it is stopped, and start the node again.`,
           )
         : note(
             `No store has any range of ${serviceWords(service)} yet, so it cannot be used.`,

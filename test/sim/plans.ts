@@ -159,6 +159,12 @@ const SESSIONS: Plan = {
         'a clean start that had waited for a hung store ended the session that its client had started elsewhere',
       isLong: true,
     },
+    {
+      scenario: 'gateway-squall',
+      seed: 31207757,
+      fault: 'a node that had seen only empty ranges restarted behind a cut, and bootstrapped a second one',
+      isLong: true,
+    },
   ],
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };

@@ -1,6 +1,14 @@
 import { type Boundary, overlap } from '../kv.js';
 import { type Balancer, type Decision, NO_ACTION, sooner } from './balancer.js';
-import { statusOf } from './cluster-view.js';
+import { type ReplicaStatus, statusOf } from './cluster-view.js';
+
+/**
+ * Returns whether a node that has seen this replica must never bootstrap its service. An empty range counts once it is
+ * replicated, because it may be written to while a node without a replica is cut off.
+ */
+export function isEstablished({ pristine, members }: Pick<ReplicaStatus, 'pristine' | 'members'>): boolean {
+  return !pristine || members.length > 1;
+}
 
 /**
  * Creates the first range of a service if no store, alive or lost, holds any of its keys. The live store with the

@@ -4,7 +4,7 @@ import type { Log } from '../../base/env.js';
 import { writePrivate } from '../../base/io/private-file.js';
 
 /**
- * Records the services for which this node has ever seen a replicated range that holds data. Each has an empty file in
+ * Records the services for which this node has ever seen a range with data or with replicas. Each has an empty file in
  * the data directory, named after the service number in hexadecimal: `begun-6d` for the map.
  *
  * Bootstrap creates a first range when no visible store has one. After a power failure the stores that hold the data
@@ -12,7 +12,7 @@ import { writePrivate } from '../../base/io/private-file.js';
  * node that has seen a key space waits for the stores that hold it, however long they take.
  *
  * If all of those stores and their disks are gone for good, the data is lost. An operator must confirm the loss by
- * removing the marker file from one stopped node, and only then is the service bootstrapped again.
+ * removing the marker file from each node, and only then is the service bootstrapped again.
  */
 export class BootstrapMarker {
   private readonly dataDir: string;

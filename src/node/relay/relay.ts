@@ -4,6 +4,7 @@ import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { OP } from '../../contract/contract.js';
 import { readEntries, readFrameTo, readOpen } from '../../contract/kv-relay.js';
+import { isEstablished } from '../../kv/balance/bootstrap.js';
 import { decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
 import {
   decodeReplica,
@@ -144,7 +145,7 @@ export class KvRelay implements Closable {
       thread.setStatus({ ...this.status, bootstrapped: this.bootstrappedServices });
   }
 
-  /** The services for which this node has ever seen a range that holds data. */
+  /** The services for which this node has ever seen an established range. */
   get bootstrappedServices(): ReadonlySet<number> {
     return this.marker?.all ?? NONE;
   }
@@ -209,7 +210,7 @@ export class KvRelay implements Closable {
     this.access?.changed();
   }
 
-  /** Marks the service of each range that holds data as bootstrapped. A marked range is not decoded again. */
+  /** Marks the service of each established range as bootstrapped. A marked range is not decoded again. */
   private markBootstrapped(keys: Iterable<string>): void {
     const { marker, checkedRanges } = this;
     if (marker === undefined) return;
@@ -218,8 +219,7 @@ export class KvRelay implements Closable {
       if (range === 0 || checkedRanges.has(range)) continue;
       const bytes = this.entryOf(key);
       const decoded = bytes === undefined ? undefined : decodeReplica(bytes);
-      // A key space that was never written to may be bootstrapped again.
-      if (decoded === undefined || decoded.pristine) continue;
+      if (decoded === undefined || !isEstablished(decoded)) continue;
       if (checkedRanges.size >= CHECKED_RANGES_MAX) checkedRanges.clear();
       checkedRanges.add(range);
       if (!marker.add(decoded.boundary.start[0]!)) continue;

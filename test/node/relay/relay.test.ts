@@ -369,7 +369,7 @@ describe('the cluster status of a node', () => {
   it('lists every service ever seen bootstrapped, also after a restart', () => {
     const dataDir = mkdtempSync(join(tmpdir(), 'shoal-begun-'));
     const { log } = silentEnv;
-    const status = (service: number, changes: { pristine?: boolean }) =>
+    const status = (service: number, changes: object) =>
       Buffer.from(
         encodeReplica({
           epoch: 1,
@@ -399,7 +399,13 @@ describe('the cluster status of a node', () => {
       expect(statusesAt(one)).toEqual([{ isSettled: true, self: 5, hosts: [5] }]);
       publish(7, status(SERVICE.MAP, {}));
       publish(8, status(SERVICE.MAP, {}));
-      const told = { isSettled: true, self: 5, hosts: [5], begun: [SERVICE.MAP] };
+      expect(statusesAt(one)).toEqual([{ isSettled: true, self: 5, hosts: [5], begun: [SERVICE.MAP] }]);
+      const members = [22, 23].map((store, at) => ({ replica: at + 1, store, role: 0 }));
+      publish(9, status(SERVICE.SESSIONS, { pristine: true, members }));
+      const begun = expect.toSatisfy(
+        all => `${all.toSorted()}` === `${[SERVICE.MAP, SERVICE.SESSIONS].sort()}`,
+      );
+      const told = { isSettled: true, self: 5, hosts: [5], begun };
       expect(statusesAt(one)).toEqual([told]);
       const again = new Relayed(world);
       again.relay.useMarker(new BootstrapMarker(dataDir, log));

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
+import { isEstablished } from '../../../src/kv/balance/bootstrap.js';
 import { decodeReplica, statusKey } from '../../../src/kv/balance/status-codec.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { Attempts } from '../../../src/kv/client/attempts.js';
@@ -194,11 +195,12 @@ export class RangeStoreNode implements Process {
     this.#turn();
   }
 
-  /** A service that was ever seen with data is never bootstrapped again, as in node/cluster/bootstrap-marker.ts. */
+  /** A service that was ever seen established is never bootstrapped again, as in node/cluster/bootstrap-marker.ts. */
   #noteBootstrapped(key: string, bytes: Uint8Array | undefined): void {
     const isReplica = bytes !== undefined && (statusKey(key)?.range ?? 0) !== 0;
     const account = isReplica ? decodeReplica(bytes) : undefined;
-    if (account?.pristine === false) this.disk.bootstrapped.add(account.boundary.start[0]!);
+    if (account !== undefined && isEstablished(account))
+      this.disk.bootstrapped.add(account.boundary.start[0]!);
   }
 
   get replicas(): readonly Replica[] {

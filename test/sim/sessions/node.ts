@@ -2,6 +2,7 @@ import type { Env } from '../../../src/base/env.js';
 import type { Marks } from '../../../src/contract/stores.js';
 import type { JournalLimits } from '../../../src/inbox/state/journal.js';
 import type { InboxLimits } from '../../../src/inbox/state/queue.js';
+import { isEstablished } from '../../../src/kv/balance/bootstrap.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
@@ -258,8 +259,8 @@ export class StoreNode implements Process {
     this.manager.statuses.setHosts(hosts);
     this.manager.tick();
     for (const { replicas } of this.manager.statuses.view().stores)
-      for (const { pristine, boundary } of replicas)
-        if (!pristine) this.#bootstrapped.add(boundary.start[0]!);
+      for (const replica of replicas)
+        if (isEstablished(replica)) this.#bootstrapped.add(replica.boundary.start[0]!);
     for (const { node } of this.random.sample(this.world.stores, 2))
       if (node !== this.node) this.#post(node, { kind: 'gossip', entries: this.gossip.all() });
   }

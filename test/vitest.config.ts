@@ -1,5 +1,6 @@
 /** The projects that the tiers are made of; docs/testing.md describes both. */
-import { defineConfig } from 'vitest/config';
+import { dirname, join, relative } from 'node:path';
+import { defineConfig, type Plugin } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
 // Fixes the seed before the workers start.
@@ -11,23 +12,26 @@ const COMMON = {
   pool: 'forks',
   // The projects share the transformed source through this cache.
   experimental: { fsModuleCache: true },
+  server: { deps: { external: [/\/dist\/(src|workers)\//] } },
   testTimeout: HUNG_MS,
   hookTimeout: HUNG_MS,
   tags: [{ name: 'long', description: 'Only `npm run test:long` runs it.' }],
 } as const;
 
 /**
- * These unit tests replace modules, measure the heap or use the process's own state, so each gets a process of its own. All
- * others share a few processes, which load and warm up the source only once.
+ * These unit tests measure the heap or use the process's own state, so each gets a process of its own. All others
+ * share a few processes, which load and warm up the source only once.
  */
 const ISOLATED = [
   'test/{cli,embed}/**/*.test.ts',
-  'test/kv/replicated/levels.test.ts',
-  'test/mqtt/{io/tcp-choice,routing/topic-cache}.test.ts',
+  'test/mqtt/routing/topic-cache.test.ts',
   'test/topic/memory.test.ts',
   'test/{rpc,underlay}/io/hostile.test.ts',
   'test/mqtt/codec/decoder.fuzz.test.ts',
 ];
+
+/** These unit tests replace modules of the product, so vitest must load the source for them. */
+const WITH_MOCKS = ['test/kv/replicated/levels.test.ts', 'test/mqtt/io/tcp-choice.test.ts'];
 
 /** These suites run the command or an embedded broker, many times each. */
 const COMMANDS = ['test/cli/{start,import,cluster}.test.ts', 'test/embed/broker.test.ts'];
@@ -45,10 +49,25 @@ const SHARED = { isolate: false, restoreMocks: true };
 const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED };
 const ONE_AT_A_TIME = { maxWorkers: 1, globalSetup: ['test/programs.ts'] };
 
+/**
+ * Resolves the product's modules to the build in dist, which Node.js loads itself. Vitest would transform each module, and
+ * read every import through a getter.
+ */
+const BUILT_PRODUCT: Plugin = {
+  name: 'built-product',
+  enforce: 'pre',
+  resolveId(id, importer) {
+    if (importer === undefined || !id.startsWith('.')) return undefined;
+    const path = relative(COMMON.root, join(dirname(importer), id));
+    return /^(src|workers)\//.test(path) ? join(COMMON.root, 'dist', path) : undefined;
+  },
+};
+
 const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
 
 /** Projects of different groups never run at the same time, so a simulation never starves a real cluster. */
 const project = (name: string, groupOrder: number, options: object) => ({
+  plugins: [BUILT_PRODUCT],
   test: { ...COMMON, name, sequence: { groupOrder }, env: env('1'), ...options },
 });
 
@@ -69,10 +88,11 @@ export default defineConfig({
     projects: [
       project('unit', 1, {
         include: ['test/**/*.test.ts'],
-        exclude: [...inFolder('{e2e,sim,cluster,long}'), ...ISOLATED],
+        exclude: [...inFolder('{e2e,sim,cluster,long}'), ...ISOLATED, ...WITH_MOCKS],
         ...SHARED,
       }),
       project('isolated', 1, { include: ISOLATED, exclude: COMMANDS }),
+      { ...project('mocks', 1, { include: WITH_MOCKS }), plugins: [] },
       project('sim', 1, { include: inFolder('sim'), exclude: inFolder('sim/long'), ...SHARED }),
       project('e2e', 2, { include: ON_SHARED_BROKERS, ...WITH_BROKERS }),
       project('process', 2, { include: inFolder('e2e'), exclude: ON_SHARED_BROKERS, ...WITH_BROKERS }),

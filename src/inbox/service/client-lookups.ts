@@ -47,7 +47,8 @@ export class ClientLookups {
   ask(client: Client, done: Lookup['done']): void {
     const location = this.context.proposer.directory.find(this.keys.client(client.tenant, client.clientId));
     const lookup = { client, done };
-    if (location === undefined) this.send([lookup]);
+    // All unknown ranges have the id 0, and one of them must not wait for another.
+    if (location === undefined || location.range === 0) this.send([lookup]);
     else if (this.batches.get(location.range)?.push(lookup) === undefined)
       this.batches.set(location.range, [lookup]);
   }

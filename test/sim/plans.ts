@@ -185,6 +185,7 @@ const INTEREST: Plan = {
       scenario: 'interest-chaos',
       seed: 2012,
       fault: 'a node met a replaced match thread that then fell silent',
+      isLong: true,
     },
   ],
   repeated: { scenario: 'interest-chaos', forMs: 12_000, isLong: true },

@@ -7,8 +7,8 @@ const kept = (clientId: string, more = {}) => ({ clientId, expiry: 1000, clean: 
 const WILL = { topic: 'state', payload: 'offline', qos: 2, retain: true };
 /** Every scenario here completes within this many turns. */
 const TURNS = 100;
-/** The long tier injects the fault after every turn, and `npm test` after every third, starting at one that the seed picks. */
-const STRIDE = Math.ceil(TURNS / cases(34));
+/** The long tier injects the fault after every turn, and `npm test` after every sixth, starting at one that the seed picks. */
+const STRIDE = Math.ceil(TURNS / cases(17));
 const FAULT_TURNS = Array.from({ length: TURNS }, (_, turns) => turns).filter(
   turns => turns % STRIDE === SEED % STRIDE,
 );

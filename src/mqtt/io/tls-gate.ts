@@ -58,8 +58,11 @@ export class TlsGate {
     server.on('tlsClientError', (error, socket) => failed(socket, error.message));
     server.on('secureConnection', socket => {
       socket.on('error', closeOnError);
-      const handshake = this.#endHandshake(socketKey(socket));
+      const key = socketKey(socket);
+      const handshake = this.#handshakes.get(key);
       if (handshake === undefined) return failed(socket, HAS_LEFT);
+      this.#handshakes.delete(key);
+      this.#pacer.succeeded(handshake.number);
       const identity = this.#identify(socket);
       if (typeof identity === 'string') return failed(socket, identity);
       take(socket, handshake.origin, identity, listener!);
@@ -88,7 +91,7 @@ export class TlsGate {
     const timer = setTimeout(fail, this.#timeoutMs, 'it has timed out');
     const start: Step = number => {
       // The client has left, and 'close' follows.
-      if (socket.destroyed || socket.readableEnded) return this.#pacer.ended(number);
+      if (socket.destroyed || socket.readableEnded) return this.#pacer.failed(number);
       stop();
       socket.unshift(Buffer.concat(chunks));
       this.#startHandshake(socket, key, { origin, number });
@@ -107,16 +110,12 @@ export class TlsGate {
   #startHandshake(socket: Socket, key: string, handshake: Handshake): void {
     this.#handshakes.set(key, handshake);
     socket.once('close', () => {
-      if (this.#handshakes.get(key) === handshake) this.#endHandshake(key);
+      if (this.#handshakes.get(key) !== handshake) return;
+      this.#handshakes.delete(key);
+      this.#pacer.failed(handshake.number);
     });
     this.#context.prepare();
     this.#context.server.emit('connection', socket);
-  }
-
-  #endHandshake(key: string): Handshake | undefined {
-    const handshake = this.#handshakes.get(key);
-    if (this.#handshakes.delete(key)) this.#pacer.ended(handshake!.number);
-    return handshake;
   }
 
   #identify(socket: TLSSocket): ReturnType<TlsContext['identify']> {

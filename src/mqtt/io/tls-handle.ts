@@ -17,7 +17,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
   #failure: string | undefined = undefined;
   /** The step that waits in the pacer. */
   #step: Step | undefined = undefined;
-  /** The pacer's number of the handshake, or 0 before it has started. */
+  /** The pacer's number of the handshake, or 0 unless it is in progress. */
   #number = 0;
 
   override get certificate(): PeerCertificate | undefined {
@@ -59,7 +59,8 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
 
   onSecured(): void {
     this.clearTimer();
-    this.listener.pacer.ended(this.#number);
+    this.listener.pacer.succeeded(this.#number);
+    this.#number = 0;
     this.start(this.listener.accept);
     this.handle.open();
   }
@@ -76,7 +77,8 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
 
   override destroy(): void {
     if (this.#step !== undefined) this.listener.pacer.cancel(this.#step);
-    this.listener.pacer.ended(this.#number);
+    this.listener.pacer.failed(this.#number);
+    this.#number = 0;
     super.destroy();
   }
 }

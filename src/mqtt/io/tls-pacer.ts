@@ -7,11 +7,12 @@
  * the queue. A connection that finds WAITING_MAX others waiting is closed.
  *
  * Handshakes in progress are limited by a sliding window: at most WINDOW of them are started after the newest one that
- * has ended. Clients behind a common bottleneck therefore get handshakes only as fast as they finish them. A client that
- * others have overtaken is slow by itself, and holds nobody up. If no handshake ends for STALL_MS, the window opens again.
+ * has succeeded. Clients behind a common bottleneck therefore get handshakes only as fast as they finish them. A client
+ * that others have overtaken is slow by itself, and holds nobody up. A failure says nothing about the bottleneck, and
+ * frees only its own place. If the handshakes make no progress for STALL_MS, the window opens again.
  */
 
-/** Starts the handshake of one connection. `number` must be passed to `ended` when the handshake succeeds or fails. */
+/** Starts the handshake of one connection. `number` must be passed once to `succeeded` or `failed`. */
 export type Step = (number: number) => void;
 
 export const WAITING_MAX = 32_768;
@@ -20,6 +21,8 @@ export const TOO_MANY_WAITING = `${WAITING_MAX} connections wait for a handshake
 export const WAITING_BYTES_MAX = 8192;
 export const WINDOW = 512;
 export const STALL_MS = 1000;
+/** So many successes from before the window count as progress. Fewer would let a few slow clients keep it shut. */
+export const LATE_SUCCESSES = 32;
 const STEPS_PER_TURN = 4;
 /** While every turn brings a new connection, handshakes start only this often. */
 const ACCEPTING_MS = 5;
@@ -31,6 +34,7 @@ export class TlsPacer {
   /** The numbers of the last handshake that was started, and of the one after which the window begins. */
   #lastStarted = 0;
   #windowStart = 0;
+  #lateSuccesses = 0;
   #immediate: NodeJS.Immediate | undefined;
   /** The timer runs while the window is full. */
   #stall: NodeJS.Timeout | undefined;
@@ -53,10 +57,16 @@ export class TlsPacer {
     this.#waiting.delete(step);
   }
 
-  /** Records the end of a handshake. A repeated call has no effect. */
-  ended(number: number): void {
-    if (number <= this.#windowStart) return;
-    this.#windowStart = number;
+  succeeded(number: number): void {
+    if (number > this.#windowStart || ++this.#lateSuccesses % LATE_SUCCESSES === 0) this.#advance(number);
+  }
+
+  failed(number: number): void {
+    if (number > this.#windowStart) this.#advance(this.#windowStart + 1);
+  }
+
+  #advance(number: number): void {
+    this.#windowStart = Math.max(this.#windowStart, number);
     clearTimeout(this.#stall);
     this.#stall = undefined;
     this.#schedule();
@@ -69,7 +79,7 @@ export class TlsPacer {
   #schedule(): void {
     if (this.#waiting.size === 0) return;
     if (this.#room > 0) this.#immediate ??= setImmediate(this.#turn);
-    else this.#stall ??= setTimeout(() => this.ended(this.#lastStarted), STALL_MS).unref();
+    else this.#stall ??= setTimeout(() => this.#advance(this.#lastStarted), STALL_MS).unref();
   }
 
   readonly #turn = (): void => {

@@ -148,16 +148,18 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
   });
 
   it('reports the end of each handshake to the pacer', async () => {
-    const ended = vi.spyOn(TlsPacer.prototype, 'ended');
+    const succeeded = vi.spyOn(TlsPacer.prototype, 'succeeded');
+    const failed = vi.spyOn(TlsPacer.prototype, 'failed');
     const { port } = await open({});
     await connect();
     await until(() => recorders.length === 1, 'the peer');
-    expect(ended).toHaveBeenLastCalledWith(1);
+    expect(succeeded.mock.calls).toEqual([[1]]);
     connectNet(port, '127.0.0.1')
       .on('error', () => {})
       .resume()
       .end('\x10\x0c\0\x04MQTT');
-    await until(() => ended.mock.lastCall?.[0] === 2, 'the failed handshake');
+    await until(() => failed.mock.lastCall?.[0] === 2, 'the failed handshake');
+    expect(succeeded).toHaveBeenCalledOnce();
   });
 
   it('takes a handshake that begins in the segment of the PROXY header', async () => {

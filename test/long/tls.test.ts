@@ -2,6 +2,7 @@
 import { pbkdf2Sync } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { connect } from 'node:tls';
 import { afterAll, describe, expect, it } from 'vitest';
 import { freePort, useBroker } from '../e2e/broker.js';
 import { makeCertificates, removeCertificates, revoke } from '../e2e/certificates.js';
@@ -108,6 +109,36 @@ describe.each([
       if (answer !== undefined) accepted.push(ecdhCurve);
     }
     expect(accepted).toEqual(expected);
+  });
+});
+
+describe('the ports for nodes and operators', () => {
+  const hosts: ClusterHost[] = [];
+  stopAfterAll(() => hosts);
+
+  it('refuse a large finite field too', async () => {
+    const { certFile, keyFile } = certificates;
+    const ports = { admin: await freePort(), rpc: await freePort() };
+    const set = Object.fromEntries([
+      ...Object.entries(ports).map(([name, port]) => [`${name}.port`, port]),
+      ...['admin', 'cluster'].flatMap(name => [
+        [`${name}.tls.certFile`, certFile],
+        [`${name}.tls.keyFile`, keyFile],
+      ]),
+    ]);
+    const defaults = join(directory, 'defaults.cnf');
+    writeFileSync(defaults, '');
+    hosts.push(await ClusterHost.make('a', undefined, set, { OPENSSL_CONF: defaults }));
+    await startAll(hosts);
+    const agrees = (port: number, ecdhCurve: string) =>
+      new Promise(resolve => {
+        const socket = connect({ port, host: '127.0.0.1', ca, ecdhCurve }, () => {
+          resolve(true);
+          socket.destroy();
+        }).on('error', () => resolve(false));
+      });
+    for (const [name, port] of Object.entries({ ...ports, cluster: hosts[0]!.clusterPort }))
+      expect([await agrees(port, 'X25519'), await agrees(port, 'ffdhe8192')], name).toEqual([true, false]);
   });
 });
 

@@ -2,6 +2,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { Server as HttpsServer } from 'node:https';
 import type { AddressInfo, Socket } from 'node:net';
 import type { SecureContextOptions } from 'node:tls';
+import { tlsGroups } from '../../base/io/tls-groups.js';
 import { listenError } from '../../base/listen-error.js';
 import type { Closable } from '../../base/scope.js';
 
@@ -58,6 +59,7 @@ export async function openHttp(
       : (await import('node:https')).createServer({
           ...limits,
           ...tls,
+          ecdhCurve: tlsGroups(),
           handshakeTimeout: REQUEST_TIMEOUT_MS,
         });
   server.on('request', (request, response) => {
@@ -73,7 +75,7 @@ export async function openHttp(
   return {
     host,
     port: (server.address() as AddressInfo).port,
-    renewTls: renewed => (server as HttpsServer).setSecureContext(renewed),
+    renewTls: renewed => (server as HttpsServer).setSecureContext({ ...renewed, ecdhCurve: tlsGroups() }),
     close: () => close(server),
   };
 }

@@ -6,9 +6,9 @@ import {
   type SecureContextOptions,
   type Server,
 } from 'node:tls';
+import { tlsGroups } from '../../base/io/tls-groups.js';
 import type { PeerCertificate } from '../connection/transport.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
-import { chooseGroups } from './tls-groups.js';
 import { type NativeContext, TICKET_SECONDS, TicketKeys, type TicketSecrets } from './tls-tickets.js';
 
 export interface Resumption {
@@ -71,11 +71,10 @@ export class TlsContext {
 
   /** Implements `Listener.renewTls`. */
   async renew(files: TlsFiles): Promise<void> {
-    const ecdhCurve = await chooseGroups();
     const identity = await checkTlsFiles(files);
     this.server.setSecureContext({
       ...identity,
-      ecdhCurve,
+      ecdhCurve: tlsGroups(),
       // A renegotiation costs as much as a handshake, is not paced, and could change the client's certificate.
       secureOptions: constants.SSL_OP_NO_RENEGOTIATION,
       // The default depends on the command line, which differs between nodes.

@@ -8,7 +8,6 @@
  * | file | purpose |
  * | --- | --- |
  * | tls-files.ts, tls-context.ts | the certificates of a listener, and its verdict on a client's certificate |
- * | tls-groups.ts | the groups for the key exchange |
  * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
  * | tls-pacer.ts | the queue before the handshake, and the limit on handshakes in progress |
  * | tls-handle.ts, tls-stream.ts, tls-binding.ts | the listener and connection on Node's handles |

@@ -1,5 +1,6 @@
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls';
 import { ShoalError } from '../../base/errors.js';
+import { tlsGroups } from '../../base/io/tls-groups.js';
 
 /** Contents of PEM files. */
 export interface StreamTls {
@@ -22,7 +23,13 @@ export interface StreamSecurity {
 
 /** Throws SHOAL_TLS_CERTIFICATE. */
 export function streamSecurity({ cert, key, ca }: StreamTls): StreamSecurity {
-  const files = { cert, key, minVersion: 'TLSv1.3' as const, ...(ca === undefined ? {} : { ca }) };
+  const files = {
+    cert,
+    key,
+    minVersion: 'TLSv1.3' as const,
+    ecdhCurve: tlsGroups(),
+    ...(ca === undefined ? {} : { ca }),
+  };
   try {
     return { context: createSecureContext(files), files, isMutual: ca !== undefined };
   } catch (error) {

@@ -10,22 +10,22 @@ import { connect } from 'node:tls';
 const WITH_FINITE_FIELDS = Buffer.from('001d0017001e0019001801000101010201030104', 'hex');
 const CURVES = 'X25519:P-256:X448:P-521:P-384';
 
-let chosen: Promise<string> | undefined;
+let chosen: string | undefined;
 
-/** Returns the value for Node's option `ecdhCurve`. */
-export function chooseGroups(): Promise<string> {
-  chosen ??= defaultHello().then(hello => (hello?.includes(WITH_FINITE_FIELDS) ? CURVES : 'auto'));
+/** Returns the value for Node's option `ecdhCurve`. Every TLS server must set it, also when it renews its context. */
+export function tlsGroups(): string {
+  chosen ??= defaultHello()?.includes(WITH_FINITE_FIELDS) ? CURVES : 'auto';
   return chosen;
 }
 
-/** Node.js has no call that returns the list in force, but a client writes it into its first record. */
-function defaultHello(): Promise<Buffer | undefined> {
-  return new Promise(resolve => {
-    const write = (hello: Buffer): void => {
-      resolve(Buffer.from(hello));
-      setImmediate(() => client.destroy());
-    };
-    const client = connect({ socket: new Duplex({ read() {}, write }), ca: [] });
-    client.on('error', () => resolve(undefined));
-  });
+/** Node.js has no call that returns the list in force, but a client writes it into its first record at once. */
+function defaultHello(): Buffer | undefined {
+  let hello: Buffer | undefined;
+  const write = (record: Buffer): void => {
+    hello = Buffer.from(record);
+  };
+  connect({ socket: new Duplex({ read() {}, write }), ca: [] })
+    .on('error', () => undefined)
+    .destroy();
+  return hello;
 }

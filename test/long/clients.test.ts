@@ -132,7 +132,7 @@ describe('one node', () => {
     const good = { topic, payload: '' };
     const refusals: [string, object, object | undefined, string][] = [
       ['POST /publish/bulk', {}, { messages: [good, { ...good, topic: 'a/+' }] }, 'message 2: the topic'],
-      ['POST /publish', {}, { ...good, topic: '$SYS/x' }, 'only the broker'],
+      ['POST /publish', {}, { ...good, topic: '$SYS/x' }, 'cannot be published to'],
       ['POST /publish', {}, { topic }, 'payload'],
       ['POST /publish', {}, { topic, payloadBase64: '?' }, 'Base64'],
       ['POST /publish', {}, { ...good, payload: 'x'.repeat(1_048_576) }, 'limits.packetBytesMax'],

@@ -123,6 +123,8 @@ export class Broker implements Target {
   prepare: (dataDir: string) => void = () => undefined;
   /** The program to start. Upgrade tests point it at another release. */
   cli = CLI;
+  /** A start has ended when this path answers 200. */
+  probe = '/readyz';
   process: ChildProcess | undefined;
   /** The sockets, files and threads of the process when it became ready. */
   private atStart: Resources | undefined;
@@ -242,7 +244,7 @@ export class Broker implements Target {
         socket.once('close', hadError => done(!hadError));
       });
     }
-    return get(this.metricsPort, '/readyz').then(
+    return get(this.metricsPort, this.probe).then(
       answer => answer.status === 200,
       () => false,
     );

@@ -21,9 +21,15 @@ function identity(section: 'cluster' | 'rpc', name: 'server' | 'stranger'): Sett
   };
 }
 
-async function started(name: string, seed: ClusterHost | undefined, set: Settings): Promise<ClusterHost> {
+async function started(
+  name: string,
+  seed: ClusterHost | undefined,
+  set: Settings,
+  probe = '/readyz',
+): Promise<ClusterHost> {
   const host = await ClusterHost.make(name, seed, { ...identity('cluster', 'server'), ...set });
   all.push(host);
+  host.broker.probe = probe;
   await host.broker.start();
   return host;
 }
@@ -72,7 +78,8 @@ describe('nodes with certificates of one authority', () => {
 
 describe('a node with certificates of another authority', () => {
   it('is in the cluster, cannot be called, and the doctor says to look at rpc.tls', async () => {
-    const stranger = await started('stranger', a, identity('rpc', 'stranger'));
+    // The node cannot reach the ranges, so it may never become ready.
+    const stranger = await started('stranger', a, identity('rpc', 'stranger'), '/healthz');
     await expectWhole([a, b, stranger]);
     await eventually(async () => {
       const found = await b.findings();

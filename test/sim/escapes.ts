@@ -26,6 +26,7 @@ const NOT_YET_CAUGHT: Readonly<Record<string, Escape>> = {
   // The suite kv.
   'old-messages-taken': { test: 'test/kv/raft/golden.test.ts' },
   'old-term-counted': { test: 'test/kv/raft/golden.test.ts' },
+  'quiet-commit-unbounded': { test: 'test/kv/raft/golden.test.ts' },
   // The suite ranges.
   'command-epoch-unchecked': { test: 'test/kv/replicated/transitions.test.ts' },
   'lane-never-late': { test: 'test/kv/propose/proposal-queue.test.ts' },

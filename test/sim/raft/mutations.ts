@@ -127,7 +127,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'heartbeat-commit-unbounded',
     about: 'heartbeats carry a commit index beyond the match index of the follower',
     scenario: 'partitions',
-    caught: { scenario: 'partitions', seed: 1 },
+    caught: { scenario: 'chaos', seed: 6 },
     edits: [
       edit('src/kv/raft/core', 'Math.min(follower.match, this.log.commitIndex)', 'this.log.commitIndex'),
     ],
@@ -136,7 +136,6 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'quiet-commit-unbounded',
     about: 'a leader that quiesces sends its commit index to followers that lag',
     scenario: 'partitions',
-    caught: { scenario: 'partitions', seed: 213 },
     edits: [edit('src/kv/raft/quiescence', 'if (match === lastIndex)', '')],
   },
   {

@@ -8,21 +8,21 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'outrun-let-in',
     about: 'a delayed connection takes the session back from a later connection',
     scenario: 'session-parts',
-    caught: { scenario: 'session-parts', seed: 201, hosts: 3, forMs: 15_000 },
+    caught: { scenario: 'session-parts', seed: 17 },
     edits: [edit('src/inbox/state/lifecycle', 'session.lastAttachment > seen', 'session.lastAttachment < 0')],
   },
   {
     name: 'former-owner-heard',
     about: 'a QoS 1 message is accepted from a connection that has lost its session',
     scenario: 'session-ambushes',
-    caught: { scenario: 'session-ambushes', seed: 202 },
+    caught: { scenario: 'session-ambushes', seed: 27 },
     edits: [edit('src/inbox/state/insertion', 'if (source !== 0 &&', 'if (packetId !== 0 &&')],
   },
   {
     name: 'mark-forgotten',
     about: 'the receipt of a QoS 2 message is not recorded',
     scenario: 'session-crashes',
-    caught: { scenario: 'session-crashes', seed: 206, hosts: 3, forMs: 60_000 },
+    caught: { scenario: 'session-crashes', seed: 3 },
     edits: [
       edit('src/inbox/state/insertion', 'return journal.addReceipt(session, packetId, writer);', 'return;'),
     ],
@@ -44,7 +44,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'sent-again-as-new',
     about: 'messages that were sent to a lost connection are not sent again',
     scenario: 'session-peace',
-    caught: { scenario: 'session-peace', seed: 202, hosts: 3, forMs: 15_000 },
+    caught: { scenario: 'session-peace', seed: 1 },
     edits: [
       edit(
         'src/inbox/service/dispatcher',
@@ -84,7 +84,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'refused-is-dropped',
     about: 'the end of a connection is not recorded if there is no majority at the time',
     scenario: 'session-freezes',
-    caught: { scenario: 'session-freezes', seed: 238481247 },
+    caught: { scenario: 'session-freezes', seed: 21 },
     edits: [edit('src/inbox/service/service', 'return !CANCELLABLE.has(kind);', 'return false;')],
   },
   {
@@ -116,7 +116,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-out-of-order',
     about: 'commands of a proposal queue are applied although earlier ones are not',
     scenario: 'session-parts',
-    caught: { scenario: 'session-parts', seed: 202, hosts: 3, forMs: 15_000 },
+    caught: { scenario: 'session-parts', seed: 1 },
     edits: [
       edit(
         'src/kv/replicated/state',
@@ -179,7 +179,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'piece-widened',
     about: 'a command that one half had not applied is proposed to the whole merged range',
     scenario: 'session-ambushes',
-    caught: { scenario: 'session-ambushes', seed: 209 },
+    caught: { scenario: 'session-ambushes', seed: 11 },
     edits: [
       edit(
         'src/kv/propose/range-proposer',
@@ -192,7 +192,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'reach-forgotten',
     about: 'a range does not record which sessions have received a QoS 2 message from another range',
     scenario: 'session-ambushes',
-    caught: { scenario: 'session-squall', seed: 212 },
+    caught: { scenario: 'session-ambushes', seed: 9 },
     edits: [
       edit(
         'src/inbox/state/insertion',
@@ -211,21 +211,21 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'will-forgotten',
     about: 'a range does not record which sessions have received a will',
     scenario: 'session-ambushes',
-    caught: { scenario: 'session-ambushes', seed: 202 },
+    caught: { scenario: 'session-ambushes', seed: 1 },
     edits: [edit('src/inbox/state/insertion', 'join(before.delivered, now)', 'before.delivered')],
   },
   {
     name: 'attachments-collide',
     about: 'each range numbers attachments independently',
     scenario: 'session-peace',
-    caught: { scenario: 'session-peace', seed: 210, hosts: 3, forMs: 60_000 },
+    caught: { scenario: 'session-peace', seed: 1 },
     edits: [edit('src/inbox/state/lifecycle', 'given ?? lastAttachment', 'lastAttachment')],
   },
   {
     name: 'merge-counts-back',
     about: 'a merged range continues with the counters of its lower half',
     scenario: 'session-ambushes',
-    caught: { scenario: 'session-ambushes', seed: 15 },
+    caught: { scenario: 'session-ambushes', seed: 9 },
     edits: [edit('src/inbox/inbox', 'this.meta.absorb(absorbed, writer);', '')],
   },
   {
@@ -249,7 +249,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a message that is waiting when its connection ends is accepted even if the session has a new owner',
     scenario: 'session-ambushes',
-    caught: { scenario: 'session-ambushes', seed: 229 },
+    caught: { scenario: 'session-ambushes', seed: 1 },
     edits: [
       edit(
         'src/mqtt/publish/store-calls',

@@ -202,7 +202,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lost-not-told',
     about: 'a replica that returns after it was removed is not told of its removal',
     scenario: 'range-recovery',
-    caught: { scenario: 'range-recovery', seed: 201, hosts: 3 },
+    caught: { scenario: 'range-recovery', seed: 1 },
     edits: [
       edit('src/kv/replicated/dispatch', 'if (this.isGone(replica, message.from))', 'if (message.from < 0)'),
       edit('src/kv/replicated/dispatch', ': this.isGone(replica, id))', ': id < 0)'),

@@ -30,8 +30,12 @@ const ISOLATED = [
   'test/mqtt/codec/decoder.fuzz.test.ts',
 ];
 
-/** These unit tests replace modules of the product, so vitest must load the source for them. */
-const WITH_MOCKS = ['test/kv/replicated/levels.test.ts', 'test/mqtt/io/tcp-choice.test.ts'];
+/** These unit tests replace modules, so vitest must load the source for them. */
+const WITH_MOCKS = [
+  'test/kv/replicated/levels.test.ts',
+  'test/mqtt/io/tcp-choice.test.ts',
+  'test/node/process/garbage.test.ts',
+];
 
 /** These suites run the command or an embedded broker, many times each. */
 const COMMANDS = ['test/cli/{start,import,cluster}.test.ts', 'test/embed/broker.test.ts'];

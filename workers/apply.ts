@@ -1,5 +1,8 @@
+import { releaseGarbageWhenIdle } from '../src/node/process/garbage.js';
 import { runStoreWorker } from '../src/node/threads/store-worker.js';
 import { asTask } from '../src/node/threads/task.js';
+
+releaseGarbageWhenIdle();
 
 /** The Piscina task of a store thread, which holds sessions and retained messages. Its input is `StoreWorkerInput`. */
 export default asTask(runStoreWorker);

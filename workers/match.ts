@@ -1,5 +1,8 @@
+import { releaseGarbageWhenIdle } from '../src/node/process/garbage.js';
 import { runMatchWorker } from '../src/node/threads/match-worker.js';
 import { asTask } from '../src/node/threads/task.js';
+
+releaseGarbageWhenIdle();
 
 /** The Piscina task of the match thread, which finds the subscribers of topics. Its input is `StoreWorkerInput`. */
 export default asTask(runMatchWorker);

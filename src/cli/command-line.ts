@@ -95,6 +95,7 @@ async function start(options: ConfigOptions): Promise<void> {
   const log = createLog(config.log, 'main');
   for (const text of warningsOf(options, config)) log.warn({}, text);
   const { startNode } = await import('../node/node.js');
+  (await import('../node/process/garbage.js')).disableMemoryReducer();
   const manager = new SystemdNotifier(process.env, log);
   const starting = startNode(config, log, undefined, () => configOf(options));
   const stop = async () => {

@@ -15,7 +15,7 @@
  * | relay/ | traffic between local store threads and remote stores, which passes through the main thread |
  * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
  * | metrics/ | Prometheus, `/healthz` and `/readyz`, `$SYS`, the vitals of each thread, the sampler of figures and alarms |
- * | process/ | logging, systemd, the limit of open files, the disk watch, the persistent clock |
+ * | process/ | logging, systemd, the limit of open files, the disk watch, the persistent clock, V8's collector |
  * | bundle.js, prepare.js | scripts that build and pack the npm package |
  *
  * The main thread holds the data directory's lock and runs the session directory, the cluster membership, the metrics

@@ -28,4 +28,6 @@ export interface Log {
   info(fields: object, message: string): void;
   warn(fields: object, message: string): void;
   error(fields: object, message: string): void;
+  /** A log without this method takes every level. */
+  isLevelEnabled?(level: 'debug'): boolean;
 }

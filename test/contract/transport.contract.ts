@@ -368,6 +368,18 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(server.cause).toBeUndefined();
     });
 
+    it('closes once for a client that has left', async () => {
+      const { client, server, listener } = await pair();
+      server.onBytes = () => {
+        server.peer.end(true);
+        server.peer.destroy();
+      };
+      client.send(pattern(2));
+      await until(() => server.closes > 0 && listener.connections === 0, 'onClose');
+      await client.until(() => client.ended || client.socket.destroyed, 'the end');
+      expect([server.closes, server.cause, server.afterClose]).toEqual([1, undefined, 0]);
+    });
+
     it('destroys at once', async () => {
       const { client, server, listener } = await pair();
       server.call(peer => {

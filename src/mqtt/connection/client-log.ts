@@ -64,7 +64,7 @@ export class ClientLog {
   }
 
   lifecycle(connection: Connection, what: string): void {
-    this.log.debug(nameOf(connection), what);
+    if (this.log.isLevelEnabled?.('debug') !== false) this.log.debug(nameOf(connection), what);
   }
 }
 

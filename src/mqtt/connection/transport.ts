@@ -10,7 +10,7 @@
  *   to `write` must not change until they are written; one buffer may be shared between any number of peers.
  * - **Re-entrancy.** `write`, `pause`, `resume`, `end` and `destroy` may be called from within any of the handler's
  *   methods. `onData`, `onDrain` and `onClose` are never called from within those five or from within the acceptor:
- *   they come in a later microtask or event of the loop.
+ *   they come in a later microtask or event of the loop. Only `end(true)` may call `onClose` at once.
  * - **Closing.** `onClose` is called exactly once for each accepted peer, whichever side closed and for whatever
  *   reason. Afterwards nothing more is called, and every method of the peer does nothing.
  * - **Half-close.** A client that shuts down its sending side is treated as gone: pending output is still flushed

@@ -156,7 +156,7 @@ export class HandlePeer implements Peer {
 
   end(hasLeft = false): void {
     if (this.#state !== OPEN) return;
-    if (hasLeft && this.#writesPending === 0) return this.destroy();
+    if (hasLeft && this.#writesPending === 0) return this.#closeAtOnce();
     this.#state = ENDING;
     this.setTimer(this.listener.endTimeoutMs);
     // Input is still read and discarded, because the client's FIN confirms that it has the last output.
@@ -175,6 +175,14 @@ export class HandlePeer implements Peer {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     this.handle.close(onHandleClosed);
+  }
+
+  /** Does not wait for the handle's callback, which would be one more call from the event loop. */
+  #closeAtOnce(): void {
+    this.#state = CLOSED;
+    this.clearTimer();
+    this.handle.close();
+    this.closed();
   }
 
   /** Sets the client's address, which may come from a PROXY header. */
@@ -294,7 +302,9 @@ export class HandlePeer implements Peer {
   }
 
   closed(): void {
+    this.listener.forget(this);
     this.handler?.onClose(this.#cause);
+    this.listener.settle();
   }
 
   breakProtocol(reason: string): void {
@@ -357,8 +367,5 @@ function onPeerTimeout(peer: HandlePeer): void {
 }
 
 function onHandleClosed(this: PeerHandle): void {
-  const peer = this.owner as HandlePeer;
-  peer.listener.forget(peer);
-  peer.closed();
-  peer.listener.settle();
+  (this.owner as HandlePeer).closed();
 }

@@ -6,7 +6,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'lane-out-of-order',
     about: 'commands of a proposal queue are applied although earlier ones are not',
     scenario: 'range-parts',
-    caught: { scenario: 'session-parts', seed: 1 },
+    caught: { scenario: 'range-parts', seed: 1 },
     edits: [
       edit(
         'src/kv/replicated/state',

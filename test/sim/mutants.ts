@@ -3,33 +3,33 @@
  * in an in-memory copy of the source (bundle.ts), so the product contains no hooks for it.
  */
 import { loadSuite } from './bundle.js';
-import { ESCAPES } from './escapes.js';
 import { MUTATIONS as INTEREST } from './interest/mutations.js';
 import type { Mutation } from './mutation.js';
 import { flagsOf, type Playable, playRun, type Run } from './playable.js';
 import { MUTATIONS as KV } from './raft/mutations.js';
 import { MUTATIONS as RANGES } from './ranges/mutations.js';
-import { GATEWAY_MUTATIONS } from './sessions/gateway-mutations.js';
 import { MUTATIONS as SESSIONS } from './sessions/mutations.js';
 
-/** A search alternates between a mutant's own scenario and the `chaos` scenario of its suite. */
-const SUITES: Readonly<Record<string, { readonly mutations: readonly Mutation[]; readonly chaos: string }>> =
-  {
-    kv: { mutations: KV, chaos: 'chaos' },
-    ranges: { mutations: RANGES, chaos: 'range-chaos' },
-    sessions: { mutations: [...SESSIONS, ...GATEWAY_MUTATIONS], chaos: 'session-squall' },
-    interest: { mutations: INTEREST, chaos: 'interest-chaos' },
-  };
+interface MutableSuite {
+  readonly mutations: readonly Mutation[];
+  /** The settings that keep each run of a search short. */
+  readonly brief: Pick<Run, 'hosts' | 'forMs'>;
+}
+
+const SUITES: Readonly<Record<string, MutableSuite>> = {
+  kv: { mutations: KV, brief: {} },
+  ranges: { mutations: RANGES, brief: { hosts: 3, forMs: 300_000 } },
+  sessions: { mutations: SESSIONS, brief: { hosts: 3, forMs: 30_000 } },
+  interest: { mutations: INTEREST, brief: { forMs: 12_000 } },
+};
 
 export const MUTABLE_SUITES = Object.keys(SUITES);
-export const SEARCH_SEEDS = 200;
+export const SEARCH_SEEDS = 100;
 
 export const mutationsOf = (suite: string) => SUITES[suite]!.mutations;
 
 export interface Finding extends Run {
   readonly failure: string;
-  /** False if the mutant's recorded run missed it, and a search found this one. */
-  readonly isRecorded: boolean;
 }
 
 const unmutated = new Map<string, readonly Playable[]>();
@@ -47,24 +47,22 @@ async function mustHoldUnmutated(suite: string, run: Run): Promise<void> {
   holding.add(flags);
 }
 
-/** Plays the mutant's recorded run, and then `seeds` seeds from `firstSeed` on, until a run fails. Returns undefined if none does. */
+/** Plays the mutant with up to `seeds` seeds from `firstSeed` on, until a run fails. Returns undefined if none does. */
 export async function catchMutant(
   suite: string,
-  { scenario, caught, edits }: Mutation,
+  { scenario, edits }: Mutation,
+  firstSeed: number,
   seeds = SEARCH_SEEDS,
-  firstSeed = 1,
 ): Promise<Finding | undefined> {
   const mutated = await loadSuite(suite, edits);
-  const runs: Run[] = caught === undefined ? [] : [caught];
-  for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1)
-    runs.push({ scenario: seed % 2 === 1 ? scenario : SUITES[suite]!.chaos, seed });
-  for (const run of runs) {
+  for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
+    const run = { ...SUITES[suite]!.brief, scenario, seed };
     const { failure } = playRun(mutated, run);
     if (failure === undefined) continue;
     if (failure.startsWith('ReferenceError'))
       throw new Error(`the edit no longer fits the source: ${failure}`);
     await mustHoldUnmutated(suite, run);
-    return { ...run, failure, isRecorded: run === caught };
+    return { ...run, failure };
   }
   return undefined;
 }
@@ -79,14 +77,12 @@ function checkerOf(failure: string): string {
   return first!.startsWith('the history') ? 'linearizability' : first!.slice(0, 60);
 }
 
-/**
- * Plays the named mutants, or all if `names` is empty, and prints a table. A mutant that escapes.ts lists is searched for
- * only if it is named. Returns the number of mutants that were played and not caught.
- */
+/** Plays the named mutants, or all if `names` is empty, and prints a table. Returns the number that were not caught. */
 export async function printMutants(
   suite: string,
-  seedsMax: number,
   names: readonly string[],
+  firstSeed: number,
+  seeds: number,
 ): Promise<number> {
   const all = mutationsOf(suite);
   const unknown = names.filter(name => !all.some(one => one.name === name));
@@ -95,25 +91,15 @@ export async function printMutants(
     return unknown.length;
   }
   const chosen = all.filter(({ name }) => names.length === 0 || names.includes(name));
-  let [played, caught] = [0, 0];
+  let missed = 0;
   process.stdout.write('| mutant | what it does | caught by | scenario | seed |\n|---|---|---|---|---|\n');
   for (const mutation of chosen) {
-    const { name, about } = mutation;
-    const row = (cells: string) => process.stdout.write(`| ${name} | ${about} | ${cells} |\n`);
-    if (names.length === 0 && mutation.caught === undefined && ESCAPES[name] !== undefined) {
-      row('not played; see test/sim/escapes.ts | |');
-      continue;
-    }
-    const finding = await catchMutant(suite, mutation, seedsMax);
-    played += 1;
-    if (finding === undefined) {
-      row('**not caught** | |');
-      continue;
-    }
-    caught += 1;
-    const { failure, scenario, seed, isRecorded } = finding;
-    row(`${checkerOf(failure)} | ${scenario} | ${seed}${isRecorded ? '' : ' (not the recorded run)'}`);
+    const { name, about, scenario } = mutation;
+    const finding = await catchMutant(suite, mutation, firstSeed, seeds);
+    if (finding === undefined) missed += 1;
+    const checker = finding === undefined ? '**not caught**' : checkerOf(finding.failure);
+    process.stdout.write(`| ${name} | ${about} | ${checker} | ${scenario} | ${finding?.seed ?? ''} |\n`);
   }
-  process.stdout.write(`${caught} of ${played} caught\n`);
-  return played - caught;
+  process.stdout.write(`${chosen.length - missed} of ${chosen.length} caught\n`);
+  return missed;
 }

@@ -1,5 +1,3 @@
-import type { Run } from './playable.js';
-
 /** One change to a source file. */
 export interface Edit {
   /** The file's path from the root of the repository, without `.ts`. */
@@ -13,10 +11,8 @@ export interface Edit {
 export interface Mutation {
   readonly name: string;
   readonly about: string;
-  /** The scenario that is most likely to catch the mutant. A search alternates between it and the suite's chaos. */
+  /** A scenario that catches the mutant with most seeds. */
   readonly scenario: string;
-  /** A run that catches the mutant. A mutant without one must be listed in escapes.ts. */
-  readonly caught?: Run;
   readonly edits: readonly Edit[];
 }
 

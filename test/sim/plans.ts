@@ -114,7 +114,7 @@ const RANGES: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({
       scenario: name,
-      // `range-disks` has not been run on enough seeds for new ones in CI. Its mutants play their recorded runs.
+      // `range-disks` has not been run on enough seeds for new ones in CI.
       seeds: name === 'range-disks' ? 0 : 1,
       brief: name === 'range-spread' ? {} : { hosts: 3, forMs: BRIEF_RANGES_MS },
       isLong: ['range-recovery', 'range-disks', 'range-spread'].includes(name),

@@ -170,7 +170,7 @@ function parse(): Options {
     .option('--thorough', 'repeats the steps of a scenario as often as --table does')
     .option(
       '--mutants [names...]',
-      `plays variants of the product that each break one rule (suites ${MUTABLE_SUITES.join(', ')}); if the recorded run misses one, searches up to --seeds (${SEARCH_SEEDS}) seeds`,
+      `plays variants of the product that each break one rule (suites ${MUTABLE_SUITES.join(', ')}); each gets up to --seeds (${SEARCH_SEEDS}) seeds from --seed on`,
     )
     .option('--codec', 'every packet goes through the real codec, at any size (small clusters do so anyway)')
     .option('--no-codec', 'packets travel as objects, at any size')
@@ -337,6 +337,7 @@ if (options.mutants === undefined) {
   process.exitCode = failures === 0 ? 0 : 1;
 } else {
   const seeds = options.seeds === 1 ? SEARCH_SEEDS : options.seeds;
-  const missed = await printMutants(options.suite, seeds, options.mutants === true ? [] : options.mutants);
+  const names = options.mutants === true ? [] : options.mutants;
+  const missed = await printMutants(options.suite, names, options.seed, seeds);
   process.exitCode = missed === 0 ? 0 : 1;
 }

@@ -159,3 +159,27 @@ describe('what is switched off', () => {
     expect(client.subscribe('b', { id: 1 })).toEqual([0xa1]);
   });
 });
+
+it('a QoS 2 message is delivered once if its publisher disconnects before a refusal and sends it again', () => {
+  broker = new Broker({ limits: { queueMessagesMax: 1 } });
+  const connect = (clientId: string) => broker.connect({ clientId, expiry: 1000, clean: false });
+  const full = connect('full');
+  full.subscribe(['t', 'filler'], { qos: 2 });
+  full.cut();
+  const reader = connect('reader');
+  reader.subscribe('t', { qos: 2 });
+  const publisher = connect('publisher');
+  publisher.publish('filler', 'x', { qos: 1 });
+
+  broker.hold(broker.storePeer);
+  publisher.sendPublish('t', 'once', { qos: 2, id: 5 });
+  broker.pump();
+  publisher.cut();
+  broker.release(broker.storePeer);
+  broker.pump();
+  expect(reader.receive()).toEqual(['once']);
+
+  connect('publisher').sendPublish('t', 'once', { qos: 2, id: 5, dup: true });
+  broker.pump();
+  expect(reader.receive()).toEqual([]);
+});

@@ -3,7 +3,7 @@ import { ITEM, readFrameHead } from '../../../src/kv/replicated/frames.js';
 
 /**
  * Returns the size of a frame on the simulated network. RUNS items do not count: sizes decide transit times, and the
- * recorded runs of mutants and regressions were found without these few bytes.
+ * regressions were found without these few bytes.
  */
 export function frameSize(frame: Uint8Array): number {
   const reader = new VarintReader(frame);

@@ -42,6 +42,18 @@ export const CASES: Readonly<Record<string, Program>> = {
       { client: 'a', do: 'subscribe', filter: 'a/+', qos: 1, afterMs: 3 },
     ],
   ],
+  'a retained message does not overtake its live copy for an overlapping filter': [
+    [
+      { client: 'a', do: 'connect', node: 2, version: 3, session: 'persistent' },
+      { client: 'a', do: 'subscribe', filter: 'a/#', qos: 2 },
+      { client: 'c', do: 'connect', node: 0, session: 'persistent' },
+    ],
+    [
+      { client: 'c', do: 'publish', topic: 'a/x', qos: 2, retain: true, count: 16, pace: 'stream' },
+      { client: 'a', do: 'subscribe', filter: '+/#', afterMs: 2 },
+      { client: 'a', do: 'subscribe', filter: 'a/+', qos: 2, afterMs: 2 },
+    ],
+  ],
   'a publisher that moves between nodes keeps its order': [
     [
       { client: 'a', do: 'connect', node: 2 },

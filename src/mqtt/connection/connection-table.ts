@@ -117,6 +117,7 @@ export class ConnectionTable {
     const silentMs = nowMs - connection.lastReceivedMs;
     const { session } = connection;
     if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) return;
+    session?.retainedFeed?.pump();
     const { versions } = connection.access;
     if (session !== null && session.authVersions !== versions) recheck(session, versions);
     if (session === null) {

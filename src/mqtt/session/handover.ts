@@ -176,11 +176,12 @@ export function needsHandover(
 }
 
 /** Returns whether a subscription sends the copy that it shares with others through the inbox. */
-function isStoredPart(subscription: Subscription | undefined): boolean {
+export function isStoredPart(subscription: Subscription | undefined): boolean {
   return subscription !== undefined && subscription.qos > 0 && !subscription.hasOwnCopy;
 }
 
-function isLivePart(subscription: Subscription | undefined): subscription is Subscription {
+/** Returns whether a subscription takes the live path, unless it shares its copy with one that takes the inbox. */
+export function isLivePart(subscription: Subscription | undefined): subscription is Subscription {
   return subscription?.qos === 0 && !subscription.hasOwnCopy && subscription.group === null;
 }
 

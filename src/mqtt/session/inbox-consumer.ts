@@ -1,5 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
+import { writeAttachment } from '../../contract/inbox.js';
 import {
   type PushReader,
   writePull,
@@ -7,8 +8,10 @@ import {
   writeSeq,
   writeSeqs,
 } from '../../contract/inbox-messages.js';
+import { writeSubscriptions } from '../../contract/subscription.js';
 import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
+import { REPLY_TIMEOUT_MS } from '../peers/egress.js';
 import { Publication } from '../publish/publication.js';
 import type { CopyBalance } from './copy-balance.js';
 import { AWAITING, InflightOut } from './inflight-out.js';
@@ -20,6 +23,13 @@ const CREDIT_AHEAD = 64;
 const NAMED_MS = 1000;
 /** The number of packet ids. */
 const IDS = 65_535;
+
+/** The end of the inbox's queue at one moment. */
+export interface QueueMark {
+  readonly lastSeq: number;
+  /** From this monotonic time on, a message that has not arrived is taken to have expired in the queue. */
+  readonly dueMs: number;
+}
 
 /** A message from the inbox that waits for a free in-flight slot. */
 class Waiting {
@@ -110,6 +120,25 @@ export class InboxConsumer {
   expectNamed(): void {
     this.pendingNamed++;
     this.namedUntilMs = this.session.shard.monotonicMs() + NAMED_MS;
+  }
+
+  /** Asks the inbox where its queue ends, by a SUBSCRIBE without filters. After a failure, the mark is already reached. */
+  markQueue(done: (mark: QueueMark) => void): void {
+    const { shard } = this.session;
+    const mark = (lastSeq: number) => done({ lastSeq, dueMs: shard.monotonicMs() + REPLY_TIMEOUT_MS });
+    const call = callback(
+      (status, body) => mark(status === STATUS.OK && body.remaining > 0 ? body.u53() - 1 : 0),
+      () => mark(0),
+    );
+    const { caller } = shard.router;
+    writeSubscriptions(writeAttachment(caller.begin(OP.INBOX_SUBSCRIBE, call), this.attachment), []);
+    caller.send(this.store);
+  }
+
+  /** Returns whether the messages up to a mark have been sent. */
+  hasReached({ lastSeq, dueMs }: QueueMark): boolean {
+    if (this.sentSeq >= lastSeq) return true;
+    return this.nextToSend === undefined && this.session.shard.monotonicMs() >= dueMs;
   }
 
   /** Resends the PUBRELs that are owed [MQTT-4.4.0-1] and asks for the queue from its beginning. */

@@ -2,11 +2,14 @@ import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
+import { matches } from '../../topic/topic.js';
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { type Subscription, Topic } from '../tenant.js';
 import { hashOfPayload } from './copy-balance.js';
+import { isLivePart, isStoredPart } from './handover.js';
+import type { QueueMark } from './inbox-consumer.js';
 import { canDeliverNow, deliverRetained } from './publish-out.js';
 import type { Session } from './session.js';
 
@@ -68,7 +71,8 @@ interface Found {
  * although their `Publication.retain` is false.
  *
  * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
- * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first.
+ * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
+ * the live copy passes through the inbox and the retained one does not, the page also waits for the inbox's queue.
  */
 export class RetainedFeed implements Source {
   readonly sourceKey = 0;
@@ -83,6 +87,8 @@ export class RetainedFeed implements Source {
   private current: readonly Subscription[] = [];
   private cursor: Buffer = NO_BYTES;
   private isAwaitingPage = false;
+  /** A page that waits until the session has been sent the messages of its inbox up to `mark`. */
+  private held: { readonly page: readonly Found[]; readonly mark: QueueMark } | null = null;
   /** The number of messages whose INBOX_INSERT is unanswered. */
   private inserting = 0;
   /**
@@ -203,7 +209,10 @@ export class RetainedFeed implements Source {
   /** Requests the next page if the session has capacity, and removes the feed from the session when it is done. */
   pump(): void {
     const { session } = this;
-    if (this.isAwaitingPage || this.inserting > 0 || session.ended) return;
+    if (session.ended) return;
+    if (this.held !== null && session.inboxConsumer!.hasReached(this.held.mark))
+      return this.deliverPage(this.held.page);
+    if (this.isAwaitingPage || this.inserting > 0) return;
     if (this.current.length === 0) this.current = this.takeFilters();
     const { current } = this;
     if (current.length === 0) {
@@ -257,9 +266,31 @@ export class RetainedFeed implements Source {
     this.cursor = goesOn ? next! : NO_BYTES;
     this.current = current.slice(goesOn ? done - 1 : done);
     const freshMs = session.shard.wallMs() - FRESH_MS;
-    if (!page.some(({ publication }) => publication.publishedAtMs > freshMs)) return this.deliverPage(page);
+    const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
+    if (fresh.length === 0) return this.deliverPage(page);
     this.isAwaitingPage = true;
-    session.shard.flusher.cluster(() => this.deliverPage(page));
+    session.shard.flusher.cluster(() => {
+      if (!this.mayOvertakeInbox(fresh)) return this.deliverPage(page);
+      session.inboxConsumer!.markQueue(mark => {
+        this.held = { page, mark };
+        this.pump();
+      });
+    });
+  }
+
+  /** Returns whether a message would be sent at QoS 0 while its live copy takes the inbox for an overlapping filter. */
+  private mayOvertakeInbox(found: readonly Found[]): boolean {
+    const { inboxConsumer, subscriptions, ended } = this.session;
+    if (inboxConsumer === null || ended) return false;
+    const direct = found.filter(
+      ({ publication, subscription }) => publication.qos > 0 && isLivePart(subscription),
+    );
+    if (direct.length === 0) return false;
+    const stored = subscriptions.where(one => isStoredPart(one) && one.group === null);
+    return direct.some(({ publication }) => {
+      const topic = publication.topicBytes.toString('utf8');
+      return stored.some(({ filter }) => matches(filter, topic));
+    });
   }
 
   /** Moves the current subscriptions to the back of the queue, because the store timed out waiting for a quorum. */
@@ -273,6 +304,7 @@ export class RetainedFeed implements Source {
   }
 
   private deliverPage(page: readonly Found[]): void {
+    this.held = null;
     for (const { publication, subscription } of page)
       if (this.isLive(subscription) && !this.isSuperseded(publication, subscription))
         this.deliver(publication, subscription);

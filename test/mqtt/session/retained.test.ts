@@ -227,6 +227,52 @@ describe('retained messages', () => {
     }
   });
 
+  /** Returns a client whose lookup for `r` waits for the socket, and whose queue waits for an in-flight slot. */
+  function congested(expiry: number | undefined, overlapQos: number, qos: number) {
+    const publisher = open({ limits: { connectionBufferBytesMax: 16 * 1024 } }).connect();
+    const client = broker.connect({ expiry, properties: { receiveMaximum: 1 } });
+    client.subscribe('busy', { qos: 1 });
+    client.subscribe('r/#', { qos: overlapQos });
+    client.peer.stalled = true;
+    publisher.publish('busy', 'x'.repeat(20_000), { qos: 1 });
+    const busy = client.take('publish');
+    client.subscribe('r', { qos });
+    const receive = () => {
+      client.peer.drain();
+      broker.pump();
+      client.send({ cmd: 'puback', messageId: busy.messageId });
+      broker.pump();
+      return client.receive();
+    };
+    return { publisher, client, receive };
+  }
+
+  for (const expiry of [undefined, 100])
+    for (const overlapQos of [1, 2])
+      it.each([0, 1, 2])(
+        `do not overtake their live copy for an overlapping filter of QoS ${overlapQos}, at QoS %i (expiry ${expiry})`,
+        qos => {
+          const { publisher, receive } = congested(expiry, overlapQos, qos);
+          publisher.publish('r', 'once', { qos: 2, retain: true });
+          expect(receive()).toEqual(['once']);
+        },
+      );
+
+  it('do not wait for ever for a queued message that has expired', () => {
+    const publisher = open().connect();
+    const client = broker.connect({ clientId: 'c', expiry: 100 });
+    client.subscribe('r/#', { qos: 1 });
+    client.cut();
+    publisher.publish('r/old', 'expires', { qos: 1, properties: { messageExpiryInterval: 1 } });
+    broker.advance(2_000);
+    const returned = broker.connect({ clientId: 'c', expiry: 100, clean: false });
+    returned.subscribe('s/#', { qos: 1, nl: true });
+    returned.publish('s', 'kept', { qos: 1, retain: true });
+    returned.subscribe('s');
+    broker.advance(2_000);
+    expect(returned.receive()).toEqual(['kept']);
+  });
+
   it('are sent to a persistent session that subscribes again while their live copy is queued', () => {
     const publisher = open().connect();
     const client = broker.connect({ expiry: 100, properties: { receiveMaximum: 1 } });

@@ -1,7 +1,6 @@
 /** The projects that the tiers are made of; docs/testing.md describes both. */
 import { dirname, join, relative } from 'node:path';
 import { defineConfig, type Plugin } from 'vitest/config';
-import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
 // Fixes the seed before the workers start.
 import './seed.js';
@@ -15,7 +14,10 @@ const COMMON = {
   server: { deps: { external: [/\/dist\/(src|workers)\//] } },
   testTimeout: HUNG_MS,
   hookTimeout: HUNG_MS,
-  tags: [{ name: 'long', description: 'Only `npm run test:long` runs it.' }],
+  tags: [
+    { name: 'long', description: 'Only `npm run test:long` runs it.' },
+    { name: 'smoke', description: 'It is in a file of the long tier, and `npm run test:smoke` runs it too.' },
+  ],
 } as const;
 
 /**
@@ -51,7 +53,7 @@ const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_
 
 const SHARED = { isolate: false, restoreMocks: true };
 const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED };
-const ONE_AT_A_TIME = { maxWorkers: 1, globalSetup: ['test/programs.ts'] };
+const OWN_CLUSTERS = { maxWorkers: Number(process.env.SHOALMQ_JOBS ?? 1), globalSetup: ['test/programs.ts'] };
 
 /**
  * Resolves the product's modules to the build in dist, which Node.js loads itself. Vitest would transform each module, and
@@ -75,20 +77,10 @@ const project = (name: string, groupOrder: number, options: object) => ({
   test: { ...COMMON, name, sequence: { groupOrder }, env: env('1'), ...options },
 });
 
-/** Deals the files of each project out in turn, so that `--shard` gives every slice at most one of the slowest files. */
-class EvenSlices extends BaseSequencer {
-  override async shard(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const { index, count } = this.ctx.config.shard!;
-    const key = ({ moduleId }: TestSpecification) => `${/\/(long|cluster)\//.test(moduleId)} ${moduleId}`;
-    return files.toSorted((a, b) => (key(a) < key(b) ? -1 : 1)).filter((_, at) => at % count === index - 1);
-  }
-}
-
 export default defineConfig({
   test: {
     root: COMMON.root,
     maxWorkers: 3,
-    sequence: { sequencer: EvenSlices },
     projects: [
       project('unit', 1, {
         include: ['test/**/*.test.ts'],
@@ -101,8 +93,8 @@ export default defineConfig({
       project('e2e', 2, { include: ON_SHARED_BROKERS, ...WITH_BROKERS }),
       project('process', 2, { include: inFolder('e2e'), exclude: ON_SHARED_BROKERS, ...WITH_BROKERS }),
       project('commands', 2, { include: COMMANDS }),
-      project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ONE_AT_A_TIME }),
-      project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...ONE_AT_A_TIME }),
+      project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...OWN_CLUSTERS }),
+      project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...OWN_CLUSTERS }),
       project('long-sim', 5, { include: inFolder('sim/long'), maxWorkers: 2 }),
     ],
   },

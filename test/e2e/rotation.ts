@@ -6,6 +6,8 @@ export interface Tier {
 }
 
 export const LONG: Tier = { tags: 'long' };
+/** The options of a test in test/long that every run of CI plays (`npm run test:smoke`). */
+export const SMOKE = { tags: 'smoke' } as const;
 
 /**
  * Pairs each variant of a slow test with its test options. The seed picks one variant for `npm test`, and the others get

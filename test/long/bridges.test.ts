@@ -11,6 +11,7 @@ import { Broker, freePort, runCli } from '../e2e/broker.js';
 import { attempt, connackCode, connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
+import { SMOKE } from '../e2e/rotation.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
 import { bridgesCommand, bridgesOf, expectConnected, Mosquitto } from './bridge-rig.js';
@@ -108,7 +109,7 @@ async function expectAllCombinations(other: Target): Promise<void> {
 }
 
 describe('all directions, versions, transports, prefixes and QoS', () => {
-  it('work with a ShoalMQ', () => expectAllCombinations(far));
+  it('work with a ShoalMQ', SMOKE, () => expectAllCombinations(far));
 
   it.skipIf(lacksProgram('mosquitto'))('work with a mosquitto', async ({ onTestFinished }) => {
     const mosquitto = new Mosquitto();

@@ -1,4 +1,4 @@
-/** An operator's view of clusters whose nodes have different modules, are frozen, or run the last release. */
+/** An operator's view of clusters whose nodes have different modules, are frozen, or run release 0.2.0. */
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ranges.js';
 import { useBrokers } from '../e2e/broker.js';
@@ -16,7 +16,7 @@ import {
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { Operator, pathOf } from '../e2e/operator.js';
-import { commandOf, LAST_RELEASE, lacksCommit } from './old-releases.js';
+import { commandOf, lacksCommit, SECOND_RELEASE } from './old-releases.js';
 
 describe('a node with the api module alone', () => {
   const hosts: ClusterHost[] = [];
@@ -102,13 +102,13 @@ describe('a node with the api module alone', () => {
   });
 });
 
-describe.skipIf(lacksCommit(LAST_RELEASE))('a node of the last release', () => {
+describe.skipIf(lacksCommit(SECOND_RELEASE))('a node of release 0.2.0', () => {
   const brokers = useBrokers();
 
   it('is named as missing, and still gets messages and shares its sessions', async () => {
     const old = await ClusterHost.make('old', undefined);
     const hosts = [old, await ClusterHost.make('new', old)];
-    old.broker.cli = commandOf(LAST_RELEASE);
+    old.broker.cli = commandOf(SECOND_RELEASE);
     brokers.push(...hosts.map(({ broker }) => broker));
     await old.broker.start();
     await hosts[1].broker.start();

@@ -10,6 +10,7 @@ import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { Operator } from '../e2e/operator.js';
+import { SMOKE } from '../e2e/rotation.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { Fleet } from './fleet.js';
 
@@ -90,7 +91,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     fleet.close();
   });
 
-  it('asks for a login, and takes the link of the command once', async () => {
+  it('asks for a login, and takes the link of the command once', SMOKE, async () => {
     await page.goto(hosts[0].port.url);
     await sees('There is no default password');
     await picture('login');
@@ -106,7 +107,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await stranger.close();
   });
 
-  it('lists, pages and searches the clients of all nodes', async () => {
+  it('lists, pages and searches the clients of all nodes', SMOKE, async () => {
     await open('Clients');
     await sees('sensor-0000');
     await picture('clients');
@@ -197,53 +198,59 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('Nobody is banned');
   });
 
-  it('creates a tenant, limits it, gives it a user and rules, suspends it and deletes it', async () => {
-    const stored = async (path: string) => hosts[0].ask('GET', `/api/v1/${path}`);
-    await open('Tenants');
-    // The page of a client has chosen that client's tenant.
-    await page.getByRole('link', { name: 'All tenants' }).click();
-    await page.getByRole('link', { name: 'default', exact: true }).waitFor();
-    await picture('tenants');
-    await fill('Name', 'acme');
-    await press('Create');
-    await fill('Value', 'many');
-    await press('Set');
-    await sees(/connectionsMax/, page.getByRole('alert'));
-    await fill('Value', '1200');
-    await press('Set');
-    await sees('1,200', card('Usage'));
-    await picture('tenant');
-    await open('Users');
-    await fill('New or existing user', MARKUP);
-    await page.getByLabel('Password').fill('secret');
-    await press('Set password');
-    await sees(MARKUP, card('Users'));
-    await fill('Name', 'bob');
-    await page.getByLabel(/^Rules/).fill('deny all home/secret/#\nallow publish qos=0,1 retain=false home/#');
-    await press('Set rules');
-    await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
-    await picture('users');
-    await confirm('Change');
-    expect((await stored('access-rules')).items).toMatchObject([
-      {
-        tenant: 'acme',
-        name: 'bob',
-        rules: [{ permission: 'deny' }, { qos: [0, 1], retain: false, topic: 'home/#' }],
-      },
-    ]);
-    for (const title of ['Users', 'Access rules']) await confirm('Delete', card(title));
-    await sees('There are no stored users');
-    await sees('There are no stored rules');
-    await open('Tenants');
-    await confirm('Remove');
-    await sees('Nothing is set');
-    await confirm('Suspend');
-    await press('Resume');
-    await sees('active');
-    await confirm('Delete');
-    await card('New tenant').waitFor();
-    await expect(stored('tenants/acme')).rejects.toThrow();
-  });
+  it(
+    'creates a tenant, limits it, gives it a user and rules, suspends it and deletes it',
+    SMOKE,
+    async () => {
+      const stored = async (path: string) => hosts[0].ask('GET', `/api/v1/${path}`);
+      await open('Tenants');
+      // The page of a client has chosen that client's tenant.
+      await page.getByRole('link', { name: 'All tenants' }).click();
+      await page.getByRole('link', { name: 'default', exact: true }).waitFor();
+      await picture('tenants');
+      await fill('Name', 'acme');
+      await press('Create');
+      await fill('Value', 'many');
+      await press('Set');
+      await sees(/connectionsMax/, page.getByRole('alert'));
+      await fill('Value', '1200');
+      await press('Set');
+      await sees('1,200', card('Usage'));
+      await picture('tenant');
+      await open('Users');
+      await fill('New or existing user', MARKUP);
+      await page.getByLabel('Password').fill('secret');
+      await press('Set password');
+      await sees(MARKUP, card('Users'));
+      await fill('Name', 'bob');
+      await page
+        .getByLabel(/^Rules/)
+        .fill('deny all home/secret/#\nallow publish qos=0,1 retain=false home/#');
+      await press('Set rules');
+      await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
+      await picture('users');
+      await confirm('Change');
+      expect((await stored('access-rules')).items).toMatchObject([
+        {
+          tenant: 'acme',
+          name: 'bob',
+          rules: [{ permission: 'deny' }, { qos: [0, 1], retain: false, topic: 'home/#' }],
+        },
+      ]);
+      for (const title of ['Users', 'Access rules']) await confirm('Delete', card(title));
+      await sees('There are no stored users');
+      await sees('There are no stored rules');
+      await open('Tenants');
+      await confirm('Remove');
+      await sees('Nothing is set');
+      await confirm('Suspend');
+      await press('Resume');
+      await sees('active');
+      await confirm('Delete');
+      await card('New tenant').waitFor();
+      await expect(stored('tenants/acme')).rejects.toThrow();
+    },
+  );
 
   it('has an MQTT client that subscribes and publishes', async () => {
     await open('MQTT client');

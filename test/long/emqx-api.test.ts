@@ -9,6 +9,7 @@ import { freePort, get } from '../e2e/broker.js';
 import { attempt, type ConnectOptions, connackCode, connect } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+import { SMOKE } from '../e2e/rotation.js';
 import { lacksProgram } from '../requirements.js';
 
 const TIME = expect.stringMatching(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+00:00$/);
@@ -29,7 +30,7 @@ const read = async (path: string) => (await send(`GET ${path}`))[1];
 const idsOf = async (query: string) => (await read(`/clients?${query}`)).data.map(row => row.clientid);
 
 describe('clients', () => {
-  it('are listed by page and filter, with sessions that have no connection', async () => {
+  it('are listed by page and filter, with sessions that have no connection', SMOKE, async () => {
     await client(1, 'list/1', { username: 'ann', keepalive: 77 });
     await client(2, 'list/2', { version: 4 });
     await (await client(0, 'list/3', { clean: false, expiry: 600 })).disconnect();
@@ -87,7 +88,7 @@ describe('clients', () => {
   });
 });
 
-it('messages are published with properties, retained, read and deleted', async () => {
+it('messages are published with properties, retained, read and deleted', SMOKE, async () => {
   const reader = await client(2, 'reader');
   await reader.subscribe('news/#', { qos: 1 });
   const properties = { content_type: 'text/plain', correlation_data: 'id', user_properties: { unit: '°C' } };

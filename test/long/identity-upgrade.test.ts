@@ -1,4 +1,4 @@
-/** A cluster of the last release knows its data as soon as its nodes are upgraded. */
+/** A cluster of release 0.2.0 knows its data as soon as its nodes are upgraded. */
 import { describe, expect, it } from 'vitest';
 import {
   expectOutOfService,
@@ -16,12 +16,12 @@ import {
   PRODUCTION_TIMING,
   startAll,
 } from '../e2e/cluster-host.js';
-import { commandOf, LAST_RELEASE, lacksCommit } from './old-releases.js';
+import { commandOf, lacksCommit, SECOND_RELEASE } from './old-releases.js';
 
 const brokers = useBrokers();
 
-describe.skipIf(lacksCommit(LAST_RELEASE))(
-  `a cluster of release ${LAST_RELEASE} that is being upgraded`,
+describe.skipIf(lacksCommit(SECOND_RELEASE))(
+  `a cluster of release ${SECOND_RELEASE} that is being upgraded`,
   () => {
     it('keeps out a node with other data, whether that node meets an upgraded node or an old one', async () => {
       const hosts: ClusterHost[] = [];
@@ -30,7 +30,7 @@ describe.skipIf(lacksCommit(LAST_RELEASE))(
       brokers.push(...hosts.map(({ broker }) => broker));
       const [a, b, c, d] = hosts;
       const current = a.broker.cli;
-      for (const { broker } of hosts) broker.cli = commandOf(LAST_RELEASE);
+      for (const { broker } of hosts) broker.cli = commandOf(SECOND_RELEASE);
       d.broker.changed = { 'cluster.enabled': false };
       await startAll(hosts);
       await expectReplicated([a, b, c]);

@@ -22,7 +22,9 @@ import { lacks } from '../requirements.js';
 /** Release 0.1.0. It has storage version 2, and the nodes of its clusters forward no messages. */
 export const FIRST_RELEASE = '3897a07';
 /** Release 0.2.0, which keeps sessions and retained messages in the cluster's ranges. */
-export const LAST_RELEASE = 'a934f5c';
+export const SECOND_RELEASE = 'a934f5c';
+/** Release 0.3.0, whose nodes must run beside those of this commit. */
+export const LAST_RELEASE = 'b3d3f40';
 
 const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
 

@@ -1,5 +1,5 @@
 /**
- * Five nodes of the last release, with a tenant that was split by hand, are upgraded one by one under load. The tenant
+ * Five nodes of release 0.2.0, with a tenant that was split by hand, are upgraded one by one under load. The tenant
  * is then merged, the version rises, the learners go, and the tenant splits by itself.
  */
 import { describe, expect, it } from 'vitest';
@@ -9,21 +9,21 @@ import { useBrokers } from '../e2e/broker.js';
 import { ClusterHost, expectReplicated, expectWhole, LARGE_QUEUES, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { randomFor } from '../seed.js';
-import { commandOf, LAST_RELEASE, lacksCommit } from './old-releases.js';
+import { commandOf, lacksCommit, SECOND_RELEASE } from './old-releases.js';
 import { expectNoLearners, rangesOf } from './spread.js';
 
 const IDLE_CLIENTS = 30;
 
 const brokers = useBrokers();
 
-describe.skipIf(lacksCommit(LAST_RELEASE))(`five nodes of release ${LAST_RELEASE}`, () => {
+describe.skipIf(lacksCommit(SECOND_RELEASE))(`five nodes of release ${SECOND_RELEASE}`, () => {
   it('are upgraded under load until their sessions are spread, and no message is lost', async () => {
     const hosts: ClusterHost[] = [];
     for (const name of 'abcde') hosts.push(await ClusterHost.make(name, hosts[0], LARGE_QUEUES));
     brokers.push(...hosts.map(({ broker }) => broker));
     const [a] = hosts;
     const current = a.broker.cli;
-    for (const { broker } of hosts) broker.cli = commandOf(LAST_RELEASE);
+    for (const { broker } of hosts) broker.cli = commandOf(SECOND_RELEASE);
     await startAll(hosts);
     await expectWhole(hosts);
     await expectReplicated(hosts);

@@ -15,6 +15,7 @@ import {
 } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
+import { SMOKE } from '../e2e/rotation.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const STORED = { clean: false, expiry: 600 };
@@ -347,7 +348,7 @@ describe('a setting applies on the other nodes', () => {
 });
 
 describe('a tenant', () => {
-  it('is configured, listed, suspended and resumed by commands', async () => {
+  it('is configured, listed, suspended and resumed by commands', SMOKE, async () => {
     const tenant = new Tenant('acme');
     const run = (...args: string[]) => api().run('tenants', ...args);
     expect((await run('set', 'acme', 'quotas.conections=5')).stderr).toContain('it has connectionsMax');
@@ -382,7 +383,7 @@ describe('a tenant', () => {
     );
   });
 
-  it('is deleted with all its data, and nothing of a tenant with a longer name', async () => {
+  it('is deleted with all its data, and nothing of a tenant with a longer name', SMOKE, async () => {
     const [gone, kept] = [new Tenant('shop'), new Tenant('shop2')];
     const clients: TestClient[] = [];
     for (const tenant of [gone, kept]) {

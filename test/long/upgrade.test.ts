@@ -1,5 +1,5 @@
 /**
- * A cluster of the last release is upgraded node by node while clients keep working, and some nodes are downgraded on the
+ * A cluster of an earlier release is upgraded node by node while clients keep working, and some nodes are downgraded on the
  * way. SHOALMQ_ROUNDS, SHOALMQ_BETWEEN_MS and SHOALMQ_CLIENTS make the test longer and larger.
  */
 import { describe, expect, it } from 'vitest';
@@ -18,9 +18,10 @@ import {
   startAll,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+import { SMOKE } from '../e2e/rotation.js';
 import { HUNG_MS } from '../hung.js';
 import { randomFor } from '../seed.js';
-import { commandOf, commandOfNext, LAST_RELEASE, lacksCommit } from './old-releases.js';
+import { commandOf, commandOfNext, LAST_RELEASE, lacksCommit, SECOND_RELEASE } from './old-releases.js';
 
 /** Each mixture of releases stays under load for this long. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);
@@ -31,7 +32,7 @@ const brokers = useBrokers();
 
 async function makeHosts(...names: string[]): Promise<ClusterHost[]> {
   const hosts: ClusterHost[] = [];
-  // Old releases ignore the time scale, and all nodes of a cluster need the same timings.
+  // Release 0.2.0 ignores the time scale, and all nodes of a cluster need the same timings.
   for (const name of names)
     hosts.push(await ClusterHost.make(name, hosts[0], LARGE_QUEUES, PRODUCTION_TIMING));
   brokers.push(...hosts.map(({ broker }) => broker));
@@ -52,49 +53,54 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
   });
 }
 
-describe.skipIf(lacksCommit(LAST_RELEASE))(`a cluster of release ${LAST_RELEASE}`, () => {
-  it('is upgraded and downgraded node by node under load, and no message is lost', {
-    timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS),
-  }, async () => {
-    const previous = commandOf(LAST_RELEASE);
-    const hosts = await makeHosts('a', 'b', 'c');
-    const current = hosts[0].broker.cli;
-    for (const { broker } of hosts) broker.cli = previous;
-    // The last release leaves the second thread idle, and must not give that store anything once it runs.
-    hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
-    await startAll(hosts);
-    await expectWhole(hosts);
-    await expectReplicated(hosts);
-
-    const clients = new RoamingClients();
-    const random = randomFor('upgrade');
-    const anywhere = () => random.pick(hosts).broker;
-    for (const group of ['live', 'stored']) {
-      await clients.subscriber(group, anywhere);
-      await clients.subscriber(group, anywhere);
-      if (group === 'live') clients.listener(group, anywhere);
-      for (const qos of [1, 2] as const) clients.publisher(group, qos, anywhere);
-    }
-    for (let i = 0; i < IDLE_CLIENTS; i++)
-      if (i % 2 === 0) await clients.subscriber('idle', anywhere);
-      else clients.listener('idle', anywhere);
-
-    const replace = async (host: ClusterHost, cli: string) => {
-      await restartWith(host, cli);
+describe.each([LAST_RELEASE, SECOND_RELEASE])('a cluster of release %s', release => {
+  it.skipIf(lacksCommit(release))(
+    'is upgraded and downgraded node by node under load, and no message is lost',
+    {
+      ...(release === LAST_RELEASE && SMOKE),
+      timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS),
+    },
+    async () => {
+      const previous = commandOf(release);
+      const hosts = await makeHosts('a', 'b', 'c');
+      const current = hosts[0].broker.cli;
+      for (const { broker } of hosts) broker.cli = previous;
+      // Release 0.2.0 leaves the second thread idle, and must not give that store anything once it runs.
+      hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
+      await startAll(hosts);
       await expectWhole(hosts);
       await expectReplicated(hosts);
-      await expectTakeovers(hosts);
-      await Promise.all([clients.expectProgress(), sleep(BETWEEN_MS)]);
-    };
-    for (let round = 0; round < ROUNDS; round++)
-      for (const cli of [current, previous]) await replace(hosts[round % hosts.length], cli);
-    for (const host of hosts) await replace(host, current);
-    await expectRangeVersion(hosts[0], RANGE_VERSION);
-    expect(await clients.settle()).toEqual([]);
-    console.log(
-      `${clients.sent} messages; ${clients.absencesMs.length} absences, p50 ${clients.absenceMs(50)} ms, p99 ${clients.absenceMs(99)} ms`,
-    );
-  });
+
+      const clients = new RoamingClients();
+      const random = randomFor('upgrade');
+      const anywhere = () => random.pick(hosts).broker;
+      for (const group of ['live', 'stored']) {
+        await clients.subscriber(group, anywhere);
+        await clients.subscriber(group, anywhere);
+        if (group === 'live') clients.listener(group, anywhere);
+        for (const qos of [1, 2] as const) clients.publisher(group, qos, anywhere);
+      }
+      for (let i = 0; i < IDLE_CLIENTS; i++)
+        if (i % 2 === 0) await clients.subscriber('idle', anywhere);
+        else clients.listener('idle', anywhere);
+
+      const replace = async (host: ClusterHost, cli: string) => {
+        await restartWith(host, cli);
+        await expectWhole(hosts);
+        await expectReplicated(hosts);
+        await expectTakeovers(hosts);
+        await Promise.all([clients.expectProgress(), sleep(BETWEEN_MS)]);
+      };
+      for (let round = 0; round < ROUNDS; round++)
+        for (const cli of [current, previous]) await replace(hosts[round % hosts.length], cli);
+      for (const host of hosts) await replace(host, current);
+      await expectRangeVersion(hosts[0], RANGE_VERSION);
+      expect(await clients.settle()).toEqual([]);
+      console.log(
+        `${clients.sent} messages; ${clients.absencesMs.length} absences, p50 ${clients.absenceMs(50)} ms, p99 ${clients.absenceMs(99)} ms`,
+      );
+    },
+  );
 });
 
 /** Checks that client ids move between all pairs of nodes. Several ids make every node a registrar. */

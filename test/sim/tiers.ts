@@ -75,7 +75,7 @@ export async function describeSuite(suite: string): Promise<readonly Playable[]>
 
 /**
  * Declares the long tests of the file `long/<suite>-<n>.test.ts` at `url`. The long tests of a suite are dealt out over all
- * its files there, because CI plays one file per commit. Add a file when those of a suite take over two minutes each.
+ * its files there, because CI plays only whole files. Add a file when those of a suite take over two minutes each.
  */
 export async function describeLongPart(url: string): Promise<void> {
   const [file, suite] = /([a-z]+)-\d+\.test\.ts$/.exec(url) as unknown as [string, string];

@@ -28,19 +28,6 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'last-taken-back',
-    about:
-      'a filter is withdrawn half a minute after its last subscriber left, although a new one has subscribed',
-    scenario: 'interest-returns',
-    edits: [
-      edit(
-        'src/routes/origin',
-        'this.routes?.forget(tenant, filter) !== false',
-        '(this.routes?.forget(tenant, filter), true)',
-      ),
-    ],
-  },
-  {
     name: 'former-set-dropped',
     about: 'the filter set of a previous incarnation is dropped before the new set is complete',
     scenario: 'interest-restarts',

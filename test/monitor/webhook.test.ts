@@ -94,6 +94,16 @@ it('drops a batch that the server refuses for good, and goes on', async () => {
   expect([(await next(200)).clientIds, lost()]).toEqual(['c', 2]);
 });
 
+it('halves a batch that is too large, drops only an event that is too large alone, and sends smaller batches', async () => {
+  open({ batchEventsMax: 4 });
+  add('abcdefgh');
+  const posts = [];
+  for (const status of [413, 200, 413, 413, 200, 200, 200]) posts.push((await next(status)).clientIds);
+  expect(posts).toEqual(['abcd', 'ab', 'cd', 'c', 'd', 'ef', 'gh']);
+  await webhook.close();
+  expect([counters.values[WEBHOOK_EVENTS], lost()]).toEqual([7, 1]);
+});
+
 it('drops the oldest events when its buffer is full', async () => {
   open({ bufferBytesMax: 80 });
   add('a');

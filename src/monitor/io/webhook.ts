@@ -36,13 +36,15 @@ export interface WebhookTiming {
 const TIMING: WebhookTiming = { lingerMs: 100, retryMs: 250, retryMsMax: 10_000, closeMs: 1_000 };
 /** A batch takes no further event above this size, because many servers refuse bodies of 1 MiB. */
 const BATCH_BYTES = 512 * 1024;
+const TOO_LARGE = 413;
 /** These statuses refuse the batch itself, so repeating it would hold up all later events for ever. */
-const FINAL_STATUSES: ReadonlySet<number> = new Set([400, 413, 422]);
+const FINAL_STATUSES: ReadonlySet<number> = new Set([400, TOO_LARGE, 422]);
 const LOST = EVENTS_LOST + EVENT_LOSS.WEBHOOK;
 
 /**
  * Posts events to a URL as JSON arrays, one request at a time and in order. A batch is repeated until the server takes
- * it, so an event may arrive twice; its `id` tells. When the buffer is full, the oldest waiting events are dropped.
+ * it, so an event may arrive twice; its `id` tells. A batch that is too large for the server is posted in halves. When the
+ * buffer is full, the oldest waiting events are dropped.
  */
 export class Webhook implements Closable {
   private readonly settings: WebhookSettings;
@@ -58,6 +60,8 @@ export class Webhook implements Closable {
   private readonly closing = new AbortController();
   private readonly closed = new AbortController();
   private waitingBytes = 0;
+  /** Falls when the server refuses a body as too large, and is restored when no event waits any more. */
+  private batchBytes = BATCH_BYTES;
   private lastId = 0;
   private sending: Promise<void> | undefined;
   private isFailing = false;
@@ -99,14 +103,16 @@ export class Webhook implements Closable {
   private async sendAll(): Promise<void> {
     const { waiting, settings } = this;
     do {
-      await this.pause(waiting.length < settings.batchEventsMax ? this.timing.lingerMs : 0);
+      const isFull = waiting.length >= settings.batchEventsMax || this.waitingBytes >= this.batchBytes;
+      await this.pause(isFull ? 0 : this.timing.lingerMs);
       const batch: string[] = [];
-      const bytesLeft = Math.max(0, this.waitingBytes - BATCH_BYTES);
+      const bytesLeft = Math.max(0, this.waitingBytes - this.batchBytes);
       while (batch.length < settings.batchEventsMax && this.waitingBytes > bytesLeft)
         batch.push(this.shift());
       if (batch.length > 0) await this.deliver(batch);
     } while (waiting.length > 0 && !this.closed.signal.aborted);
     this.isOverflowing = false;
+    this.batchBytes = BATCH_BYTES;
     this.sending = undefined;
   }
 
@@ -116,6 +122,7 @@ export class Webhook implements Closable {
     for (let retryMs = timing.retryMs; ; retryMs = Math.min(2 * retryMs, timing.retryMsMax)) {
       const isLastTry = this.closing.signal.aborted;
       const result = await this.post(body);
+      if (result === TOO_LARGE && batch.length > 1) return this.deliverHalves(batch, Buffer.byteLength(body));
       const isTaken = typeof result === 'number' && result >= 200 && result < 300;
       this.noteOutcome(isTaken, result);
       if (isTaken || isLastTry || FINAL_STATUSES.has(result as number)) {
@@ -125,6 +132,12 @@ export class Webhook implements Closable {
       }
       await this.pause(retryMs);
     }
+  }
+
+  private async deliverHalves(batch: readonly string[], refusedBytes: number): Promise<void> {
+    this.batchBytes = Math.min(this.batchBytes, refusedBytes / 2);
+    await this.deliver(batch.slice(0, batch.length >> 1));
+    await this.deliver(batch.slice(batch.length >> 1));
   }
 
   /** Logs the first of consecutive failures, and their end. */

@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { STATUS } from '../../contract/contract.js';
@@ -220,6 +221,7 @@ export class ChunkedFanout {
     const lines = this.lines.get(tenant)!.filter(({ sections }) => sections.length > 0);
     if (lines.length > 0) this.lines.set(tenant, lines);
     else this.lines.delete(tenant);
+    assert(this.lines.size > 0 || this.heldBytes === 0, 'only the jobs in a line count as held');
     for (const line of lines) {
       if (line.isBusy || lines.find(other => chunksOverlap(other, line)) !== line) continue;
       const section = line.sections.at(0)!;
@@ -235,6 +237,7 @@ export class ChunkedFanout {
     if (this.pauseTurns === 0 || --this.pauseTurns > 0) return;
     const line = this.due.shift()!;
     if (this.due.length > 0) this.pauseTurns = PAUSE_TURNS;
+    assert(line.isBusy && line.sections.length > 0, 'a line that is due has a section');
     const section = line.sections.at(0)!;
     const { job, from, to, keys, chunksDone } = section;
     if (keys !== undefined && section.bounds === undefined) return this.readBounds(line, section, keys);
@@ -326,6 +329,7 @@ export class ChunkedFanout {
     const left = topics.get(job.topic)! - 1;
     if (left === 0) topics.delete(job.topic);
     else topics.set(job.topic, left);
+    assert(job.open > 0 && left >= 0, 'a section ends once');
     if (job.status === STATUS.OK) job.status = status;
     if (--job.open > 0) return;
     this.heldBytes -= job.body.length;

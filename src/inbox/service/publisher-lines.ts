@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { Fifo } from '../../base/fifo.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { RangeRequest } from '../../kv/propose/range-proposer.js';
@@ -82,6 +83,7 @@ export class PublisherLine {
 
   private ended(command: LineCommand): void {
     const { request, source } = command;
+    assert(!command.hasEnded, 'a command ends once');
     command.hasEnded = true;
     this.lines.heldBytes -= request.command.length;
     if (command.isSent) this.running--;
@@ -159,6 +161,7 @@ export class PublisherLines {
 
   remove(name: string, line: PublisherLine): void {
     if (this.byName.get(name) === line) this.byName.delete(name);
+    assert(!this.isEmpty || this.heldBytes === 0, 'only the commands in a line count as held');
   }
 
   /** Stops reporting results to a caller that is gone. The proposal queues do so for the commands that were sent. */

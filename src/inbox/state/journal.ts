@@ -260,6 +260,7 @@ export class QueueJournal implements StoreJournal {
     byClient.delete(clientId);
     if (byClient.size === 0) this.tails.delete(tenant);
     this.tailsBytes -= bytes;
+    assert(this.tails.size > 0 || this.tailsBytes === 0, 'the journal counts the bytes of its tails');
   }
 
   // -- Records -------------------------------------------------------------------------------------------------
@@ -357,6 +358,7 @@ export class QueueJournal implements StoreJournal {
   }
 
   private beginCheckpoint(): void {
+    assert(this.dueTails.length === 0, 'a checkpoint starts after the last one has written its tails');
     this.dueRecords = this.recordSizes.length;
     for (const tenant of [...this.tails.keys()].sort()) {
       const byClient = this.tails.get(tenant)!;
@@ -382,7 +384,9 @@ export class QueueJournal implements StoreJournal {
       this.dueRecords--;
     }
     if (this.dueRecords === 0) this.checkpoints++;
-    if (this.isEmpty) writer.setHasJournal?.(false);
+    if (!this.isEmpty) return;
+    assert(this.recordsBytes === 0, 'the journal counts the bytes of its records');
+    writer.setHasJournal?.(false);
   }
 
   isComplete(span: Boundary, snapshot: KvReader): boolean {

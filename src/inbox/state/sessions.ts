@@ -96,6 +96,7 @@ export class Sessions {
 
   /** Records that a session has got the connection `session.attachment`. */
   addAttached(session: Session): void {
+    assert(session.isAttached && !session.hasEnded, 'an attached session has a number and has not ended');
     this.attached.set(session.attachment, session);
     this.tallies.of(session).attached++;
   }
@@ -147,6 +148,7 @@ export class Sessions {
 
   /** Deletes a session's record and removes its subscriptions from the index. Its other entries stay in storage. */
   remove(session: Session, writer: KvWriter): void {
+    assert(!session.hasEnded, 'a session ends once');
     // All replicas must delete the same entries in the same steps, whatever their journals hold.
     this.journal.writeTail(session, writer);
     this.removeAttached(session);
@@ -172,6 +174,7 @@ export class Sessions {
     tally.bytes += sign * queueBytes;
     const tenantState = this.tenantStateOf(tenant);
     tenantState.count += sign;
+    assert(tenantState.count >= 0, 'a session is counted before it is dropped');
     this.count += sign;
     this.messages += sign * queueMessages;
     if (sign > 0) this.sample.add(session);
@@ -315,6 +318,7 @@ export class Sessions {
     for (const session of dirty) {
       session.isDirty = false;
       if (session.hasEnded) continue;
+      assert(session.isCached, 'a changed session stays in memory until it is written');
       session.write(this.value.reset());
       writer.put(this.keys.session(session), this.value.view());
     }

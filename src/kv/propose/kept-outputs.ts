@@ -1,3 +1,5 @@
+import { assert } from '../../base/assert.js';
+
 /** Outputs are kept for this long, which is longer than a caller waits. */
 const KEEP_MS = 30_000;
 const KEPT_BYTES_MAX = 16 * 1024 * 1024;
@@ -44,5 +46,6 @@ export class KeptOutputs {
       for (const { bytes } of outputs) this.bytes -= bytes.length + OVERHEAD_BYTES;
       this.bySession.delete(session);
     }
+    assert(this.bytes === 0, 'no bytes are counted once all outputs are dropped');
   }
 }

@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
@@ -282,6 +283,12 @@ export class ProposalQueue<Call = number> {
     if (waiting.length === 0 || target.route === '' || !target.isCurrent) return;
     while (waiting.length > 0 && inFlight.length < IN_FLIGHT_MAX) {
       const batch = waiting.shift()!;
+      const previous = inFlight.at(-1);
+      assert((previous?.number ?? 0) < batch.number, 'batches are proposed in the order of submission');
+      assert(
+        previous === undefined || previous.sequence === this.lastSequence,
+        'the batches in flight have consecutive sequence numbers',
+      );
       batch.sequence = ++this.lastSequence;
       inFlight.push(batch);
       this.propose(batch);
@@ -329,6 +336,7 @@ export class ProposalQueue<Call = number> {
     const { owner, command } = this;
     const { commands, callers, callIds } = this.inFlight.shift()!;
     this.heldBytes -= commands.length;
+    this.assertHeldBytes();
     this.progressMs = this.waitsSinceMs = this.clock.monotonicMs();
     this.pauseMs = RETRY_MS_MIN;
     if (this.inFlight.length === 0) {
@@ -353,6 +361,12 @@ export class ProposalQueue<Call = number> {
       if (caller === WITHDRAWN && output?.remaining === 0) continue;
       owner.applied(Math.max(caller, NO_CALLER), callIds[i]!, command, output);
     }
+    assert(at === commands.length, 'a batch has one caller for each command');
+  }
+
+  private assertHeldBytes(): void {
+    const hasBatches = this.inFlight.length + this.waiting.length > 0;
+    assert(hasBatches ? this.heldBytes > 0 : this.heldBytes === 0, 'a queue counts the bytes of its batches');
   }
 
   /** Proposes the in-flight batches again if the target has another route. Call it whenever that may be so. */
@@ -376,6 +390,7 @@ export class ProposalQueue<Call = number> {
     this.cut();
     const dueMs = this.oldestPending?.dueMs ?? Number.POSITIVE_INFINITY;
     const batches = this.inFlight.splice(0);
+    assert(!batches.some(({ isApplied }) => isApplied), 'no applied command moves to another queue');
     while (this.waiting.length > 0) batches.push(this.waiting.shift()!);
     const unapplied: PendingCommand<Call>[] = [];
     for (const { commands, callers, callIds } of batches) {
@@ -425,6 +440,7 @@ export class ProposalQueue<Call = number> {
       this.heldBytes += kept.commands.length;
       waiting.push(kept);
     }
+    this.assertHeldBytes();
   }
 
   /**

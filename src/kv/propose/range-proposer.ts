@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { RangeLocation } from '../client/range-cache.js';
 import { compareKeys, copyOf } from '../keys.js';
@@ -216,6 +217,11 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
 
   /** Replaces adjacent queues with those of `ranges`, which cover the same keys, and moves their commands over. */
   private replace(ended: readonly RangeQueue[], ranges: readonly RangeLocation[]): void {
+    assert(
+      compareKeys(ended[0]!.boundary.start, ranges[0]!.boundary.start) === 0 &&
+        compareKeys(ended.at(-1)!.boundary.end, ranges.at(-1)!.boundary.end) === 0,
+      'the new queues cover the keys of those that they replace',
+    );
     const remainders = ended.map(({ queue }) => queue.takeUnapplied());
     for (const { queue } of ended) this.bySession.delete(queue.session);
     const created = ranges.map(range => this.queueFor(range));
@@ -438,6 +444,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
  * Accounts for a part that has left its queue, and records in the request if the queue says that the caller is gone.
  */
 function dequeuePart({ round }: Part, caller: number): Round {
+  assert(round.open > 0, 'each part of a round leaves its queue once');
   round.open--;
   if (caller === NO_CALLER) round.request.caller = caller;
   return round;

@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import type { Marks } from '../../contract/stores.js';
 
 /** Carries write barrier messages between the store threads of different nodes. */
@@ -101,6 +102,7 @@ export class WriteBarrier {
   }
 
   private begin(): void {
+    assert(this.round === undefined, 'a write barrier has one round at a time');
     const number = ++this.lastNumber;
     const missing = new Set(this.wire.peers());
     for (const peer of missing) this.wire.ask(peer, number);

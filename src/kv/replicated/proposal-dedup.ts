@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
@@ -119,6 +120,7 @@ export class ProposalDedup {
 
   /** Records that a new proposal was applied at `index`, and forgets the session's numbers below `lowest`. */
   mark(id: number, sequence: number, lowest: number, index: number, writer: KvWriter): void {
+    assert(this.lookup(id, sequence) === SEQUENCE_STATE.NEW, 'a proposal is applied once');
     let session = this.find(id);
     if (session === undefined) {
       if (this.byId.size >= this.countMax) this.forgetOldest(writer);

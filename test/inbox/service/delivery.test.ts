@@ -253,11 +253,13 @@ describe('a QoS 2 message for several ranges', () => {
     store.settle();
     const { queue } = store.ranges.inbox.proposer.rangeQueues[1];
     const part = queue.waiting.shift();
+    queue.heldBytes -= part.commands.length;
     resume();
     send(store, 'x', { ...bob(store), spans: [LOWER] });
     store.pass(3000);
     expect(notes(store)).toEqual([]);
     queue.waiting.push(part);
+    queue.heldBytes += part.commands.length;
     store.pass(200);
     expect([store.reply(late).u8(), ...queues(store)]).toEqual([STATUS.GONE, 'x', 'x']);
   });

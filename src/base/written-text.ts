@@ -34,6 +34,13 @@ function decode(bytes: Buffer): string {
   return bytes.toString('utf8');
 }
 
+/** Removes the empty lines that editors leave around a secret. Blanks within its lines may belong to it, and stay. */
+export function withoutEmptyLines(text: string): string {
+  const lines = text.split('\n');
+  const hasText = (line: string) => line.trim() !== '';
+  return lines.slice(lines.findIndex(hasText), lines.findLastIndex(hasText) + 1).join('\n');
+}
+
 const PEM_BLOCK = /-----BEGIN ([^-\n]+)-----.*?-----END \1-----/gs;
 
 /**

@@ -1,4 +1,6 @@
 import { z } from 'zod';
+import { RESPONSE_FORMATS } from '../plugin/chain/settings.js';
+import { HIDDEN, shownKey, shownUrl } from './redaction.js';
 
 /** Declares the links of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
 
@@ -30,6 +32,7 @@ const http = (cacheSeconds: number) => ({
     )
     .default({}),
   body: z.record(z.string(), z.json()).default({}),
+  responseFormat: z.enum(RESPONSE_FORMATS).default('emqx'),
   caFile: text.optional(),
   timeoutMs: whole(5_000, 10, 600_000),
   connectionsMax: whole(128, 1, 4_096),
@@ -49,6 +52,8 @@ const jwt = z
     publicKeyFile: text.optional(),
     jwksUrl: url.optional(),
     jwksRefreshSeconds: whole(300, 1, 86_400),
+    jwksStaleSeconds: whole(86_400, 0, 31_536_000),
+    caFile: text.optional(),
     algorithms: z
       .array(z.string().regex(ALGORITHM, 'must be a signature algorithm such as RS256'))
       .min(1)
@@ -65,6 +70,10 @@ const jwt = z
     ({ secretFile, publicKeyFile, jwksUrl }) =>
       [secretFile, publicKeyFile, jwksUrl].filter(Boolean).length === 1,
     'needs exactly one of secretFile, publicKeyFile and jwksUrl',
+  )
+  .refine(
+    ({ caFile, jwksUrl }) => caFile === undefined || jwksUrl !== undefined,
+    'takes a caFile only for a jwksUrl',
   )
   .refine(
     ({ algorithms = [], secretFile }) =>
@@ -107,18 +116,19 @@ export const rightsLinks = z
 /** Describes the faults inside a list of links without their values, which may be secrets. */
 export function linkFaults(key: string, source: string, { issues }: z.ZodError): string {
   const placeOf = (path: readonly PropertyKey[]) =>
-    path.map(step => (typeof step === 'number' ? `[${step}]` : `.${String(step)}`)).join('');
-  return issues.map(({ path, message }) => `${key}${placeOf(path)} (from ${source}): ${message}`).join('; ');
+    path.map(step => (typeof step === 'number' ? `[${step}]` : `.${shownKey(String(step))}`)).join('');
+  const textOf = (issue: z.core.$ZodIssue) =>
+    issue.code === 'unrecognized_keys'
+      ? `Unrecognized key: ${issue.keys.map(name => JSON.stringify(shownKey(name))).join(', ')}`
+      : issue.message;
+  return issues.map(issue => `${key}${placeOf(issue.path)} (from ${source}): ${textOf(issue)}`).join('; ');
 }
-
-const HIDDEN = '(not shown)';
 
 /** Hides every part of a link's requests that could hold a secret. Only a placeholder by itself is certainly none. */
 export function withoutLinkSecrets<Link extends object>(link: Link): Link {
   const shown = Object.entries(link).map(([name, value]) => {
     if (name === 'headers' || name === 'body') return [name, hidden(value)];
-    if (name !== 'url' && name !== 'jwksUrl') return [name, value];
-    return [name, value.replace(/\/\/[^/?]*@/, `//${HIDDEN}@`).replace(/\?.*/s, `?${HIDDEN}`)];
+    return [name, name === 'url' || name === 'jwksUrl' ? shownUrl(value) : value];
   });
   return Object.fromEntries(shown);
 }
@@ -126,5 +136,5 @@ export function withoutLinkSecrets<Link extends object>(link: Link): Link {
 function hidden(fields: object): object {
   const shown = (value: unknown) =>
     typeof value === 'string' && /^\$\{[\w.]+\}$/.test(value) ? value : HIDDEN;
-  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, shown(value)]));
+  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [shownKey(name), shown(value)]));
 }

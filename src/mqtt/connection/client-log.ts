@@ -68,14 +68,29 @@ export class ClientLog {
   }
 }
 
-/** Hides a user name that is a JSON Web Token, which some clients send there instead of in the password. */
+/**
+ * Hides a user name that contains a JSON Web Token, which some clients send there instead of in the password, also
+ * behind a word such as `Bearer`. The parts between dots are tested one by one, so that the time stays linear.
+ */
 export function shownUserName(userName: string): string {
-  return /^e[wy][\w-]{10,}\.e[wy][\w-]+\./.test(userName) ? '(a token)' : userName;
+  const parts = userName.split('.').slice(0, -1);
+  const hasToken = parts.some(
+    (part, at) => /^e[wy][\w-]+$/.test(part) && /e[wy][\w-]{10}/.test(parts[at - 1] ?? ''),
+  );
+  return hasToken ? '(a token)' : userName;
 }
 
 function nameOf(connection: Connection): object {
   const { remoteAddress, remotePort, transport } = connection.remote;
   const { clientId, user } = connection.client;
   const login = connection.session?.identity.grant?.link;
-  return { clientId, user, login, remoteAddress, remotePort, transport, listener: connection.access.name };
+  return {
+    clientId,
+    user: user && shownUserName(user),
+    login,
+    remoteAddress,
+    remotePort,
+    transport,
+    listener: connection.access.name,
+  };
 }

@@ -20,7 +20,7 @@ import {
   REASON,
   type UnsupportedVersionPacket,
 } from '../codec/packet.js';
-import { type ClientName, shownUserName } from '../connection/client-log.js';
+import type { ClientName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
 import { quotaReached } from '../tenants/account.js';
 import type { Policy } from '../tenants/policy.js';
@@ -59,8 +59,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   /** Returns the client id and user name for the log, as far as the handshake has established them. */
   get client(): ClientName {
     const clientId = this.clientId || this.packet?.clientId;
-    const sent = this.packet?.userName ?? undefined;
-    return { clientId, user: this.accepted?.user ?? (sent && shownUserName(sent)) };
+    return { clientId, user: this.accepted?.user ?? this.packet?.userName ?? undefined };
   }
 
   /** Returns the names that bans match. Before authentication, only the bans for all tenants can apply. */

@@ -10,15 +10,23 @@ export class AnswerCache<Answer> {
   private readonly clock: Clock;
   private readonly keptMs: number;
   private readonly entriesMax: number;
+  private readonly remainingMsOf: (answer: Answer) => number;
   private readonly underWay = new Map<string, Promise<Answer>>();
   /** New entries go to `young`. When it holds half of the allowed entries, it replaces `old`. */
   private young = new Map<string, { readonly answer: Answer; readonly untilMs: number }>();
   private old: typeof this.young = new Map();
 
-  constructor(clock: Clock, seconds: number, entriesMax: number) {
+  /** `remainingMsOf` returns the time for which a new answer is valid by its own terms. It is kept no longer. */
+  constructor(
+    clock: Clock,
+    seconds: number,
+    entriesMax: number,
+    remainingMsOf: (answer: Answer) => number = () => Number.POSITIVE_INFINITY,
+  ) {
     this.clock = clock;
     this.keptMs = seconds * 1_000;
     this.entriesMax = entriesMax;
+    this.remainingMsOf = remainingMsOf;
   }
 
   /** Returns a kept answer at once, or else the promise of a request. */
@@ -32,20 +40,21 @@ export class AnswerCache<Answer> {
     let pending = this.underWay.get(key);
     if (pending === undefined) {
       pending = request()
-        .then(answer => this.keep(key, answer, nowMs + this.keptMs))
+        .then(answer => this.keep(key, answer, nowMs))
         .finally(() => this.underWay.delete(key));
       this.underWay.set(key, pending);
     }
     return pending;
   }
 
-  private keep(key: string, answer: Answer, untilMs: number): Answer {
-    if (this.keptMs === 0 || key.length > KEY_LENGTH_MAX) return answer;
+  private keep(key: string, answer: Answer, askedMs: number): Answer {
+    const keptMs = Math.min(this.keptMs, this.remainingMsOf(answer));
+    if (!(keptMs > 0) || key.length > KEY_LENGTH_MAX) return answer;
     if (2 * (this.young.size + 1) > this.entriesMax) {
       this.old = this.young;
       this.young = new Map();
     }
-    this.young.set(key, { answer, untilMs });
+    this.young.set(key, { answer, untilMs: askedMs + keptMs });
     return answer;
   }
 }

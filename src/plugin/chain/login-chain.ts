@@ -24,6 +24,8 @@ export interface LoginLink {
   readonly namesTenants?: boolean;
   /** True if the link decides on every client, whatever `hasUser` says. */
   readonly isFinal?: boolean;
+  /** True if the link admits only tokens that its own keys have signed. */
+  readonly verifiesTokens?: boolean;
 }
 
 export interface LinkAuthenticator extends Authenticator {
@@ -41,7 +43,12 @@ interface Exchange {
   readonly request: AuthRequest;
 }
 
-/** Asks its links in order. The first that does not pass decides. */
+/**
+ * Asks its links in order. The first that does not pass decides.
+ *
+ * A link whose server is unavailable ends the chain, because a later link might admit a client that it would refuse. The
+ * exception is a link that cannot fetch its keys: a token that a later link verifies is from another provider.
+ */
 export class LoginChain implements Authenticator {
   private readonly links: readonly LoginLink[];
   private readonly seen: unknown[] = [];
@@ -62,15 +69,21 @@ export class LoginChain implements Authenticator {
   async authenticate(request: AuthRequest): Promise<AuthDecision> {
     const passed: string[] = [];
     let decoy: LoginLink | undefined;
+    let outage: AuthDecision | undefined;
     for (const link of this.links) {
+      if (outage !== undefined && !link.verifiesTokens) continue;
       const isUnknown = !link.isFinal && link.authenticator.hasUser?.(request) === false;
       if (isUnknown) decoy ??= link;
       const decision = isUnknown
         ? pass('there is no such user')
         : await link.authenticator.authenticate(request);
-      if (decision.kind !== 'refuse' || !decision.passes) return decidedBy(link, request, decision);
-      passed.push(`${link.name}: ${decision.detail ?? decision.reason}`);
+      if (decision.kind !== 'refuse') return decidedBy(link, request, decision);
+      if (link.verifiesTokens && decision.reasonCode === REFUSE.SERVER_UNAVAILABLE)
+        outage ??= decidedBy(link, request, decision);
+      else if (decision.passes) passed.push(`${link.name}: ${decision.detail ?? decision.reason}`);
+      else return decidedBy(link, request, decision);
     }
+    if (outage !== undefined) return outage;
     const decision =
       decoy === undefined || showsNothing(request)
         ? refusalOfUnknown(request)

@@ -2,12 +2,23 @@
 
 export type Json = string | number | boolean | null | Json[] | { [name: string]: Json };
 
+/** The brokers whose servers a link can ask. mosquitto-go-auth has three forms of responses. */
+export const RESPONSE_FORMATS = [
+  'emqx',
+  'go-auth-status',
+  'go-auth-text',
+  'go-auth-json',
+  'rabbitmq',
+] as const;
+export type ResponseFormat = (typeof RESPONSE_FORMATS)[number];
+
 export interface HttpSettings {
   readonly kind: 'http';
   readonly url: string;
   readonly method: 'POST' | 'GET';
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Readonly<Record<string, Json>>;
+  readonly responseFormat: ResponseFormat;
   readonly caFile?: string | undefined;
   readonly timeoutMs: number;
   readonly connectionsMax: number;
@@ -28,6 +39,8 @@ export interface JwtSettings {
   readonly publicKeyFile?: string | undefined;
   readonly jwksUrl?: string | undefined;
   readonly jwksRefreshSeconds: number;
+  readonly jwksStaleSeconds: number;
+  readonly caFile?: string | undefined;
   readonly algorithms?: readonly string[] | undefined;
   readonly issuer?: string | string[] | undefined;
   readonly audience?: string | string[] | undefined;

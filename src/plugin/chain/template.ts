@@ -22,7 +22,8 @@ export function placeholderFault(names: readonly string[], allowed: readonly str
   const unknown = names.find(
     name => !allowed.includes(name.startsWith(ATTRIBUTE) ? `${ATTRIBUTE}NAME` : name),
   );
-  return unknown && `has the placeholder ${JSON.stringify(unknown)}, allowed are ${allowed.join(', ')}`;
+  if (unknown === undefined) return undefined;
+  return `has the placeholder ${JSON.stringify(unknown)}, allowed are ${allowed.join(', ')}`;
 }
 
 /** Replaces the placeholders in one pass, so that a value which looks like a placeholder stays text. */

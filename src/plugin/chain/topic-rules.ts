@@ -26,6 +26,12 @@ const ACTIONS: ReadonlyMap<unknown, TopicRule['action']> = new Map([
   ['sub', 'subscribe'],
   ['all', 'all'],
 ]);
+/** The values of a rule's `retain`. Undefined stands for both kinds of messages. */
+const RETAIN_VALUES: ReadonlyMap<unknown, boolean | undefined> = new Map([
+  ...[true, 'true', 1, '1'].map(json => [json, true] as const),
+  ...[false, 'false', 0, '0'].map(json => [json, false] as const),
+  ...['all', null, undefined].map(json => [json, undefined] as const),
+]);
 
 export function isObject(json: unknown): json is Readonly<Record<string, unknown>> {
   return typeof json === 'object' && json !== null && !Array.isArray(json);
@@ -34,7 +40,7 @@ export function isObject(json: unknown): json is Readonly<Record<string, unknown
 /** Reads a list of rules, or an object with lists of topics that denies everything else. Returns a string for a fault. */
 export function readRules(json: unknown): TopicRule[] | string {
   const listed = isObject(json)
-    ? Object.entries(json).map(([action, topics]) => ({ permission: 'allow', action, topics }))
+    ? Object.entries(json).map(([action, topics]) => ({ permission: 'allow', action, topics: topics ?? [] }))
     : json;
   if (!Array.isArray(listed)) return 'the rules are neither a list nor an object';
   const rules: TopicRule[] = [];
@@ -49,25 +55,34 @@ export function readRules(json: unknown): TopicRule[] | string {
 
 function readRule(json: unknown): TopicRule[] | string {
   if (!isObject(json)) return 'is not an object';
-  const { permission, action: word, topic, topics = [topic], qos: levels, retain = 'all', ...others } = json;
+  const { permission, action: word, topic = null, topics = null, qos = null, retain, ...others } = json;
   // An unknown field may be a condition, and ignoring it would widen the rule.
   const [unknown] = Object.keys(others);
   if (unknown !== undefined) return `has the unknown field ${JSON.stringify(unknown.slice(0, 40))}`;
   if (permission !== 'allow' && permission !== 'deny') return 'needs the permission allow or deny';
   const action = ACTIONS.get(word);
   if (action === undefined) return 'needs the action publish, subscribe or all';
-  if (levels !== undefined && !/^[012](, ?[012])*$/.test(String(levels)))
-    return 'has a qos other than 0, 1 and 2';
-  if (!/^(all|true|false)$/.test(String(retain))) return 'has a retain other than true, false and all';
-  if (!Array.isArray(topics) || (topic !== undefined && 'topics' in json))
-    return 'needs either topic or topics';
-  const fault = topics.map(topicFault).find(one => one !== undefined);
+  const levels = qos === null ? undefined : qosLevelsOf(qos);
+  if (levels?.length === 0) return 'has a qos other than 0, 1 and 2';
+  if (!RETAIN_VALUES.has(retain)) return 'has a retain other than true, false and all';
+  const filters = topics ?? [topic];
+  if (!Array.isArray(filters) || (topic !== null && topics !== null)) return 'needs either topic or topics';
+  const fault = filters.map(topicFault).find(one => one !== undefined);
   if (fault !== undefined) return fault;
+  const isRetained = RETAIN_VALUES.get(retain);
   const conditions = {
-    ...(levels !== undefined && { qos: String(levels).split(',').map(Number) }),
-    ...(retain !== 'all' && { retain: String(retain) === 'true' }),
+    ...(levels !== undefined && { qos: levels }),
+    ...(isRetained !== undefined && { retain: isRetained }),
   };
-  return topics.map(one => ({ permission, action, topic: one, ...conditions }));
+  return filters.map(one => ({ permission, action, topic: one, ...conditions }));
+}
+
+/** Reads a level, a list of levels, or a text such as `0,1`. The result is empty if any of them is no level. */
+function qosLevelsOf(json: unknown): number[] {
+  const levels: unknown[] = typeof json === 'string' ? json.split(/, ?/) : [json].flat();
+  return levels.every(one => typeof one !== 'object' && /^[012]$/.test(String(one)))
+    ? levels.map(Number)
+    : [];
 }
 
 function topicFault(topic: unknown): string | undefined {

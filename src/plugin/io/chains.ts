@@ -19,7 +19,7 @@ import type { AccessSettings, SingleSources } from './auth.js';
 import { pluginFault, type Sources } from './sources.js';
 
 /** These keys of a link do not change whom it admits. */
-const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh)/;
+const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale)/;
 
 /**
  * Builds the chains of logins and rights for one listener. This file is loaded only if a chain is needed, and the code
@@ -75,6 +75,7 @@ async function loginLinks(
       name,
       source: JSON.stringify([tenant, Object.entries(settings).filter(([key]) => !TUNING_KEYS.test(key))]),
       authenticator: await loginLink(name, settings, sources),
+      verifiesTokens: settings.kind === 'jwt',
       namesTenants:
         isShared || settings.kind === 'users' || 'tenantClaim' in settings || 'tenantField' in settings,
     });
@@ -136,7 +137,7 @@ async function loginLink(
     }
     case 'jwt': {
       const { openJwt } = await import('./jwt.js');
-      return sources.shared(['login', settings], ({ watch }) => openJwt(name, settings, env, watch));
+      return sources.shared(['login', settings], resources => openJwt(name, settings, env, resources));
     }
     case 'http': {
       const { openHttpLogin } = await import('./http-links.js');

@@ -1,5 +1,7 @@
 import http from 'node:http';
 import https from 'node:https';
+import { ShoalError } from '../../base/errors.js';
+import { readPem, withHome } from '../../base/io/written-file.js';
 import type { Closable } from '../../base/scope.js';
 import { UnavailableError } from '../plugin.js';
 import { Semaphore } from '../semaphore.js';
@@ -25,6 +27,16 @@ export interface HttpLimits {
 
 const RESPONSE_BYTES_MAX = 256 * 1024;
 const IDLE_MS = 30_000;
+const DECODER = new TextDecoder();
+
+/** Reads the `caFile` of a link. @throws ShoalError SHOAL_AUTH_FILE. */
+export async function readAuthorities(caFile: string | undefined): Promise<Buffer | undefined> {
+  try {
+    return caFile === undefined ? undefined : await readPem(withHome(caFile));
+  } catch (cause) {
+    throw new ShoalError('SHOAL_AUTH_FILE', `cannot read ${caFile}: ${(cause as Error).message}`, { cause });
+  }
+}
 
 /** Sends requests to one server over a pool of connections. It follows no redirect. */
 export class HttpClient implements Closable {
@@ -107,5 +119,6 @@ async function read(response: http.IncomingMessage): Promise<HttpResponse> {
     pieces.push(piece);
   }
   const contentType = response.headers['content-type'] ?? '';
-  return { status: response.statusCode!, contentType, text: Buffer.concat(pieces).toString() };
+  // The decoder drops a byte-order mark, which servers on .NET send.
+  return { status: response.statusCode!, contentType, text: DECODER.decode(Buffer.concat(pieces)) };
 }

@@ -2,10 +2,9 @@ import { isUtf8 } from 'node:buffer';
 import { createHmac, randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import { readPem, withHome } from '../../base/io/written-file.js';
 import type { Scope } from '../../base/scope.js';
 import { AnswerCache } from '../chain/answer-cache.js';
-import { acceptanceOf, type Claims, claimOf } from '../chain/claims.js';
+import { acceptanceOf, type Claims, claimOf, timeMsOf } from '../chain/claims.js';
 import { inOneStep, unavailable, wrongLogin } from '../chain/login-chain.js';
 import type { Question, RightsSource, Verdict } from '../chain/rights-chain.js';
 import type { HttpLoginSettings, HttpSettings } from '../chain/settings.js';
@@ -18,18 +17,12 @@ import {
   requestValues,
   type Values,
 } from '../chain/template.js';
-import { isObject } from '../chain/topic-rules.js';
 import { type AuthDecision, type Authenticator, type Identity, pass, UnavailableError } from '../plugin.js';
-import { HttpClient, type HttpResponse } from './http-client.js';
-import { FORM, HttpTemplate } from './http-template.js';
+import { type Answer, answerOf } from './http-answers.js';
+import { HttpClient, readAuthorities } from './http-client.js';
+import { HttpTemplate } from './http-template.js';
 
-/** The links that ask an HTTP server about logins and rights. The server answers as it would answer EMQX. */
-
-interface Answer {
-  readonly verdict: Verdict;
-  readonly why: string;
-  readonly fields: Claims;
-}
+/** The links that ask an HTTP server about logins and rights. */
 
 interface Server {
   readonly placeholders: readonly string[];
@@ -37,11 +30,6 @@ interface Server {
   ask(values: Values): Promise<Answer>;
 }
 
-const VERDICTS: ReadonlyMap<unknown, Verdict> = new Map([
-  ['allow', 'allow'],
-  ['deny', 'deny'],
-  ['ignore', 'pass'],
-]);
 const NO_PATH: Answer = { verdict: 'deny', why: 'a value cannot stand in the path of the URL', fields: {} };
 
 export async function openHttpLogin(
@@ -51,7 +39,12 @@ export async function openHttpLogin(
   scope: Scope,
 ): Promise<Authenticator> {
   const { placeholders, ask } = await openServer(name, settings, LOGIN_PLACEHOLDERS, scope);
-  const cache = new AnswerCache<Answer>(clock, settings.cacheSeconds, settings.cacheEntriesMax);
+  const cache = new AnswerCache<Answer>(
+    clock,
+    settings.cacheSeconds,
+    settings.cacheEntriesMax,
+    ({ fields }) => (expiryOf(fields) ?? Number.POSITIVE_INFINITY) - clock.wallMs(),
+  );
   const secret = randomBytes(32);
   return inOneStep(async request => {
     if (request.authMethod !== undefined) return pass('the client names an authentication method');
@@ -86,8 +79,7 @@ function admission(
 ): AuthDecision | string {
   const tenant = claimOf(fields, tenantField ?? 'tenant');
   if (tenant === undefined && tenantField !== undefined) return `${tenantField} is missing`;
-  const expiry = claimOf(fields, 'expire_at');
-  const expiresAtMs = expiry === undefined ? undefined : Number(expiry) * 1_000;
+  const expiresAtMs = expiryOf(fields);
   if (expiresAtMs !== undefined && !(expiresAtMs > nowMs)) return 'expire_at is not a time in the future';
   return acceptanceOf(fields, {
     tenant,
@@ -95,6 +87,11 @@ function admission(
     acl: claimOf(fields, 'acl'),
     expiresAtMs,
   });
+}
+
+/** Returns NaN if the answer has a malformed end. */
+function expiryOf({ expire_at: expiry }: Claims): number | undefined {
+  return expiry === undefined ? undefined : timeMsOf(expiry);
 }
 
 export async function openHttpRights(
@@ -159,44 +156,12 @@ async function openServer(
   const { placeholders, origin } = template;
   const fault = placeholderFault(placeholders, allowed);
   if (fault !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${fault}`);
-  const client = scope.own(new HttpClient(origin, settings, await readAuthorities(settings)));
+  const client = scope.own(new HttpClient(origin, settings, await readAuthorities(settings.caFile)));
   return {
     placeholders,
     async ask(values) {
       const request = template.render(values);
-      return request === undefined ? NO_PATH : answerOf(await client.send(request));
+      return request === undefined ? NO_PATH : answerOf(await client.send(request), settings.responseFormat);
     },
   };
-}
-
-async function readAuthorities({ caFile }: HttpSettings): Promise<Buffer | undefined> {
-  try {
-    return caFile === undefined ? undefined : await readPem(withHome(caFile));
-  } catch (cause) {
-    throw new ShoalError('SHOAL_AUTH_FILE', `cannot read ${caFile}: ${(cause as Error).message}`, { cause });
-  }
-}
-
-/** A failure of the server is no answer. EMQX ignores it, but a later link could then allow what this one denies. */
-function answerOf({ status, contentType, text }: HttpResponse): Answer {
-  const why = `the server answers with status ${status}`;
-  if (status === 204) return { verdict: 'allow', why, fields: {} };
-  if (status >= 400 && status < 500 && status !== 408 && status !== 429)
-    return { verdict: 'pass', why, fields: {} };
-  if (status !== 200) throw new UnavailableError(why);
-  const fields = contentType.startsWith(FORM)
-    ? Object.fromEntries(new URLSearchParams(text))
-    : objectOf(text);
-  const verdict = VERDICTS.get(fields.result);
-  if (verdict === undefined) throw new UnavailableError('the answer has no result allow, deny or ignore');
-  return { verdict, why: `the server answers ${fields.result}`, fields };
-}
-
-function objectOf(text: string): Claims {
-  try {
-    const json: unknown = JSON.parse(text);
-    return isObject(json) ? json : {};
-  } catch {
-    return {};
-  }
 }

@@ -14,8 +14,10 @@ export class HttpTemplate {
   private readonly path: string;
   private readonly headers: Readonly<Record<string, string>>;
   private readonly body: HttpSettings['body'];
+  /** A field with just this text is sent as a number. mosquitto-go-auth sends its `acc` so. */
+  private readonly numeric: string | undefined;
 
-  constructor({ url, method, headers, body }: HttpSettings) {
+  constructor({ url, method, headers, body, responseFormat }: HttpSettings) {
     const [, origin, path] = /^(\w+:\/\/[^/?#]*)\/?([^#]*)/.exec(url)!;
     this.origin = new URL(origin!);
     this.method = method;
@@ -26,6 +28,7 @@ export class HttpTemplate {
       ...Object.fromEntries(Object.entries(headers).map(([name, value]) => [name.toLowerCase(), value])),
     };
     this.body = body;
+    this.numeric = responseFormat.startsWith('go-auth') ? `\${access}` : undefined;
     const templates = [this.path, ...Object.values(headers)];
     mapTexts(body, text => String(templates.push(text)));
     this.placeholders = [...new Set(templates.flatMap(placeholdersOf))];
@@ -40,7 +43,9 @@ export class HttpTemplate {
       string,
       string
     >;
-    const fields = mapTexts(this.body, text => fill(text, values)) as Record<string, Json>;
+    const fields = mapTexts(this.body, text =>
+      text === this.numeric ? Number(fill(text, values)) : fill(text, values),
+    ) as Record<string, Json>;
     if (method === 'POST') {
       const body = headers['content-type']!.startsWith(FORM) ? formOf(fields) : JSON.stringify(fields);
       return { method, path, headers, body };
@@ -51,7 +56,7 @@ export class HttpTemplate {
   }
 }
 
-function mapTexts(json: Json, change: (text: string) => string): Json {
+function mapTexts(json: Json, change: (text: string) => Json): Json {
   if (typeof json === 'string') return change(json);
   if (typeof json !== 'object' || json === null) return json;
   if (Array.isArray(json)) return json.map(item => mapTexts(item, change));

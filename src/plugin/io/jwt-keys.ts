@@ -1,11 +1,12 @@
 import { createPublicKey, createSecretKey, type KeyObject } from 'node:crypto';
-import { createRemoteJWKSet, errors, type JWTVerifyGetKey } from 'jose';
-import type { Log } from '../../base/env.js';
+import type { JWTVerifyGetKey } from 'jose';
+import type { Env, Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import { UNREADABLE } from '../../base/written-text.js';
+import { UNREADABLE, unquoted, withoutEmptyLines } from '../../base/written-text.js';
 import type { JwtSettings } from '../chain/settings.js';
-import { UnavailableError } from '../plugin.js';
-import type { Watch } from './watched-file.js';
+import { HttpClient, readAuthorities } from './http-client.js';
+import { KEY_SET_LIMITS, KeySet } from './jwt-key-set.js';
+import type { Resources } from './sources.js';
 
 /** The keys of a JWT link, and the only algorithms with which they are used. Both change when the key's file does. */
 export interface JwtKeys {
@@ -16,9 +17,6 @@ export interface JwtKeys {
 /** RFC 7518, 3.2 demands this length for HS256. */
 const SECRET_BYTES_MIN = 32;
 const RSA_BITS_MIN = 2048;
-const JWKS_TIMEOUT_MS = 5_000;
-/** A token with an unknown key id makes the link fetch the key set again, but not sooner than this. */
-const JWKS_COOLDOWN_MS = 5_000;
 
 /** The default algorithms, by the curve or type of a public key. */
 const ALGORITHMS: Readonly<Record<string, string[]>> = {
@@ -30,17 +28,23 @@ const ALGORITHMS: Readonly<Record<string, string[]>> = {
 };
 
 /** @throws ShoalError SHOAL_AUTH_FILE. */
-export async function openJwtKeys(settings: JwtSettings, watch: Watch, log: Log): Promise<JwtKeys> {
-  const { secretFile, publicKeyFile, jwksUrl, jwksRefreshSeconds } = settings;
+export async function openJwtKeys(
+  name: string,
+  settings: JwtSettings,
+  env: Env,
+  { scope, watch }: Resources,
+): Promise<JwtKeys> {
+  const { secretFile, publicKeyFile, jwksUrl, caFile } = settings;
   const fixed = settings.algorithms && [...settings.algorithms];
-  if (jwksUrl !== undefined)
-    return {
-      key: keySet(jwksUrl, jwksRefreshSeconds),
-      algorithms: fixed ?? Object.values(ALGORITHMS).flat(),
-    };
+  if (jwksUrl !== undefined) {
+    const client = scope.own(new HttpClient(new URL(jwksUrl), KEY_SET_LIMITS, await readAuthorities(caFile)));
+    const set = new KeySet(name, client, settings, env);
+    return { key: header => set.keyFor(header), algorithms: fixed ?? Object.values(ALGORITHMS).flat() };
+  }
   const keys = {} as JwtKeys;
   await watch((secretFile ?? publicKeyFile)!, text => {
-    const key = secretFile === undefined ? publicKeyOf(text, publicKeyFile!) : secretOf(text, settings, log);
+    const key =
+      secretFile === undefined ? publicKeyOf(text, publicKeyFile!) : secretOf(text, settings, env.log);
     keys.algorithms = fixed ?? (secretFile === undefined ? algorithmsOf(key)! : ['HS256']);
     keys.key = () => key;
   });
@@ -48,7 +52,8 @@ export async function openJwtKeys(settings: JwtSettings, watch: Watch, log: Log)
 }
 
 function secretOf(text: string, { secretFile: file, secretEncoding }: JwtSettings, log: Log): KeyObject {
-  const secret = Buffer.from(text.replace(/\r?\n$/, ''), secretEncoding === 'base64' ? 'base64' : 'utf8');
+  const written = withoutEmptyLines(text);
+  const secret = Buffer.from(written, secretEncoding === 'base64' ? 'base64' : 'utf8');
   // Anybody could sign tokens with a public key that is taken for a secret.
   if (secret.length === 0 || text.includes(UNREADABLE) || text.includes('-----BEGIN '))
     throw new ShoalError('SHOAL_AUTH_FILE', `${file} does not hold a secret as text`, {
@@ -60,6 +65,8 @@ function secretOf(text: string, { secretFile: file, secretEncoding }: JwtSetting
       { file },
       `the secret has fewer than ${SECRET_BYTES_MIN} bytes, so it may be guessed from a token`,
     );
+  if (secretEncoding === 'text' && unquoted(written.trim()) !== written)
+    log.warn({ file }, 'the secret has blanks or quotes around it, which count as a part of it');
   return createSecretKey(secret);
 }
 
@@ -78,20 +85,4 @@ function publicKeyOf(text: string, file: string): KeyObject {
 
 function algorithmsOf(key: KeyObject): string[] | undefined {
   return ALGORITHMS[key.asymmetricKeyDetails?.namedCurve ?? key.asymmetricKeyType!];
-}
-
-function keySet(url: string, refreshSeconds: number): JWTVerifyGetKey {
-  const remote = createRemoteJWKSet(new URL(url), {
-    timeoutDuration: JWKS_TIMEOUT_MS,
-    cooldownDuration: JWKS_COOLDOWN_MS,
-    cacheMaxAge: refreshSeconds * 1_000,
-  });
-  return (header, token) =>
-    remote(header, token).catch((error: Error) => {
-      if (error instanceof errors.JWKSNoMatchingKey || error instanceof errors.JWKSMultipleMatchingKeys)
-        throw error;
-      const why =
-        error instanceof errors.JOSEError ? error.message : (error.cause as NodeJS.ErrnoException)?.code;
-      throw new UnavailableError(`the key set cannot be fetched: ${why ?? error.name}`);
-    });
 }

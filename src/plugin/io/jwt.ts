@@ -1,7 +1,7 @@
-import { errors, type JWTPayload, type JWTVerifyOptions, jwtVerify } from 'jose';
+import { decodeJwt, errors, type JWTPayload, type JWTVerifyOptions, jwtVerify } from 'jose';
 import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import { acceptanceOf, claimOf, textOf } from '../chain/claims.js';
+import { acceptanceOf, type Claims, claimOf, textOf, timeMsOf } from '../chain/claims.js';
 import { inOneStep, unavailable, wrongLogin } from '../chain/login-chain.js';
 import type { JwtSettings } from '../chain/settings.js';
 import {
@@ -10,6 +10,7 @@ import {
   placeholderFault,
   placeholdersOf,
   requestValues,
+  type Values,
 } from '../chain/template.js';
 import {
   type AuthDecision,
@@ -19,38 +20,42 @@ import {
   UnavailableError,
 } from '../plugin.js';
 import { type JwtKeys, openJwtKeys } from './jwt-keys.js';
-import type { Watch } from './watched-file.js';
+import type { Resources } from './sources.js';
 
 /**
- * The link that admits clients by a JSON Web Token. It passes a token that its keys have not signed, because another
- * link may have the key. It refuses a token that they have signed if a claim is wrong.
+ * The link that admits clients by a JSON Web Token. It passes a token from another issuer, for another audience or
+ * signed with another key, because that may be meant for another link. It refuses any other token with a wrong claim.
  */
 
 /** With this authentication method of MQTT 5, the token is the authentication data, and can be renewed by AUTH. */
 const JWT_METHOD = 'JWT';
 const COMPACT_FORM = /^[\w-]+\.[\w-]+\.[\w-]*$/;
+/** These claims list their values with blanks between them (RFC 8693, 4.2). Entra ID has the second name. */
+const SCOPE_CLAIMS = ['scope', 'scp'];
 
 export async function openJwt(
   name: string,
   settings: JwtSettings,
-  { clock, log }: Env,
-  watch: Watch,
+  env: Env,
+  resources: Resources,
 ): Promise<Authenticator> {
   const fault = placeholderFault(Object.values(settings.claims).flatMap(placeholdersOf), LOGIN_PLACEHOLDERS);
   if (fault !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${fault}`);
-  const keys = await openJwtKeys(settings, watch, log);
-  const { issuer, audience, leewaySeconds: clockTolerance } = settings;
-  const options = { ...(issuer && { issuer }), ...(audience && { audience }), clockTolerance };
+  const keys = await openJwtKeys(name, settings, env, resources);
   return inOneStep(async request => {
     const token = tokenOf(request, settings);
     if (!COMPACT_FORM.test(token)) return pass('the client sends no token');
     let claims: JWTPayload;
     try {
-      claims = await verify(token, keys, { ...options, currentDate: new Date(clock.wallMs()) });
+      // This check comes before that of the signature, so that a token never waits for the keys of another issuer.
+      const foreign = whyForeign(decodeJwt(token), settings);
+      if (foreign !== undefined) return pass(foreign);
+      const currentDate = new Date(env.clock.wallMs());
+      claims = await verify(token, keys, { clockTolerance: settings.leewaySeconds, currentDate });
     } catch (error) {
       return failure(error, token, keys);
     }
-    const decision = admission(claims, request, settings);
+    const decision = admission(claims, request, settings, env.clock.wallMs());
     return typeof decision === 'string' ? wrongLogin(decision) : decision;
   });
 }
@@ -59,6 +64,18 @@ function tokenOf({ authMethod, authData, userName, password }: AuthRequest, { fr
   if (authMethod !== undefined)
     return authMethod === JWT_METHOD ? Buffer.from(authData ?? []).toString() : '';
   return from === 'username' ? (userName ?? '') : Buffer.from(password ?? []).toString();
+}
+
+/** Returns the reason why a token is not meant for this link, if there is one. */
+function whyForeign({ iss, aud }: Claims, { issuer, audience, claims }: JwtSettings): string | undefined {
+  if (issuer !== undefined && ![issuer].flat().some(one => one === iss))
+    return iss === undefined ? 'the token lacks the claim iss' : 'the token is from another issuer';
+  if (audience !== undefined && ![audience].flat().some(one => [aud].flat().includes(one)))
+    return aud === undefined ? 'the token lacks the claim aud' : 'the token is meant for another audience';
+  // RFC 7519, 4.1.3 forbids accepting such a token.
+  if (aud !== undefined && audience === undefined && claims.aud === undefined)
+    return 'the token is meant for an audience, but the link names none';
+  return undefined;
 }
 
 async function verify(
@@ -99,18 +116,20 @@ function failure(error: unknown, token: string, { algorithms }: JwtKeys): AuthDe
   );
 }
 
-function claimFailure({ claim, reason }: errors.JWTClaimValidationFailed): string {
-  if (reason === 'missing') return `the token lacks the claim ${claim}`;
-  if (claim === 'aud') return 'the token is meant for another audience';
-  if (claim === 'iss') return 'the token is from another issuer';
+function claimFailure({ claim }: errors.JWTClaimValidationFailed): string {
   return claim === 'nbf' ? 'the token is not valid yet' : `the token's claim ${claim} is malformed`;
 }
 
-function admission(claims: JWTPayload, request: AuthRequest, settings: JwtSettings): AuthDecision | string {
-  const { userClaim, tenantClaim, aclClaim, audience, leewaySeconds } = settings;
-  // RFC 7519, 4.1.3 demands this refusal.
-  if (claims.aud !== undefined && audience === undefined && settings.claims.aud === undefined)
-    return 'the token is meant for an audience, but the link names none';
+function admission(
+  claims: JWTPayload,
+  request: AuthRequest,
+  settings: JwtSettings,
+  nowMs: number,
+): AuthDecision | string {
+  const { userClaim, tenantClaim, aclClaim, leewaySeconds } = settings;
+  const expiresAtMs = claims.exp === undefined ? undefined : timeMsOf(claims.exp) + leewaySeconds * 1_000;
+  if (expiresAtMs !== undefined && !(expiresAtMs > nowMs))
+    return Number.isNaN(expiresAtMs) ? "the token's claim exp is malformed" : 'the token has expired';
   const missing = [userClaim, tenantClaim, ...Object.keys(settings.claims)].find(
     name => name !== undefined && claimOf(claims, name) === undefined,
   );
@@ -118,16 +137,25 @@ function admission(claims: JWTPayload, request: AuthRequest, settings: JwtSettin
   const values = requestValues(request);
   let verifiedName: string | undefined;
   for (const [name, template] of Object.entries(settings.claims)) {
-    const found = [claimOf(claims, name)]
-      .flat()
-      .map(one => (typeof one === 'boolean' ? String(one) : textOf(one)));
-    if (!found.includes(fill(template, values))) return `the token's claim ${name} has another value`;
+    if (!hasValue(claims, name, template, values)) return `the token's claim ${name} has another value`;
     if (template === `\${username}`) verifiedName = request.userName;
   }
   return acceptanceOf(claims, {
     tenant: tenantClaim && claimOf(claims, tenantClaim),
     user: userClaim === undefined ? (verifiedName ?? claims.sub ?? '') : claimOf(claims, userClaim),
     acl: claimOf(claims, aclClaim),
-    expiresAtMs: claims.exp === undefined ? undefined : (claims.exp + leewaySeconds) * 1_000,
+    expiresAtMs,
   });
+}
+
+/** Returns whether a claim is or lists the value of the template. A claim of scopes must list each of its words. */
+function hasValue(claims: Claims, name: string, template: string, values: Values): boolean {
+  const found = [claimOf(claims, name)]
+    .flat()
+    .map(one => (typeof one === 'boolean' ? String(one) : textOf(one)));
+  if (found.includes(fill(template, values))) return true;
+  if (!SCOPE_CLAIMS.includes(name)) return false;
+  const scopes = found.flatMap((one): string[] => one?.match(/[^ ]+/g) ?? []);
+  // The template is split before it is filled, so that a blank in a client's id or name separates nothing.
+  return template.split(' ').every(word => scopes.includes(fill(word, values)));
 }

@@ -29,6 +29,65 @@ describe('a login server', () => {
     expect(line).toContain(logged ?? 'auth.login[0] (http)');
   });
 
+  it.each([
+    ['emqx', 200, '\ufeff{"result":"allow"}', 'allow'],
+    ['emqx', 200, 'ok', 'unavailable'],
+    ['emqx', 200, '{"ok":true}', 'unavailable'],
+    ['emqx', 200, 'allow', 'unavailable'],
+    ['go-auth-status', 200, '', 'allow'],
+    ['go-auth-status', 201, '', 'allow'],
+    ['go-auth-status', 401, '', 'pass'],
+    ['go-auth-status', 302, '', 'unavailable'],
+    ['go-auth-status', 500, '', 'unavailable'],
+    ['go-auth-text', 200, 'ok', 'allow'],
+    ['go-auth-text', 200, 'not ok', 'pass'],
+    ['go-auth-text', 204, '', 'pass'],
+    ['go-auth-text', 403, 'ok', 'pass'],
+    ['go-auth-json', 200, '{"ok":true}', 'allow'],
+    ['go-auth-json', 200, '{"Ok":true,"Error":""}', 'allow'],
+    ['go-auth-json', 200, '{"ok":false,"error":"no"}', 'pass'],
+    ['go-auth-json', 200, '{"ok":"false"}', 'pass'],
+    ['go-auth-json', 200, 'ok', 'unavailable'],
+    ['rabbitmq', 200, 'allow', 'allow'],
+    ['rabbitmq', 201, 'Allow administrator management\n', 'allow'],
+    ['rabbitmq', 200, 'deny wrong password', 'deny'],
+    ['rabbitmq', 200, 'allowance exceeded', 'unavailable'],
+    ['rabbitmq', 204, '', 'unavailable'],
+    ['rabbitmq', 403, 'allow', 'unavailable'],
+  ])('in the format %s means by status %d with %j: %s', async (responseFormat, status, text, meant) => {
+    const { url } = await serve((_, response) => void response.writeHead(status).end(text));
+    const rig = await startRig({
+      login: [{ kind: 'http', url, responseFormat }],
+      anonymous: true,
+      aclFile: fileWith(''),
+    });
+    const client = await rig.login();
+    const admitted = rig.broker.log.at(-1)!.login === 'auth.anonymous' ? 'pass' : 'allow';
+    expect({ 0: admitted, 134: 'deny', 136: 'unavailable' }[client.code as 0]).toBe(meant);
+    if (client.code === 0) expect(await rig.publish(client, 't')).toBe(false);
+  });
+
+  it('is asked again when a cached login has ended, or had ended when it came', async () => {
+    const ends = [NOW_SECONDS - 1, NOW_SECONDS + 5, NOW_SECONDS + 1_000];
+    const { url, seen } = await serve(() => ({ ...ALLOW, expire_at: ends.shift() }));
+    const rig = await startRig({ login: [{ kind: 'http', url, body: CREDENTIALS, cacheSeconds: 300 }] });
+    const loginAfter = async (ms: number) => {
+      rig.broker.advance(ms);
+      return [(await rig.login('ann', 'x')).code, seen.length];
+    };
+    expect([
+      await loginAfter(0),
+      await loginAfter(0),
+      await loginAfter(4_000),
+      await loginAfter(1_000),
+    ]).toEqual([
+      [0x86, 1],
+      [0, 2],
+      [0, 2],
+      [0, 3],
+    ]);
+  });
+
   it('gets each value escaped for its place', async () => {
     const { url, seen } = await serve(() => ({ result: 'ignore' }));
     const text = `a"&b=/? %ü${$('clientid')}`;
@@ -153,6 +212,15 @@ describe('a server for rights', () => {
     expect([await rig.publish(publisher, 'yes'), seen.length]).toEqual([true, 8]);
     rig.broker.advance(61_000);
     expect(await rig.publish(publisher, 'yes')).toBe(false);
+  });
+
+  it('gets the access as a number if it was written for mosquitto-go-auth', async () => {
+    const { url, seen } = await serve(({ text }) => ({ ok: JSON.parse(text).acc === 1 }));
+    const body = { topic: $('topic'), acc: $('access') };
+    const rig = await startRig({ rights: [{ kind: 'http', url, body, responseFormat: 'go-auth-json' }] });
+    const client = await rig.login('ann');
+    expect([await rig.subscribe(client, '7'), await rig.publish(client, '7')]).toEqual([true, false]);
+    expect(JSON.parse(seen[1]!.text)).toEqual({ topic: '7', acc: 2 });
   });
 
   it('keeps the subscriptions that it allowed when other rules change, and only those', async () => {

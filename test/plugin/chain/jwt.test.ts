@@ -1,7 +1,10 @@
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:https';
+import type { AddressInfo } from 'node:net';
 import { SignJWT, UnsecuredJWT } from 'jose';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { $, fileWith, NOW_SECONDS, SOON_MS, serve, startRig } from './rig.js';
 
 const SECRET = 'a secret of more than thirty-two bytes';
@@ -54,7 +57,7 @@ describe('a token', () => {
       { device: 'x' },
       { org: '' },
       { org: 'a/b' },
-      { org: ['a'] },
+      { org: ['a', 'b'] },
       { sub: '\0' },
       { acl: '#' },
       { acl: [{ ...rule, ipaddr: '' }] },
@@ -87,6 +90,48 @@ describe('a token', () => {
     rig.broker.advance(SOON_MS);
     await rig.login(`${parts.join('.')}.signature`);
     expect(rig.lastLine().user).toBe('(a token)');
+    const open = await startRig({});
+    const names = [
+      `Bearer ${await sign({})}`,
+      `v1.jwt_${await sign({})}`,
+      'eye-tracker-number-7.example.org',
+    ];
+    const logged = [];
+    for (const name of names) {
+      await open.login(name);
+      logged.push(open.broker.log.at(-1)!.user);
+    }
+    expect(logged).toEqual(['(a token)', '(a token)', names[2]]);
+  });
+
+  it.each([
+    [{ scope: 'mqtt' }, { scope: 'openid mqtt' }, 0],
+    [{ scp: 'read write' }, { scp: 'write openid read' }, 0],
+    [{ scp: 'read write' }, { scp: ['write', 'read'] }, 0],
+    [{ scope: 'read write' }, { scope: 'openid read' }, 0x86],
+    [{ scope: 'mqtt' }, { scope: 'openid mqtt:read' }, 0x86],
+    [{ scope: `device:${$('username')}` }, { scope: 'device:a openid b' }, 0x86],
+    [{ name: 'ann' }, { name: 'ann other' }, 0x86],
+  ])('meets the claims %j with %j: code %d', async (claims, given, code) => {
+    expect((await (await start({ claims })).login('a b', await sign(given))).code).toBe(code);
+  });
+
+  it.each([[['acme']], [{ acme: { id: '42' } }]])('names its tenant as %j', async org => {
+    const rig = await start();
+    await rig.login('ann', await sign({ org }));
+    expect(identityOf(rig, 'c1')?.tenant).toBe('acme');
+  });
+
+  it('goes to the link of its issuer and audience among several with one key', async () => {
+    const secretFile = fileWith(SECRET);
+    const links = [{}, { issuer: 'them' }, { audience: 'shop' }];
+    const rig = await startRig({ login: links.map(more => link({ secretFile, ...more })) });
+    for (const claims of [{}, { iss: 'them' }, { aud: ['x', 'shop'] }, { iss: 'them', aud: 'shop' }])
+      await rig.login('ann', await sign(claims));
+    expect(['c1', 'c2', 'c3', 'c4'].map(id => identityOf(rig, id)?.grant?.link)).toEqual([
+      ...[0, 1, 2].map(at => `auth.login[${at}] (jwt)`),
+      undefined,
+    ]);
   });
 
   it('brings rights in both forms', async () => {
@@ -151,30 +196,99 @@ describe('keys', () => {
     await expect(start({ secretFile: publicKeyFile })).rejects.toThrow('does not hold a secret');
     await expect(start({ secretFile: fileWith('\n') })).rejects.toThrow('does not hold a secret');
   });
+});
 
-  it('rotate in a key set, and admit nobody while that is due and unavailable', async () => {
-    // jose measures the age of a key set with Date.
-    const now = vi.spyOn(Date, 'now').mockReturnValue(0);
-    onTestFinished(() => now.mockRestore());
-    const pairs = { old: keyPair(), new: keyPair() };
-    let published: (keyof typeof pairs)[] = ['old'];
-    const server = await serve(() => ({
-      keys: published.map(kid => ({ ...pairs[kid].publicKey.export({ format: 'jwk' }), kid })),
-    }));
-    const rig = await startRig({ login: [link({ jwksUrl: server.url })] });
-    const codeFor = async (kid: keyof typeof pairs, header: object = { kid }) =>
-      (await rig.login('', await sign({}, { alg: 'ES256', ...header }, pairs[kid].privateKey))).code;
-    expect([await codeFor('old'), await codeFor('new'), await codeFor('new'), server.seen.length]).toEqual([
-      0, 0x86, 0x86, 1,
+describe('a key set', () => {
+  const pairs = { old: keyPair(), new: keyPair(), other: keyPair() };
+  type Kid = keyof typeof pairs;
+  const setOf = (...kids: Kid[]) => ({
+    keys: kids.map(kid => ({ ...pairs[kid].publicKey.export({ format: 'jwk' }), kid })),
+  });
+
+  /** Returns a function that lets some seconds pass, and logs in with a token of the key. */
+  async function startWith(...login: object[]) {
+    const rig = await startRig({ login });
+    return async (seconds: number, kid: Kid, claims: object = {}, header: object = { kid }) => {
+      rig.broker.monotonicMs += seconds * 1_000;
+      return (await rig.login('', await sign(claims, { alg: 'ES256', ...header }, pairs[kid].privateKey)))
+        .code;
+    };
+  }
+
+  it('rotates', async () => {
+    let set = setOf('old');
+    const server = await serve(() => set);
+    const loginAfter = await startWith(link({ jwksUrl: server.url }));
+    expect([await loginAfter(0, 'old'), await loginAfter(0, 'new'), await loginAfter(4, 'new')]).toEqual([
+      0, 0x86, 0x86,
     ]);
-    published = ['old', 'new'];
-    now.mockReturnValue(6_000);
-    expect([await codeFor('new'), await codeFor('new', {})]).toEqual([0, 0]);
-    published = ['new'];
-    now.mockReturnValue(400_000);
-    expect([await codeFor('old'), await codeFor('new')]).toEqual([0x86, 0]);
-    server.stop();
-    now.mockReturnValue(800_000);
-    expect(await codeFor('new')).toBe(0x88);
+    expect(server.seen.length).toBe(1);
+    set = setOf('old', 'new');
+    expect([await loginAfter(1, 'new'), await loginAfter(0, 'new', {}, {})]).toEqual([0, 0]);
+    set = setOf('new');
+    expect([await loginAfter(299, 'old'), await loginAfter(1, 'old'), await loginAfter(0, 'new')]).toEqual([
+      0, 0x86, 0,
+    ]);
+  });
+
+  it.each([[503], [{ error: 'down' }]])('serves for a while after its server answers %j', async failure => {
+    let answer: unknown = setOf('old');
+    const server = await serve(() => answer);
+    const loginAfter = await startWith(link({ jwksUrl: server.url, jwksStaleSeconds: 1_000 }));
+    await loginAfter(0, 'old');
+    answer = failure;
+    expect([await loginAfter(300, 'old'), await loginAfter(1, 'old'), await loginAfter(1, 'new')]).toEqual([
+      0, 0, 0x88,
+    ]);
+    expect(server.seen.length).toBe(2);
+    expect([await loginAfter(997, 'old'), await loginAfter(1, 'old')]).toEqual([0, 0x88]);
+    answer = setOf('new');
+    // A login waits only briefly for a provider that has failed, so the first may come before the new set.
+    await expect.poll(() => loginAfter(5, 'new'), { timeout: 20_000 }).toBe(0);
+    expect(await loginAfter(0, 'old')).toBe(0x86);
+  });
+
+  it('is not fetched for the token of another issuer', async () => {
+    const [hanging, well] = [await serve(() => undefined), await serve(() => setOf('other'))];
+    const loginAfter = await startWith(
+      link({ jwksUrl: hanging.url }),
+      link({ jwksUrl: well.url, issuer: 'them' }),
+    );
+    expect([await loginAfter(0, 'other', { iss: 'them' }), hanging.seen.length]).toEqual([0, 0]);
+  });
+
+  it('leaves its tokens only to other links for tokens while it cannot be fetched', async () => {
+    const [down, lenient, well] = [
+      await serve(() => 503),
+      await serve(() => 204),
+      await serve(() => setOf('other')),
+    ];
+    const loginAfter = await startWith(
+      link({ jwksUrl: down.url }),
+      { kind: 'http', url: lenient.url },
+      link({ jwksUrl: well.url }),
+    );
+    expect([await loginAfter(0, 'other'), await loginAfter(0, 'old'), lenient.seen.length]).toEqual([
+      0, 0x88, 0,
+    ]);
+  });
+
+  it('is fetched with the password of its URL from a server that its caFile vouches for', async () => {
+    const certificates = makeCertificates();
+    const { certFile, keyFile, caFile } = certificates;
+    const expected = `/keys?v=1 Basic ${Buffer.from('me:p@ss').toString('base64')}`;
+    const server = createServer(
+      { cert: readFileSync(certFile), key: readFileSync(keyFile) },
+      ({ url, headers }, response) =>
+        response.end(`${url} ${headers.authorization}` === expected ? JSON.stringify(setOf('old')) : ''),
+    );
+    await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
+    onTestFinished(() => {
+      server.close().closeAllConnections();
+      removeCertificates(certificates);
+    });
+    const jwksUrl = `https://me:p%40ss@localhost:${(server.address() as AddressInfo).port}/keys?v=1`;
+    expect(await (await startWith(link({ jwksUrl, caFile })))(0, 'old')).toBe(0);
+    expect(await (await startWith(link({ jwksUrl })))(0, 'old')).toBe(0x88);
   });
 });

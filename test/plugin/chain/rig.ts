@@ -14,7 +14,7 @@ export const NOW_SECONDS = 1_700_000_000;
 /** Connected clients are checked once a second. */
 export const SOON_MS = 1100;
 
-export function fileWith(text: string, name = 'file'): string {
+export function fileWith(text: string | Buffer, name = 'file'): string {
   const directory = mkdtempSync(join(tmpdir(), 'shoalmq-chain-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   writeFileSync(join(directory, name), text);

@@ -1,6 +1,7 @@
 import { StringDecoder } from 'node:string_decoder';
 import type { ReadStream } from 'node:tty';
 import { ShoalError } from '../base/errors.js';
+import { UNREADABLE, UNREADABLE_FAULT, writtenText } from '../base/written-text.js';
 
 /** The size of the longest password that a CONNECT can carry, plus a line end. */
 const INPUT_BYTES_MAX = 65_535 + 2;
@@ -43,25 +44,25 @@ export function promptHidden(
 }
 
 /**
- * The first line of a stream.
+ * Returns the first line of a stream, which may come from a file in any encoding that {@link writtenText} reads.
  *
- * @throws ShoalError SHOAL_AUTH_FILE when it is longer than any password.
+ * @throws ShoalError SHOAL_AUTH_FILE when it is longer than any password, or is not text.
  */
 export async function readLine(input: NodeJS.ReadableStream): Promise<string> {
-  const chunks: Buffer[] = [];
-  let size = 0;
+  let bytes = Buffer.alloc(0);
+  let line = '';
   for await (const chunk of input) {
-    const bytes = Buffer.from(chunk);
-    const end = bytes.indexOf(0x0a);
-    chunks.push(end < 0 ? bytes : bytes.subarray(0, end));
-    size += chunks.at(-1)!.length;
-    if (size > INPUT_BYTES_MAX)
+    bytes = Buffer.concat([bytes, Buffer.from(chunk)]);
+    const lines = writtenText(bytes).split('\n', 2);
+    line = lines[0]!;
+    if (Buffer.byteLength(line) > INPUT_BYTES_MAX)
       throw new ShoalError('SHOAL_AUTH_FILE', 'the password is too long', {
         remedy: `A password has ${INPUT_BYTES_MAX} bytes at most, and ends at the first line end.`,
       });
-    if (end >= 0) break;
+    if (lines.length > 1) break;
   }
-  return Buffer.concat(chunks).toString('utf8').replace(/\r$/, '');
+  if (line.includes(UNREADABLE)) throw new ShoalError('SHOAL_AUTH_FILE', `the password ${UNREADABLE_FAULT}`);
+  return line;
 }
 
 /** Asks on the terminal for a new password and its repetition. @throws ShoalError SHOAL_AUTH_FILE. */

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
 import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
+import { writtenText } from '../../base/written-text.js';
 
 /**
  * Manages the files in the data directory through which commands reach the administration port. `admin.token`
@@ -88,7 +89,7 @@ export function announcedCertificate(dataDir: string): string | undefined {
 
 function readSmall(file: string): string | undefined {
   try {
-    return statSync(file).size > FILE_BYTES_MAX ? '' : readFileSync(file, 'utf8');
+    return statSync(file).size > FILE_BYTES_MAX ? '' : writtenText(readFileSync(file));
   } catch {
     return undefined;
   }

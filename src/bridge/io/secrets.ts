@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { ShoalError } from '../../base/errors.js';
-import { readPem, readWritten } from '../../base/io/written-file.js';
+import { readPem, readSecret } from '../../base/io/written-file.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 
 export interface Secrets {
@@ -15,7 +15,7 @@ const PASSWORD_BYTES_MAX = 65_535;
 type FileKey = Extract<keyof BridgeSettings, `${string}File`>;
 
 async function readLine(file: string): Promise<string> {
-  return (await readWritten(file, PASSWORD_BYTES_MAX)).split(/\r?\n/, 1)[0]!;
+  return (await readSecret(file, PASSWORD_BYTES_MAX)).split('\n', 1)[0]!;
 }
 
 async function readAuthorities(file: string): Promise<Buffer> {

@@ -1,5 +1,5 @@
 import { ShoalError } from '../../base/errors.js';
-import { readWritten } from '../../base/io/written-file.js';
+import { readSecret } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 import {
   isTls,
@@ -124,9 +124,9 @@ export async function tlsFiles(settings: TlsListenerSettings): Promise<TlsFiles>
 
 async function readPassphrase(file: string): Promise<string> {
   try {
-    return (await readWritten(file, PASSPHRASE_BYTES_MAX)).trimEnd();
+    return (await readSecret(file, PASSPHRASE_BYTES_MAX)).trimEnd();
   } catch (cause) {
-    const code = (cause as NodeJS.ErrnoException).code ?? 'unreadable';
+    const code = (cause as NodeJS.ErrnoException).code ?? (cause as Error).message;
     throw new ShoalError('SHOAL_TLS_CERTIFICATE', `tls: cannot read the passphrase file ${file} (${code})`, {
       cause,
     });

@@ -32,7 +32,7 @@ import { addTraceCommand } from './commands/trace.js';
 import { addUserCommands } from './commands/users.js';
 import { askTwice, readLine } from './prompt.js';
 import { stopOnSignal } from './signals.js';
-import { suggestionFor } from './suggestions.js';
+import { suggestionFor, withoutOptionValue } from './suggestions.js';
 
 const CONFIG_HELP = `
 Keys come from a YAML file, then from the environment, then from --set; the later one wins:
@@ -74,7 +74,8 @@ function withConfig(command: Command): Command {
 /** Appends a "did you mean" hint to an error message of commander. */
 function withSuggestion(complaint: string, write: (text: string) => void): void {
   const meant = suggestionFor(complaint, process.argv.slice(2));
-  write(meant === undefined ? complaint : `${complaint.replace(/\.?\n$/, '')}; did you mean ${meant}?\n`);
+  const shown = withoutOptionValue(complaint);
+  write(meant === undefined ? shown : `${shown.replace(/\.?\n$/, '')}; did you mean ${meant}?\n`);
 }
 
 function configOf({ config, set }: ConfigOptions): Config {
@@ -178,6 +179,7 @@ export function commandLine(): Command {
     .version(packageVersion(), '-V, --version')
     // Commands such as `kv rules` have both an action and subcommands, and these take the same options.
     .enablePositionalOptions()
+    .configureOutput({ outputError: (complaint, write) => write(withoutOptionValue(complaint)) })
     .showHelpAfterError('("shoalmq --help" shows how it is used)')
     .addHelpText('after', CONFIG_HELP);
   withConfig(program.command('start').description('run a broker until SIGINT or SIGTERM'))

@@ -1,4 +1,5 @@
-import { configLeaves } from '../config/keys.js';
+import { configLeaves, isSecret } from '../config/keys.js';
+import { shownUrl } from '../config/redaction.js';
 
 /**
  * Suggests the right form for an unknown option or a stray file name given to `start` or `check-config`.
@@ -23,5 +24,10 @@ function setting(given: string, next = 'VALUE'): string | undefined {
     const parts = one.toLowerCase().split('.');
     return parts.some((_, place) => parts.slice(place).join('') === name);
   });
-  return key && `--set ${key}=${value}`;
+  return key && `--set ${key}=${isSecret(key) ? 'VALUE' : shownUrl(value)}`;
+}
+
+/** Removes the value from the complaint about an unknown `--option=value`, because it may be a secret. */
+export function withoutOptionValue(complaint: string): string {
+  return complaint.replace(/^(error: unknown option '[^=]*)=.*'/s, "$1'");
 }

@@ -8,6 +8,7 @@ import { isSeed } from '../underlay/io/resolve.js';
 import { CLUSTER_KEYS_MAX } from '../underlay/io/seal.js';
 import type { StreamTls } from '../underlay/io/stream-tls.js';
 import type { Config } from './config.js';
+import { shownValue } from './redaction.js';
 import { isLoopback } from './security.js';
 
 /** Resolves and checks the rules that involve several keys of `cluster.*`, `rpc.*` and `admin.*`. */
@@ -35,14 +36,11 @@ export function resolveCluster(
   const from = (key: string) => `(from ${sourceOf(key) ?? 'the default'})`;
   for (const seed of cluster.seeds) {
     if (isSeed(seed)) continue;
-    faults.push(
-      `cluster.seeds has ${JSON.stringify(seed).slice(0, 100)} ${from('cluster.seeds')}, allowed is ${SEED_FORMS}`,
-    );
+    faults.push(`cluster.seeds has ${shownValue(seed)} ${from('cluster.seeds')}, allowed is ${SEED_FORMS}`);
   }
   if (cluster.advertise !== undefined && advertised(cluster.advertise, cluster.port) === undefined) {
-    const shown = JSON.stringify(cluster.advertise).slice(0, 100);
     faults.push(
-      `cluster.advertise is ${shown} ${from('cluster.advertise')}, allowed is a host or host:port that others can reach`,
+      `cluster.advertise is ${shownValue(cluster.advertise)} ${from('cluster.advertise')}, allowed is a host or host:port that others can reach`,
     );
   }
   for (const name of ['key', 'previousKey'] as const) {

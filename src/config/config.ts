@@ -10,6 +10,7 @@ import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, isSecret, leafOf, unknownKeyText } from './keys.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
+import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
 import { resolveServices } from './services.js';
@@ -25,6 +26,7 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | bridges.ts | the keys of a bridge |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
+ * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
  * | listeners.ts | the listeners as a list, and the access settings that apply to each |
  * | listener-checks.ts | the rules between the keys of the listeners |
  * | reload.ts | which changes a running node can take, and which need a restart |
@@ -72,9 +74,8 @@ export function withoutSecrets(config: Config): Config {
 
 function hideSecrets(key: string, value: unknown): unknown {
   if (isSecret(key))
-    return CHAIN_KEY.test(key) && Array.isArray(value)
-      ? value.map(withoutLinkSecrets)
-      : value && '(not shown)';
+    return CHAIN_KEY.test(key) && Array.isArray(value) ? value.map(withoutLinkSecrets) : value && HIDDEN;
+  if (typeof value === 'string') return shownUrl(value);
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
   const prefix = key === '' ? '' : `${key}.`;
   return Object.fromEntries(
@@ -165,16 +166,25 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   for (const reading of readings) {
     const parsed = leaf.schema.safeParse(reading);
     if (!parsed.success) continue;
-    if (!isSecret(leaf.key) && String(reading).includes(UNREADABLE))
-      return { kind: 'fault', text: `${leaf.key} (from ${source}) ${UNREADABLE_FAULT}` };
+    const fault = isSecret(leaf.key) ? undefined : textFault(leaf.key, String(reading));
+    if (fault !== undefined) return { kind: 'fault', text: `${leaf.key} (from ${source}) ${fault}` };
     return { kind: 'value', value: isPath(leaf.key) ? pathOf(String(parsed.data)) : parsed.data };
   }
   const isList = CHAIN_KEY.test(leaf.key) || /^bridges\..*\.(url|topics)$/.test(leaf.key);
   const links = isList && readings.find(Array.isArray);
   if (links)
     return { kind: 'fault', text: linkFaults(leaf.key, source, leaf.schema.safeParse(links).error!) };
-  const shown = isSecret(leaf.key) ? '(not shown)' : JSON.stringify(value)?.slice(0, 200);
+  const shown = isSecret(leaf.key) ? HIDDEN : shownValue(value);
   return { kind: 'fault', text: `${leaf.key} is ${shown} (from ${source}), allowed is ${allowedText(leaf)}` };
+}
+
+/** Finds a text that cannot work although its type is right. Later errors would quote it, with the secret that it holds. */
+function textFault(key: string, text: string): string | undefined {
+  if (text.includes(UNREADABLE)) return UNREADABLE_FAULT;
+  if (isPath(key) && text.includes('-----BEGIN ')) return 'holds PEM text, allowed is the name of a file';
+  if (key.endsWith('.host') && text.includes('@'))
+    return 'holds credentials, allowed is an address or a host name';
+  return undefined;
 }
 
 /** Returns whether the key names a file or directory. */

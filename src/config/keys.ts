@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { shownKey } from './redaction.js';
 import { configSchema, SECRET_KEYS } from './schema.js';
 
 /**
@@ -136,7 +137,7 @@ function plain(value: unknown): string {
 
 /** Says that a key does not exist, and which one may be meant. */
 export function unknownKeyText(key: string, source: string): string {
-  const text = `${key} (from ${source}) is not a key`;
+  const text = `${shownKey(key)} (from ${source}) is not a key`;
   const [, name = ''] = key.split('.');
   const keys = [...configLeaves().keys()];
   const near = nearest(

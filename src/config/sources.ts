@@ -1,8 +1,9 @@
 import { createRequire } from 'node:module';
-import type { Node } from 'yaml';
+import type { Document, Node } from 'yaml';
 import { ShoalError } from '../base/errors.js';
 import { unquoted } from '../base/written-text.js';
 import { configLeaves, isSecret, leafOf, withAnyName } from './keys.js';
+import { HIDDEN, shownValue, typeName } from './redaction.js';
 
 /** A value that somebody gave for a key, not yet checked. */
 export interface Given {
@@ -21,6 +22,7 @@ export const yaml = (): typeof import('yaml') => createRequire(import.meta.url)(
 
 const ENV_PREFIX = 'SHOALMQ_';
 const DEPTH_MAX = 8;
+const QUOTE_HINT = 'A text that begins with ! or * needs quotes';
 
 /**
  * Values of a YAML file. An empty section is the same as none. Faults of structure go to `faults`.
@@ -30,10 +32,15 @@ const DEPTH_MAX = 8;
 export function readYaml(file: string, text: string, faults: string[]): Given[] {
   const { isAlias, isMap, isScalar, LineCounter, parseDocument } = yaml();
   const lines = new LineCounter();
-  const document = parseDocument(withPlainBlanks(text), { lineCounter: lines, prettyErrors: false });
-  const error = document.errors[0];
+  // At a lower level the library prints warnings that quote the file.
+  const document = parseDocument(withPlainBlanks(text), {
+    lineCounter: lines,
+    prettyErrors: false,
+    logLevel: 'error',
+  });
+  const error = syntaxErrorOf(document);
   if (error) {
-    const { line } = lines.linePos(error.pos[0]);
+    const { line } = lines.linePos(error.offset);
     throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `${file} line ${line}: ${error.message}`, {
       remedy: 'Correct the YAML of that line; "shoalmq config-keys" lists what can be set.',
     });
@@ -52,16 +59,33 @@ export function readYaml(file: string, text: string, faults: string[]): Given[] 
       return;
     }
     const value: unknown = node.toJS(document);
-    if (prefix === '')
-      faults.push(`${file} is ${JSON.stringify(value)?.slice(0, 100)}, allowed is a mapping of keys`);
+    if (prefix === '') faults.push(`${file} is ${typeName(value)}, allowed is a mapping of keys`);
     else if (isSection(prefix)) {
-      faults.push(
-        `${prefix} is ${JSON.stringify(value)?.slice(0, 100)} (from ${source}), allowed is a section of keys`,
-      );
+      // A text in place of a section is often its main value, such as the URL of a webhook.
+      const shown = typeof value === 'string' || Array.isArray(value) ? typeName(value) : shownValue(value);
+      faults.push(`${prefix} is ${shown} (from ${source}), allowed is a section of keys`);
     } else given.push({ key: prefix, value, readings: yamlReadings(node, value), source });
   };
   visit('', document.contents, 1, 0);
   return given;
+}
+
+/** Returns the first error, without the parts of the library's message that quote the file. */
+function syntaxErrorOf(
+  document: Document,
+): { readonly offset: number; readonly message: string } | undefined {
+  const [error] = document.errors;
+  if (error) {
+    const message = error.code === 'TAG_RESOLVE_FAILED' ? `A tag is unknown. ${QUOTE_HINT}` : error.message;
+    return { offset: error.pos[0], message: message.replace(/(?<=\S): .*| \\.*/s, '') };
+  }
+  let offset: number | undefined;
+  yaml().visit(document, {
+    Alias(_, alias) {
+      if (alias.resolve(document) === undefined) offset ??= alias.range?.[0];
+    },
+  });
+  return offset === undefined ? undefined : { offset, message: `An alias has no anchor. ${QUOTE_HINT}` };
 }
 
 /**
@@ -129,7 +153,9 @@ export function readAssignments(assignments: readonly string[], faults: string[]
   for (const assignment of assignments) {
     const at = assignment.indexOf('=');
     if (at <= 0) {
-      faults.push(`--set ${JSON.stringify(assignment)} is not of the form key=value`);
+      // Whatever is not a known key may be a secret.
+      const [key = ''] = /^[\w.-]*/.exec(assignment)!;
+      faults.push(`--set ${leafOf(key) ? key : HIDDEN} is not of the form key=value`);
       continue;
     }
     const value = assignment.slice(at + 1);

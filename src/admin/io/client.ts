@@ -2,6 +2,7 @@ import type { IncomingMessage } from 'node:http';
 import { text as textOf } from 'node:stream/consumers';
 import { ShoalError } from '../../base/errors.js';
 import type { Config } from '../../config/config.js';
+import { shownUrl } from '../../config/redaction.js';
 import { announcedCertificate, announcedUrl, readToken, tokenFile } from './token.js';
 
 /** The address and token with which a command reaches a node's administration port. */
@@ -143,12 +144,13 @@ function trustOnly(ca: string): object {
 function unreachable({ url }: AdminPort, cause: unknown, isLate: boolean): ShoalError {
   const { code, message } = cause as NodeJS.ErrnoException;
   const reason = isLate ? `within ${ANSWER_TIMEOUT_MS / 1_000} s` : (code ?? message);
-  return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${url} (${reason})`, { cause });
+  return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${shownUrl(url)} (${reason})`, { cause });
 }
 
 function refused({ url }: AdminPort, path: string, status: number, text: string): ShoalError {
   const words =
-    parsed(text)?.error ?? `${url} is not the administration port of a node (HTTP status ${status})`;
+    parsed(text)?.error ??
+    `${shownUrl(url)} is not the administration port of a node (HTTP status ${status})`;
   const remedy = String(words).startsWith('this node is in no cluster')
     ? STANDALONE_REMEDY
     : remedyFor(path, status);

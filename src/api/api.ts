@@ -10,7 +10,7 @@
  * | emqx/ | the routes under /api/v5, for programs that were written for EMQX |
  * | invoke.ts | checks a caller's rights and a request's schemas, and then runs the handler |
  * | openapi.ts | generates the OpenAPI document |
- * | audit.ts | the log line for each change |
+ * | audit.ts | the log line for each change and each forbidden request |
  * | ban-commands.ts | the operations on bans |
  * | io/ | the fastify application; API keys, login links and sessions (io/gate.ts) |
  *
@@ -19,6 +19,8 @@
  *
  * Invariants
  * - A handler runs only for a caller whose role and tenant permit it, and only with input that fits its schemas.
+ * - A handler that changes something runs for a stored key only after the key was read from the cluster's map, unless
+ *   `auth.staleRecords` waives that.
  * - A handler with the scope `tenant` shows and changes nothing outside `request.tenant` if that is defined.
  * - A handler refuses bad input with a status and a sentence that says what it expected. Status 500 is always a bug.
  * - Building the table calls none of the interfaces, so the table can be listed without a node.
@@ -66,7 +68,7 @@ export interface Route<Params = unknown, Query = unknown, Body = unknown, Result
   readonly response?: z.ZodType<Result>;
   /** True if the route answers with a {@link StreamReply}. */
   readonly isStream?: boolean;
-  /** True if the route changes nothing although its method is not GET. It then leaves no audit line. */
+  /** True if the route changes nothing although its method is not GET. Only its refusals are then audited. */
   readonly isReadOnly?: boolean;
   handle(request: ApiRequest<Params, Query, Body>): Awaitable<Reply<NoInfer<Frozen<Result>>>>;
 }
@@ -112,6 +114,10 @@ export interface EmptyReply {
 }
 
 export const NO_CONTENT: EmptyReply = { status: 204 };
+
+export function isChange({ method, isReadOnly }: Route): boolean {
+  return method !== 'GET' && !isReadOnly;
+}
 
 /** Infers a handler's types from the route's schemas, and returns the route as a row of the table. */
 export function route<Params, Query, Body, Result = never>(

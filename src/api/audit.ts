@@ -1,5 +1,5 @@
 import type { Log } from '../base/env.js';
-import type { Caller, Route } from './api.js';
+import { type Caller, isChange, type Route } from './api.js';
 
 export interface AuditedRequest {
   readonly url: string;
@@ -15,9 +15,9 @@ const SUMMARY_LENGTH_MAX = 4_096;
 const FIELDS_MAX = 16;
 const TEXT_LENGTH_MAX = 256;
 
-/** Logs an attempt to change something, whether it succeeded or was refused. */
+/** Logs an attempt to change something, whatever its outcome, and any request that its caller may not make. */
 export function audit(log: Log, route: Route, request: AuditedRequest, status: number): void {
-  if (route.method === 'GET' || route.isReadOnly) return;
+  if (!isChange(route) && status !== 401 && status !== 403) return;
   const { url, body, address, caller } = request;
   const { name, role, tenant } = caller;
   const what = {

@@ -16,7 +16,7 @@ export type ListenerSettings = Declared & { readonly name: string };
 export type TlsListenerSettings = Extract<ListenerSettings, { kind: 'tls' | 'wss' }>;
 
 /** The keys of `auth` as they apply to one listener. */
-export type ListenerAuth = Config['auth'] & {
+export type ListenerAuth = Omit<Config['auth'], 'staleRecords'> & {
   readonly tenant: string | undefined;
   /** The section that names the sources of logins: `auth`, or `listeners.NAME.auth`. */
   readonly loginSection: string;
@@ -66,6 +66,19 @@ export function authSettingsOf(config: Config): Pick<Config, 'auth' | 'limits'> 
 } {
   const byListener = new Map(listenersOf(config).map(listener => [listener.name, authOf(config, listener)]));
   return { auth: config.auth, limits: config.limits, byListener };
+}
+
+/** Returns the names of the listeners that refuse clients while the node's copy of the records is stale. */
+export function strictListenersOf(config: Pick<Config, 'auth' | 'listeners'>): string[] {
+  const { staleRecords } = config.auth;
+  const isStrict = (listener: ListenerSettings) => {
+    const { login, rights } = authOf(config, listener);
+    const usesRecords = [...login, ...rights].some(({ kind }) => kind === 'users' || kind === 'rules');
+    return staleRecords === 'refuse' || (staleRecords === 'auto' && usesRecords);
+  };
+  return listenersOf(config)
+    .filter(isStrict)
+    .map(({ name }) => name);
 }
 
 /** Returns whether a listener has a source of logins. */

@@ -479,6 +479,11 @@ export const configSchema = z.strictObject({
       rights: rightsLinks.describe(
         'sources of access rules, tried in order; an action that none allows is denied (docs/logins.md)',
       ),
+      staleRecords: choice(
+        ['auto', 'refuse', 'use'],
+        'auto',
+        'on a cluster node that reaches no majority: refuse new clients where stored users or rules decide (auto), refuse all, or admit them by the last known records',
+      ),
     })
     .prefault({}),
   storage: z

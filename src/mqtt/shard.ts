@@ -9,6 +9,7 @@ import type { TopicLimits } from '../topic/topic.js';
 import { BanCheck } from './auth/ban-check.js';
 import { ListenerAccess } from './auth/listener-access.js';
 import { recheck } from './auth/recheck.js';
+import type { RecordsGate } from './auth/records-gate.js';
 import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
 import type { Connection } from './connection/connection.js';
@@ -57,6 +58,8 @@ export class Shard {
   readonly serverReference: string | undefined;
   /** The reason code that redirects new clients to another node, or 0 while this node accepts them. */
   redirectReason = 0;
+  /** Null on a standalone node, whose records are always current. */
+  recordsGate: RecordsGate | null = null;
   readonly links: Links;
   readonly counters: CounterBlock;
   /** Accepts a client inside the process, under the hooks of `ShardOptions`. */

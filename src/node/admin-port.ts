@@ -49,7 +49,8 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
     scope.own(await WatchedFile.open(keysFile, read, env.log));
   }
   const token = unlessFull(env.log, () => renewToken(dataDir)) ?? newSecret();
-  const gate = new Gate({ env, token, keys, isTls: tls !== undefined });
+  const staleRecords = () => config.auth.staleRecords;
+  const gate = new Gate({ env, token, keys, isTls: tls !== undefined, staleRecords });
   let api: Promise<RequestListener> | undefined;
   const server = scope.own(
     await listen(config, env, tls, async (request, response) => {

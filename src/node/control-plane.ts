@@ -2,10 +2,12 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync } from 'node:fs';
 import type { Env } from '../base/env.js';
 import { PRIVATE_FOLDER } from '../base/io/private-file.js';
+import { SteadyClock } from '../base/io/steady-clock.js';
 import { type Closable, Scope } from '../base/scope.js';
 import type { Clients } from '../clients/clients.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
+import { strictListenersOf } from '../config/listeners.js';
 import { FileJournal } from '../records/io/journal.js';
 import { Records } from '../records/records.js';
 import { SessionDict } from '../session-dict/session-dict.js';
@@ -20,6 +22,7 @@ import { ClientAccess } from './cluster/client-access.js';
 import { ClientIds } from './cluster/client-ids.js';
 import type { Cluster, NodeLoad } from './cluster/cluster.js';
 import { NodeMaintenance } from './cluster/maintenance.js';
+import type { RecordReplicator } from './cluster/record-replicator.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
 import { StoreGroups } from './cluster/store-groups.js';
@@ -88,6 +91,8 @@ export class ControlPlane implements Closable {
   cluster: Cluster | undefined;
   /** The stored records, such as API keys and bans. They exist after `open`. */
   records!: Records;
+  /** Undefined on a standalone node. */
+  replicator: RecordReplicator | undefined;
   private readonly mqtt: () => readonly Thread[];
   private readonly config: Config;
   private readonly stores: readonly Config[];
@@ -115,6 +120,7 @@ export class ControlPlane implements Closable {
       check: checkBridgeFiles,
       apply: ({ bridges }) => this.bridges.configure(bridges),
     });
+    this.reloads.subscribe({ apply: () => this.sendRecordsStatus(mqtt()) });
     const parts = { bridges: () => this.bridges.statuses, usage: () => this.usage.exchange.total };
     this.stats = scope.own(new ClusterStats({ ...options.stats, ...parts }, lost));
     this.events = scope.own(new EventRelay(config.events, mqtt));
@@ -185,8 +191,7 @@ export class ControlPlane implements Closable {
     await this.openRecords();
     await this.events.open(env.log, this.options.stats.block);
     if (!isClustered(config)) return;
-    const { RecordReplicator } = await import('./cluster/record-replicator.js');
-    const replicator = scope.own(new RecordReplicator(this.records, groups.all[0]!, env));
+    const replicator = (this.replicator = scope.own(await this.makeReplicator(time)));
     const { makeCluster } = await import('./cluster/cluster.js');
     const { id } = remote.list.self;
     this.cluster = scope.own(
@@ -233,9 +238,29 @@ export class ControlPlane implements Closable {
     };
   }
 
+  private async makeReplicator({ origin }: PersistentClock): Promise<RecordReplicator> {
+    const { RecordReplicator } = await import('./cluster/record-replicator.js');
+    const clock = new SteadyClock(origin);
+    return new RecordReplicator({
+      records: this.records,
+      relay: this.groups.all[0]!,
+      env: this.env,
+      nowMs: () => clock.elapsedMs(),
+      onStatus: () => this.sendRecordsStatus(this.mqtt()),
+    });
+  }
+
+  private sendRecordsStatus(threads: readonly Thread[]): void {
+    const status = this.replicator?.status;
+    if (status === undefined) return;
+    const strictListeners = status.state === 'stale' ? strictListenersOf(this.config) : [];
+    for (const thread of threads) thread.send({ kind: 'records-status', ...status, strictListeners });
+  }
+
   /** Sends all records to an mqtt thread that has just started. */
   sendRecords(thread: Thread): void {
     thread.send({ kind: 'records', changes: [...this.records.stored].map(([key, { text }]) => [key, text]) });
+    this.sendRecordsStatus([thread]);
   }
 
   /** Connects a group's relay to the bootstrap marker and the rules file in the group's folder. */

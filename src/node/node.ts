@@ -24,8 +24,8 @@
  * clients and then leaves the cluster.
  *
  * An evicted node disconnects its clients (0x8B), because they no longer receive messages from other nodes, and then
- * serves returning clients alone. It does not exit, because its supervisor would restart it and a restarted node
- * rejoins the cluster.
+ * serves returning clients alone, without being ready. It does not exit, because its supervisor would restart it and a
+ * restarted node rejoins the cluster.
  *
  * Invariants
  * - The main thread handles control messages and the session directory's frames, never a PUBLISH.
@@ -520,11 +520,12 @@ class Node {
     const healthy = ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
-    for (const fault of [this.control.cluster?.reason, this.control.maintenance.reason])
+    const { cluster, maintenance, replicator } = this.control;
+    for (const fault of [cluster?.reason, maintenance.reason, replicator?.reason])
       if (fault !== undefined) reasons.push(fault);
     const ready = reasons.length === 0;
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
-    for (const fault of [this.disk?.fault(), this.noQuorumReason])
+    for (const fault of [this.disk?.fault(), this.noQuorumReason, replicator?.fault])
       if (fault !== undefined) reasons.push(fault);
     return { healthy, ready, reasons };
   }

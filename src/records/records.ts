@@ -1,11 +1,13 @@
 /**
  * Component `records` stores small operator-managed records, such as API keys and bans, and keeps a copy of all of them
- * on every node. Reading a record is a lookup in memory, and works without a majority.
+ * on every node. Reading a record is a lookup in memory.
  *
  * | file | purpose |
  * | --- | --- |
  * | records.ts | `Records`: the node's copy, and atomic updates |
  * | replication.ts | keeps the copy equal to the cluster's map |
+ * | lease.ts | decides whether the copy is current |
+ * | announcements.ts | detects announcements of changes that have not arrived |
  * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
  * | access.ts | the kinds `user` and `rules`, for logins and rights |
  * | tenants.ts | the kind `tenant`: a tenant's state and settings |
@@ -18,12 +20,15 @@
  * Invariants
  * - An update is a linearizable read-modify-write of one record. It is durable, and in the updating node's copy, before
  *   it resolves.
+ * - After a start, a stall or a loss of contact with the map, the copy is not `current` before the node has listed all
+ *   records again. Meanwhile the node is not ready, and logins wait (mqtt/auth/records-gate.ts).
  * - A record stays in a node's copy until the map says that it is gone, also across restarts.
  * - A record that a standalone node has written is added to the map when that node first runs in a cluster.
  * - A record that its kind cannot read counts as absent.
  */
 import type { Log } from '../base/env.js';
 import { MAP_VALUE_BYTES_MAX, mapKeyFault } from '../kv/map/map-codec.js';
+import type { CopyState } from './lease.js';
 
 export const RECORD_PREFIX = '$records/';
 
@@ -59,6 +64,16 @@ export interface Journal {
 /** Returns the new text of a record, given its present text. Undefined stands for an absent record. */
 export type TextUpdate = (text: string | undefined) => string | undefined;
 
+/** The place that decides what the records are. Its methods reject with a RecordsError. */
+export interface Authority {
+  /** The state of the node's copy. */
+  readonly state: CopyState;
+  /** Reads a record linearizably. */
+  read(key: string): Promise<string | undefined>;
+  /** Applies an update, and resolves to the previous text. */
+  commit(key: string, update: TextUpdate): Promise<string | undefined>;
+}
+
 /** The failure of an update. Its message is a sentence for the operator. */
 export class RecordsError extends Error {
   override readonly name = 'RecordsError';
@@ -91,8 +106,12 @@ export function bytesOf(key: string, text: string | undefined): number {
 export class Records {
   /** Receives every change of the copy. */
   onChange: (change: RecordChange) => void = () => undefined;
-  /** Applies an update to the authority, and resolves to the previous text. A cluster node replaces it. */
-  commit = (key: string, update: TextUpdate): Promise<string | undefined> => this.commitLocally(key, update);
+  /** A standalone node is its own authority. A cluster node replaces this with the map. */
+  authority: Authority = {
+    state: 'current',
+    read: async key => this.copy.get(key)?.text,
+    commit: (key, update) => this.commitLocally(key, update),
+  };
   private readonly copy: Map<string, StoredRecord>;
   private readonly journal: Journal | undefined;
   private readonly log: Log;
@@ -115,6 +134,11 @@ export class Records {
 
   get<Value>(kind: RecordKind<Value>, id: string): Value | undefined {
     return readRecord(kind, this.copy.get(prefixOf(kind) + id)?.text);
+  }
+
+  /** Reads a record from the authority instead of the copy. @throws RecordsError. */
+  async getLatest<Value>(kind: RecordKind<Value>, id: string): Promise<Value | undefined> {
+    return readRecord(kind, await this.authority.read(prefixOf(kind) + id));
   }
 
   /** Yields the records of a kind whose ids begin with `idPrefix` and come after `afterId`, sorted by id. */
@@ -151,7 +175,7 @@ export class Records {
       ? mapKeyFault(key)
       : `a key has to start with ${RECORD_PREFIX}`;
     if (fault !== undefined) throw new RecordsError('invalid', `the name cannot be stored: ${fault}`);
-    return this.commit(key, text => {
+    return this.authority.commit(key, text => {
       const next = update(text);
       if (next === undefined) return undefined;
       if (Buffer.byteLength(next) > MAP_VALUE_BYTES_MAX)

@@ -1,5 +1,6 @@
 import type { Log } from '../base/env.js';
-import { type Records, RecordsError, type TextUpdate } from './records.js';
+import { type CopyStatus, Lease } from './lease.js';
+import { RECORD_PREFIX, type Records, RecordsError, type TextUpdate } from './records.js';
 
 /** The records in the cluster's map. Each method rejects with a RecordsError if the map does not answer in time. */
 export interface RecordMap {
@@ -15,6 +16,9 @@ export interface ReplicationOptions {
   readonly records: Records;
   readonly map: RecordMap;
   readonly log: Log;
+  readonly nowMs: () => number;
+  /** Called at each tick, and whenever the state of the copy may have changed. */
+  readonly onStatus: () => void;
   /** Tells the other nodes that a key may have changed. */
   readonly announce: (key: string) => void;
   /** Waits before a failed read is repeated. */
@@ -24,34 +28,83 @@ export interface ReplicationOptions {
 /** Beyond this number of stale keys, one listing is cheaper than a read for each. */
 const STALE_KEYS_MAX = 256;
 const UPDATE_ATTEMPTS_MAX = 16;
+/** A node with a current copy probes the map this often. Other nodes probe it at each tick. */
+const PROBE_MS = 900;
 
 /**
  * Commits updates to the cluster's map, and keeps a node's copy equal to the map. Messages only mark keys as stale, so
- * their order does not matter. One loop reads the stale keys, and ignores an answer if the key was marked again
+ * their order does not matter. One loop reads the stale keys, and ignores an answer if this node has changed the key
  * meanwhile. An old answer therefore never replaces a newer value.
+ *
+ * A linearizable read, the probe, shows each second that the node still reaches a majority of the map's voters.
  */
 export class Replication {
   private readonly options: ReplicationOptions;
   private readonly stale = new Set<string>();
+  /** The keys that this node has changed since the running read began. */
+  private readonly changed = new Set<string>();
+  private readonly lease: Lease;
+  private probedMs = Number.NEGATIVE_INFINITY;
   private isAllStale = false;
   private isReading = false;
   private isClosed = false;
 
   constructor(options: ReplicationOptions) {
     this.options = options;
+    this.lease = new Lease(options.nowMs());
+  }
+
+  get status(): CopyStatus {
+    return this.lease.status(this.options.nowMs());
+  }
+
+  /** Must be called every `TICK_MS`. */
+  tick(): void {
+    const nowMs = this.options.nowMs();
+    if (this.lease.onTick(nowMs)) this.refresh();
+    if (this.status.state !== 'current' || nowMs >= this.probedMs + PROBE_MS) void this.probe();
+    this.options.onStatus();
+  }
+
+  onNodeJoined(): void {
+    this.lease.onNodeJoined(this.options.nowMs());
+    this.options.onStatus();
+  }
+
+  /** Probes overlap, so that one which went to a frozen leader does not delay the next. */
+  private async probe(): Promise<void> {
+    const { map, nowMs, onStatus } = this.options;
+    const askedMs = (this.probedMs = nowMs());
+    try {
+      await map.get(RECORD_PREFIX);
+    } catch (error) {
+      if (error instanceof RecordsError) return;
+      throw error;
+    }
+    if (this.lease.onContact(askedMs, nowMs())) this.refresh();
+    onStatus();
+  }
+
+  /** Reads a record from the map, and has the copy corrected if it differs. @throws RecordsError. */
+  async read(key: string): Promise<string | undefined> {
+    const { text } = await this.options.map.get(key);
+    if (text !== this.options.records.stored.get(key)?.text) this.refresh(key);
+    return text;
   }
 
   /** Updates a record by compare-and-set, and resolves to its previous text. @throws RecordsError. */
   async commit(key: string, update: TextUpdate): Promise<string | undefined> {
-    const { records, map, announce } = this.options;
+    const { map, announce } = this.options;
     for (let attempt = 0; attempt < UPDATE_ATTEMPTS_MAX; attempt++) {
+      const { epoch } = this.lease;
       const { text: previous, revision } = await map.get(key);
       const text = update(previous);
       let isConflict = false;
       try {
         isConflict = text !== previous && !(await map.write(key, text, revision));
         if (isConflict) continue;
-        records.cache(key, text);
+        // After a gap, the record may have been changed again and the listing may have seen that.
+        if (epoch === this.lease.epoch) this.takeOwn(key, text);
         return previous;
       } finally {
         // A write that failed may still be applied, so it is announced too.
@@ -81,6 +134,7 @@ export class Replication {
         if (!(error instanceof RecordsError)) throw error;
         // The node may miss messages while it cannot reach the map, so it reads everything afterwards.
         this.isAllStale = true;
+        this.lease.onReadFailed(this.options.nowMs());
         await this.options.pause();
       }
     }
@@ -89,25 +143,37 @@ export class Replication {
 
   private async readOne(key: string): Promise<void> {
     this.stale.delete(key);
+    this.changed.clear();
     this.take(key, (await this.options.map.get(key)).text);
   }
 
   private async readAll(): Promise<void> {
-    const { records, map } = this.options;
+    const { records, map, nowMs, onStatus } = this.options;
+    const { epoch } = this.lease;
     this.isAllStale = false;
     this.stale.clear();
+    this.changed.clear();
     await this.addLocalRecords();
     const absent = new Set(records.stored.keys());
-    for await (const page of map.pages())
+    for await (const page of map.pages()) {
+      this.lease.onPage(nowMs());
       for (const [key, text] of page) {
         absent.delete(key);
         this.take(key, text);
       }
+    }
     for (const key of absent) this.take(key, undefined);
+    this.lease.onListed(epoch);
+    onStatus();
   }
 
   private take(key: string, text: string | undefined): void {
-    if (!this.stale.has(key) && !this.isClosed) this.options.records.cache(key, text);
+    if (!this.changed.has(key) && !this.isClosed) this.options.records.cache(key, text);
+  }
+
+  private takeOwn(key: string, text: string | undefined): void {
+    this.changed.add(key);
+    this.options.records.cache(key, text);
   }
 
   /** Adds the records that this node wrote while it was standalone. A record that the cluster already has wins. */

@@ -55,7 +55,8 @@ export async function serveHandlers(
       handle: request => handler(request.body, request),
     };
   });
-  const gate = new Gate({ env: ENV, token, keys: new ApiKeys(new Records(undefined, SILENT)), isTls: false });
+  const keys = new ApiKeys(new Records(undefined, SILENT));
+  const gate = new Gate({ env: ENV, token, keys, isTls: false, staleRecords: () => 'auto' });
   const serve = await createApiServer({ host: '127.0.0.1', gate, routes, log: SILENT });
   return openHttp('admin', '127.0.0.1', port, async (request, response) => serve(request, response));
 }

@@ -16,7 +16,7 @@ import {
 } from '../../src/api/io/gate.js';
 import { ApiKeys, parseKeysFile } from '../../src/api/io/keys.js';
 import { createApiServer } from '../../src/api/io/server.js';
-import { Records } from '../../src/records/records.js';
+import { Records, RecordsError } from '../../src/records/records.js';
 import { SILENT } from './calls.js';
 
 const TOKEN = 't'.repeat(43);
@@ -26,14 +26,22 @@ let nowMs: number;
 let records: Records;
 let keys: ApiKeys;
 let gate: Gate;
+let staleRecords: 'auto' | 'refuse' | 'use';
 
 beforeEach(() => {
   nowMs = 0;
+  staleRecords = 'auto';
   records = new Records(undefined, SILENT);
   keys = new ApiKeys(records);
   keys.ofFile = parseKeysFile('# keys\nreader:weak:viewer\r\n\nroot:other\nacme:s:publisher:acme\n', 'keys');
   const clock = { wallMs: () => nowMs, monotonicMs: () => nowMs };
-  gate = new Gate({ env: { clock, log: SILENT }, token: TOKEN, keys, isTls: true });
+  gate = new Gate({
+    env: { clock, log: SILENT },
+    token: TOKEN,
+    keys,
+    isTls: true,
+    staleRecords: () => staleRecords,
+  });
 });
 
 const basic = (key: string) => ({ authorization: `Basic ${Buffer.from(key).toString('base64')}` });
@@ -89,6 +97,47 @@ describe('an API key', () => {
     for (let at = 0; at < FAILURES_MAX; at++) gate.byKey('reader', 'wrong', `2001:db8::${at}`);
     expect(outcome(gate.byKey('reader', 'weak', '2001:db8::ffff'))).toBe(429);
   });
+});
+
+describe('a stored key that the node still has in its copy', () => {
+  /** Returns the statuses of a request that reads and of one that changes something. */
+  async function statuses(state: Records['authority']['state'], read: Records['authority']['read']) {
+    const login = gate.byKey(
+      'new',
+      (await keys.create({ name: 'new', role: 'administrator' }))!,
+      HERE,
+    ) as Login;
+    records.authority = { ...records.authority, state, read };
+    for (const other of [basic('root:other'), { authorization: `Bearer ${TOKEN}` }])
+      expect(await gate.confirm(gate.authenticate(other, HERE) as Login, true)).toBeUndefined();
+    return Promise.all(
+      [false, true].map(async isChange => (await gate.confirm(login, isChange))?.status ?? 200),
+    );
+  }
+
+  it.each([
+    ['current', [200, 401]],
+    ['reading', [401, 401]],
+    ['stale', [200, 401]],
+  ] as const)('is refused if the map has deleted it, and the copy is %s', async (state, expected) => {
+    expect(await statuses(state, async () => undefined)).toEqual(expected);
+  });
+
+  it.each([
+    ['current', 'use', [200, 503]],
+    ['reading', 'use', [503, 503]],
+    ['stale', 'auto', [200, 503]],
+    ['stale', 'refuse', [503, 503]],
+    ['stale', 'use', [200, 200]],
+  ] as const)(
+    'gets its answer without the map, if the copy is %s and the setting is %s',
+    async (state, setting, expected) => {
+      staleRecords = setting;
+      expect(await statuses(state, () => Promise.reject(new RecordsError('unavailable', 'silence')))).toEqual(
+        expected,
+      );
+    },
+  );
 });
 
 describe('a login link', () => {
@@ -172,6 +221,23 @@ async function* oneItemUntil(signal: AbortSignal) {
   yield 1;
   await once(signal, 'abort');
 }
+
+it('a read leaves an audit line only if it is forbidden', () => {
+  const lines: object[] = [];
+  const request = {
+    url: '/x',
+    body: undefined,
+    address: HERE,
+    caller: { name: 'k', role: 'viewer', tenant: 'a' },
+  } as const;
+  for (const read of [{ method: 'GET' }, { method: 'POST', isReadOnly: true }])
+    for (const status of [200, 403, 404])
+      audit({ ...SILENT, info: fields => lines.push(fields) }, read as never, request, status);
+  expect(lines).toMatchObject([
+    { method: 'GET', status: 403 },
+    { method: 'POST', status: 403 },
+  ]);
+});
 
 it('an audit line has the change but no secret or payload', () => {
   const lines: object[] = [];

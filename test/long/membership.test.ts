@@ -122,7 +122,7 @@ describe('an operator', () => {
     ]);
     // The evicted node serves clients that reconnect.
     await (await connect(c.broker)).subscribe('t');
-    expect((await get(c.broker.metricsPort, '/readyz')).status).toBe(200);
+    expect((await get(c.broker.metricsPort, '/readyz')).status).toBe(503);
     expect((await c.command('doctor')).stdout).toContain('evicted by an operator');
     const lines = c.broker
       .log()
@@ -147,7 +147,7 @@ describe('an operator', () => {
     ]);
     await expectWhole([a, c]);
     expect(await b.members()).toMatchObject({ standing: 'left', members: [{ name: 'b' }] });
-    expect((await get(b.broker.metricsPort, '/readyz')).status).toBe(200);
+    expect((await get(b.broker.metricsPort, '/readyz')).status).toBe(503);
     expect((await b.command('evict', 'a')).stderr).toContain('there are b.');
   });
 });

@@ -105,12 +105,14 @@ class World {
       records,
       map: this.map,
       log: SILENT,
+      nowMs: () => 0,
+      onStatus: () => undefined,
       pause: () => this.delay(),
       announce: key => {
         for (const other of this.replications) void this.delay().then(() => other.refresh(key));
       },
     });
-    records.commit = (key, update) => replication.commit(key, update);
+    records.authority = { ...records.authority, commit: (key, update) => replication.commit(key, update) };
     this.replications.push(replication);
     replication.refresh();
     return records;

@@ -1,9 +1,11 @@
 import { type Refusal, refusal } from '../../admin/admin.js';
 import type { Env } from '../../base/env.js';
+import type { Config } from '../../config/config.js';
 import { isIpv4, parseAddress, rangeAround } from '../../records/address.js';
+import { RecordsError } from '../../records/records.js';
 import type { ApiRequest, Caller, Reply } from '../api.js';
 import { ExpiringMap } from '../expiring-map.js';
-import { type ApiKeys, callerOf } from './keys.js';
+import { type ApiKey, type ApiKeys, callerOf } from './keys.js';
 import { hashOf, isSecret, newSecret } from './secrets.js';
 
 export const LINK_SECONDS = 15 * 60;
@@ -20,6 +22,8 @@ const IPV6_NETWORK_BITS = 64;
 
 const TOKEN_HOLDER: Caller = { name: 'admin.token', role: 'administrator', tenant: undefined };
 
+const REVOKED = unauthorized('the API key has been deleted or changed');
+
 /** The proof of a login. `secretHash` is that of the API key, or undefined for the node's token. */
 export interface Login {
   readonly caller: Caller;
@@ -35,6 +39,8 @@ export interface GateOptions {
   readonly token: string;
   readonly keys: ApiKeys;
   readonly isTls: boolean;
+  /** Returns the present value of `auth.staleRecords`. */
+  readonly staleRecords: () => Config['auth']['staleRecords'];
 }
 
 /**
@@ -118,10 +124,33 @@ export class Gate {
   }
 
   /** Returns false if the login's key has been deleted or changed since. */
-  isValid({ caller, secretHash }: Login): boolean {
-    if (secretHash === undefined) return true;
-    const key = this.options.keys.get(caller.name);
-    return key?.secretHash === secretHash && key.role === caller.role && key.tenant === caller.tenant;
+  isValid(login: Login): boolean {
+    return login.secretHash === undefined || isLoginOf(this.options.keys.get(login.caller.name), login);
+  }
+
+  /**
+   * Checks a login again just before its request runs, and resolves to undefined if it holds. A stored key is read from
+   * the cluster if the request changes something, or if the node's copy may be old.
+   */
+  async confirm(login: Login, isChange: boolean): Promise<Denial | undefined> {
+    const { keys } = this.options;
+    const { name } = login.caller;
+    if (login.secretHash !== undefined && !keys.ofFile.has(name) && !this.trustsCopy(isChange))
+      try {
+        return isLoginOf(await keys.getLatest(name), login) ? undefined : REVOKED;
+      } catch (error) {
+        if (!(error instanceof RecordsError)) throw error;
+        if (!this.trustsCopy(isChange))
+          return refusal(503, `the API key cannot be checked, so nothing was done: ${error.message}`);
+      }
+    return this.isValid(login) ? undefined : REVOKED;
+  }
+
+  private trustsCopy(isChange: boolean): boolean {
+    const { state } = this.options.keys;
+    if (state !== 'stale') return state === 'current' && !isChange;
+    const staleRecords = this.options.staleRecords();
+    return staleRecords === 'use' || (staleRecords === 'auto' && !isChange);
   }
 
   private fail(address: string, key: string, why: string): Denial {
@@ -186,6 +215,15 @@ export class Gate {
       .find(one => one.startsWith(start));
     return hashOf(own?.slice(start.length) ?? '');
   }
+}
+
+function isLoginOf(key: ApiKey | undefined, { caller, secretHash }: Login): boolean {
+  return (
+    key !== undefined &&
+    key.secretHash === secretHash &&
+    key.role === caller.role &&
+    key.tenant === caller.tenant
+  );
 }
 
 /**

@@ -1,4 +1,5 @@
 import { ShoalError } from '../../base/errors.js';
+import type { CopyState } from '../../records/lease.js';
 import type { RecordKind, Records } from '../../records/records.js';
 import { type Caller, ROLES, type Role } from '../api.js';
 import { hashOf, newSecret } from './secrets.js';
@@ -36,6 +37,16 @@ export class ApiKeys {
 
   get(name: string): ApiKey | undefined {
     return this.ofFile.get(name) ?? this.records.get(KEY, name);
+  }
+
+  /** Reads a stored key from the cluster instead of this node's copy. @throws RecordsError. */
+  getLatest(name: string): Promise<ApiKey | undefined> {
+    return this.records.getLatest(KEY, name);
+  }
+
+  /** The state of the node's copy of the stored keys. */
+  get state(): CopyState {
+    return this.records.authority.state;
   }
 
   stored(): readonly ApiKey[] {

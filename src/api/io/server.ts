@@ -12,7 +12,7 @@ import { type Refusal, refusal } from '../../admin/admin.js';
 import { clean } from '../../admin/finding.js';
 import type { Log } from '../../base/env.js';
 import { isLoopback } from '../../config/security.js';
-import type { Method, Reply, Route } from '../api.js';
+import { isChange, type Method, type Reply, type Route } from '../api.js';
 import { audit } from '../audit.js';
 import { forbidden, invoke } from '../invoke.js';
 import { isEmqxPath, STREAM_TYPE } from '../openapi.js';
@@ -79,6 +79,9 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
       handler: async (request, reply) => {
         const { params, query, body, headers, ip: address = '' } = request;
         const login = logins.get(request);
+        // Logging out must work without a majority, and a login link is checked when its session is used.
+        const denial = login && (await gate.confirm(login, isChange(route) && route.scope !== 'none'));
+        if (denial !== undefined) return respond(route, reply, denial);
         const signal = closeSignal(reply);
         if (route.isStream && login !== undefined) endWhenRevoked(reply, signal, () => gate.isValid(login));
         const raw = { params, query, body, headers, address, caller: login?.caller, signal };

@@ -12,6 +12,7 @@ import type { BanCandidate } from '../../records/bans.js';
 import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
 import type { AuthVersions } from '../auth/listener-access.js';
 import { recheck } from '../auth/recheck.js';
+import type { GatedHandshake } from '../auth/records-gate.js';
 import { encodeConnack, encodeUnsupportedVersion } from '../codec/encoder.js';
 import {
   CONNACK,
@@ -36,7 +37,7 @@ const NO_ATTRIBUTES = {};
  * The handshake from CONNECT to CONNACK. It checks the packet (negotiation.ts), authenticates the client
  * (auth/authentication.ts), opens the session (session-opener.ts), and then accepts or refuses the connection.
  */
-export class Connect implements AuthHandshake, OpeningHandshake {
+export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake {
   readonly connection: Connection;
   isOver = false;
   exchange: object | null = null;
@@ -49,7 +50,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   /** The server to which the plugin redirects the client. */
   private otherServer: string | undefined;
   /** The versions from before the login, so that a change during the handshake is checked afterwards. */
-  readonly authVersions: AuthVersions;
+  authVersions: AuthVersions;
 
   constructor(connection: Connection) {
     this.connection = connection;
@@ -99,6 +100,29 @@ export class Connect implements AuthHandshake, OpeningHandshake {
       return this.refuse(shard.redirectReason, 'this node takes no new clients now');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
+    this.logIn();
+  }
+
+  passGate(): void {
+    const { shard, access } = this.connection;
+    shard.beginTurn();
+    this.authVersions = access.versions;
+    this.logIn();
+    shard.endTurn();
+  }
+
+  /** Continues with the steps that depend on the records: the tenants' settings, the bans and the login. */
+  private logIn(): void {
+    const { connection } = this;
+    const { shard } = connection;
+    const packet = this.packet!;
+    const passage = shard.recordsGate?.decide(this, connection.access.name);
+    if (passage === 'wait') return;
+    if (passage === 'refuse')
+      return this.refuse(
+        REASON.serverUnavailable,
+        'this node cannot read the stored users, rules and bans now',
+      );
     const refusal = this.refusalBy(connection.policy);
     if (refusal !== null && !shard.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
@@ -220,6 +244,7 @@ export class Connect implements AuthHandshake, OpeningHandshake {
   /** Ends the handshake because the connection closed before CONNACK. */
   abandon(): void {
     this.waiter.cancel?.();
+    this.connection.shard.recordsGate?.forget(this);
     this.isOver = true;
     this.opener?.abandon();
   }

@@ -14,6 +14,7 @@ import { StoredClients } from '../../contract/stored-clients.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import type { EventBatch } from '../../monitor/events.js';
 import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
+import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import { ShardMonitor } from '../../mqtt/monitor/shard-monitor.js';
@@ -98,6 +99,8 @@ export type MqttControl =
   | { readonly kind: 'gateway'; readonly peer: number }
   /** Stored records, such as bans, have changed. A new thread gets all of them first. */
   | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
+  /** Says whether the records that were sent so far are current. Only a cluster node sends it. */
+  | ({ readonly kind: 'records-status' } & RecordsStatus)
   /** The usage of tenants by all other threads and nodes has changed. */
   | { readonly kind: 'usage-elsewhere'; readonly rows: readonly UsageRow[] }
   /** Replaces the secrets of TLS session tickets. A new thread gets them before it listens. */
@@ -180,6 +183,11 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
   }
 }
 
+function openRecordsGate(origin: TimeOrigin): RecordsGate {
+  const clock = new SteadyClock(origin);
+  return new RecordsGate(() => clock.elapsedMs());
+}
+
 class MqttWorker {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
@@ -259,6 +267,7 @@ class MqttWorker {
       schedule: () => this.loop.schedule(),
       reads: { begin: () => this.loop.beginRead(), end: this.endRead },
     });
+    if (input.remote !== undefined) this.shard.recordsGate = openRecordsGate(input.origin);
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.monitor = this.openMonitor();
     this.mesh.onDrained = () => this.shard.onDrained();
@@ -374,6 +383,8 @@ class MqttWorker {
         this.shard.tenants.apply(control.changes);
         applyAccess(this.auth.stored, control.changes);
         return;
+      case 'records-status':
+        return this.shard.recordsGate?.setStatus(control);
       case 'usage-elsewhere':
         this.shard.tenants.setOthers(control.rows);
         return;

@@ -39,8 +39,8 @@ export class NetnsNode implements AdminTarget {
   readonly place: Place;
   /** The events that the node's current process has logged. */
   events: MemberEvent[] = [];
+  readonly dataDir: string;
   private readonly network: Network;
-  private readonly dataDir: string;
   private readonly settings: readonly string[];
   private child: ChildProcess | undefined;
   private exited: Promise<void> = Promise.resolve();
@@ -163,10 +163,16 @@ export class NetnsNode implements AdminTarget {
     await this.ask('POST', '/cluster/evict', { name });
   }
 
-  /** Sends a request to the administration port through the relay. */
-  async ask<T>(method: 'GET' | 'POST', path: string, body?: object): Promise<T> {
+  /** Sends a request to the administration port through the relay, with the token or with `KEY:SECRET`. */
+  async ask<T>(
+    method: 'GET' | 'POST' | 'PUT' | 'DELETE',
+    path: string,
+    body?: object,
+    key?: string,
+  ): Promise<T> {
     const { ip } = this.place;
     const token = readFileSync(join(this.dataDir, 'admin.token'), 'utf8').trim();
+    const Authorization = key === undefined ? `Bearer ${token}` : `Basic ${btoa(key)}`;
     return new Promise((done, fail) => {
       const request = http.request(
         {
@@ -175,7 +181,7 @@ export class NetnsNode implements AdminTarget {
           path,
           agent: false,
           timeout: ANSWER_TIMEOUT_MS,
-          headers: { Host: `${ip}:${ADMIN_PORT}`, Authorization: `Bearer ${token}` },
+          headers: { Host: `${ip}:${ADMIN_PORT}`, Authorization },
         },
         response => {
           const parts: Buffer[] = [];
@@ -184,6 +190,7 @@ export class NetnsNode implements AdminTarget {
           response.on('end', () => {
             const text = Buffer.concat(parts).toString();
             if (response.statusCode === 200) done(JSON.parse(text) as T);
+            else if (response.statusCode === 204) done(undefined as T);
             else fail(new Error(`${this.name} answers ${path} with ${response.statusCode} ${text}`));
           });
         },

@@ -1,0 +1,52 @@
+import type { CopyState, CopyStatus } from '../../records/lease.js';
+
+/** The main thread's word on the records that it has sent to this thread so far. */
+export interface RecordsStatus extends CopyStatus {
+  /** The names of the listeners that refuse clients while the copy is stale. */
+  readonly strictListeners: readonly string[];
+}
+
+/** A handshake that needs the records. */
+export interface GatedHandshake {
+  /** Asks the gate again, and continues if it may. */
+  passGate(): void;
+}
+
+/**
+ * Holds back CONNECT packets while a cluster node reads its records. A status expires by this thread's clock, so a
+ * process that was paused admits nobody before its main thread has noticed the pause. `limits.connectionsMax` bounds
+ * the number of waiting handshakes, and `limits.connectTimeoutMs` their time.
+ */
+export class RecordsGate {
+  private readonly nowMs: () => number;
+  private status: RecordsStatus = { state: 'reading', untilMs: 0, strictListeners: [] };
+  private readonly waiting = new Set<GatedHandshake>();
+
+  /** `nowMs` is the clock of `CopyStatus.untilMs`. */
+  constructor(nowMs: () => number) {
+    this.nowMs = nowMs;
+  }
+
+  private get state(): CopyState {
+    return this.nowMs() < this.status.untilMs ? this.status.state : 'reading';
+  }
+
+  /** After `wait`, the gate calls `passGate` later, unless the handshake is forgotten. */
+  decide(handshake: GatedHandshake, listener: string): 'admit' | 'wait' | 'refuse' {
+    const { state } = this;
+    if (state === 'current') return 'admit';
+    if (state === 'stale') return this.status.strictListeners.includes(listener) ? 'refuse' : 'admit';
+    this.waiting.add(handshake);
+    return 'wait';
+  }
+
+  forget(handshake: GatedHandshake): void {
+    this.waiting.delete(handshake);
+  }
+
+  setStatus(status: RecordsStatus): void {
+    this.status = status;
+    if (this.state === 'reading') return;
+    for (const handshake of [...this.waiting]) if (this.waiting.delete(handshake)) handshake.passGate();
+  }
+}

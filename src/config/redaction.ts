@@ -33,7 +33,9 @@ export function shownKey(key: string): string {
   return key.replace(/([\s:=]).+/s, `$1${HIDDEN}`);
 }
 
-/** Hides the user name, the password and the query of a URL. Other texts are returned unchanged. */
+/** Hides the user name, the password and the query of a URL, also of one without a scheme. Other texts are returned unchanged. */
 export function shownUrl(text: string): string {
-  return text.replace(/(?<=:\/\/).*@/s, `${HIDDEN}@`).replace(/(:\/\/[^?]*\?).*/s, `$1${HIDDEN}`);
+  return text
+    .replace(/(?<=:\/\/).*@|^[^:/]*:(?!\/\/).*@/s, `${HIDDEN}@`)
+    .replace(/(:\/\/[^?]*\?).*/s, `$1${HIDDEN}`);
 }

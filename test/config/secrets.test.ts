@@ -97,6 +97,7 @@ describe('no secret is printed', () => {
     'listeners.tcp.host=me:HUSH@h',
     'listeners.tls.keyFile=-----BEGIN PRIVATE KEY-----HUSH',
     'node.zone=http://me:HUSH@h',
+    'node.zone=me:HUSH@h',
     'auth={login: [{kind: http, headers: {key: HUSH}}]}',
     'auth.login=[{kind: http, url: "http://me:1/HUSH@h", body: {key:HUSH}}]',
     'auth.login=[{kind: http, url: "http://h", headers: {key:Bearer HUSH}}]',

@@ -98,6 +98,7 @@ export const DROP = {
   SESSION_GONE: 7,
   STORE_UNAVAILABLE: 8,
   PAYLOAD_FORMAT: 9,
+  READ_DENIED: 10,
 } as const;
 
 /** Why a connection was closed by us: the offsets within {@link VIOLATIONS}. */

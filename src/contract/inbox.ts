@@ -82,14 +82,14 @@
  * - The publisher's PUBREL has arrived, so the packet id's received mark is removed.
  *
  * INBOX_WILL
- *   push: tenant, Message
- * - The mqtt thread replies once it has published the will.
+ *   push: tenant, Message, [WillOrigin (contract/will.ts)]
+ * - The mqtt thread replies once it has published the will, or has dropped it because its client has lost the right.
  *
  * | type | layout |
  * | --- | --- |
  * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest), u53 messages, u53 bytes |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
- * | Will | u32 delaySeconds, Message |
+ * | Will | u32 delaySeconds, Message, [WillOrigin] |
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery; bit 1, in queue entries only: for a shared group), u8 s, s × u32 subscription id |
  * | Queued | u53 seq, u8 effective QoS, u8 flags (bit 0: RETAIN), u8 s, s × u32 subscription id, Message |
  */

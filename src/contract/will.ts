@@ -23,3 +23,28 @@ export function writeWillNumber(writer: ByteWriter, will: number): void {
 export function readWillNumber(reader: ByteReader): number {
   return reader.remaining > 0 ? reader.u53() : 0;
 }
+
+/**
+ * The client that has left a will, for the check of its rights when the will is due. It follows the will's Message in a
+ * session, in a backup on another node and in INBOX_WILL. Nodes of 0.3.0 and older write none, and pass it on unread.
+ */
+export interface WillOrigin {
+  readonly clientId: string;
+  readonly user: string;
+  readonly address: string;
+  /** The listener whose users and rules apply. */
+  readonly listener: string;
+  /** The rest of the client's identity (plugin/saved-login.ts). */
+  readonly login: string;
+}
+
+export function writeWillOrigin(writer: ByteWriter, origin: WillOrigin): void {
+  const { clientId, user, address, listener, login } = origin;
+  writer.text(clientId).text(user).text(address).text(listener).text(login);
+}
+
+export function readWillOrigin(reader: ByteReader): WillOrigin | undefined {
+  if (reader.remaining === 0) return undefined;
+  const names = { clientId: reader.text(), user: reader.text() };
+  return { ...names, address: reader.text(), listener: reader.text(), login: reader.text() };
+}

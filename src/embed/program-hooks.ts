@@ -6,6 +6,7 @@ import type { Access } from '../plugin/access.js';
 import { checkedVerdict } from '../plugin/guard.js';
 import type { Auth } from '../plugin/io/auth.js';
 import {
+  type Action,
   type AuthDecision,
   type Authenticator,
   type Authorizer,
@@ -121,6 +122,18 @@ export class ProgramHooks implements Embedder {
     const { authorize } = this.options;
     if (authorize === undefined && configured === permitAll) return permitAll;
     const isProgram = ({ attributes }: Identity) => attributes === PROGRAM;
+    const withProgram = (
+      answer: boolean | Promise<boolean> | undefined,
+      identity: Identity,
+      action: Action,
+      topic: string,
+    ) => {
+      // The program knows only the clients of this process, and a stored will may be older.
+      const info = authorize && this.infoOf(identity);
+      if (info === undefined) return answer ?? true;
+      const ask = (isAllowed: boolean) => isAllowed && checkedVerdict(authorize!(info, action, topic));
+      return answer instanceof Promise ? answer.then(ask) : ask(answer ?? true);
+    };
     return {
       get version() {
         return configured.version;
@@ -132,14 +145,19 @@ export class ProgramHooks implements Embedder {
         isProgram(identity) || configured.maySubscribe(identity, ...filter),
       changedFor: (identity, since) =>
         !isProgram(identity) && (configured.changedFor?.(identity, since) ?? true),
-      decide: (identity, action, topic, qos, retain) => {
-        if (isProgram(identity)) return true;
-        const answer = configured.decide?.(identity, action, topic, qos, retain) ?? true;
-        if (authorize === undefined) return answer;
-        const ask = (isAllowed: boolean) =>
-          isAllowed && checkedVerdict(authorize(this.infoOf(identity)!, action, topic));
-        return typeof answer === 'boolean' ? ask(answer) : answer.then(ask);
-      },
+      decide: (identity, action, topic, qos, retain) =>
+        isProgram(identity) ||
+        withProgram(configured.decide?.(identity, action, topic, qos, retain), identity, action, topic),
+      confirm: (identity, filter, qos) =>
+        isProgram(identity) ||
+        withProgram(
+          configured.confirm?.(identity, filter, qos) ??
+            configured.decide?.(identity, 'subscribe', filter, qos),
+          identity,
+          'subscribe',
+          filter,
+        ),
+      ...(configured.mayReceive && { mayReceive: configured.mayReceive.bind(configured) }),
       ...(configured.prune && { prune: configured.prune.bind(configured) }),
       ...(configured.explain && authorize === undefined && { explain: configured.explain.bind(configured) }),
     };

@@ -10,6 +10,7 @@ import { BanCheck } from './auth/ban-check.js';
 import { ListenerAccess } from './auth/listener-access.js';
 import { recheck } from './auth/recheck.js';
 import type { RecordsGate } from './auth/records-gate.js';
+import { WillRights } from './auth/will-rights.js';
 import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
 import type { Connection } from './connection/connection.js';
@@ -87,6 +88,7 @@ export class Shard {
   readonly sessions = new SessionIndex<Session>();
   readonly disconnects = new DisconnectLog();
   readonly bans = new BanCheck(TICKS_PER_ROUND);
+  readonly willRights: WillRights;
   readonly closingSessions = new ClosingSessions();
   readonly inboxConsumers = new InboxConsumers();
   private readonly listeners = new Set<ListenerAccess>();
@@ -121,6 +123,7 @@ export class Shard {
     this.counters = counters;
     this.keys = options.keys;
     this.accept = this.acceptorOf(new ListenerAccess('local', options));
+    this.willRights = new WillRights(this, options);
     this.observer = options.observer;
     this.takeConnect = options.takeConnect;
     this.stored = options.stored;
@@ -399,7 +402,8 @@ export class Shard {
     return (
       this.connections.size === 0 &&
       this.caller.waitingCount === this.flusher.abandonedCalls &&
-      this.broker.pendingCount === 0
+      this.broker.pendingCount === 0 &&
+      this.willRights.pendingCount === 0
     );
   }
 }

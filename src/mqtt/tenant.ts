@@ -126,6 +126,10 @@ export class Topic extends TopicEntry {
   resolved = false;
   /** This shard's ordinary subscriptions that match, one for each copy to send. */
   localSubscribers: readonly Subscription[] = NONE;
+  /** The sessions of this shard that subscribe to the topic and may not read it. */
+  deniedReaders = 0;
+  /** The denied readers that would not get QoS 1 and 2 from an inbox. */
+  deniedLiveReaders = 0;
   localList: SharedSubscribers | null = null;
   localBytes = 0;
 

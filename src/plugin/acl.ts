@@ -71,6 +71,14 @@ export class AclAuthorizer implements Authorizer {
     return allowed;
   }
 
+  /** Returns whether a `read` line overlaps a filter. */
+  mayReadPart(identity: Identity, filter: string): boolean {
+    const levels = filter.split('/');
+    return this.rulesOf(identity).rules.some(
+      rule => (rule.access & READ) !== 0 && intersects(rule.levels, levels),
+    );
+  }
+
   /** Returns a `deny` line that overlaps a topic or filter. */
   denyingRule(identity: Identity, filter: string): Rule | undefined {
     const levels = filter.split('/');

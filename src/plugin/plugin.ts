@@ -176,7 +176,7 @@ export interface Authorizer {
   /**
    * Returns true only if every topic that the filter can match may be read, because deliveries are then not checked one
    * by one. `filter` has no `$share/group/` prefix. For a subscription that is wider than the permissions, this is
-   * called with each topic as the filter.
+   * called with each topic as the filter, and with the subscription's QoS.
    */
   maySubscribe(identity: Identity, filter: string, qos: number): boolean;
   /**
@@ -195,8 +195,10 @@ export interface Authorizer {
    */
   changedFor?(identity: Identity, since: number): boolean;
   /**
-   * Called for each PUBLISH, each will, each filter of a SUBSCRIBE, and each stored filter of a resumed session.
-   * `mayPublish` or `maySubscribe` must allow the action as well. A throw or a rejected promise is a refusal.
+   * Called for each PUBLISH, for a will at CONNECT and again when it is due, and for each filter of a SUBSCRIBE. It is
+   * also called for the filters of a session that is resumed or whose rights have changed, and then for the topic of a
+   * queued message that none of them matches. `mayPublish` or `maySubscribe` must allow the action as well. A throw or
+   * a rejected promise is a refusal.
    */
   decide?(
     identity: Identity,
@@ -205,6 +207,13 @@ export interface Authorizer {
     qos: number,
     retain?: boolean,
   ): boolean | Promise<boolean>;
+  /**
+   * Lets a built-in authorizer replace `decide` for a subscription that the client already has. It asks only what it
+   * has not asked for this connection, and returns false only if the subscription may deliver no topic at all.
+   */
+  confirm?(identity: Identity, filter: string, qos: number): boolean | Promise<boolean>;
+  /** Lets a built-in authorizer replace `maySubscribe` for one topic of a subscription that is too wide. */
+  mayReceive?(identity: Identity, topic: string, filter: string, qos: number): boolean;
   /**
    * Lets a built-in authorizer say until which monotonic time its last `decide`, if that returned true at once, holds
    * for an equal question.

@@ -24,6 +24,7 @@ import {
 } from '../../src/contract/inbox-messages.js';
 import type { Message } from '../../src/contract/message.js';
 import { type Subscription, writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
+import { type WillOrigin, writeWillOrigin } from '../../src/contract/will.js';
 import { message, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
 // These helpers send the requests of an mqtt thread to an inbox.
@@ -32,7 +33,7 @@ export const FOREVER = 0xffff_ffff;
 
 export interface Attach extends Partial<Omit<AttachRequest, 'hasWill'>> {
   readonly clientId: string;
-  readonly will?: { readonly delaySeconds: number; readonly message: Message };
+  readonly will?: { readonly delaySeconds: number; readonly message: Message; readonly origin?: WillOrigin };
 }
 
 /** `nowMs` has to be given where it matters. */
@@ -41,6 +42,7 @@ export function attachRequest({ will, ...request }: Attach): (writer: ByteWriter
   return writer => {
     writeAttach(writer, { ...defaults, ...request, hasWill: will !== undefined });
     if (will !== undefined) writeWill(writer, will.delaySeconds, will.message);
+    if (will?.origin !== undefined) writeWillOrigin(writer, will.origin);
   };
 }
 

@@ -1,5 +1,8 @@
+import type { Log } from '../../base/env.js';
+import type { Access } from '../../plugin/access.js';
 import { type Action, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
+import { REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
 import type { Filter } from '../routing/local-routes.js';
@@ -12,24 +15,46 @@ import type { Topic } from '../tenant.js';
 /** Null refuses the action because a server has not answered, which does not mean that the client lacks the right. */
 export type Decision = boolean | null;
 
+/** The parts of a connection that a question to its authorizer needs. */
+interface AuthContext {
+  readonly access: Pick<Access, 'authorizer'>;
+  readonly shard: Pick<Shard, 'log'>;
+}
+
 /**
  * Returns the authorizer's decision on a topic or filter, or true if it has no `decide` hook. An error is a refusal.
  */
 export function decide(
-  { access: { authorizer }, shard: { log } }: Connection,
+  { access: { authorizer }, shard }: AuthContext,
   identity: Identity,
   action: Action,
   topic: string,
   qos: number,
   retain = false,
 ): Decision | Promise<Decision> {
+  return decisionOf(shard.log, () => authorizer.decide?.(identity, action, topic, qos, retain) ?? true);
+}
+
+/** Like `decide`, for a subscription that the client already has. False means that it may deliver nothing. */
+export function confirm(
+  context: AuthContext,
+  identity: Identity,
+  filter: string,
+  qos: number,
+): Decision | Promise<Decision> {
+  const { authorizer } = context.access;
+  if (authorizer.confirm === undefined) return decide(context, identity, 'subscribe', filter, qos);
+  return decisionOf(context.shard.log, () => authorizer.confirm!(identity, filter, qos));
+}
+
+function decisionOf(log: Log, ask: () => boolean | Promise<boolean>): Decision | Promise<Decision> {
   const refuse = (error: unknown) => {
     if (error instanceof UnavailableError) return null;
     log.error({ err: error }, 'the authorizer failed');
     return false;
   };
   try {
-    const answer = authorizer.decide?.(identity, action, topic, qos, retain) ?? true;
+    const answer = ask();
     return typeof answer === 'boolean' ? answer : answer.catch(refuse);
   } catch (error) {
     return refuse(error);
@@ -37,21 +62,31 @@ export function decide(
 }
 
 /**
- * Returns the authorizer's decision on each filter. Invalid filters pass, because the caller refuses them as invalid.
+ * Returns the authorizer's decision on each filter, which is either requested or already in the session. Invalid filters
+ * pass, because the caller refuses them as invalid.
  */
 export function decideFilters(
   connection: Connection,
   identity: Identity,
   requests: readonly { readonly filter: string; readonly qos: number }[],
+  kind: 'requested' | 'existing',
 ): readonly Decision[] | Promise<readonly Decision[]> {
-  const { shard, access } = connection;
+  const { shard, access, policy } = connection;
   if (!access.hasAsyncAcl) return [];
   const answers = requests.map(({ filter: text, qos }) => {
     const parsed = parseFilter(text, shard.topicLimits);
-    return parsed.kind === 'invalid' || decide(connection, identity, 'subscribe', parsed.filter, qos);
+    if (parsed.kind === 'invalid') return true;
+    return kind === 'existing'
+      ? confirm(connection, identity, parsed.filter, qos)
+      : decide(connection, identity, 'subscribe', parsed.filter, Math.min(qos, policy.limits.qosMax));
   });
   const isOpen = answers.some(answer => answer instanceof Promise);
   return isOpen ? Promise.all(answers) : (answers as Decision[]);
+}
+
+/** Disconnects a client whose messages can be neither sent nor dropped, because a server has not answered. */
+export function failUndecided(connection: Connection): void {
+  connection.fail(REASON.implementationSpecificError, '4.13', 'the rights cannot be checked now');
 }
 
 /** Lets the authorizer forget its decisions on filters that the session no longer has. */

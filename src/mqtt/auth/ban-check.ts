@@ -1,4 +1,4 @@
-import { type Ban, BanList } from '../../records/bans.js';
+import { type Ban, type BanCandidate, BanList } from '../../records/bans.js';
 import type { RecordChange } from '../../records/records.js';
 import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
@@ -23,6 +23,10 @@ export class BanCheck {
   /** Returns whether this tick's sweep has to call {@link closeIfBanned}. The sweep calls it once per tick. */
   takeSweep(): boolean {
     return this.sweepsLeft > 0 && this.sweepsLeft-- > 0;
+  }
+
+  isBanned(client: BanCandidate, nowMs: number): boolean {
+    return !this.bans.isEmpty && this.bans.find(client, nowMs) !== undefined;
   }
 
   /** Refuses or disconnects a client if it is banned, and returns whether it was. A banned client's will is dropped. */

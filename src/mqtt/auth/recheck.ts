@@ -1,11 +1,10 @@
 import { identityAfterReload } from '../../plugin/access.js';
 import type { Identity } from '../../plugin/plugin.js';
-import { parseFilter } from '../../topic/topic.js';
 import { REASON } from '../codec/packet.js';
-import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';
-import { decide, decideFilters, whenDecided } from './async-acl.js';
+import type { Subscription } from '../tenant.js';
+import { confirm, failUndecided, whenDecided } from './async-acl.js';
 import type { AuthVersions } from './listener-access.js';
 import { ReadAcl } from './read-acl.js';
 
@@ -14,7 +13,7 @@ import { ReadAcl } from './read-acl.js';
  * login is no longer valid.
  */
 export function recheck(session: Session, now: AuthVersions): void {
-  const { authVersions: before, connection } = session;
+  const { authVersions: before } = session;
   const { authorizer, authenticator } = now.hooks;
   const isReloaded = before.hooks !== now.hooks;
   session.authVersions = now;
@@ -23,16 +22,13 @@ export function recheck(session: Session, now: AuthVersions): void {
   const { identity } = session;
   if ((isReloaded || before.users !== now.users) && authenticator.isKnown?.(identity) === false)
     return disconnect(session, 'the user no longer exists, or has another password');
-  if (before.hooks.authorizer !== authorizer) {
-    if (connection.access.hasAsyncAcl) decideAgain(session);
-    else recheckRights(session);
-  } else if (before.rules !== now.rules && authorizer.changedFor?.(identity, before.rules) !== false)
+  if (before.hooks.authorizer !== authorizer) recheckRights(session, 'drop-refused');
+  else if (before.rules !== now.rules && authorizer.changedFor?.(identity, before.rules) !== false)
     recheckRights(session);
 }
 
-function disconnect(session: Session, why: string): void {
-  withdrawForbiddenWill(session);
-  session.connection.fail(REASON.notAuthorized, 'rights', why);
+function disconnect({ connection }: Session, why: string): void {
+  connection.fail(REASON.notAuthorized, 'rights', why);
 }
 
 function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): boolean {
@@ -43,45 +39,48 @@ function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): b
   return identity !== undefined;
 }
 
-/** Asks a new authorizer about the session's filters and will, as at the CONNECT of a resumed session. */
-function decideAgain(session: Session): void {
-  const { shard, connection, identity, subscriptions, will } = session;
+/**
+ * Applies a client's present rights to its subscriptions and its queue. A subscription for which a server must be asked
+ * stays as it is until the answer arrives. A refused one is kept, because the next change may allow it again, unless a
+ * new authorizer has refused it, as at the CONNECT of a resumed session.
+ */
+export function recheckRights(session: Session, policy?: 'drop-refused'): void {
+  const { shard, connection, identity, subscriptions } = session;
+  const round = ++session.rightsChanges;
+  if (connection.access.permitsAll && session.readAcl === null) return;
+  (session.readAcl ??= new ReadAcl(session)).forget();
+  for (const text of subscriptions.filters()) {
+    const subscription = subscriptions.get(text)!;
+    const answer = confirm(connection, identity, subscription.group?.filter ?? text, subscription.qos);
+    whenDecided(shard, answer, decision => {
+      if (session.rightsChanges !== round || subscriptions.get(text) !== subscription) return;
+      // A subscription must not be dropped because a server is down, and cannot stay unchecked.
+      if (decision === null) failUndecided(connection);
+      else if (!decision && policy === 'drop-refused') drop(session, text);
+      else restrict(session, subscription, decision);
+    });
+    if (session.ended) return;
+  }
+}
+
+/**
+ * Lets a subscription deliver what the rules allow, or nothing if `Authorizer.decide` has refused it. A shared one that
+ * is not allowed as a whole is removed, because no other member would receive the messages that this one skips.
+ */
+export function restrict(session: Session, { filter, group, qos }: Subscription, isDecided: boolean): void {
+  const { shard, connection, identity, tenant } = session;
   const { authorizer } = connection.access;
-  const requests = Array.from(subscriptions.filters(), filter => ({
-    filter,
-    qos: subscriptions.get(filter)!.qos,
-  }));
-  const answers = Promise.all([
-    decideFilters(connection, identity, requests),
-    will === null || decide(connection, identity, 'publish', will.topic, will.qos, will.retain),
-  ]);
-  whenDecided(shard, answers, ([filters, mayKeepWill]) => {
-    if (session.ended || connection.access.authorizer !== authorizer) return;
-    if (mayKeepWill === false) session.will = null;
-    // A subscription must not be dropped because a server is down, and cannot stay unchecked.
-    if (mayKeepWill === null || filters.includes(null))
-      return connection.fail(
-        REASON.implementationSpecificError,
-        '4.13',
-        'the rights cannot be checked now',
-        'drop-will',
-      );
-    for (const [at, { filter }] of requests.entries())
-      if (filters[at] === false && subscriptions.get(filter) !== undefined) drop(session, filter);
-    recheckRights(session);
-  });
-}
-
-function recheckRights(session: Session): void {
-  withdrawForbiddenWill(session);
-  recheckSubscriptions(session);
-}
-
-/** A session without a will discards the stored copy when its connection ends. */
-function withdrawForbiddenWill(session: Session): void {
-  const { will, identity, connection } = session;
-  if (will !== null && !connection.access.authorizer.mayPublish(identity, will.topic, will.qos, will.retain))
-    session.will = null;
+  const isWhole = isDecided && authorizer.maySubscribe(identity, group?.filter ?? filter, qos);
+  if (isWhole && (session.readAcl?.extentOf(filter) ?? 'all') === 'all') return;
+  const readAcl = (session.readAcl ??= new ReadAcl(session));
+  if (group === null) {
+    readAcl.setExtent(filter, isWhole ? 'all' : isDecided ? 'some' : 'none');
+    return session.router.invalidateLocals(tenant, filter);
+  }
+  shard.clientLog.denied(connection, tenant.name, 'subscribe', filter, () =>
+    authorizer.explain?.(identity, group.filter, 'subscribe', qos),
+  );
+  drop(session, filter);
 }
 
 /** Disconnects a client whose login has expired, and returns whether it has. */
@@ -95,26 +94,5 @@ export function closeIfExpired({ identity: { grant }, shard, connection }: Sessi
 export function reidentify(session: Session, identity: Identity): void {
   session.identity = identity;
   session.publishAcl?.forget();
-  if (!session.connection.access.permitsAll) recheckRights(session);
-}
-
-/**
- * Gives the session a `ReadAcl` if a subscription is wider than its permissions. A shared subscription that is too wide
- * is removed, because no other member would receive the messages that this one skips.
- */
-export function recheckSubscriptions(session: Session): void {
-  const { shard, identity, subscriptions, tenant, router } = session;
-  const { authorizer } = session.connection.access;
-  const wasRestricted = session.readAcl !== null;
-  const ordinary: string[] = [];
-  let isRestricted = false;
-  for (const text of subscriptions.filters()) {
-    const filter = parseFilter(text, shard.topicLimits) as Filter;
-    const isWider = !authorizer.maySubscribe(identity, filter.filter, subscriptions.get(text)!.qos);
-    isRestricted ||= isWider;
-    if (filter.kind !== 'shared') ordinary.push(filter.filter);
-    else if (isWider) drop(session, text);
-  }
-  session.readAcl = isRestricted ? new ReadAcl(session) : null;
-  if (isRestricted || wasRestricted) for (const filter of ordinary) router.invalidateLocals(tenant, filter);
+  recheckRights(session);
 }

@@ -8,6 +8,7 @@ export const DROP_TEXTS = {
   too_large: "the packet exceeds the client's Maximum Packet Size",
   session_gone: 'the session that was chosen for the message has ended',
   not_authorized: 'the client may not publish to this topic',
+  read_denied: 'the client may not read this topic',
   no_receiver: 'no subscription matches the topic',
   topic_limit: 'the topic is longer or deeper than limits.topic* allows',
   payload_format: 'the payload is declared as UTF-8, and is not',

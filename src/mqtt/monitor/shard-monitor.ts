@@ -157,6 +157,16 @@ export class ShardMonitor {
     );
   }
 
+  /** Reports a will that is dropped because its client has lost the right to publish it. */
+  willDenied(client: Client, topic: Buffer): void {
+    this.tracer.event(client, { remoteAddress: '' }, topic, () => ({
+      kind: 'denied',
+      topic: topic.toString(),
+      detail: 'the client may no longer publish its will',
+    }));
+    this.reportDrop(client, topic, 1, 'not_authorized');
+  }
+
   publishSent(
     receiver: Receiver,
     message: Publication,

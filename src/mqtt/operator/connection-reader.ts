@@ -27,12 +27,15 @@ import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
+import { subscriptionsTo } from '../auth/read-acl.js';
 import { REASON } from '../codec/packet.js';
 import { AWAITING } from '../session/inflight-out.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import type { Subscription as LiveSubscription } from '../tenant.js';
 import { filterResult } from './session-changes.js';
+
+const DENIED = 'the authorizer denies it';
 
 const INFLIGHT_LISTED_MAX = 100;
 /** A client may have sent 65,535 bytes of user name, which would make a page too large for RPC. */
@@ -87,22 +90,23 @@ export class ConnectionReader {
       ({ tenant, clientId, session }, fromFilter, count) => {
         const persistent = session.inboxConsumer !== null;
         const client = { tenant, clientId, connected: true, persistent, node: this.shard.links.node };
-        const isDenied =
-          wanted.topic !== undefined && session.readAcl?.includes(Buffer.from(wanted.topic)) === false;
         const filters = session.subscriptions
           .filters()
           .filter(filter => compareText(filter, fromFilter) >= 0);
         const found: Subscription[] = [];
         for (const filter of filters.sort(compareText)) {
-          const { options, ids } = session.subscriptions.get(filter)!;
+          const own = session.subscriptions.get(filter)!;
+          const { options, ids } = own;
           const subscription = wantedSubscription(wanted, client, {
             filter,
             options,
             subscriptionId: ids?.[0] ?? 0,
           });
-          if (subscription !== undefined && found.push(subscription) === count) break;
+          if (subscription === undefined) continue;
+          const isDenied = wanted.topic !== undefined && session.readAcl?.allows(own, wanted.topic) === false;
+          if (found.push(isDenied ? { ...subscription, denied: true } : subscription) === count) break;
         }
-        return isDenied ? found.map(subscription => ({ ...subscription, denied: true })) : found;
+        return found;
       },
     );
   }
@@ -173,19 +177,31 @@ export class ConnectionReader {
       limits: { packetBytesMax: limits.packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy },
       seenAtMs: session === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
       inflight: session === undefined ? [] : inflightOf(session),
-      denial: identity && this.denialOf(access!, identity, request.topic),
+      denial: identity && this.readDenialOf(access!, identity, session, request.topic),
       refused: refused && this.explainRefused(access!, identity!, refused.filter, refused.reasonCode),
       isOutputFull: session?.connection.isFull ?? false,
     };
   }
 
-  private denialOf(
-    { authorizer }: ListenerAccess,
+  /** A connected client's subscriptions decide, because rules may depend on their filters and their QoS. */
+  private readDenialOf(
+    access: ListenerAccess,
     identity: Identity,
-    filter: string | undefined,
+    session: Session | undefined,
+    topic: string | undefined,
   ): string | undefined {
-    if (filter === undefined || authorizer.maySubscribe(identity, filter, 0)) return undefined;
-    return authorizer.explain?.(identity, filter) ?? 'the authorizer denies it';
+    if (topic === undefined) return undefined;
+    const matching = session === undefined ? [] : subscriptionsTo(session, topic);
+    if (matching.some(one => session!.readAcl?.allows(one, topic) !== false)) return undefined;
+    const denial = this.denialOf(access, identity, topic);
+    const [first] = matching;
+    if (denial !== undefined || first === undefined) return denial;
+    return access.authorizer.explain?.(identity, first.filter, 'subscribe', first.qos) ?? DENIED;
+  }
+
+  private denialOf({ authorizer }: ListenerAccess, identity: Identity, filter: string): string | undefined {
+    if (authorizer.maySubscribe(identity, filter, 0)) return undefined;
+    return authorizer.explain?.(identity, filter) ?? DENIED;
   }
 
   private explainRefused(

@@ -3,6 +3,7 @@ import { WILLS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPublishTenant } from '../../contract/shard.js';
+import { readWillOrigin } from '../../contract/will.js';
 import type { Flusher } from '../peers/flusher.js';
 import type { Router } from '../routing/router.js';
 import { RetainWillStep } from '../session/will.js';
@@ -66,24 +67,30 @@ class WillPublisher extends BrokerPublisher {
  * Handles INBOX_WILL from a store, or from the main thread for a clean session of a dead node. Each will gets its own
  * publisher, so that wills do not wait for each other.
  */
-export function publishStoredWill(
-  { router, flusher, tenants }: Shard,
-  peer: number,
-  callId: number,
-  reader: ByteReader,
-): void {
-  const tenant = router.tenant(readPublishTenant(reader));
-  // A retained will could outlive the deletion that has ended its session.
-  if (tenants.isDeleting(tenant.name))
-    return router.caller.reply(peer, router.caller.incarnationOf(peer), callId, STATUS.OK);
-  tenants.accountOf(tenant.name); // The will is subject to the quotas of stored data.
+export function publishStoredWill(shard: Shard, peer: number, callId: number, reader: ByteReader): void {
+  const { router, flusher, tenants, willRights } = shard;
+  const name = readPublishTenant(reader);
   const publication = Publication.of(readMessage(reader, new Message()));
-  if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
-  publication.publishedAtMs = router.wallMs();
-  publication.replyPeer = peer;
-  publication.replyIncarnation = router.caller.incarnationOf(peer);
-  publication.replyCall = callId;
-  router.counters.values[WILLS]! += 1;
-  router.monitor?.published(tenant.name, undefined, publication, 'will');
-  new WillPublisher(router, flusher).publish(tenant, publication);
+  const origin = readWillOrigin(reader);
+  const incarnation = router.caller.incarnationOf(peer);
+  const { topicBytes, qos, retain } = publication;
+  willRights.judgeStored(name, origin, { topic: topicBytes.toString('utf8'), qos, retain }, decision => {
+    if (decision === false) willRights.countDropped(name, origin?.clientId, topicBytes);
+    if (!decision)
+      return router.caller.reply(
+        peer,
+        incarnation,
+        callId,
+        decision === null ? STATUS.UNAVAILABLE : STATUS.OK,
+      );
+    tenants.accountOf(name); // The will is subject to the quotas of stored data.
+    if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
+    publication.publishedAtMs = router.wallMs();
+    publication.replyPeer = peer;
+    publication.replyIncarnation = incarnation;
+    publication.replyCall = callId;
+    router.counters.values[WILLS]! += 1;
+    router.monitor?.published(name, origin?.clientId, publication, 'will');
+    new WillPublisher(router, flusher).publish(router.tenant(name), publication);
+  });
 }

@@ -28,6 +28,7 @@ import { writePackets, writePublish } from '../../contract/shard.js';
 import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { groupKey } from '../../topic/topic.js';
+import { withoutDeniedReaders } from '../auth/denied-readers.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Limits } from '../mqtt.js';
 import { type Call, type Caller, callback } from '../peers/caller.js';
@@ -347,9 +348,7 @@ export class Router {
   private resolve(topic: Topic): void {
     const { found } = this;
     topic.tenant.index.matchBytes(topic.topicBytes, 0, topic.topicBytes.length, found);
-    const readable = found.filter(
-      ({ session: { readAcl } }) => readAcl === null || readAcl.includes(topic.topicBytes),
-    );
+    const readable = withoutDeniedReaders(topic, found);
     const { cache } = topic.tenant;
     cache.dropLocals(topic);
     if (!cache.shareLocals(topic, readable)) {
@@ -403,8 +402,11 @@ export class Router {
   /** Delivers a message to the sessions of this shard. */
   deliverLocals(publication: Publication, topic: Topic, publisher: Source | null): void {
     if (!topic.resolved) this.resolve(topic);
-    publication.receivers += topic.localSubscribers.length;
+    publication.receivers += topic.localSubscribers.length + topic.deniedReaders;
     if (publication.willNumber !== 0 && this.wills.isRepeated(publication.willNumber)) return;
+    if (topic.deniedReaders > 0)
+      this.counters.values[DROPS + DROP.READ_DENIED]! +=
+        publication.count * (publication.qos === 0 ? topic.deniedReaders : topic.deniedLiveReaders);
     if (publication.count === 1) deliver(publication, topic.localSubscribers, publisher);
     else deliverBurst(publication, topic.localSubscribers, publisher, this.parts);
   }

@@ -57,8 +57,13 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
     isReleased = true;
     releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id });
   });
-  removeSession(session, willPolicy, all.add());
-  session.whenDelivered(all.add());
+  removeSession(session);
+  const [detached, delivered] = [all.add(), all.add()];
+  decideWill(session, willPolicy, fate => {
+    if (fate === 'publish') publishWill(session, detached);
+    else session.whenPublished(() => detachInbox(session, fate, detached));
+    session.whenDelivered(delivered);
+  });
   all.close();
   if (!isReleased) shard.closingSessions.begin(connection.id);
 }
@@ -70,32 +75,45 @@ export function releaseClientId(shard: Shard, ownership: Ownership): void {
   shard.closingSessions.end(ownership.connection);
 }
 
-/**
- * Removes a session's subscriptions, publishes its will or leaves it with the inbox, and gives its unacknowledged
- * shared messages to other members. Calls `done` when the will has been published and the inbox is detached.
- */
-function removeSession(session: Session, willPolicy: WillPolicy, done: () => void): void {
+/** Removes a session's subscriptions, and gives its unacknowledged shared messages to other members. */
+function removeSession(session: Session): void {
   const { shard, tenant, inboxConsumer } = session;
   session.ended = true;
   shard.sessions.remove(session);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   for (const { publication, group } of takeRedeliveries(session))
     shard.broker.reroute(tenant, publication, group);
-  const { will } = session;
-  const persists = inboxConsumer !== null && session.expirySeconds > 0;
-  const isPutOff = willPolicy === 'defer-will';
-  const isDelayed = will !== null && (will.delaySeconds > 0 || isPutOff) && persists;
-  // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
-  const isDue = willPolicy === 'keep-will' || (isPutOff && will?.retain === true);
   inboxConsumer?.flushFinished();
   if (session.pendingCount > 0 && !session.supportsReasonCodes) inboxConsumer?.reportEnd();
-  if (will === null || !isDue || isDelayed) {
-    const keep = isPutOff ? WILL.DEFER : WILL.KEEP;
-    const fate = isDelayed && willPolicy !== 'drop-will' ? keep : WILL.DISCARD;
-    return session.whenPublished(() => detachInbox(session, fate, done));
-  }
+}
+
+/** Decides whether the will is published now. Any other fate is one of `WILL`, for the inbox's copy. */
+function decideWill(
+  session: Session,
+  willPolicy: WillPolicy,
+  proceed: (fate: number | 'publish') => void,
+): void {
+  const { shard, will, inboxConsumer, tenant, clientId } = session;
+  if (will === null || willPolicy === 'drop-will') return proceed(WILL.DISCARD);
+  const persists = inboxConsumer !== null && session.expirySeconds > 0;
+  const isPutOff = willPolicy === 'defer-will';
+  if (persists && (will.delaySeconds > 0 || isPutOff)) return proceed(isPutOff ? WILL.DEFER : WILL.KEEP);
+  // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
+  if (isPutOff && !will.retain) return proceed(WILL.DISCARD);
+  shard.willRights.judge(session, will, decision => {
+    if (decision) return proceed('publish');
+    // The store repeats its request until the authorizer has answered.
+    if (decision === null && persists) return proceed(WILL.KEEP);
+    shard.willRights.countDropped(tenant.name, clientId, Buffer.from(will.topic));
+    proceed(WILL.DISCARD);
+  });
+}
+
+/** Calls `done` when the will has been published and the inbox is detached. */
+function publishWill(session: Session, done: () => void): void {
+  const { shard, tenant, will } = session;
   shard.counters.values[WILLS]! += 1;
-  const publication = willToPublication(will, shard.wallMs());
+  const publication = willToPublication(will!, shard.wallMs());
   shard.monitor?.published(tenant.name, session.clientId, publication, 'will');
   // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
   session.publishWill(publication, () =>

@@ -9,6 +9,7 @@ import {
   writeSeqs,
 } from '../../contract/inbox-messages.js';
 import { writeSubscriptions } from '../../contract/subscription.js';
+import { countDenied } from '../auth/read-acl.js';
 import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { REPLY_TIMEOUT_MS } from '../peers/egress.js';
@@ -183,6 +184,8 @@ export class InboxConsumer {
     if (this.isPaused) return;
     while (this.head < waiting.length && this.inflight.count < this.limit && session.canWrite()) {
       const next = waiting[this.head]!;
+      const mayRead = session.readAcl === null || session.readAcl.allowsQueued(next);
+      if (mayRead === undefined) break;
       const id = idOf(next.seq);
       const state = next.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC;
       if (!this.take(next.seq, state)) break; // The id is still used by the message 65,535 earlier.
@@ -191,8 +194,12 @@ export class InboxConsumer {
       if (next.seq > this.sentSeq) this.sentSeq = next.seq;
       // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
       const isNeedless = !this.isNews(next) && dup === 0;
-      const isWanted = !isNeedless && session.mayRead(next.publication);
-      if (!isWanted || !session.write(next.publication, next.qos, id, dup, next.retain, next.ids))
+      if (!isNeedless && !mayRead) countDenied(session, next.publication);
+      if (
+        isNeedless ||
+        !mayRead ||
+        !session.write(next.publication, next.qos, id, dup, next.retain, next.ids)
+      )
         this.finish(id);
     }
     if (this.head === waiting.length) {

@@ -3,6 +3,7 @@
  * For a persistent session, inbox-consumer.ts sends the messages of QoS 1 and 2 instead.
  */
 import { DROP, DROPS } from '../../base/metrics.js';
+import { countDenied } from '../auth/read-acl.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/packet.js';
 import { BURST_BYTES_MAX, renumber } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
@@ -108,7 +109,6 @@ export function deliverRetained(
   subscription: Subscription,
   qos: number,
 ): void {
-  if (!session.mayRead(publication)) return;
   if (qos === 0) session.write(publication, 0, 0, 0, 1, subscription.ids);
   else if (
     session.inflightOut.count < session.inflightOutMax &&
@@ -146,11 +146,12 @@ export function resumeSending(session: Session): void {
     session.inflightOut.count < session.inflightOutMax &&
     session.canWrite()
   ) {
+    const mayRead = session.readAcl === null || session.readAcl.allowsQueued(session.sendQueue!.at(0)!.copy);
+    if (mayRead === undefined) break;
     const { publication, subscription, qos, retain } = session.sendQueue!.shift();
-    const isWanted =
-      session.retainedFeed?.shouldSendQueued(publication, retain, subscription) !== false &&
-      session.mayRead(publication);
-    if (isWanted) transmit(session, publication, subscription, qos, retain);
+    if (session.retainedFeed?.shouldSendQueued(publication, retain, subscription) === false) continue;
+    if (mayRead) transmit(session, publication, subscription, qos, retain);
+    else countDenied(session, publication);
   }
   if (session.retainedFeed !== null) session.retainedFeed.pump();
 }

@@ -1,3 +1,4 @@
+import type { QueuedCopy } from '../auth/read-acl.js';
 import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
 
@@ -13,6 +14,11 @@ export class QueuedMessage {
     this.subscription = subscription;
     this.qos = qos;
     this.retain = retain;
+  }
+
+  get copy(): QueuedCopy {
+    const { publication, qos, subscription } = this;
+    return { publication, qos, ids: subscription.ids, isShared: subscription.group !== null, seq: 0 };
   }
 }
 

@@ -3,6 +3,7 @@ import { OP, STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
 import { matches } from '../../topic/topic.js';
+import { countDenied } from '../auth/read-acl.js';
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
@@ -316,6 +317,8 @@ export class RetainedFeed implements Source {
     const { session } = this;
     const qos = Math.min(publication.qos, subscription.qos);
     publication.retain = false;
+    if (session.readAcl?.allows(subscription, publication.topicBytes.toString('utf8')) === false)
+      return countDenied(session, publication);
     if (qos === 0 || session.inboxConsumer === null)
       return deliverRetained(session, publication, subscription, qos);
     publication.topic = this.topic;

@@ -11,11 +11,14 @@ import {
 import { writeMessage } from '../../contract/message.js';
 import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
 import type { Subscription as StoredSubscription } from '../../contract/subscription.js';
+import { writeWillOrigin } from '../../contract/will.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { isReserved, parseFilter } from '../../topic/topic.js';
 import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
-import { recheckSubscriptions } from '../auth/recheck.js';
+import { ReadAcl } from '../auth/read-acl.js';
+import { restrict } from '../auth/recheck.js';
+import { originOf } from '../auth/will-rights.js';
 import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
@@ -129,8 +132,10 @@ export class SessionOpener {
     const { will } = this.packet;
     // The inbox stores the will of a persistent session. Any other will goes with the claim, to be backed up on another
     // node.
-    if (will !== null && this.expirySeconds === 0 && shard.router.egress !== null)
+    if (will !== null && this.expirySeconds === 0 && shard.router.egress !== null) {
       writeMessage(writer, willToStoredMessage(will));
+      writeWillOrigin(writer, originOf(this.connection, this.identity, will));
+    }
     shard.caller.send(shard.links.main);
   }
 
@@ -192,7 +197,10 @@ export class SessionOpener {
       nowMs,
       hasWill,
     });
-    if (hasWill) writeWill(writer, will.delaySeconds, willToStoredMessage(this.will!));
+    if (hasWill) {
+      writeWill(writer, will.delaySeconds, willToStoredMessage(this.will!));
+      writeWillOrigin(writer, originOf(connection, identity, will));
+    }
     shard.caller.send(store);
   }
 
@@ -221,6 +229,10 @@ export class SessionOpener {
     restoreReceived(session, received);
     if (attachment !== 0)
       session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
+    // The rules, the user or the listener may have changed since the messages were queued.
+    const { permitsAll } = connection.access;
+    if (present && !permitsAll) session.readAcl = new ReadAcl(session, attached.nextSeq);
+    session.mayHaveOrphans = (present && permitsAll) || this.stored.length < subscriptions.length;
     // Only the store knows whether the session is new, so one above the quota is created and ended again.
     const needsRoom = attachment !== 0 && !present && connection.remote.bridge === undefined;
     if (needsRoom && !this.handshake.isOver && !this.admitNewSession()) {
@@ -233,7 +245,7 @@ export class SessionOpener {
     this.session = session;
     if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, owed);
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
-    whenDecided(shard, decideFilters(connection, identity, requests), decided => {
+    whenDecided(shard, decideFilters(connection, identity, requests, 'existing'), decided => {
       if (this.handshake.isOver) return;
       // A stored subscription must not be dropped because a server is down.
       const open = requests[decided.lastIndexOf(null)];
@@ -265,11 +277,12 @@ export class SessionOpener {
    * Indexes the restored subscriptions. This waits for CONNACK, so that nothing is delivered before it [MQTT-3.2.0-1].
    */
   attachStored(session: Session): void {
-    for (const { filter, parsed, options, subscriptionId } of this.stored)
-      attach(session, filter, parsed, options, subscriptionId);
-    // The rules, the user or the listener may have changed.
-    if (!this.connection.access.permitsAll) recheckSubscriptions(session);
-    for (const { filter } of this.refused) drop(session, filter);
+    for (const stored of this.stored) {
+      const { filter, parsed, options, subscriptionId } = stored;
+      const subscription = attach(session, filter, parsed, options, subscriptionId);
+      if (this.refused.includes(stored)) drop(session, filter);
+      else if (session.readAcl !== null) restrict(session, subscription, true);
+    }
   }
 
   /**

@@ -3,6 +3,7 @@ import type { Identity } from '../../plugin/plugin.js';
 import type { AuthVersions } from '../auth/listener-access.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { ReadAcl } from '../auth/read-acl.js';
+import { recheckRights } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { Publication } from '../publish/publication.js';
@@ -16,6 +17,7 @@ import type { InboxConsumer } from './inbox-consumer.js';
 import type { InflightIn } from './inflight-in.js';
 import { InflightOut } from './inflight-out.js';
 import { acknowledgePublish } from './publish-in.js';
+import { resumeSending } from './publish-out.js';
 import type { SendQueue, SharedInFlight } from './queue.js';
 import type { RetainedFeed } from './retained-feed.js';
 import { storeQueueLimits } from './subscribe.js';
@@ -66,7 +68,11 @@ export class Session extends Publisher {
   isRefused = false;
   /** The versions of rules and users against which the session was last checked. */
   authVersions: AuthVersions;
-  /** Filters deliveries if a subscription is wider than the client's permissions. Null otherwise. */
+  /** The number of times that the client's rights may have changed since its CONNECT. */
+  rightsChanges = 0;
+  /** True if the queue may hold messages of a subscription that the session no longer has. */
+  mayHaveOrphans = false;
+  /** Filters deliveries if the session may meet a message that its client may not read. Null otherwise. */
   readAcl: ReadAcl | null = null;
   /** The shared-group messages in flight. They go to another member if this one disconnects. */
   sharedInFlight: SharedInFlight | null = null;
@@ -143,8 +149,13 @@ export class Session extends Publisher {
     if (!haveSameQueueLimits(before, policy)) storeQueueLimits(this);
   }
 
-  mayRead(publication: Publication): boolean {
-    return this.readAcl === null || this.readAcl.includes(publication.topicBytes);
+  onRightsChanged(): void {
+    recheckRights(this);
+  }
+
+  /** Continues with the queued message about which the authorizer was asked. */
+  onReadDecided(): void {
+    resumeSending(this);
   }
 
   override get attachment(): number {

@@ -120,6 +120,8 @@ export class Subscribing extends Control {
   private readonly granted: Granted[] = [];
   /** The results of `Authorizer.decide`, by index of the filter. Empty if the authorizer has no such hook. */
   private decided: readonly Decision[] = [];
+  /** The session's `rightsChanges` when the authorizer was asked. */
+  private rightsChanges = 0;
   /** The reasons that a reason code alone does not tell, by index of the filter. */
   private reasons: Map<number, string> | undefined;
 
@@ -132,7 +134,8 @@ export class Subscribing extends Control {
     const { session, packet } = this;
     (session.retainedFeed ??= new RetainedFeed(session)).beginSubscribe();
     pruneDecisions(session);
-    const answers = decideFilters(session.connection, session.identity, packet.subscriptions);
+    this.rightsChanges = session.rightsChanges;
+    const answers = decideFilters(session.connection, session.identity, packet.subscriptions, 'requested');
     whenDecided(session.shard, answers, decided => {
       this.decided = decided;
       super.begin();
@@ -143,6 +146,7 @@ export class Subscribing extends Control {
     const { session, codes } = this;
     const { subscriptions, subscriptionId } = this.packet;
     const { limits, topicLimits } = session.connection.policy;
+    const { authorizer } = session.connection.access;
     const end = Math.min(start + limits.filtersPerSubscribeMax, subscriptions.length);
     if (start === end) return false;
     const granted: Granted[] = [];
@@ -163,6 +167,8 @@ export class Subscribing extends Control {
         granted.push({ request, filter, options, isNew, index, liveCount, firstSeq: 0 });
         noteReplaced(session, replaced, request.filter, filter);
         attach(session, request.filter, filter, options, subscriptionId);
+        if (authorizer.takesWider && !authorizer.maySubscribe(session.identity, filter.filter, code))
+          (session.readAcl ??= new ReadAcl(session)).setExtent(request.filter, 'some');
       }
       codes.push(code);
       if (code >= 0x80)
@@ -234,6 +240,7 @@ export class Subscribing extends Control {
     if (filters.length > 0) session.shard.observer?.subscribed?.(session.identity, filters);
     for (const { request, options } of this.granted)
       session.shard.monitor?.events?.subscribed(session, request, options & OPTION.QOS);
+    if (session.rightsChanges !== this.rightsChanges) session.onRightsChanged();
     sendRetained(session, this.granted);
   }
 }
@@ -277,14 +284,12 @@ function refusal(
   if (id !== 0 && !features.subscriptionIdentifiers) return REASON.subscriptionIdentifiersNotSupported;
   const isNew = session.subscriptions.get(request.filter) === undefined;
   if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
-  if (isDecided && authorizer.maySubscribe(session.identity, filter.filter, request.qos)) return 0;
-  if (isDecided && authorizer.takesWider && filter.kind !== 'shared') {
-    session.readAcl ??= new ReadAcl(session);
-    return 0;
-  }
+  const qos = Math.min(request.qos, limits.qosMax);
+  const takesWider = authorizer.takesWider && filter.kind !== 'shared';
+  if (isDecided && (takesWider || authorizer.maySubscribe(session.identity, filter.filter, qos))) return 0;
   counters.values[ACL_DENIALS + 1]! += 1;
   session.shard.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter, () =>
-    authorizer.explain?.(session.identity, filter.filter, 'subscribe', request.qos),
+    authorizer.explain?.(session.identity, filter.filter, 'subscribe', qos),
   );
   return REASON.notAuthorized;
 }
@@ -304,7 +309,13 @@ function countSubscription({ shard, inboxConsumer, connection }: Session, change
 }
 
 /** Puts a subscription into this shard's index, in place of one with the same filter [MQTT-3.8.4-3]. */
-export function attach(session: Session, text: string, filter: Filter, options: number, id: number): void {
+export function attach(
+  session: Session,
+  text: string,
+  filter: Filter,
+  options: number,
+  id: number,
+): Subscription {
   const { tenant } = session;
   const old = session.subscriptions.get(text);
   if (old !== undefined) unlink(session, old, filter.filter);
@@ -322,6 +333,7 @@ export function attach(session: Session, text: string, filter: Filter, options: 
     tenant.index.add(filter.filter, subscription);
     session.router.invalidateLocals(tenant, filter.filter);
   }
+  return subscription;
 }
 
 /** Removes a subscription from the shard's index, and removes its route. Returns false if there was none. */
@@ -347,6 +359,8 @@ export function drop(session: Session, text: string): void {
 function unlink(session: Session, subscription: Subscription, filter: string): void {
   const { tenant } = session;
   const { group } = subscription;
+  session.mayHaveOrphans = true;
+  session.readAcl?.setExtent(subscription.filter, 'all');
   if (group !== null) {
     group.remove(session);
     if (group.size === 0) tenant.groups.delete(group.key);

@@ -112,8 +112,9 @@ export class ShardTenants implements AccountOwner {
     return this.accounts.has(name) || this.records.has(name) ? this.accountOf(name).policy : this.nodePolicy;
   }
 
-  isDeleting(name: string): boolean {
-    return this.records.get(name)?.state === 'deleting';
+  /** Returns false if a tenant is suspended or is being deleted. */
+  isActive(name: string): boolean {
+    return (this.records.get(name)?.state ?? 'active') === 'active';
   }
 
   /** Applies the changes of records of any kind. */

@@ -268,6 +268,7 @@ class MqttWorker {
       reads: { begin: () => this.loop.beginRead(), end: this.endRead },
     });
     if (input.remote !== undefined) this.shard.recordsGate = openRecordsGate(input.origin);
+    this.shard.willRights.hooksOf = null;
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.monitor = this.openMonitor();
     this.mesh.onDrained = () => this.shard.onDrained();
@@ -382,6 +383,7 @@ class MqttWorker {
         this.shard.bans.apply(control.changes);
         this.shard.tenants.apply(control.changes);
         applyAccess(this.auth.stored, control.changes);
+        this.shard.willRights.hooksOf ??= listener => this.auth.byListener.get(listener);
         return;
       case 'records-status':
         return this.shard.recordsGate?.setStatus(control);

@@ -11,6 +11,7 @@ import {
   refuse,
   unknownMethod,
 } from '../plugin.js';
+import { SAVED_SOURCE } from '../saved-login.js';
 
 export interface LoginLink {
   /** The link's name in the log, such as `auth.login[0] (jwt)`. */
@@ -99,7 +100,9 @@ export class LoginChain implements Authenticator {
   /** Asks only the link that admitted the client. */
   isKnown(identity: Identity): boolean {
     const { grant } = identity;
-    const link = this.links.find(({ source }) => source === grant?.source);
+    const link = this.links.find(({ source, name }) =>
+      grant?.source === SAVED_SOURCE ? name === grant.link : source === grant?.source,
+    );
     const admitted = grant?.hasListenerTenant ? { ...identity, tenant: DEFAULT_TENANT } : identity;
     return link?.authenticator.isKnown?.(admitted) ?? true;
   }

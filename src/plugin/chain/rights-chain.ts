@@ -8,6 +8,8 @@ export interface Question {
   readonly topic: string;
   readonly qos: number;
   readonly retain: boolean;
+  /** The filter of the subscription, if the question is whether it may deliver the single topic `topic`. */
+  readonly filter?: string;
 }
 
 export type Verdict = 'allow' | 'deny' | 'pass';
@@ -28,18 +30,26 @@ export interface RightsSource {
   answeredUntilMs?(): number;
   /** Stands in for `ask` where a filter is checked that the link has not allowed. The default is `pass`. */
   readonly otherwise?: 'deny' | 'pass';
+  /** Returns whether the link may allow some topics of a filter that it does not allow whole. The default is false. */
+  allowsPart?(question: Question): boolean;
   /** Names the rule by which the link denies. */
   explain?(question: Question): string | undefined;
   changedFor?(identity: Identity, since: number): boolean;
 }
 
+/** The answer of a link's `ask` about a filter. */
+interface FilterAnswer {
+  readonly link: RightsLink;
+  readonly filter: string;
+  readonly verdict: Verdict;
+  /** The link's version when it was asked. */
+  readonly version: number;
+}
+
 /** The answers of `ask` that the chain must remember for one connection. */
 interface Answers {
-  /**
-   * The link that has allowed each filter when it was last asked for, or null if none has. Subscriptions are checked
-   * against this again when rules change.
-   */
-  readonly filters: Map<string, RightsLink | null>;
+  /** The last answers by {@link answerKey}. Subscriptions are checked against them again when rules change. */
+  readonly filters: Map<string, FilterAnswer>;
   /** The last answer that denied an action. */
   denial?: { readonly action: Action; readonly topic: string; readonly why: string } | undefined;
 }
@@ -55,10 +65,12 @@ const SPARE_FILTERS = 64;
  *
  * If a link has `ask`, the chain has `decide`, which the broker calls before `maySubscribe` and beside `mayPublish`.
  * `mayPublish` leaves the rest to `decide` when it reaches such a link, and `maySubscribe` uses the remembered answers.
+ * When rules change, a subscription may reach a link that was never asked about it, and `confirm` then asks that link.
  */
 export class RightsChain implements Authorizer {
   readonly takesWider: boolean;
   readonly decide?: NonNullable<Authorizer['decide']>;
+  readonly confirm?: NonNullable<Authorizer['confirm']>;
   private readonly links: readonly RightsLink[];
   private readonly answers = new WeakMap<object, Answers>();
   /** The links' versions at each recent version of the chain. */
@@ -72,11 +84,13 @@ export class RightsChain implements Authorizer {
     this.takesWider = takesWider;
     this.latest = links.map(({ source }) => source.version);
     this.history.set(0, this.latest);
-    if (links.some(({ source }) => source.ask !== undefined))
-      this.decide = (identity, action, topic, qos, retain = false) => {
-        this.untilMs = Number.POSITIVE_INFINITY;
-        return this.askFrom(0, { identity, action, topic, qos, retain });
-      };
+    if (links.every(({ source }) => source.ask === undefined)) return;
+    this.decide = (identity, action, topic, qos, retain = false) => {
+      this.untilMs = Number.POSITIVE_INFINITY;
+      return this.askFrom(0, { identity, action, topic, qos, retain }, false);
+    };
+    this.confirm = (identity, topic, qos) =>
+      this.askFrom(0, { identity, action: 'subscribe', topic, qos, retain: false }, true);
   }
 
   decidedUntilMs(): number {
@@ -113,6 +127,12 @@ export class RightsChain implements Authorizer {
     return this.check({ identity, action: 'subscribe', topic, qos, retain: false })?.verdict === 'allow';
   }
 
+  mayReceive(identity: Identity, topic: string, filter: string, qos: number): boolean {
+    return (
+      this.check({ identity, action: 'subscribe', topic, qos, retain: false, filter })?.verdict === 'allow'
+    );
+  }
+
   explain(identity: Identity, topic: string, action: Action = 'subscribe', qos = 0, retain = false): string {
     const denial = this.answers.get(keyOf(identity))?.denial;
     if (denial?.action === action && denial.topic === topic) return denial.why;
@@ -123,66 +143,93 @@ export class RightsChain implements Authorizer {
   }
 
   prune(identity: Identity, count: number, filters: () => Iterable<string>): void {
-    const allowed = this.answers.get(keyOf(identity))?.filters;
-    if (allowed === undefined || allowed.size <= 2 * count + SPARE_FILTERS) return;
+    const answers = this.answers.get(keyOf(identity))?.filters;
+    if (answers === undefined || answers.size <= 2 * count * this.links.length + SPARE_FILTERS) return;
     const kept = new Set(filters());
-    for (const filter of allowed.keys()) if (!kept.has(filter)) allowed.delete(filter);
+    for (const [key, { filter }] of answers) if (!kept.has(filter)) answers.delete(key);
   }
 
   /** Returns the first link that does not pass, without asking anybody. */
   private check(question: Question): { link: RightsLink; verdict: Verdict | 'ask' } | undefined {
     for (const link of this.links) {
       let verdict = link.source.check(question);
-      if (verdict === 'ask' && question.action === 'subscribe')
-        verdict = this.hasAllowed(link, question) ? 'allow' : (link.source.otherwise ?? 'pass');
+      if (verdict === 'ask' && question.action === 'subscribe') verdict = this.recall(link, question);
       if (verdict !== 'pass') return { link, verdict };
     }
     return undefined;
   }
 
-  private hasAllowed(link: RightsLink, { identity, topic }: Question): boolean {
-    const allowed = this.answers.get(keyOf(identity))?.filters;
-    if (allowed === undefined) return false;
-    if (allowed.has(topic)) return allowed.get(topic) === link;
-    const levels = topic.split('/');
-    for (const [filter, by] of allowed) if (by === link && covers(filter.split('/'), levels)) return true;
-    return false;
+  /** Returns what a link has said about a filter. Without such an answer, an allowed filter that covers it will do. */
+  private recall(link: RightsLink, question: Question): Verdict {
+    const answers = this.answers.get(keyOf(question.identity))?.filters;
+    const answer = answers?.get(answerKey(link, question));
+    if (answer !== undefined) return answer.verdict;
+    if (answers !== undefined && question.filter === undefined) {
+      const levels = question.topic.split('/');
+      for (const { link: asked, verdict, filter } of answers.values())
+        if (asked === link && verdict === 'allow' && covers(filter.split('/'), levels)) return 'allow';
+    }
+    return link.source.otherwise ?? 'pass';
   }
 
-  /** A subscription that the rules deny goes on to the later links, because `maySubscribe` may grant a part of it. */
-  private askFrom(start: number, question: Question): boolean | Promise<boolean> {
+  /**
+   * A subscription that a link's rules deny or pass is still put to that link and the later ones, because the client
+   * may read a part of it. `isKnown` is true for a subscription that the client already has.
+   */
+  private askFrom(start: number, question: Question, isKnown: boolean): boolean | Promise<boolean> {
     const isSubscription = question.action === 'subscribe';
     for (let at = start; at < this.links.length; at++) {
       const link = this.links[at]!;
-      const verdict = link.source.check(question);
-      if (verdict === 'pass') continue;
-      if (verdict === 'allow') return true;
-      if (verdict === 'deny' && isSubscription) continue;
-      if (verdict === 'deny') return this.deny(question, denialBy(link, question));
-      const answer = link.source.ask!(question);
-      this.untilMs = Math.min(this.untilMs, link.source.answeredUntilMs?.() ?? 0);
-      if (typeof answer === 'string') return this.onAnswer(at, question, answer);
-      return answer.then(
-        settled => this.onAnswer(at, question, settled),
-        (error: unknown) => {
-          if (error instanceof UnavailableError)
-            this.deny(question, `${link.name} is unavailable: ${error.message}`);
-          throw error;
-        },
-      );
+      const checked = link.source.check(question);
+      if (checked === 'allow') return true;
+      if (checked === 'deny' && !isSubscription) return this.deny(question, denialBy(link, question));
+      if (isSubscription ? link.source.ask === undefined : checked === 'pass') continue;
+      const proceed = (verdict: Verdict) => {
+        if (verdict === 'deny') return this.onDenied(at, question, isKnown);
+        return (verdict === 'allow' && checked === 'ask') || this.askFrom(at + 1, question, isKnown);
+      };
+      const answer = (isKnown && this.validAnswer(link, question)) || this.ask(link, question);
+      return typeof answer === 'string' ? proceed(answer) : answer.then(proceed);
     }
     return isSubscription || this.deny(question, this.nobodyAllows(question));
   }
 
-  private onAnswer(at: number, question: Question, verdict: Verdict): boolean | Promise<boolean> {
-    const link = this.links[at]!;
-    if (question.action === 'subscribe') {
-      const answers = this.answersOf(question.identity);
-      if (answers.denial?.topic === question.topic) answers.denial = undefined;
-      answers.filters.set(question.topic, verdict === 'allow' ? link : null);
-    }
-    if (verdict === 'deny') return this.deny(question, denialBy(link, question));
-    return verdict === 'allow' || this.askFrom(at + 1, question);
+  private validAnswer(link: RightsLink, question: Question): Verdict | undefined {
+    const { source } = link;
+    const answer = this.answers.get(keyOf(question.identity))?.filters.get(answerKey(link, question));
+    if (answer === undefined) return undefined;
+    const isValid =
+      answer.version === source.version || source.changedFor?.(question.identity, answer.version) === false;
+    return isValid ? answer.verdict : undefined;
+  }
+
+  private ask(link: RightsLink, question: Question): Verdict | Promise<Verdict> {
+    const { version } = link.source;
+    const answer = link.source.ask!(question);
+    this.untilMs = Math.min(this.untilMs, link.source.answeredUntilMs?.() ?? 0);
+    if (typeof answer === 'string') return this.remember(link, question, answer, version);
+    return answer.then(
+      verdict => this.remember(link, question, verdict, version),
+      (error: unknown) => {
+        if (error instanceof UnavailableError)
+          this.deny(question, `${link.name} is unavailable: ${error.message}`);
+        throw error;
+      },
+    );
+  }
+
+  private remember(link: RightsLink, question: Question, verdict: Verdict, version: number): Verdict {
+    if (question.action !== 'subscribe') return verdict;
+    const answers = this.answersOf(question.identity);
+    if (answers.denial?.topic === question.topic) answers.denial = undefined;
+    answers.filters.set(answerKey(link, question), { link, filter: question.topic, verdict, version });
+    return verdict;
+  }
+
+  /** An existing subscription outlasts a link's denial if an earlier link allows some of its topics. */
+  private onDenied(at: number, question: Question, isKnown: boolean): boolean {
+    this.deny(question, denialBy(this.links[at]!, question));
+    return isKnown && this.links.slice(0, at).some(({ source }) => source.allowsPart?.(question));
   }
 
   private deny({ identity, action, topic }: Question, why: string): false {
@@ -205,6 +252,10 @@ export class RightsChain implements Authorizer {
 /** Returns an object that stays the same for a connection, also when the client authenticates again. */
 function keyOf(identity: Identity): object {
   return identity.grant?.peer ?? identity;
+}
+
+function answerKey({ name }: RightsLink, { topic, filter = topic, qos }: Question): string {
+  return `${name}\0${qos}${filter}`;
 }
 
 function denialBy({ name, source }: RightsLink, question: Question): string {

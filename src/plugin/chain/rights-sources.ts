@@ -11,12 +11,13 @@ import { ClientRules, ruleText } from './topic-rules.js';
  */
 export function loginRights(isAlone: boolean): RightsSource {
   const compiled = new WeakMap<Identity, ClientRules>();
-  const find = ({ identity, action, topic, qos, retain }: Question) => {
+  const rulesOf = (identity: Identity) => {
     let rules = compiled.get(identity);
     if (rules === undefined)
-      compiled.set(identity, (rules = new ClientRules(identity.grant!.rules!, identity)));
-    return rules.find(action, topic, qos, retain);
+      compiled.set(identity, (rules = new ClientRules(identity.grant?.rules ?? [], identity)));
+    return rules;
   };
+  const find = (question: Question) => rulesOf(question.identity).find(question);
   return {
     version: 0,
     check(question) {
@@ -25,6 +26,7 @@ export function loginRights(isAlone: boolean): RightsSource {
       if (grant?.rules === undefined) return isAlone ? 'allow' : 'pass';
       return find(question)?.permission ?? 'pass';
     },
+    allowsPart: question => rulesOf(question.identity).allowsPart(question),
     explain: question => ruleText(find(question)!),
   };
 }
@@ -39,6 +41,7 @@ export function aclFileRights(acl: AclAuthorizer): RightsSource {
       if (isAllowedBy(acl, question)) return 'allow';
       return acl.denyingRule(question.identity, question.topic) === undefined ? 'pass' : 'deny';
     },
+    allowsPart: ({ identity, topic }) => acl.mayReadPart(identity, topic),
     explain: ({ identity, topic }) => JSON.stringify(`deny ${acl.denyingRule(identity, topic)?.filter}`),
     changedFor: (identity, since) => acl.changedFor(identity, since),
   };
@@ -60,6 +63,7 @@ export function pluginRights(authorizer: Authorizer, otherwise: 'deny' | 'pass')
       const isAllowed = isAllowedBy(authorizer, question);
       return isAllowed && authorizer.decide !== undefined ? 'ask' : verdictOf(isAllowed);
     },
+    allowsPart: ({ topic }) => /[+#]/.test(topic),
     ...(authorizer.decide && { ask }),
     changedFor: (identity, since) => authorizer.changedFor?.(identity, since) ?? true,
   };

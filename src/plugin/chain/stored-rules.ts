@@ -39,14 +39,18 @@ export class StoredRules implements RightsSource {
   }
 
   check(question: Question): Verdict {
-    return this.find(question)?.permission ?? 'pass';
+    return this.rulesOf(question.identity)?.find(question)?.permission ?? 'pass';
   }
 
   explain(question: Question): string {
-    return ruleText(this.find(question)!);
+    return ruleText(this.rulesOf(question.identity)!.find(question)!);
   }
 
-  private find({ identity, action, topic, qos, retain }: Question): TopicRule | undefined {
+  allowsPart(question: Question): boolean {
+    return this.rulesOf(question.identity)?.allowsPart(question) ?? false;
+  }
+
+  private rulesOf(identity: Identity): ClientRules | undefined {
     const state = this.tenants.get(identity.tenant);
     if (state === undefined) return undefined;
     let found = this.compiled.get(identity);
@@ -56,6 +60,6 @@ export class StoredRules implements RightsSource {
       found = { version: state.changedAt, rules: new ClientRules(rules, identity) };
       this.compiled.set(identity, found);
     }
-    return found.rules.find(action, topic, qos, retain);
+    return found.rules;
   }
 }

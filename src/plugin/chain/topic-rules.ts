@@ -1,6 +1,7 @@
 import { covers, intersects } from '../acl.js';
 import { filterFault } from '../acl-file.js';
 import type { Action, Identity, TopicRule } from '../plugin.js';
+import type { Question } from './rights-chain.js';
 import {
   fill,
   IDENTITY_PLACEHOLDERS,
@@ -111,17 +112,28 @@ export class ClientRules {
     }
   }
 
-  /** Returns the first rule that matches. */
-  find(action: Action, topic: string, qos: number, retain: boolean): TopicRule | undefined {
+  /** Returns the first rule that matches. A literal rule also matches the topics that its filter delivers. */
+  find({ action, topic, qos, retain, filter = topic }: Omit<Question, 'identity'>): TopicRule | undefined {
     const wanted = topic.split('/');
     return this.entries.find(({ rule, levels }) => {
-      if ((rule.action !== 'all' && rule.action !== action) || rule.qos?.includes(qos) === false)
-        return false;
-      if (action === 'publish' && rule.retain === !retain) return false;
-      if (levels === undefined) return rule.topic === undefined || rule.topic === LITERAL + topic;
+      if (!appliesTo(rule, action, qos) || (action === 'publish' && rule.retain === !retain)) return false;
+      if (levels === undefined)
+        return rule.topic === undefined || rule.topic === LITERAL + topic || rule.topic === LITERAL + filter;
       return rule.permission === 'allow' ? covers(levels, wanted) : intersects(levels, wanted);
     })?.rule;
   }
+
+  /** Returns whether an allowing rule overlaps a filter. */
+  allowsPart({ action, topic, qos }: Question): boolean {
+    const wanted = topic.split('/');
+    return this.entries.some(({ rule, levels = rule.topic?.slice(LITERAL.length).split('/') ?? wanted }) => {
+      return rule.permission === 'allow' && appliesTo(rule, action, qos) && intersects(levels, wanted);
+    });
+  }
+}
+
+function appliesTo(rule: TopicRule, action: Action, qos: number): boolean {
+  return (rule.action === 'all' || rule.action === action) && rule.qos?.includes(qos) !== false;
 }
 
 /**

@@ -1,6 +1,7 @@
-import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
+import { Message, readMessage } from '../../contract/message.js';
 import { comparePlacement, PHASE } from '../../contract/placement.js';
 import {
   RECORD,
@@ -11,7 +12,7 @@ import {
   writeRecord,
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
-import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
+import { type SessionExport, writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
 import { InboxKeys } from '../../inbox/state/keys.js';
 import { Placements } from '../../kv/coprocessor/placements.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
@@ -31,8 +32,9 @@ const WORK_MS = 5;
 
 /**
  * Yields the retained messages or the sessions as records, lazily. Each body is valid until the next record is read.
+ * A move leaves out the origins of wills, because its target may be a store of 0.3.0, which would reject them.
  */
-export function* recordsOf(state: StoredState, service: number): Generator<StateRecord> {
+export function* recordsOf(state: StoredState, service: number, isMove = false): Generator<StateRecord> {
   const writer = new ByteWriter(4096);
   if (service === SERVICE.RETAINED) {
     for (const { tenant, message } of state.retained())
@@ -40,13 +42,25 @@ export function* recordsOf(state: StoredState, service: number): Generator<State
     return;
   }
   for (const { session, more } of state.sessions(0)) {
-    writeSessionExport(writer.reset(), session);
+    writeSessionExport(writer.reset(), isMove ? withoutWillOrigin(session) : session);
     yield { kind: RECORD.SESSION, body: writer.view() };
     for (const entries of more) {
       writeQueueExport(writer.reset(), session, entries);
       yield { kind: RECORD.QUEUE, body: writer.view() };
     }
   }
+}
+
+function withoutWillOrigin(session: SessionExport): SessionExport {
+  const { will } = session;
+  if (will === undefined) return session;
+  const reader = new ByteReader(will.value);
+  reader.text();
+  readMessage(reader, new Message());
+  return {
+    ...session,
+    will: { ...will, value: will.value.subarray(0, will.value.length - reader.remaining) },
+  };
 }
 
 /**
@@ -161,7 +175,11 @@ export class StateExport implements Closable {
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
     const part = { span: this.span, notes: this.notes };
-    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service);
+    return recordsOf(
+      new StoredState(snapshot, CURRENT_LAYOUT, part),
+      service,
+      this.request.leaving !== undefined,
+    );
   }
 
   /**

@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
 import { type ImportStatus, RECORD, RecordReader, STATE, type StateRecord } from '../../contract/state.js';
+import { readWillOrigin } from '../../contract/will.js';
 import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import {
   type QueuedEntry,
@@ -131,7 +132,7 @@ export class StateImport {
         'a subscription has a valid filter',
       );
     for (const { value } of queue) this.check(value, skipTarget);
-    if (will !== undefined) this.check(will.value, reader => reader.text());
+    if (will !== undefined) this.check(will.value, reader => reader.text(), readWillOrigin);
     const nowMs = this.nowMs();
     const detachedAtMs = session.detachedAtMs || nowMs;
     const isExpired = expirySeconds !== NEVER_EXPIRES && detachedAtMs + expirySeconds * 1000 <= nowMs;
@@ -153,10 +154,11 @@ export class StateImport {
   }
 
   /** Asserts that `value` holds exactly one valid message after the prefix that `skip` reads. */
-  private check(value: Uint8Array, skip: (reader: ByteReader) => void): void {
+  private check(value: Uint8Array, skip: (reader: ByteReader) => void, skipEnd?: typeof skip): void {
     const reader = this.stored.over(value);
     skip(reader);
     assert(isTopic(readMessage(reader, this.message).topic), 'a message has a topic');
+    skipEnd?.(reader);
     assert(reader.remaining === 0, 'no bytes follow a message');
   }
 

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { onTestFinished, vi } from 'vitest';
 import { loadConfig } from '../../../src/config/config.js';
 import { openAuth } from '../../../src/plugin/io/auth.js';
+import type { TopicRule } from '../../../src/plugin/plugin.js';
 import { Broker } from '../../mqtt/harness.js';
 import type { TestClient } from '../../mqtt/test-client.js';
 
@@ -102,3 +103,38 @@ export async function serve(answer: (request: Seen, response: ServerResponse) =>
 
 /** Returns the placeholder of that name. */
 export const $ = (name: string) => `\${${name}}`;
+
+/**
+ * Starts a rig whose rights are the stored rules, then a server if `answer` is given, and then the `later` links.
+ * `answer` returns a result or a status. The client `backend` may do everything.
+ */
+export async function startRulesRig(
+  answer?: (topic: string) => string | number,
+  settings: object = {},
+  later: object[] = [],
+) {
+  const asked: string[] = [];
+  const rights: object[] = [{ kind: 'rules' }];
+  if (answer !== undefined) {
+    const { url } = await serve(({ text }) => {
+      const { topic } = JSON.parse(text);
+      asked.push(topic);
+      const result = answer(topic);
+      return typeof result === 'number' ? result : { result };
+    });
+    rights.push({ kind: 'http', url, body: { topic: $('topic'), action: $('action') }, cacheSeconds: 0 });
+  }
+  const rig = await startRig({ rights: [...rights, ...later], ...settings });
+  /** Replaces a user's rules, which may be texts such as `allow all a/#`, and waits until they apply. */
+  const grant = (name: string, ...rules: (string | TopicRule)[]) => {
+    const parsed = rules.map(rule => {
+      if (typeof rule !== 'string') return rule;
+      const [permission, action, ...topic] = rule.split(' ');
+      return { permission, action, topic: topic.join(' ') } as TopicRule;
+    });
+    rig.auth.stored.rules!.set({ tenant: 'default', kind: 'user', name }, parsed);
+    rig.broker.advance(SOON_MS);
+  };
+  grant('backend', 'allow all #');
+  return { ...rig, asked, grant, backend: await rig.login('backend', 'secret') };
+}

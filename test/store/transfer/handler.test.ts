@@ -15,7 +15,9 @@ import {
 } from '../../../src/contract/state.js';
 import { readSessionExport } from '../../../src/inbox/state/import.js';
 import { SERVICE } from '../../../src/kv/keys.js';
+import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
+import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
 import { attach, detach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';
@@ -130,6 +132,20 @@ describe('export and import', () => {
       .records(SERVICE.SESSIONS)
       .map(({ body }) => readSessionExport(new ByteReader(body)).clientId);
     expect(names).toEqual(['online']);
+  });
+
+  it("keeps a will's origin in a backup, and leaves it out of a move, whose target may be older", () => {
+    const [from, plain, world] = [new World(), new World(), new World()];
+    const will = { delaySeconds: 60, message: message('gone', 'x') };
+    const origin = { clientId: 'c', user: 'ann', address: '10.0.0.1', listener: 'tcp', login: '' };
+    attach(from.store, { clientId: 'c', will: { ...will, origin } });
+    attach(plain.store, { clientId: 'c', will });
+    const willOf = ([record]: Iterable<StateRecord>) =>
+      Buffer.from(readSessionExport(new ByteReader(record!.body)).will!.value);
+    expect(world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS)).state).toBe(STATE.OK);
+    expect(willOf(world.records(SERVICE.SESSIONS)).includes('10.0.0.1')).toBe(true);
+    const moved = recordsOf(new StoredState(from.store.engine, CURRENT_LAYOUT), SERVICE.SESSIONS, true);
+    expect(willOf(moved)).toEqual(willOf(plain.records(SERVICE.SESSIONS)));
   });
 
   it('rejects malformed records without changing anything', () => {

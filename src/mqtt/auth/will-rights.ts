@@ -1,0 +1,100 @@
+import { DROP, DROPS } from '../../base/metrics.js';
+import type { WillOrigin } from '../../contract/will.js';
+import type { Access } from '../../plugin/access.js';
+import type { Identity } from '../../plugin/plugin.js';
+import { type DueWill, restoreLogin, saveLogin } from '../../plugin/saved-login.js';
+import type { Connection } from '../connection/connection.js';
+import type { Session } from '../session/session.js';
+import type { Shard } from '../shard.js';
+import { type Decision, decide, whenDecided } from './async-acl.js';
+
+type Hooks = Pick<Access, 'authenticator' | 'authorizer'>;
+
+export function originOf({ remote, access }: Connection, identity: Identity, will: DueWill): WillOrigin {
+  const { clientId, user } = identity;
+  const login = saveLogin(identity, will);
+  return { clientId, user, address: remote.remoteAddress, listener: access.name, login };
+}
+
+/**
+ * Judges wills at the moment when they are due, like a PUBLISH of their client. A will is dropped if its tenant is
+ * suspended, its client is banned, or its topic is denied. A will that has waited in a session or on another node is
+ * also dropped if its user is gone.
+ */
+export class WillRights {
+  /** The number of wills that wait for the authorizer. */
+  pendingCount = 0;
+  /** Returns the hooks of this node's listener with a name. It is null while a new thread waits for the stored records. */
+  hooksOf: ((listener: string) => Hooks | undefined) | null;
+  private readonly shard: Shard;
+
+  constructor(shard: Shard, hooks: Hooks) {
+    this.shard = shard;
+    this.hooksOf = () => hooks;
+  }
+
+  /** Judges the will of a connection that has just ended. The decision is null if a server has not answered. */
+  judge(session: Session, will: DueWill, proceed: (decision: Decision) => void): void {
+    const { identity, connection } = session;
+    const { tenant, clientId, user } = identity;
+    const isAllowed =
+      this.admits(tenant, { clientId, user, address: connection.remote.remoteAddress }) &&
+      this.mayPublish(connection.access, identity, will);
+    this.whenJudged(isAllowed, decision =>
+      // The answer at CONNECT holds through an outage of the server, unless the rights have changed since.
+      proceed(decision ?? (session.rightsChanges === 0 || null)),
+    );
+  }
+
+  /** Judges a will that has waited in a session or on another node. The decision is null if it cannot be made now. */
+  judgeStored(
+    tenant: string,
+    origin: WillOrigin | undefined,
+    will: DueWill,
+    proceed: (decision: Decision) => void,
+  ): void {
+    if (this.hooksOf === null) return proceed(null);
+    const passGate = () => {
+      this.shard.beginTurn();
+      this.judgeStored(tenant, origin, will, proceed);
+      this.shard.endTurn();
+    };
+    // A stale copy of the records is used as it is, because the wills of clean sessions need no majority.
+    if (this.shard.recordsGate?.decide({ passGate }, origin?.listener ?? '') === 'wait') return;
+    if (!this.admits(tenant, origin)) return proceed(false);
+    if (origin === undefined) return proceed(true);
+    const hooks = this.hooksOf(origin.listener);
+    const identity = restoreLogin({ tenant, user: origin.user, clientId: origin.clientId }, origin.login);
+    if (hooks === undefined || identity === undefined) return proceed(true);
+    const isKnown = hooks.authenticator.isKnown?.(identity) !== false;
+    this.whenJudged(isKnown && this.mayPublish(hooks, identity, will), proceed);
+  }
+
+  countDropped(tenant: string, clientId: string | undefined, topic: Buffer): void {
+    this.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
+    this.shard.monitor?.willDenied({ tenant, clientId }, topic);
+  }
+
+  private admits(tenant: string, client: Omit<WillOrigin, 'listener' | 'login'> | undefined): boolean {
+    const { tenants, bans } = this.shard;
+    if (!tenants.isActive(tenant)) return false;
+    return client === undefined || !bans.isBanned({ ...client, tenant }, this.shard.wallMs());
+  }
+
+  private mayPublish(
+    access: Pick<Access, 'authorizer'>,
+    identity: Identity,
+    { topic, qos, retain }: DueWill,
+  ): Decision | Promise<Decision> {
+    if (!access.authorizer.mayPublish(identity, topic, qos, retain)) return false;
+    return decide({ access, shard: this.shard }, identity, 'publish', topic, qos, retain);
+  }
+
+  private whenJudged(answer: Decision | Promise<Decision>, proceed: (decision: Decision) => void): void {
+    this.pendingCount++;
+    whenDecided(this.shard, answer, decision => {
+      this.pendingCount--;
+      proceed(decision);
+    });
+  }
+}

@@ -43,6 +43,7 @@ export interface ApiSources {
   readonly gate: Gate;
   readonly keys: ApiKeys;
   readonly records: Records;
+  readonly usesStoredRules: () => boolean;
   readonly dashboard: DashboardSource;
   readonly stats: StatsSource;
   readonly usage: TenantSources['usage'];

@@ -11,7 +11,7 @@ import { type ApiSources, routeTable } from '../api/table.js';
 import type { Env } from '../base/env.js';
 import { isAdminExposed } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
-import { listenersOf } from '../config/listeners.js';
+import { authSettingsOf, listenersOf } from '../config/listeners.js';
 import type { Alarm } from '../monitor/reports.js';
 import type { ControlPlane } from './control-plane.js';
 import { packageVersion } from './process/version.js';
@@ -45,6 +45,7 @@ export function serveApi(
     gate,
     keys,
     records: control.records,
+    usesStoredRules: () => usesStoredRules(config),
     dashboard: { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) },
     stats: control.stats,
     usage: control.usage.exchange,
@@ -59,6 +60,11 @@ export function serveApi(
     groups: control.groups.byName,
   };
   return createApiServer({ host: config.admin.host, gate, routes: routeTable(sources), log: env.log });
+}
+
+function usesStoredRules(config: Config): boolean {
+  const chains = [...authSettingsOf(config).byListener.values()].map(({ rights }) => rights);
+  return chains.length === 0 || chains.flat().some(({ kind }) => kind === 'rules');
 }
 
 function webSocketListeners(config: Config): ReturnType<ApiSources['dashboard']['webSocketListeners']> {

@@ -3,6 +3,7 @@ import { ok, type Refusal, refusal } from '../../admin/admin.js';
 import type { Env } from '../../base/env.js';
 import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
+import { splitLogin } from '../../plugin/credentials.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import {
   RULE_LIST,
@@ -24,6 +25,8 @@ import { type ApiRequest, NO_CONTENT, type Route, route } from '../api.js';
 export interface AccessSources {
   readonly records: Records;
   readonly env: Pick<Env, 'clock'>;
+  /** Returns false if this node serves clients, and none of its listeners has the link for stored rules. */
+  readonly usesStoredRules?: () => boolean;
 }
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
@@ -166,7 +169,9 @@ function subjectRoutes(sources: AccessSources, kind: Subject['kind'], path: stri
       body: z.strictObject({
         rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
       }),
-      response: ruleList,
+      response: ruleList.extend({
+        warnings: z.array(z.string()).optional().describe('The reasons why the rules may have no effect.'),
+      }),
       handle: async request => {
         const subject = subjectOf(request);
         const id = ruleListId(subject);
@@ -177,7 +182,8 @@ function subjectRoutes(sources: AccessSources, kind: Subject['kind'], path: stri
         if (refused !== undefined) return refused;
         const stored = { ...subject, rules, changedAtMs: Math.round(sources.env.clock.wallMs()) };
         await sources.records.update(RULE_LIST, id, () => stored);
-        return ok(stored);
+        const warnings = warningsAbout(subject, sources);
+        return ok(warnings.length === 0 ? stored : { ...stored, warnings });
       },
     }),
     route({
@@ -193,6 +199,21 @@ function subjectRoutes(sources: AccessSources, kind: Subject['kind'], path: stri
       },
     }),
   ];
+}
+
+/** Such rules are stored all the same, because another node or a later configuration may use them. */
+function warningsAbout({ tenant, kind, name }: Subject, { usesStoredRules }: AccessSources): string[] {
+  const warnings: string[] = [];
+  if (usesStoredRules?.() === false)
+    warnings.push('The rules have no effect on this node. Add the link { kind: rules } to auth.rights.');
+  const login = splitLogin(name);
+  if (kind === 'user' && login.user !== name && (tenant === DEFAULT_TENANT || tenant === login.tenant)) {
+    const [user, ofTenant] = [login.user, login.tenant].map(text => JSON.stringify(text));
+    warnings.push(
+      `The rules do not apply to the user ${user} of the tenant ${ofTenant}. For that user, name the tenant separately, and leave it out of the user's name.`,
+    );
+  }
+  return warnings;
 }
 
 function list<Value extends { readonly tenant: string }>(

@@ -1,4 +1,5 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
+import { clean } from '../../admin/finding.js';
 import { askAdmin, withQuery } from '../../admin/io/client.js';
 import type { UserRow } from '../../api/routes/access.js';
 import type { RuleList } from '../../records/access.js';
@@ -83,7 +84,12 @@ function addAclCommands(program: Command, reader: ConfigReader): void {
   targeted(ask('set', 'replace the rules of a user, a client id or all clients'))
     .argument('<rules...>', 'rules such as "allow publish home/#"', withRule)
     .action(async (rules: object[], options: Options) => {
-      print(rulesText([await askAdmin(portOf(options, reader), 'PUT', rulesPath(options), { rules })]));
+      const port = portOf(options, reader);
+      const list = await askAdmin<RuleList & { warnings?: string[] }>(port, 'PUT', rulesPath(options), {
+        rules,
+      });
+      print(rulesText([list]));
+      for (const warning of list.warnings ?? []) process.stderr.write(`warning: ${clean(warning)}\n`);
     });
   ask('list', 'list the rules')
     .option('--json', 'print JSON instead of a table')

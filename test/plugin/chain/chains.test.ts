@@ -122,11 +122,11 @@ describe('the login chain', () => {
 });
 
 describe('stored users and rules', () => {
-  async function start(more: object = {}) {
+  async function start(more: object = {}, usesStoredRules = () => true) {
     const rig = await startRig({ login: [{ kind: 'users' }], ...more });
     const records = new Records(undefined, SILENT);
     records.onChange = change => applyAccess(rig.auth.stored, [change]);
-    const sources = { records, env: { clock: { wallMs: () => 0, monotonicMs: () => 0 } } };
+    const sources = { records, usesStoredRules, env: { clock: { wallMs: () => 0, monotonicMs: () => 0 } } };
     const routes = [...userRoutes(sources), ...ruleRoutes(sources)];
     const send = (
       method: string,
@@ -155,6 +155,22 @@ describe('stored users and rules', () => {
     await rig.send('DELETE', 'users/:name', 'ann');
     rig.broker.advance(SOON_MS);
     expect(second.closed).toBe(true);
+  });
+
+  it('come with a warning if they cannot take effect', async () => {
+    let isUsed = true;
+    const rig = await start({}, () => isUsed);
+    const warnings = async (name: string, query?: object) => {
+      const { body } = await rig.send('PUT', 'access-rules/users/:name', name, { rules: [] }, query);
+      return (body as { warnings?: string[] }).warnings;
+    };
+    expect([await warnings('bob'), await warnings('team/bob')]).toEqual([undefined, undefined]);
+    for (const query of [{}, { tenant: 'acme' }])
+      expect(await warnings('acme/bob', query)).toEqual([
+        expect.stringContaining('"bob" of the tenant "acme"'),
+      ]);
+    isUsed = false;
+    expect(await warnings('bob')).toEqual([expect.stringContaining('{ kind: rules }')]);
   });
 
   it('apply in their order, within their tenant, and to connected clients', async () => {

@@ -98,10 +98,8 @@ export interface OrderRequest {
   readonly forced?: boolean;
 }
 
-export async function order(
-  { kv, clock, timers }: KvContext,
-  request: OrderRequest,
-): Promise<Answer<OrderReport>> {
+export async function order(context: KvContext, request: OrderRequest): Promise<Answer<OrderReport>> {
+  const { kv, timers } = context;
   const view = kv.statuses.view();
   const wanted = parseOrder(view, request);
   if (wanted.kind === 'refused') return wanted.answer;
@@ -110,14 +108,21 @@ export async function order(
   const answer = await sendOrder(kv, wanted.order, wanted.store);
   if (typeof answer === 'string') return refusal(504, answer);
   if (answer.kind === 'refused') return refusal(409, answer.why);
+  return { status: 200, body: await awaitEffect(context, isSeen) };
+}
+
+/** Waits until the cluster view shows the effect of an order, for {@link ORDER_WAIT_MS} at most. */
+export async function awaitEffect(
+  { kv, clock, timers }: KvContext,
+  isSeen: (view: ClusterView) => boolean,
+): Promise<OrderReport> {
   const endMs = clock.monotonicMs() + ORDER_WAIT_MS;
   let seen = isSeen(kv.statuses.view());
   while (!seen && clock.monotonicMs() < endMs) {
     await timers.sleep(POLL_MS);
     seen = isSeen(kv.statuses.view());
   }
-  const report: OrderReport = { state: seen ? 'done' : 'begun' };
-  return { status: 200, body: report };
+  return { state: seen ? 'done' : 'begun' };
 }
 
 /** Asks all balancers not to undo the next order. A store that misses the request may still undo it. */
@@ -139,7 +144,8 @@ async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promi
   return isElsewhere ? ask(kv, first.leader, bytes) : first;
 }
 
-async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderAnswer | string> {
+/** Sends an encoded order to a store. Returns an error message if no usable answer came. */
+export async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderAnswer | string> {
   const { name } = storeName(kv.statuses.view(), store);
   const result = await kv.steer(store, bytes);
   if (result.kind !== 'ok')
@@ -210,7 +216,7 @@ function watch(before: ClusterView, wanted: RangeOrder, store: number): (now: Cl
 }
 
 /** Sanitizes and shortens user input, which an error message may repeat. */
-function shown(words: string): string {
+export function shown(words: string): string {
   return clean(words).slice(0, 100);
 }
 

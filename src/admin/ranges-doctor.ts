@@ -9,9 +9,11 @@ import {
   successorOf,
 } from '../kv/balance/cluster-view.js';
 import { domainsOf } from '../kv/balance/failure-domains.js';
+import { knownReplicas, survivorOf } from '../kv/balance/holes.js';
 import type { Rules } from '../kv/balance/rules.js';
 import { overlap } from '../kv/kv.js';
 import { duration, type Finding, list, NAMES_MAX, note, wrong } from './finding.js';
+import { affectedWords, holeFindings } from './holes.js';
 import { type RangeRow, rangesReport, serviceWords, storeArgument, storeName } from './ranges.js';
 import { heldVersion, zoneFindings } from './spread-doctor.js';
 import { drainedMajority, laggingStores } from './stores-doctor.js';
@@ -43,7 +45,8 @@ const SLOW_MS = 1_000;
 export function kvFindings(input: KvDoctorInput): Finding[] {
   const { ranges } = rangesReport(input.view);
   return [
-    ...unavailable(ranges),
+    ...holeFindings(input.view, input.bootstrapped),
+    ...unavailable(input.view, ranges),
     ...probed(input, ranges),
     ...duplicateKeySpaces(input),
     ...lostStores(input, ranges),
@@ -61,11 +64,14 @@ export function kvFindings(input: KvDoctorInput): Finding[] {
 
 // -- Unavailable ranges --------------------------------------------------------------------------------------
 
-/** Reports the ranges without a leader or a majority. Ranges with the same members share one finding. */
-function unavailable(ranges: readonly RangeRow[]): Finding[] {
+/**
+ * Reports the ranges without a leader or a majority. Ranges with the same members share one finding. A range without a
+ * survivor is a hole, or newer ranges have its keys.
+ */
+function unavailable(view: ClusterView, ranges: readonly RangeRow[]): Finding[] {
   const groups = new Map<string, RangeRow[]>();
   for (const row of ranges) {
-    if (isServed(row)) continue;
+    if (isServed(row) || survivorOf(view, rangeOf(row)) === undefined) continue;
     const key = [row.state, row.service, ...row.members.map(({ id, role }) => role + id)].join();
     const group = groups.get(key);
     if (group === undefined) groups.set(key, [row]);
@@ -74,30 +80,34 @@ function unavailable(ranges: readonly RangeRow[]): Finding[] {
   const unhealthy = [...groups.values()];
   const found = unhealthy
     .slice(0, NAMES_MAX)
-    .map(rows => (rows[0]!.state === 'no-quorum' ? noQuorum(rows) : noLeader(rows)));
+    .map(rows => (rows[0]!.state === 'no-quorum' ? noQuorum(view, rows) : noLeader(rows)));
   if (unhealthy.length > NAMES_MAX)
     found.push(wrong('More ranges have no leader or no majority.', 'See "shoalmq kv ranges".'));
   return found;
 }
 
-function noQuorum(rows: readonly RangeRow[]): Finding {
+function rangeOf({ id }: RangeRow): number {
+  return Number.parseInt(id, 36);
+}
+
+function noQuorum(view: ClusterView, rows: readonly RangeRow[]): Finding {
   const [row] = rows;
   const voters = row!.members.filter(({ role }) => role === 'voter');
   const named = (isAlive: boolean) => voters.filter(({ alive }) => alive === isAlive).map(({ name }) => name);
   const [alive, lost] = [named(true), named(false)];
-  const [survivor] = alive;
   const aliveVoters =
-    survivor === undefined
+    alive.length === 0
       ? `none of ${their(rows)} ${voters.length} voters is alive`
       : `of ${their(rows)} ${voters.length} voters only ${list(alive)} ${alive.length === 1 ? 'is' : 'are'} alive`;
   const isPart = rows.some(({ service, from, to }) => service === 'sessions' && from + to !== '');
   const effect = isPart
     ? ` Only the sessions in ${rows.length === 1 ? 'it' : 'them'}, and messages at QoS 1 and 2 to which these subscribe, are refused.`
     : '';
-  const recover =
-    survivor === undefined
-      ? ''
-      : ` Only if their disks are gone for good: ${list(rows.map(({ id }) => `"shoalmq kv recover ${id} ${survivor}"`))}, which LOSES everything that ${survivor} does not have.`;
+  const survivors = rows.map(one => storeArgument(view, survivorOf(view, rangeOf(one))!));
+  const commands = rows.map(({ id }, at) => `"shoalmq kv recover ${id} ${survivors[at]}"`);
+  const survivor = new Set(survivors).size === 1 ? survivors[0] : 'the named store';
+  const affected = rows.length === 1 ? ` That affects ${affectedWords(row!)}.` : '';
+  const recover = ` Only if their disks are gone for good: ${list(commands)}, which LOSES everything that ${survivor} does not have.${affected}`;
   return wrong(
     `${words(rows)} can be neither read nor written: ${aliveVoters}; lost: ${list(lost)}.${effect}`,
     `Start the nodes of ${list(lost)} again, or let them reach the others: service then resumes by itself, and nothing is lost.${recover}`,
@@ -318,22 +328,13 @@ function fewVoters({ view, rules }: KvDoctorInput): Finding[] {
 function missing({ view, rules, bootstrapped }: KvDoctorInput): Finding[] {
   const services = new Set(view.stores.flatMap(store => (store.alive ? store.services : [])));
   return [...services]
-    .filter(service => !view.stores.some(({ replicas }) => replicas.some(one => serviceOf(one) === service)))
+    .filter(service => !bootstrapped.has(service) && knownReplicas(view, service).length === 0)
     .map(service =>
-      bootstrapped.has(service)
-        ? wrong(
-            `No known store has any range of ${serviceWords(service)}, although such ranges existed: all nodes that have them are down.`,
-            `Start their nodes. No new range is created until then, so that it cannot hide the existing data. If their disks are gone for good, that data is lost: remove the file begun-${hex(service)} from the data directory of each node while it is stopped, and start the node again.`,
-          )
-        : note(
-            `No store has any range of ${serviceWords(service)} yet, so it cannot be used.`,
-            `The first range is created automatically, at most ${duration(2 * rules.bootstrapAfterMs)} after the nodes have found each other. If that does not happen, check the seeds: a node whose seeds do not answer waits a minute longer.`,
-          ),
+      note(
+        `No store has any range of ${serviceWords(service)} yet, so it cannot be used.`,
+        `The first range is created automatically, at most ${duration(2 * rules.bootstrapAfterMs)} after the nodes have found each other. If that does not happen, check the seeds: a node whose seeds do not answer waits a minute longer.`,
+      ),
     );
-}
-
-function hex(service: number): string {
-  return service.toString(16).padStart(2, '0');
 }
 
 function stopped({ stopped: names }: KvDoctorInput): Finding[] {

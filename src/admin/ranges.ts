@@ -19,21 +19,35 @@ import type { Boundary } from '../kv/kv.js';
 export interface RangesReport {
   /** The ranges in key order. */
   readonly ranges: readonly RangeRow[];
+  /** Older releases do not report holes. */
+  readonly holes?: readonly HoleRow[];
 }
 
-export interface RangeRow {
+/** An interval of keys. */
+export interface KeysRow {
+  readonly service: string;
+  /** The boundaries in readable form. A boundary is empty at the start or end of the service's key space. */
+  readonly from: string;
+  readonly to: string;
+  /** The complete boundary keys in hexadecimal. */
+  readonly start: string;
+  readonly end: string;
+}
+
+/** Keys of which no live store has a replica (holes.ts). */
+export interface HoleRow extends KeysRow {
+  /** The lost stores that had the keys. Forgotten stores are not listed. */
+  readonly stores: readonly string[];
+  /** The number of sessions that those stores last reported, or null if it is unknown. */
+  readonly sessions: number | null;
+}
+
+export interface RangeRow extends KeysRow {
   /** The id of the range, as commands take it. */
   readonly id: string;
-  readonly service: string;
   /** Always false. Earlier releases had ranges that belonged to a single node, and scripts may still read the field. */
   readonly sole: false;
   readonly state: RangeState;
-  /** The range's boundaries in readable form. A boundary is empty at the start or end of the service's key space. */
-  readonly from: string;
-  readonly to: string;
-  /** The range's complete boundary keys in hexadecimal. */
-  readonly start: string;
-  readonly end: string;
   readonly epoch: number;
   /** The format version that all replicas support. A release that does not support it refuses to open the range. */
   readonly level: number;
@@ -170,15 +184,10 @@ function stateOf(view: ClusterView, { range, changing, members }: ReplicaStatus,
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
   const { range, boundary, epoch, level, genesis, pristine, load } = replica;
   const { bytes, sessions, writesPerSecond, applyMicros, queriesPerSecond, splitKey } = load;
-  const { start, end } = boundary;
   return {
     id: formatRange(range),
-    service: serviceWords(serviceOf(replica)),
+    ...keysRow(boundary),
     sole: false,
-    from: keyWords(start),
-    to: isEndOf(boundary) ? '' : keyWords(end),
-    start: Buffer.from(start).toString('hex'),
-    end: Buffer.from(end).toString('hex'),
     epoch,
     level,
     genesis: genesis.toString(36),
@@ -189,6 +198,17 @@ function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'm
     applyShare: applyMicros / 1e6,
     queriesPerSecond,
     splitAt: keyWords(splitKey),
+  };
+}
+
+export function keysRow(boundary: Boundary): KeysRow {
+  const { start, end } = boundary;
+  return {
+    service: serviceWords(serviceOf({ boundary })),
+    from: keyWords(start),
+    to: isEndOf(boundary) ? '' : keyWords(end),
+    start: Buffer.from(start).toString('hex'),
+    end: Buffer.from(end).toString('hex'),
   };
 }
 

@@ -9,11 +9,14 @@ import {
 } from '../contract/state.js';
 import { ASK } from '../kv/client/client.js';
 import { SERVICE } from '../kv/keys.js';
+import { contains, wholeService } from '../kv/kv.js';
 import { LIST_BYTES_MAX, prefixFault } from '../kv/map/map-codec.js';
 import { MapListing } from '../kv/map/map-listing.js';
 import type { Records } from '../records/records.js';
 import { type Answer, ok, refusal } from './admin.js';
+import { holeRow, holesOf } from './holes.js';
 import { call, type MapAccess } from './map-commands.js';
+import type { HoleRow } from './ranges.js';
 import { askStores, readExport, type Stores } from './store-requests.js';
 
 /**
@@ -31,6 +34,8 @@ export interface StateRead {
   /** The next piece of the record stream, in Base64. */
   readonly piece: string;
   readonly last: boolean;
+  /** The holes that a partial read has skipped, or the one for which another read waits. */
+  readonly holes?: readonly HoleRow[];
 }
 
 /** The response of `POST /kv/state/adopt`, which imports records. */
@@ -51,6 +56,7 @@ export const PIECE_BYTES_MAX = 88 * 1024;
 
 interface StateSource extends Stores {
   readonly access: MapAccess | undefined;
+  readonly bootstrappedServices: ReadonlySet<number>;
 }
 
 const SERVICES = { sessions: SERVICE.SESSIONS, retained: SERVICE.RETAINED } as const;
@@ -61,6 +67,8 @@ interface ReadRequest {
   readonly store?: number | undefined;
   readonly reader: number;
   readonly after: string;
+  /** True if keys that have no live replica are skipped. */
+  readonly partial: boolean;
 }
 
 interface ImportRequest {
@@ -75,14 +83,26 @@ interface ImportRequest {
 export async function readState(
   kv: StateSource,
   records: Records['stored'],
-  { service, store, reader, after }: ReadRequest,
+  { service, store, reader, after, partial }: ReadRequest,
 ): Promise<Answer<StateRead>> {
   if (service === 'map') {
     const fault = prefixFault(after);
     if (fault !== undefined) return refusal(400, `after: ${fault}`);
-    return kv.access === undefined ? readRecords(records, after) : readMap(kv.access, after);
+    return kv.access === undefined ? readRecords(records, after) : readMap(kv, kv.access, after, partial);
   }
   const from = Buffer.from(after, 'base64url');
+  const hole = reader === 0 ? holeAt(kv, SERVICES[service], from) : undefined;
+  if (hole !== undefined) {
+    const { row, next } = hole;
+    const position = partial
+      ? {
+          state: 'page' as const,
+          after: Buffer.from(next ?? from).toString('base64url'),
+          last: next === undefined,
+        }
+      : { state: 'later' as const, after, last: false };
+    return ok<StateRead>({ ...position, store: 0, reader: 0, piece: '', holes: [row] });
+  }
   const step = await readExport(kv, { service: SERVICES[service] }, { store: store ?? 0, reader, from });
   if (step.kind === 'refused') return step.answer;
   const { next } = step;
@@ -96,6 +116,15 @@ export async function readState(
     piece: Buffer.from(step.piece).toString('base64'),
     last: next === undefined,
   });
+}
+
+/** Returns the hole in which `key` lies, with the key behind it unless the service ends there. An empty key is the first. */
+function holeAt(kv: StateSource, service: number, key: Uint8Array) {
+  const view = kv.statuses.view();
+  const all = wholeService(service);
+  const holes = kv.access === undefined ? [] : holesOf(view, kv.bootstrappedServices, service);
+  const hole = holes.find(one => contains(one, key.length === 0 ? all.start : key));
+  return hole && { row: holeRow(view, hole), next: contains(all, hole.end) ? hole.end : undefined };
 }
 
 /** Reads one page of a standalone node's records, as the entries that a cluster has for them in its map. */
@@ -114,12 +143,25 @@ function writeEntry(piece: ByteWriter, key: string, value: Uint8Array): void {
 }
 
 /** Reads one page of the map. */
-async function readMap(access: MapAccess, after: string): Promise<Answer<StateRead>> {
+async function readMap(
+  kv: StateSource,
+  access: MapAccess,
+  after: string,
+  partial: boolean,
+): Promise<Answer<StateRead>> {
   const end = { state: 'page' as const, store: 0, reader: 0, after: '', piece: '', last: true };
   const listing = new MapListing({ withValues: true, ...(after === '' ? {} : { after }) });
   const piece = new ByteWriter();
+  const holes: HoleRow[] = [];
   // An empty range does not end the listing, because the next range may have entries.
   while (!listing.isDone && piece.length === 0) {
+    const hole = holeAt(kv, SERVICE.MAP, listing.key);
+    if (hole !== undefined) {
+      holes.push(hole.row);
+      if (!partial) return ok<StateRead>({ ...end, state: 'later', after, last: false, holes });
+      listing.skipTo(hole.next);
+      continue;
+    }
     const answer = await call(access, ASK.QUERY, listing.key, listing.request(), MAP_MS);
     if (answer.kind !== 'answer') return refusal(504, `the map cannot be read: ${answer.why}`);
     const step = answer.output === undefined ? undefined : listing.take(answer.output);
@@ -128,7 +170,12 @@ async function readMap(access: MapAccess, after: string): Promise<Answer<StateRe
     for (const { key, value } of step.entries) writeEntry(piece, key, value!);
     end.after = step.last ?? after;
   }
-  return ok<StateRead>({ ...end, piece: piece.view().toString('base64'), last: listing.isDone });
+  return ok<StateRead>({
+    ...end,
+    piece: piece.view().toString('base64'),
+    last: listing.isDone,
+    ...(holes.length > 0 && { holes }),
+  });
 }
 
 export async function importState(

@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { hashText } from '../base/hash.js';
 import { readUtf8 } from '../base/short-text.js';
 import { INSERT_RESULT } from './inbox.js';
 import { Message, MessageHead, readMessage, writeMessage } from './message.js';
@@ -266,6 +267,14 @@ export function skipTarget(reader: ByteReader): void {
 }
 
 // -- INBOX_MESSAGES --------------------------------------------------------------------------------------------
+
+/**
+ * Returns the digest of a tenant and a client id that a push carries as its call id. It is never 0, which older releases
+ * send. An mqtt thread finds the connection by the attachment, and delivers the messages only if the digest is its own.
+ */
+export function recipientOf(tenant: string, clientId: string): number {
+  return hashText(clientId, hashText(tenant, 0)) >>> 1 || 1;
+}
 
 /** Starts a push with a message count of 1, and returns the offset of the count. */
 export function writePush(writer: ByteWriter, attachment: number): number {

@@ -64,6 +64,7 @@
  *
  * INBOX_MESSAGES
  *   push: u53 attachment, u32 n, n × Queued, in order
+ * - Its call id is the digest of the session's tenant and client id, or 0. A connection of another client is closed.
  * - A push with n = 0 means that the connection has lost its session.
  *
  * INBOX_ACKED

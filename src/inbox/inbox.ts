@@ -10,6 +10,7 @@ import { compareKeys, kindAt, SERVICE, tenantOf } from '../kv/keys.js';
 import {
   type Boundary,
   type Coprocessor,
+  counterAfterLoss,
   isEmpty,
   NO_HINTS,
   type RangeHints,
@@ -262,6 +263,20 @@ export class InboxCoprocessor implements Coprocessor {
     if (isReshaped) return;
     this.applyListener.reset();
     this.sessions.loader.need(boundary);
+  }
+
+  recover(nowMs: number, writer: KvWriter): void {
+    const { sessions } = this;
+    sessions.refresh(writer);
+    sessions.journal.endMessage();
+    sessions.tallies.current = this.tally;
+    this.meta.advanceTo(counterAfterLoss(nowMs));
+    this.lifecycle.detachRange(nowMs, writer);
+    sessions.tallies.current = undefined;
+  }
+
+  countByTenant(): (readonly [tenant: string, count: number])[] {
+    return Array.from(this.tally.byTenant, ([tenant, { sessions }]) => [tenant, sessions]);
   }
 
   setLevel(version: number): void {

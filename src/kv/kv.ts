@@ -53,6 +53,14 @@ export interface Coprocessor {
    * the boundary has changed, through a split or a merge, and the entries inside it are untouched.
    */
   reset(boundary: Boundary, reader: KvReader, isReshaped?: boolean): void;
+  /**
+   * Adapts the state to the loss of later writes, in a forced recovery or in a range that replaces a lost one. Numbers
+   * from those writes may still be in use elsewhere, so counters continue from {@link counterAfterLoss}. The range has one
+   * replica at that point, so this need not be the same in all releases.
+   */
+  recover?(nowMs: number, writer: KvWriter): void;
+  /** Returns the number of sessions or messages that each tenant has in the range. It is too low while they are counted. */
+  countByTenant?(): (readonly [tenant: string, count: number])[];
   /** Sets the range's version (replicated/records.ts), which applies to the commands that follow. */
   setLevel?(level: number): void;
   /** Returns a human-readable reason if the range cannot be split at `key`. All replicas return the same. */
@@ -134,6 +142,14 @@ export interface RangeHints {
 }
 
 export const NO_HINTS: RangeHints = { bytes: 0, sessions: 0, fanOut: 0, splitKey: NO_BYTES };
+
+/**
+ * Returns a number above all that a lost counter can have reached by `nowMs`. That also holds after earlier recoveries
+ * of which the survivor knows nothing, because no counter rises by a million a second. It stays below 2^52 until 2109.
+ */
+export function counterAfterLoss(nowMs: number): number {
+  return Math.floor(nowMs) * 1024;
+}
 
 /** Returns the interval that holds all keys of a service. */
 export function wholeService(service: number): Boundary {

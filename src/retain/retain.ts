@@ -290,6 +290,10 @@ export class RetainCoprocessor implements Coprocessor {
     this.writeCounts(this.rangeId, this, writer);
   }
 
+  countByTenant(): (readonly [tenant: string, count: number])[] {
+    return Array.from(this.tenants.byTenant, ([tenant, { messages }]) => [tenant, messages]);
+  }
+
   reset(boundary: Boundary, reader: KvReader): void {
     this.countsDirty = false;
     const { messages, bytes } = this.readCounts(this.rangeId, reader);

@@ -173,6 +173,7 @@ export class StoreRanges {
     this.raft = new RaftStore({
       engine,
       env,
+      nowMs: options.nowMs,
       send: sendFrame,
       sink: this.sink,
       journal: this.journal,

@@ -59,8 +59,28 @@ describe('the findings about the replicated storage', () => {
 
   it('offer no lost store for recovery', () => {
     const { what, remedy } = finding(pictureOf(3, [WHOLE], { 1: LOST, 2: LOST, 3: LOST }));
-    expect(what).toContain('none of its 3 voters is alive');
-    expect(remedy).not.toContain('recover');
+    expect(what).toMatch(/^No running store has the keys of the map/);
+    expect(remedy).toMatch(/^Start the nodes of apply-0@a, apply-0@b, apply-0@c again/);
+    expect(remedy).not.toMatch(/recover|recreate/);
+  });
+
+  it('name the keys whose stores are all lost or forgotten, and the command that replaces them', () => {
+    const lower = { ...sessions(40, 's', 'sacme\0zm'), stores: [4] };
+    const taking = { 4: { services: [SERVICE.SESSIONS] } };
+    const lost = pictureOf(
+      4,
+      [lower, sessions(41, 'sacme\0zm', 'sbig\0zf'), { ...sessions(42, 'sbig\0zf', 't'), stores: [4] }],
+      { 1: LOST, 2: LOST, 3: LOST, ...taking },
+    );
+    const forgotten = { stores: lost.stores.filter(({ alive }) => alive) };
+    for (const picture of [lost, forgotten]) {
+      const [hole, ...others] = examine(picture).filter(({ severity }) => severity === 'wrong');
+      expect(hole!.what).toContain(
+        'the sessions of the tenant acme from m on, and of all tenants after acme and before big, and of the tenant big before f',
+      );
+      expect(hole!.remedy).toContain('"shoalmq kv recreate sessions apply-0@d"');
+      expect(others).toEqual([]);
+    }
   });
 
   it('say that a range of sessions without a majority stops only its own', () => {
@@ -186,8 +206,8 @@ describe('the findings about the replicated storage', () => {
   it('report a service without ranges, and stopped balancers', () => {
     expect(finding(pictureOf(3, [])).what).toContain('No store has any range of map yet');
     const gone = finding(pictureOf(3, []), { bootstrapped: new Set([0x6d]) });
-    expect(gone).toMatchObject({ severity: 'wrong', what: expect.stringContaining('are down') });
-    expect(gone.remedy).toContain('the file begun-6d');
+    expect(gone).toMatchObject({ severity: 'wrong', what: expect.stringContaining('No running store has') });
+    expect(gone.remedy).toContain('"shoalmq kv recreate map apply-0@a"');
     const { what, remedy } = finding(pictureOf(3, [WHOLE]), { stopped: ['merge'] });
     expect([what, remedy]).toEqual([
       'The balancer merge was stopped by an operator.',

@@ -120,7 +120,7 @@ export class ClusterHost implements AdminTarget {
     return new RunningCommand(process.execPath, args, '.');
   }
 
-  private run(...args: string[]) {
+  run(...args: string[]) {
     return runCli([...args, '--set', `node.dataDir=${this.dataDir}`]);
   }
 }

@@ -1,7 +1,8 @@
 import { describe, expect, it } from 'vitest';
+import { ByteReader } from '../../src/base/bytes.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import { WAITS, writeDetach } from '../../src/contract/inbox.js';
-import { writeInsert } from '../../src/contract/inbox-messages.js';
+import { PushReader, writeInsert } from '../../src/contract/inbox-messages.js';
 import { Source } from '../../src/inbox/service/pull-server.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
@@ -224,7 +225,7 @@ describe('a gateway without a replica', () => {
     heal(cluster);
     cluster.until(() => cluster.gateway.sent.some(({ op }) => op === OP.INBOX_MESSAGES));
     const [{ body }] = cluster.gateway.take(OP.INBOX_MESSAGES);
-    expect([body.readUInt32LE(0), body.readUInt32LE(8)]).toEqual([attachment, 0]);
+    expect(new PushReader().over(new ByteReader(body))).toMatchObject({ attachment, count: 0 });
   });
 
   it('takes no more than a window of messages while its thread reads none', () => {

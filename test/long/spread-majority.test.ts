@@ -23,7 +23,6 @@ it('a range without a majority stops only its own sessions', async () => {
   )!;
   const survivors = hosts.filter(host => !victims.includes(host));
   const names = (some: typeof hosts) => some.map(({ name }) => name);
-  // The range that stops is the first, which also numbers the connections of all others.
   await spreadSessions(survivors[0], { '': names([...victims, survivors[0]]), m: names(survivors) });
 
   const session = { version: 5, clientId: 'ann', clean: false, expiry: 600 } as const;

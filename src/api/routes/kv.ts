@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../admin/admin.js';
+import { holesReport } from '../../admin/holes.js';
 import { RANGE_STATES, rangesReport, STORE_STATES, storesReport } from '../../admin/ranges.js';
 import {
   balancersReport,
@@ -9,10 +10,11 @@ import {
   setBalancer,
   setRules,
 } from '../../admin/ranges-commands.js';
+import { affected, recreate } from '../../admin/recovery-commands.js';
 import type { Route } from '../api.js';
 import { MAP_ROUTES } from './map.js';
 import { STATE_ROUTES } from './state.js';
-import { type StoreSources, storeRoute } from './store-route.js';
+import { holes, keysRow, type StoreSources, storeRoute } from './store-route.js';
 
 /** Returns the routes of the replicated storage. */
 export function kvRoutes(sources: StoreSources): Route[] {
@@ -23,14 +25,9 @@ const range = z.string().describe('The id of a range.');
 const store = z.string().describe('The name or id of a store, such as apply-0@a.');
 const storeName = z.object({ id: z.string(), name: z.string() });
 
-const rangeRow = z.object({
+const rangeRow = keysRow.extend({
   id: z.string(),
-  service: z.string(),
   state: z.enum(RANGE_STATES),
-  from: z.string(),
-  to: z.string(),
-  start: z.string(),
-  end: z.string(),
   epoch: z.number(),
   level: z.number(),
   genesis: z.string(),
@@ -81,8 +78,9 @@ const KV_ROUTES = [
     ...READ,
     path: '/kv/ranges',
     summary: 'List the ranges',
-    response: z.object({ ranges: z.array(rangeRow) }),
-    handle: ({ kv }) => ok(rangesReport(kv.statuses.view())),
+    response: z.object({ ranges: z.array(rangeRow), holes }),
+    handle: ({ kv: { statuses, bootstrappedServices } }) =>
+      ok({ ...rangesReport(statuses.view()), holes: holesReport(statuses.view(), bootstrappedServices) }),
   }),
   storeRoute({
     ...READ,
@@ -160,6 +158,26 @@ const KV_ROUTES = [
     body: z.object({ range, store, forced: z.boolean().default(false) }),
     handle: (context, { store: survivor, ...body }) =>
       order(context, { kind: 'recover', ...body, stores: [survivor] }),
+  }),
+  storeRoute({
+    ...CHANGE,
+    isReadOnly: true,
+    path: '/kv/affected',
+    summary: 'Tell which keys and tenants the recovery of a range on a store would affect',
+    body: z.object({ range, store }),
+    response: keysRow.extend({
+      tenants: z.array(z.object({ name: z.string(), count: z.number() })).nullable(),
+      more: z.number(),
+    }),
+    handle: ({ kv }, body) => affected(kv, body.range, body.store),
+  }),
+  storeRoute({
+    ...CHANGE,
+    path: '/kv/recreate',
+    summary: 'Create empty ranges in place of those that have lost all their replicas',
+    body: z.object({ service: z.string().describe('sessions, retained or map.'), store }),
+    response: ORDER.response.extend({ holes }),
+    handle: (context, body) => recreate(context, body.service, body.store),
   }),
   storeRoute({
     ...CHANGE,

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { importState, readState } from '../../admin/state-commands.js';
 import { BOUNDARY_KEY_BYTES_MAX } from '../../kv/replicated/descriptor.js';
-import { storeRoute } from './store-route.js';
+import { holes, storeRoute } from './store-route.js';
 
 const CURSOR_LENGTH_MAX = 2 * BOUNDARY_KEY_BYTES_MAX;
 const count = z.int().min(0);
@@ -20,6 +20,7 @@ export const STATE_ROUTES = [
       store,
       reader: count.default(0),
       after: z.string().max(CURSOR_LENGTH_MAX).default('').describe('The position of the previous answer.'),
+      partial: z.boolean().default(false).describe('Skip the keys of which no running store has a replica.'),
     }),
     response: z.object({
       state: z.enum(['page', 'later']),
@@ -28,6 +29,7 @@ export const STATE_ROUTES = [
       after: z.string(),
       piece,
       last: z.boolean(),
+      holes: holes.optional(),
     }),
     handle: ({ kv, records }, body) => readState(kv, records.stored, body),
   }),

@@ -23,6 +23,17 @@ interface StoreRoute<Body, Result> extends Omit<Route<unknown, unknown, Body, Re
 /** Returns a route's two rows for the table: one for the default group, and one under `/groups/:group`. */
 export type StoreRows = (sources: StoreSources) => Route[];
 
+export const keysRow = z.object({
+  service: z.string(),
+  from: z.string(),
+  to: z.string(),
+  start: z.string(),
+  end: z.string(),
+});
+export const holes = z
+  .array(keysRow.extend({ stores: z.array(z.string()), sessions: z.number().nullable() }))
+  .describe('The keys of which no running store has a replica.');
+
 const GROUP = z.object({ group: z.string().min(1).describe('A name from storage.groups.') });
 
 export function storeRoute<Body, Result>(definition: StoreRoute<Body, Result>): StoreRows {

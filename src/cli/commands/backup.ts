@@ -1,5 +1,8 @@
 import type { Command } from 'commander';
+import { clean } from '../../admin/finding.js';
+import { holeWords } from '../../admin/holes.js';
 import type { AdminPort } from '../../admin/io/client.js';
+import type { HoleRow } from '../../admin/ranges.js';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RecordReader, writeRecord } from '../../contract/state.js';
@@ -36,7 +39,10 @@ export function addBackupCommands(program: Command, reader: ConfigReader): void 
     reader,
   )
     .addHelpText('after', HELP)
-    .action((file: string, options: AskingOptions) => backup(file, portOf(options, reader)));
+    .option('--partial', 'leave out the keys of which no running node has a replica, and list them')
+    .action((file: string, options: AskingOptions & { partial?: true }) =>
+      backup(file, portOf(options, reader), options.partial === true),
+    );
   asking(
     program.command('restore <file>').description('restore a backup into a running cluster that is empty'),
     reader,
@@ -45,8 +51,9 @@ export function addBackupCommands(program: Command, reader: ConfigReader): void 
     .action((file: string, options: AskingOptions) => restore(file, portOf(options, reader)));
 }
 
-async function backup(file: string, port: AdminPort): Promise<void> {
+async function backup(file: string, port: AdminPort, isPartial: boolean): Promise<void> {
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
+  const lacks: string[] = [];
   const writer = await BackupWriter.create(file);
   const progress = reportProgress(counts);
   try {
@@ -55,7 +62,9 @@ async function backup(file: string, port: AdminPort): Promise<void> {
     for (const service of ['retained', 'sessions', 'map'] as const)
       for (const group of service === 'map' ? [''] : placements.groups) {
         const records = new RecordReader();
-        for await (const piece of readState(ofGroup(port, group), service)) {
+        const skip = (hole: HoleRow) =>
+          lacks.push(holeWords(hole) + (group && `, in the group ${clean(group)}`));
+        for await (const piece of readState(ofGroup(port, group), service, isPartial ? skip : undefined)) {
           kept.reset();
           for (const record of records.take(piece)) {
             // A moved tenant's records may not have been deleted from its old group yet.
@@ -68,12 +77,17 @@ async function backup(file: string, port: AdminPort): Promise<void> {
       }
     await placements.confirm();
     await writer.json(FILE_RECORD.RULES, await readRules(port));
-    await writer.finish(counts);
+    await writer.finish(counts, lacks);
   } finally {
     clearInterval(progress);
     await writer.close();
   }
   print(`${file} has ${countsText(counts)}: ${writer.bytes.toLocaleString('en')} bytes`);
+  printLacks(lacks);
+}
+
+function printLacks(lacks: readonly string[]): void {
+  for (const words of lacks) print(`The backup lacks ${clean(words)}.`);
 }
 
 async function restore(file: string, port: AdminPort): Promise<void> {
@@ -87,6 +101,7 @@ async function restore(file: string, port: AdminPort): Promise<void> {
     clearInterval(progress);
   }
   print(`${countsText(counts)} of ${new Date(found.head.atMs).toISOString()} are restored`);
+  printLacks(found.lacks);
 }
 
 /** Refuses to restore into a cluster that has data, unless an interrupted restore of the same backup put it there. */

@@ -95,8 +95,8 @@ export class BackupWriter {
   }
 
   /** Writes the END record and the checksum, syncs the file, and gives it its final name. */
-  async finish(counts: Counts): Promise<void> {
-    await this.json(FILE_RECORD.END, counts);
+  async finish(counts: Counts, lacks: readonly string[] = []): Promise<void> {
+    await this.json(FILE_RECORD.END, { ...counts, ...(lacks.length > 0 && { lacks }) });
     await this.put(this.hash.digest());
     refuseExisting(this.file);
     try {
@@ -143,6 +143,8 @@ export interface Backup {
   readonly file: string;
   readonly head: BackupHead;
   readonly counts: Counts;
+  /** The descriptions of the data that a partial backup has left out. */
+  readonly lacks: readonly string[];
 }
 
 /**
@@ -164,13 +166,14 @@ export async function checkBackup(file: string): Promise<Backup> {
   if (!hash.digest().equals(digest))
     throw damaged(file, 'its checksum is wrong: it was cut short or altered');
   let head: BackupHead | undefined;
-  let counts: Counts | undefined;
+  let end: (Counts & Partial<Pick<Backup, 'lacks'>>) | undefined;
   for await (const { kind, body } of readBackup(file)) {
     if (kind === FILE_RECORD.HEAD) head = readJson(body);
-    else if (kind === FILE_RECORD.END) counts = readJson(body);
+    else if (kind === FILE_RECORD.END) end = readJson(body);
   }
-  if (head === undefined || counts === undefined) throw damaged(file, 'it is incomplete');
-  return { file, head, counts };
+  if (head === undefined || end === undefined) throw damaged(file, 'it is incomplete');
+  const { lacks = [], ...counts } = end;
+  return { file, head, counts, lacks };
 }
 
 /** All records of a file that was checked. */

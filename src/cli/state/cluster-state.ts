@@ -1,6 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { holeWords } from '../../admin/holes.js';
 import { type AdminPort, askAdmin } from '../../admin/io/client.js';
 import type { MapFound, MapOutcome } from '../../admin/map-commands.js';
+import type { HoleRow } from '../../admin/ranges.js';
 import type { RulesReport } from '../../admin/ranges-commands.js';
 import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../admin/state-commands.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
@@ -19,6 +21,9 @@ const PAUSE_MS = 10;
 const PAUSE_MS_MAX = 250;
 /** A transfer fails after this long without progress. A new cluster needs about ten seconds to create its ranges. */
 const STALL_MS_MAX = 60_000;
+const STALL_REMEDY =
+  '"shoalmq cluster doctor" says what is wrong; then run the command again, and it resumes where it stopped.';
+const HOLE_REMEDY = 'Start the nodes that have them, or add --partial to save all other data.';
 const ENTRIES_AT_ONCE = 16;
 
 /** Waits with exponential backoff, and throws when there has been no progress for `STALL_MS_MAX`. */
@@ -31,27 +36,37 @@ class Backoff {
     this.sinceMs = performance.now();
   }
 
-  async wait(what: string): Promise<void> {
+  async wait(what: string, remedy = STALL_REMEDY): Promise<void> {
     if (performance.now() - this.sinceMs > STALL_MS_MAX)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${STALL_MS_MAX / 1000} s`, {
-        remedy:
-          '"shoalmq cluster doctor" says what is wrong; then run the command again, and it resumes where it stopped.',
-      });
+      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${STALL_MS_MAX / 1000} s`, { remedy });
     await sleep(this.pauseMs);
     this.pauseMs = Math.min(this.pauseMs * 2, PAUSE_MS_MAX);
   }
 }
 
-/** Yields the record stream of a service in pieces, which may end in the middle of a record. */
-export async function* readState(port: AdminPort, service: Service): AsyncGenerator<Buffer> {
+/**
+ * Yields the record stream of a service in pieces, which may end in the middle of a record. With `skip`, it leaves out the keys
+ * of which no running store has a replica, and reports them.
+ */
+export async function* readState(
+  port: AdminPort,
+  service: Service,
+  skip?: (hole: HoleRow) => void,
+): AsyncGenerator<Buffer> {
   const backoff = new Backoff();
   let asked: object = { service };
   for (let isLast = false; !isLast; ) {
-    const page = await askAdmin<StateRead>(port, 'POST', '/kv/state/read', asked);
-    const { state, store, reader, after, piece, last } = page;
+    const page = await askAdmin<StateRead>(port, 'POST', '/kv/state/read', {
+      ...asked,
+      ...(skip && { partial: true }),
+    });
+    const { state, store, reader, after, piece, last, holes = [] } = page;
     if (reader > 0 || after !== '') asked = { service, reader, after, ...(store > 0 ? { store } : {}) };
-    if (state === 'later') await backoff.wait(unavailable(service));
+    if (state === 'later' && holes.length > 0)
+      await backoff.wait(`no running store has had ${holeWords(holes[0]!)}`, HOLE_REMEDY);
+    else if (state === 'later') await backoff.wait(unavailable(service));
     else {
+      for (const hole of holes) skip?.(hole);
       backoff.reset();
       yield Buffer.from(piece, 'base64');
     }

@@ -1,4 +1,5 @@
 import { clean, duration } from '../../admin/finding.js';
+import { holeWords } from '../../admin/holes.js';
 import type { MapListed } from '../../admin/map-commands.js';
 import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../admin/ranges.js';
 import type { BalancersReport, RulesReport } from '../../admin/ranges-commands.js';
@@ -27,13 +28,15 @@ const RANGE_HEADER = [
 const RANGE_NUMBERS: ReadonlySet<number> = new Set([7, 8, 9, 10, 11, 12]);
 
 /** A line for each range, with a summary below them. */
-export function rangesText({ ranges }: RangesReport): string {
-  if (ranges.length === 0) return 'No store has reported its ranges yet; try again in a moment.';
+export function rangesText({ ranges, holes = [] }: RangesReport): string {
+  if (ranges.length + holes.length === 0)
+    return 'No store has reported its ranges yet; try again in a moment.';
   const table = alignedTable([RANGE_HEADER, ...ranges.map(rangeCells)], RANGE_NUMBERS);
   const unhealthy = ranges.filter(({ state }) => state === 'no-leader' || state === 'no-quorum').length;
   const trouble =
     unhealthy === 0 ? '' : `\n${unhealthy} cannot be read or written: "shoalmq cluster doctor" says why.`;
-  return `${table}\n${count(ranges.length, 'range')}.${trouble}`;
+  const missing = holes.map(hole => `\nNo running store has ${holeWords(hole)}.`).join('');
+  return `${table}\n${count(ranges.length, 'range')}.${missing}${trouble}`;
 }
 
 function rangeCells(row: RangeRow): string[] {

@@ -6,13 +6,14 @@ import type { Subscription } from '../../contract/subscription.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
-import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/propose/range-reads.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
 import { type Client, InboxKeys } from '../state/keys.js';
 import { ATTACH } from '../state/lifecycle.js';
 import { nameOf, type Sessions } from '../state/sessions.js';
+import type { AttachmentNumbers } from './attachment-numbers.js';
 import type { Attachments, Connection } from './attachments.js';
 import { ClientLookups } from './client-lookups.js';
 import type { RangeFilters } from './range-filters.js';
@@ -20,6 +21,7 @@ import { READ } from './read-kinds.js';
 
 export interface ClaimsContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly numbers: AttachmentNumbers;
   readonly reads: RangeReads;
   readonly attachments: Attachments;
   readonly rangeFilters: RangeFilters;
@@ -55,6 +57,7 @@ export class Claims {
     () => undefined,
   );
   private readonly keys = new InboxKeys();
+  private readonly command = new ByteWriter(256);
 
   constructor(context: ClaimsContext) {
     this.context = context;
@@ -94,12 +97,12 @@ export class Claims {
   }
 
   private claim(peer: number, callId: number, client: Client, body: Uint8Array): void {
-    const { proposer, attachments, store } = this.context;
+    const { proposer, numbers, attachments, store } = this.context;
     const newest = attachments.newestFor(client);
     this.lastClaim = (this.lastClaim + 1) >>> 0;
-    const command = proposer.begin(peer, callId).u8(INBOX_COMMAND.ATTACH);
+    const command = this.command.reset().u8(INBOX_COMMAND.ATTACH);
     command.u53(store()).u53(proposer.incarnation).u32(this.lastClaim).u53(newest).raw(body);
-    proposer.end();
+    numbers.route(new RangeRequest(peer, callId, command.copy()));
   }
 
   /** Handles the result of an ATTACH. `command` is positioned behind its kind. */
@@ -107,11 +110,11 @@ export class Claims {
     const { context } = this;
     if (output === undefined) {
       // The same owner fields return the output again.
-      context.proposer
-        .begin(peer, callId)
+      const again = this.command
+        .reset()
         .u8(INBOX_COMMAND.ATTACH)
         .raw(command.bytes, command.position, command.end);
-      return context.proposer.end();
+      return context.numbers.route(new RangeRequest(peer, callId, again.copy()));
     }
     const body = command.bytes.subarray((command.position += OWNER_BYTES), command.end);
     const request = readAttach(command);

@@ -1,4 +1,4 @@
-import { ByteReader, type ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import {
@@ -43,6 +43,10 @@ export interface RoutedInsert {
 
 const KEYS = new InboxKeys();
 const NONE: readonly never[] = [];
+const ADVANCE_COUNTER = new ByteWriter(8)
+  .u8(INBOX_COMMAND.NUMBERS)
+  .u32(2 ** 20)
+  .copy();
 
 /**
  * Brings one message to the ranges that overlap its spans or hold its addressees, from range version 7 on. It uses only
@@ -279,9 +283,20 @@ export class Delivery extends LineCommand {
     this.context.proposer.scatter(this.request, span, write, outputs => {
       if (this.hasEnded) return;
       const at = outputs.findIndex(output => output?.[0] !== STATUS.OK);
-      if (at < 0) done(outputs as readonly Uint8Array[]);
-      else this.fail(outputs[at]?.[0] ?? STATUS.UNAVAILABLE);
+      if (at < 0) return done(outputs as readonly Uint8Array[]);
+      const status = outputs[at]?.[0] ?? STATUS.UNAVAILABLE;
+      if (status === STATUS.GONE && this.insert.stamp !== undefined) this.advanceCounter();
+      this.fail(status);
     });
+  }
+
+  /**
+   * Advances the counter of the publisher's range after a range has claimed to know a later connection. Usually that is
+   * true. But if the publisher's range was put back to an older copy, the later connection is a lost one, and the
+   * publisher would be refused until the counter had passed it.
+   */
+  private advanceCounter(): void {
+    this.context.proposer.submitIn(this.publisherKey, ADVANCE_COUNTER);
   }
 
   private answer(): void {

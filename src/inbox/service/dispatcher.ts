@@ -35,6 +35,14 @@ export class Owner {
     this.peer = peer;
     this.attachment = attachment;
   }
+
+  /**
+   * Returns true if a replica with this session can continue the connection's messages. One that is current and cannot has
+   * lost writes, and would give new messages sequence numbers that the connection has already passed.
+   */
+  fits(session: Session | undefined): boolean {
+    return session !== undefined && this.cursor <= session.nextSeq;
+  }
 }
 
 const PUMP_MESSAGES_MAX = 256;
@@ -65,8 +73,9 @@ export class Dispatcher {
   private pumping: Owner[] = [];
   private touched: Owner[] = [];
   private readonly out = new FrameBatch();
-  /** The connection to which the batch's last frame pushes messages, and the offset of that frame's count field. */
+  /** The connection and the session of the batch's last frame, and the offset of that frame's count field. */
   private lastPush: Owner | undefined;
+  private lastPushed: Session | undefined;
   private lastPushCountAt = 0;
   private readonly value = new Reader();
   private readonly message = new Message();
@@ -119,22 +128,23 @@ export class Dispatcher {
     }
     owner.cursor++;
     owner.credit--;
-    writeQueuedSeq(this.pushTo(owner), seq).raw(bytes, start, end);
+    writeQueuedSeq(this.pushTo(owner, session), seq).raw(bytes, start, end);
     this.out.end();
   }
 
   /**
    * Returns the frame for a push to `owner`: the last frame if it goes to the same connection, and otherwise a new one.
    */
-  private pushTo(owner: Owner): ByteWriter {
+  private pushTo(owner: Owner, session: Session): ByteWriter {
     const { out } = this;
-    if (this.lastPush === owner) {
+    if (this.lastPush === owner && this.lastPushed === session) {
       const frame = out.reopen();
       countPushed(frame, this.lastPushCountAt);
       return frame;
     }
-    const frame = out.begin(owner.peer, OP.INBOX_MESSAGES, 0);
+    const frame = out.begin(owner.peer, OP.INBOX_MESSAGES, session.recipient);
     this.lastPush = owner;
+    this.lastPushed = session;
     this.lastPushCountAt = writePush(frame, owner.attachment);
     return frame;
   }
@@ -223,7 +233,7 @@ export class Dispatcher {
       // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
       if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
       else {
-        writeQueuedSeq(this.pushTo(owner), seq).raw(value);
+        writeQueuedSeq(this.pushTo(owner, session), seq).raw(value);
         this.out.end();
         sent++;
       }

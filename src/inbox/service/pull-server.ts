@@ -75,7 +75,7 @@ export interface PullServerContext {
   readonly readBarrier: ReadBarrier;
   readonly dispatcher: Dispatcher;
   sessions(): Sessions;
-  /** Reports an attachment that has no session. */
+  /** Reports an attachment that has no session, or whose session lacks messages that were pushed. */
   lost(attachment: number): void;
 }
 
@@ -113,7 +113,7 @@ export class PullServer {
   /** Starts to push a session's messages to `peer`, which is a local thread or a stream. */
   serve(source: Source, peer: number, attachment: number, cursor: number, credit: number): void {
     const owner = this.context.dispatcher.attach(peer, attachment, cursor, credit);
-    if (!this.context.sessions().attached.has(attachment)) this.verify(owner, source);
+    if (!owner.fits(this.context.sessions().attached.get(attachment))) this.verify(owner, source);
   }
 
   private verify(owner: Owner, source: Source): void {
@@ -124,7 +124,7 @@ export class PullServer {
     context.readBarrier.afterIn(source.replica, isCurrent => {
       if (!isWanted()) return;
       if (!isCurrent) this.unverified.push([owner, source]);
-      else if (context.sessions().attached.has(attachment)) context.dispatcher.pumpLater(owner);
+      else if (owner.fits(context.sessions().attached.get(attachment))) context.dispatcher.pumpLater(owner);
       else context.lost(attachment);
     });
   }

@@ -201,12 +201,13 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const attachments = new Attachments({ ...options, store, directory, wire, dispatcher, pullServer });
     this.pullServer = pullServer;
     this.attachments = attachments;
-    this.numbers = new AttachmentNumbers(proposer, options.monotonicMs);
+    this.numbers = new AttachmentNumbers(proposer, store.env.random, options.isOnlyStore);
     this.rangeFilters = new RangeFilters(options, directory, reads, this.memory, sessions);
     this.claims = new Claims({
       ...options,
       rangeFilters: this.rangeFilters,
       proposer,
+      numbers: this.numbers,
       reads,
       attachments,
       sessions,
@@ -461,7 +462,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     for (const attachment of this.lost.splice(0)) {
       const owner = this.dispatcher.ownerOf(attachment);
       // A failed transaction may have undone the loss.
-      if (owner === undefined || attached.has(attachment)) continue;
+      if (owner === undefined || owner.fits(attached.get(attachment))) continue;
       this.dispatcher.notifyLost(owner);
       if (owner.peer >= 0) this.attachments.lost(attachment);
     }
@@ -507,7 +508,6 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
     this.fullRanges.update(this.options.clusterView?.(), this.options.store());
-    this.numbers.tick();
     this.attachments.tick();
     this.pullServer.tick();
   }
@@ -532,7 +532,6 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.sweeper.peerLost(peer, this.out);
     this.fanout.peerLost(peer);
     this.claims.peerLost(peer);
-    this.numbers.peerLost(peer);
     this.refused.take(one => one.peer === peer);
     for (const connection of this.attachments.peerLost(peer)) this.detachOrphan(connection, WILL.KEEP);
   }

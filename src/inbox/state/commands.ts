@@ -46,12 +46,14 @@ export const INBOX_COMMAND = {
   /** Converts some of a tenant's sessions to the current key layout (rekey.ts). Layout: tenant. */
   REKEY: 19,
 
-  // The remaining commands are used only with several ranges (inbox/service/range-router.ts). publisher-dedup.ts
-  // defines Stamp.
+  // The remaining commands serve several ranges (inbox/service/range-router.ts). publisher-dedup.ts defines Stamp.
 
-  /** Reserves a block of attachment numbers. Layout: u32 count [u53 last number of the block]. */
+  /**
+   * Advances the range's counter. Gateways of release 0.3.0 reserve attachment numbers with it. Layout: u32 count [u53
+   * last number].
+   */
   NUMBERS: 20,
-  /** Attaches under a reserved number. Layout: u53 attachment, then the fields of ATTACH. */
+  /** Attaches under the gateway's number. Layout: u53 attachment, then the fields of ATTACH. */
   ATTACH_AS: 21,
   /**
    * Inserts a message for the clients between two keys. Layout: blob start, blob end, Stamp, the fields of INSERT_CHUNK

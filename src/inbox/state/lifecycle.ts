@@ -74,7 +74,7 @@ export class SessionLifecycle {
 
   // -- Connections ---------------------------------------------------------------------------------------------
 
-  /** Applies an ATTACH. `given` is a reserved attachment number, which is used when the service has several ranges. */
+  /** Applies an ATTACH. `given` is the gateway's number for the attachment. Without it, the counter gives one. */
   attach(input: ByteReader, writer: KvWriter, output: ByteWriter, given?: number): void {
     const owner = { store: input.u53(), storeIncarnation: input.u53(), claim: input.u32() };
     const seen = input.u53();
@@ -211,6 +211,14 @@ export class SessionLifecycle {
       session.store === store && session.storeIncarnation !== storeIncarnation;
     this.detachAll(isAffected, nowMs, TIMINGS.reconnectGraceMs, writer);
     if (isAlone) this.deferWillsAgain(nowMs, writer);
+  }
+
+  /**
+   * Detaches all sessions of a range that has lost writes. A connection may have ended since, or may be ahead of its
+   * session's sequence numbers. The clients get the same time to reconnect as after a stop.
+   */
+  detachRange(nowMs: number, writer: KvWriter): void {
+    this.detachAll(() => true, nowMs, STOP_GRACE_MS, writer);
   }
 
   private detachAll(

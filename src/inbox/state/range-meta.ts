@@ -14,7 +14,8 @@ const ALL = wholeService(SERVICE.SESSIONS);
 /**
  * Holds the metadata of a session range: its boundary, its version and a counter, stored as `L s range 0x6e` → u53.
  * After a split both halves continue from the same number, and a merge takes the higher one, so a client's numbers only
- * rise. Attachment numbers must also be unique across clients, so the first range allocates them for all ranges.
+ * rise. They number its sessions, its connections and its QoS 2 messages, and other ranges remember the highest that they
+ * have seen (publisher-dedup.ts).
  */
 export class RangeMeta {
   readonly rangeId: number;
@@ -68,6 +69,10 @@ export class RangeMeta {
     return (this.newest += count);
   }
 
+  advanceTo(number: number): void {
+    this.nextNumber(Math.max(0, number - this.newest));
+  }
+
   finish(writer: KvWriter): void {
     if (this.isDirty) writer.put(this.keyOf(this.rangeId), this.value.reset().u53(this.newest).view());
     this.isDirty = false;
@@ -82,7 +87,7 @@ export class RangeMeta {
   }
 
   absorb(absorbed: number, writer: KvWriter): void {
-    this.nextNumber(Math.max(0, this.newestOf(absorbed, writer) - this.newest));
+    this.advanceTo(this.newestOf(absorbed, writer));
     this.finish(writer);
     this.wills.absorb(absorbed, writer, (own, other) =>
       progressBytes(joinProgress(readProgress(own), readProgress(other))),

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
+import { recipientOf } from '../../contract/inbox-messages.js';
 import type { Tail } from './tail.js';
 
 /** The record of a persistent session in its range. All times are milliseconds since 1970. */
@@ -16,7 +17,7 @@ export class Session {
    * Identifies the connection that owns the session, or is 0 if there is none. Other connections' commands are ignored.
    */
   attachment = 0;
-  /** Rises each time a connection attaches to a session of this client. In the first range it equals `attachment`. */
+  /** Rises each time a connection attaches to a session of this client. */
   lastAttachment = 0;
   /** These three identify the ATTACH request: the store that proposed it, its incarnation, and its request counter. */
   store = 0;
@@ -57,10 +58,16 @@ export class Session {
   isResized = false;
   /** True once the session has ended, so that its record is not written again. */
   hasEnded = false;
+  private knownRecipient = 0;
 
   constructor(tenant: string, clientId: string) {
     this.tenant = tenant;
     this.clientId = clientId;
+  }
+
+  /** Names the session's client in its pushes. */
+  get recipient(): number {
+    return (this.knownRecipient ||= recipientOf(this.tenant, this.clientId));
   }
 
   get isAttached(): boolean {

@@ -1,6 +1,7 @@
 import { compareKeys, latin1, SERVICE } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
+import { RECOVERY_STEP } from '../replicated/transitions.js';
 
 /** One store's view of all stores, built from the statuses that they publish in the overlay's shared map. */
 export interface ClusterView {
@@ -150,6 +151,8 @@ export class Leaders {
   readonly geneses: number;
   /** The leaders of the ranges of sessions, in key order. */
   readonly sessions: readonly Leadership[];
+  /** The leaders of the ranges whose epochs show a forced recovery. */
+  readonly recovered: readonly Leadership[];
 
   constructor({ stores }: ClusterView) {
     const geneses = new Set<number>();
@@ -169,6 +172,7 @@ export class Leaders {
       addTo(this.byStart, start, leadership);
       addTo(this.byEnd, end, leadership);
     }
+    this.recovered = [...this.all].filter(({ replica }) => replica.epoch > RECOVERY_STEP);
     this.sessions = [...this.all]
       .filter(({ replica }) => serviceOf(replica) === SERVICE.SESSIONS)
       .sort((one, other) => compareKeys(one.replica.boundary.start, other.replica.boundary.start));

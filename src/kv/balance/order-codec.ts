@@ -15,6 +15,10 @@ export type Order =
    * Makes this replica the only member, and loses writes that only others have. `forced` overrides the safety checks.
    */
   | { readonly kind: 'recover'; readonly range: number; readonly forced: boolean }
+  /** Creates an empty range in place of keys that have lost all their replicas. Any store of the service takes it. */
+  | { readonly kind: 'recreate'; readonly start: Uint8Array; readonly end: Uint8Array }
+  /** Asks which tenants have data in this store's replica. */
+  | { readonly kind: 'tenants'; readonly range: number }
   /**
    * Makes a stopping store give up leadership and accept no ranges. The sender repeats it until the answer is `done`.
    */
@@ -34,7 +38,10 @@ export const DRAIN_MODES = ['no', 'yes', 'for-good'] as const;
 export type DrainMode = (typeof DRAIN_MODES)[number];
 
 /** An order for one range. */
-export type RangeOrder = Exclude<Order, { readonly kind: 'drain' | 'empty' | 'stand-back' | 'balancers' }>;
+export type RangeOrder = Extract<
+  Order,
+  { readonly kind: 'transfer' | 'split' | 'merge' | 'move' | 'recover' }
+>;
 
 /** The optimising balancers pause for this long, which gives an operator time to type the next order. */
 export const STAND_BACK_MS = 60_000;
@@ -45,7 +52,19 @@ export type OrderAnswer =
   | { readonly kind: 'begun' }
   /** `why` explains the refusal to the operator. `leader` is the store to ask instead, or 0. */
   | { readonly kind: 'refused'; readonly why: string; readonly leader: number }
-  | { readonly kind: 'balancers'; readonly balancers: readonly BalancerReport[] };
+  | { readonly kind: 'balancers'; readonly balancers: readonly BalancerReport[] }
+  /** `more` is the number of tenants beyond {@link TENANTS_MAX}. */
+  | { readonly kind: 'tenants'; readonly tenants: readonly TenantCount[]; readonly more: number };
+
+export interface TenantCount {
+  readonly name: string;
+  /** The number of the tenant's sessions or retained messages. */
+  readonly count: number;
+}
+
+export function refused(why: string): OrderAnswer {
+  return { kind: 'refused', why, leader: 0 };
+}
 
 export interface BalancerReport {
   readonly name: string;
@@ -67,18 +86,20 @@ export interface BalancerReport {
 export const ORDER_BYTES_MAX = 16_384;
 const WHY_LENGTH_MAX = 1_000;
 const BALANCERS_MAX = 64;
+export const TENANTS_MAX = 20;
 
 /** Encodes an order into a new buffer. */
 export function encodeOrder(order: Order): Uint8Array {
-  const key =
-    order.kind === 'split' && order.key !== undefined ? Buffer.from(order.key).toString('hex') : null;
+  if (order.kind === 'recreate')
+    return bytesOf({ ...order, start: hexOf(order.start), end: hexOf(order.end) });
+  const key = order.kind === 'split' && order.key !== undefined ? hexOf(order.key) : null;
   return bytesOf({ ...order, key });
 }
 
 /** Decodes an order. It returns undefined for malformed or unknown orders, and never throws. */
 export function decodeOrder(bytes: Uint8Array): Order | undefined {
   const found = objectOf(bytes);
-  const { kind, range, to, from, key, forced, wanted } = found ?? {};
+  const { kind, range, to, from, key, forced, wanted, start, end } = found ?? {};
   switch (kind) {
     case 'drain':
     case 'stand-back':
@@ -88,6 +109,11 @@ export function decodeOrder(bytes: Uint8Array): Order | undefined {
       const mode = DRAIN_MODES.find(word => word === wanted);
       return mode === undefined ? undefined : { kind, wanted: mode };
     }
+    case 'recreate':
+      return isHex(start) && isHex(end) && start < end
+        ? { kind, start: keyOf(start), end: keyOf(end) }
+        : undefined;
+    case 'tenants':
     case 'merge':
       return isId(range) ? { kind, range } : undefined;
     case 'transfer':
@@ -99,7 +125,7 @@ export function decodeOrder(bytes: Uint8Array): Order | undefined {
     case 'split':
       if (!isId(range)) return undefined;
       if (key === null) return { kind, range, key: undefined };
-      return isHex(key) ? { kind, range, key: new Uint8Array(Buffer.from(key, 'hex')) } : undefined;
+      return isHex(key) ? { kind, range, key: keyOf(key) } : undefined;
     default:
       return undefined;
   }
@@ -113,10 +139,12 @@ export function encodeAnswer(answer: OrderAnswer): Uint8Array {
 /** Decodes an answer. It returns undefined for malformed input, and never throws. */
 export function decodeAnswer(bytes: Uint8Array): OrderAnswer | undefined {
   const found = objectOf(bytes);
-  const { kind, why, leader, balancers } = found ?? {};
+  const { kind, why, leader, balancers, tenants, more } = found ?? {};
   if (kind === 'done' || kind === 'begun') return { kind };
   if (kind === 'refused' && typeof why === 'string' && why.length <= WHY_LENGTH_MAX)
     return { kind, why, leader: isId(leader) ? leader : 0 };
+  if (kind === 'tenants' && Array.isArray(tenants) && tenants.every(isTenantCount) && isCount(more))
+    return { kind, tenants, more };
   if (kind !== 'balancers' || !Array.isArray(balancers) || balancers.length > BALANCERS_MAX) return undefined;
   return balancers.every(isReport) ? { kind, balancers } : undefined;
 }
@@ -131,6 +159,22 @@ function isReport(value: unknown): value is BalancerReport {
       figure => Number.isFinite(figure) && (figure as number) >= 0,
     )
   );
+}
+
+function isTenantCount(value: Partial<TenantCount> | null): value is TenantCount {
+  return typeof value?.name === 'string' && isCount(value.count);
+}
+
+function isCount(value: unknown): value is number {
+  return value === 0 || isId(value);
+}
+
+function hexOf(key: Uint8Array): string {
+  return Buffer.from(key).toString('hex');
+}
+
+function keyOf(hex: string): Uint8Array {
+  return new Uint8Array(Buffer.from(hex, 'hex'));
 }
 
 function bytesOf(value: object): Uint8Array {

@@ -13,7 +13,8 @@ import {
   storesOf,
 } from './cluster-view.js';
 import { domainsOf, mayMove } from './failure-domains.js';
-import type { OrderAnswer, RangeOrder } from './order-codec.js';
+import { recoverableKeys } from './holes.js';
+import { type OrderAnswer, type RangeOrder, refused } from './order-codec.js';
 
 /** The store and the manager's functions that executing an order needs. */
 export interface OrderContext {
@@ -191,7 +192,7 @@ function move(
  */
 function recover(
   { range, forced }: RangeOrder & { readonly kind: 'recover' },
-  { members }: LocalRange,
+  { descriptor, members }: LocalRange,
   leader: StoreStatus | undefined,
   { view, store }: OrderContext,
 ): OrderAnswer {
@@ -206,7 +207,10 @@ function recover(
     return refused(
       `${living.length} of the ${voters.length} voters of range ${name} are up: that is a majority, which elects a leader by itself; wait, or see why it does not with "cluster doctor"`,
     );
-  return store.recoverAsSoleVoterAndLoseWhatOnlyOthersHave(range)
+  const kept = recoverableKeys(view, { ...descriptor, range });
+  if (!forced && kept === undefined)
+    return refused(`range ${name} is obsolete: a newer range with a live replica has taken over its keys`);
+  return store.recoverAsSoleVoterAndLoseWhatOnlyOthersHave(range, kept?.end)
     ? { kind: 'begun' }
     : refused(
         `${formatStore(view, store.id)} has heard a leader of range ${name} within the last seconds: try again`,
@@ -245,10 +249,6 @@ function startedOrStale(isTaken: boolean, range: number): OrderAnswer {
   return isTaken
     ? { kind: 'begun' }
     : refused(`range ${formatRange(range)} has changed just now: look at "kv ranges" and try again`);
-}
-
-function refused(why: string): OrderAnswer {
-  return { kind: 'refused', why, leader: 0 };
 }
 
 /** Describes a balancer's command for operators. */

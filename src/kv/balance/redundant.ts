@@ -1,6 +1,13 @@
 import { overlap } from '../kv.js';
+import { isRecoveredOver } from '../replicated/transitions.js';
 import { type Balancer, type Decision, NO_ACTION, sooner } from './balancer.js';
-import { type ClusterView, leadersOf, type ReplicaStatus, statusOf } from './cluster-view.js';
+import {
+  type ClusterView,
+  type Leadership,
+  leadersOf,
+  type ReplicaStatus,
+  statusOf,
+} from './cluster-view.js';
 
 /**
  * Retires this store's replicas that are no longer members or whose ranges no longer exist, and discards an empty range
@@ -15,7 +22,7 @@ export const redundant: Balancer = {
       const { range, genesis, load } = replica;
       const isLost = isLeaderless(view, replica);
       const atMs = load.epochSinceMs + LEADERLESS_MS;
-      if (isLeftOut(view, replica) || (isLost && nowMs >= atMs))
+      if (isLeftOut(view, replica) || replacementOf(view, replica) !== undefined || (isLost && nowMs >= atMs))
         return { kind: 'retire', range, replica: replica.replica };
       if (isLost) decision = sooner(decision, { kind: 'later', atMs });
       if (isEmptyTwin(view, replica)) return { kind: 'discard', range, genesis };
@@ -28,6 +35,13 @@ export const redundant: Balancer = {
  * A leaderless replica is left alone for this long, because a range that was just split or opened has no leader yet.
  */
 const LEADERLESS_MS = 10_000;
+
+/** Returns the leader of a range that an operator has recovered or recreated over the keys of this replica. */
+export function replacementOf(view: ClusterView, replica: ReplicaStatus): Leadership | undefined {
+  return leadersOf(view).recovered.find(
+    leader => leader.replica.range !== replica.range && isRecoveredOver(leader.replica, replica),
+  );
+}
 
 /** Returns whether the range's leader has members that are at least as new as this replica's and exclude it. */
 function isLeftOut(view: ClusterView, replica: ReplicaStatus): boolean {

@@ -7,7 +7,7 @@ import type { RaftStore } from '../replicated/raft-store.js';
 import { RANGE_VERSION } from '../replicated/records.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { eligible, isSpreadVersion, leadersOf, MEMBER, statusOf } from './cluster-view.js';
+import { eligible, isSpreadVersion, leadersOf, MEMBER, replicaAt, statusOf } from './cluster-view.js';
 import {
   type BalancerReport,
   type DrainMode,
@@ -18,6 +18,8 @@ import {
 } from './order-codec.js';
 import { executeOrder, formatCommand } from './orders.js';
 import { membersOf, OwnStatus, type ReportedLoad } from './own-status.js';
+import { recreate, tenantsOf } from './recovery-orders.js';
+import { replacementOf } from './redundant.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_OVERRIDES, type RuleOverrides, rulesOf } from './rules-entry.js';
 import type { PublishedStore } from './status-codec.js';
@@ -179,6 +181,9 @@ export class StoreManager {
     if (order.kind === 'balancers')
       return encodeAnswer({ kind: 'balancers', balancers: this.balancerReports() });
     const { store, env, loadOf } = this.options;
+    if (order.kind === 'tenants') return encodeAnswer(tenantsOf(order.range, store));
+    if (order.kind === 'recreate')
+      return encodeAnswer(recreate(order, store, this.statuses.view(), this.hostsLevel));
     if (order.kind === 'stand-back') {
       this.balancerLoop.pauseOptional(env.clock.monotonicMs() + STAND_BACK_MS);
       return encodeAnswer({ kind: 'done' });
@@ -305,9 +310,13 @@ export class StoreManager {
         store.touch(replica);
         return true;
       }
-      case 'retire':
-        store.inquire(command.range, leadersOf(this.statuses.view()).of(command.range)?.status.store);
+      case 'retire': {
+        const view = this.statuses.view();
+        const own = replicaAt(statusOf(view, store.id), command.range);
+        const leader = (own && replacementOf(view, own)) ?? leadersOf(view).of(command.range);
+        store.inquire(command.range, leader?.status.store);
         return true;
+      }
       case 'discard':
         return store.discard(command.range);
     }

@@ -59,9 +59,12 @@ export class RangeCache {
       const known = this.published.get(place.range);
       if (known === undefined || isNewer(place, known)) this.published.set(place.range, place);
     }
+    // A key space that no live store holds may be replaced by a new one, which its corrections must not hide.
+    const geneses = new Set(Array.from(this.published.values(), ({ genesis }) => genesis));
     for (const [range, place] of this.corrections) {
       const published = this.published.get(range);
-      if (published !== undefined && !isNewer(place, published)) this.corrections.delete(range);
+      const isObsolete = published === undefined ? !geneses.has(place.genesis) : !isNewer(place, published);
+      if (isObsolete) this.corrections.delete(range);
     }
     this.isStale = true;
   }

@@ -3,6 +3,7 @@ import { PHASE, type Placement, readPlacement, writePlacement } from '../../cont
 import { crc32c } from '../engine/crc32c.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { localKey, prefixEnd, rawText } from '../keys.js';
+import { entriesIn } from '../kv.js';
 
 const KIND_PLACEMENT = 0x73;
 
@@ -37,7 +38,7 @@ export class Placements {
   private lastChange = 0;
 
   constructor(service: number, rangeId: number) {
-    this.prefix = localKey(new ByteWriter(64), service, rangeId, KIND_PLACEMENT).copy();
+    this.prefix = prefixOf(service, rangeId);
   }
 
   of(tenant: string): Placement | undefined {
@@ -102,6 +103,21 @@ export class Placements {
     for (const one of all) this.byTenant.set(one.tenant, one);
     this.lastChange = all.at(-1)?.change ?? 0;
   }
+}
+
+/** Gives a new range the placements of another range of its store group. */
+export function copyPlacements(
+  from: { readonly service: number; readonly id: number },
+  to: typeof from,
+  writer: KvWriter,
+): void {
+  const [start, target] = [prefixOf(from.service, from.id), prefixOf(to.service, to.id)];
+  for (const [key, value] of entriesIn(writer, { start, end: prefixEnd(start) }))
+    writer.put(Buffer.concat([target, key.subarray(start.length)]), value);
+}
+
+function prefixOf(service: number, rangeId: number): Uint8Array {
+  return localKey(new ByteWriter(64), service, rangeId, KIND_PLACEMENT).copy();
 }
 
 /** Returns true if a range whose placement of a tenant is `found` accepts the step. */

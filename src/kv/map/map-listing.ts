@@ -71,6 +71,12 @@ export class MapListing {
     return encodeList({ prefix, from: key, entriesMax, bytesMax: LIST_BYTES_MAX, withValues });
   }
 
+  /** Continues at a later key, or ends the listing if there is none. */
+  skipTo(key: Uint8Array | undefined): void {
+    this.key = key ?? this.key;
+    this.isDone = key === undefined;
+  }
+
   take(output: Uint8Array): ListStep {
     const answer = decodeMapAnswer(output);
     if (answer.kind !== 'listed') return { kind: 'failed', answer };

@@ -4,7 +4,13 @@ import { VarintReader, VarintWriter } from '../../base/varint.js';
 import { BY_KEY, KeySample } from '../coprocessor/key-sample.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { localKey, SERVICE } from '../keys.js';
-import type { Boundary, Coprocessor, RangeHints, RangeSplit } from '../kv.js';
+import {
+  type Boundary,
+  type Coprocessor,
+  counterAfterLoss,
+  type RangeHints,
+  type RangeSplit,
+} from '../kv.js';
 import {
   beginAnswer,
   type Change,
@@ -29,7 +35,7 @@ import {
  * - A command that is malformed, or whose key is outside the range, is answered with a status and changes nothing. Any
  *   node can put a command into the log that all replicas apply, so nothing about it is asserted.
  * - Each put takes its revision from the range's counter. A split copies the counter and a merge keeps the greater one,
- *   so no two puts of a key share a revision, even if the key was deleted in between.
+ *   so no two puts of a key share a revision, even if the key was deleted in between. A recovery skips the lost ones.
  * - `entries` and `bytes` count the range's contents. `bytes` includes the keys with their service byte.
  * - The quotas of all ranges (entriesMax and bytesMax) add up to the limit of the whole map. In a split, each half gets
  *   what it holds plus half of the free quota, and a merge adds both quotas. The limit thus holds without coordination,
@@ -162,6 +168,11 @@ export class MapCoprocessor implements Coprocessor {
     this.isDirty = true;
     this.sample.remove(key);
     writer.remove(key);
+  }
+
+  recover(nowMs: number): void {
+    this.meta.revision = Math.max(this.meta.revision, counterAfterLoss(nowMs));
+    this.isDirty = true;
   }
 
   finish(writer: KvWriter): void {

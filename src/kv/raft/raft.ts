@@ -426,6 +426,8 @@ export class Raft {
     if (core.isLeader && follower !== undefined) {
       follower.isGone = true;
       if (follower.feed === FEED.REPLICATE) follower.probe();
+      // A leader without a quorum must step down even if it is idle, or the range could not be recovered.
+      if (core.isQuiescent && !core.hasQuorumWithoutGone) wake(core);
     }
     if (core.isLeader || core.leader !== id || !core.isQuiescent) return;
     wake(core);

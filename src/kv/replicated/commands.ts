@@ -26,7 +26,10 @@ export const COMMAND = {
   FENCE: 5,
   /** Unfreezes the source once the target's epoch has moved on. Body: u53 index of the PREPARE_MERGE entry. */
   ROLL_BACK_MERGE: 6,
-  /** Reduces the members to the survivors of a lost quorum. It applies at any epoch and has no body. */
+  /**
+   * Reduces the members to the survivors of a lost quorum. It applies at any epoch. Body, which release 0.3.0 omits:
+   * u53 nowMs, and the body of a SPLIT whose child is deleted.
+   */
   RECOVER: 7,
   /** Deletes a range that was never written to. It has no body. */
   DISCARD: 9,
@@ -187,8 +190,17 @@ export function rollBackMergeCommand(epoch: number, preparedAt: number): Uint8Ar
   return beginCommand(new ByteWriter(24), COMMAND.ROLL_BACK_MERGE, epoch).u53(preparedAt).view();
 }
 
-export function recoverCommand(epoch: number): Uint8Array {
-  return beginCommand(new ByteWriter(16), COMMAND.RECOVER, epoch).view();
+/** The parameters of a forced recovery. */
+export interface Recovery {
+  readonly nowMs: number;
+  /** The first key that a newer range has taken over. A key outside the range has no effect. */
+  readonly end: Uint8Array;
+  /** An unused range id, under which the keys from `end` on are deleted. */
+  readonly child: number;
+}
+
+export function recoverCommand(epoch: number, { nowMs, end, child }: Recovery): Uint8Array {
+  return beginCommand(new ByteWriter(64), COMMAND.RECOVER, epoch).u53(nowMs).u53(child).blob(end).view();
 }
 
 /** Reads a key and returns a copy of it. */

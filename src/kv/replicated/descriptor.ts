@@ -79,10 +79,9 @@ export const ABSORBED_MAX = 64;
 
 /** Returns the descriptor of a new key space's first range, whose only replica is on `store`. */
 export function firstRange(boundary: Boundary, store: number, random: Random): Descriptor {
-  const id = () => 1 + (randomU53(random) % (Number.MAX_SAFE_INTEGER - 2));
   return {
-    id: id(),
-    genesis: id(),
+    id: randomId(random),
+    genesis: randomId(random),
     service: boundary.start[0]!,
     epoch: 1,
     boundary,
@@ -98,6 +97,10 @@ export function firstRange(boundary: Boundary, store: number, random: Random): D
 }
 
 const FIRST_REPLICA = 1;
+
+export function randomId(random: Random): number {
+  return 1 + (randomU53(random) % (Number.MAX_SAFE_INTEGER - 2));
+}
 
 /** Returns the reason why a descriptor is invalid, or undefined if it is valid. */
 export function descriptorFault(descriptor: Descriptor): string | undefined {

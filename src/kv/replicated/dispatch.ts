@@ -1,5 +1,5 @@
 import { VarintReader, VarintWriter } from '../../base/varint.js';
-import { covers, overlap } from '../kv.js';
+import { contains, covers } from '../kv.js';
 import { decodeMessage } from '../raft/codec.js';
 import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
@@ -17,7 +17,7 @@ import {
   PROGRESS,
   type SnapshotSender,
 } from './snapshot.js';
-import { RECOVERY_STEP } from './transitions.js';
+import { isRecoveredOver } from './transitions.js';
 
 /** Start-up inquiries last for this many ticks: over a second by default, but too short for an election to start. */
 const EARLY_TICKS = 12;
@@ -175,7 +175,11 @@ export class MessageDispatch {
       this.sendGone(from, range, id, successor ?? 0);
     else if (inquired !== undefined) {
       const recovered = this.recoveredOver(range, inquired);
-      if (recovered !== 0) this.sendGone(from, range, id, recovered);
+      if (recovered === undefined) return;
+      // A range keeps its first key in a split. If that key was not taken over, the range may still exist with fewer
+      // keys, and only this replica of it is obsolete.
+      const isReplaced = contains(recovered.boundary, inquired.boundary.start);
+      this.sendGone(from, range, id, isReplaced ? recovered.id : 0);
     }
   }
 
@@ -187,21 +191,12 @@ export class MessageDispatch {
     return !voters.includes(from) && !outgoing.includes(from) && !learners.includes(from);
   }
 
-  /**
-   * Returns a local range that has replaced `range` through a forced recovery, or 0 if there is none. Such a range
-   * overlaps it, descends from the same bootstrap, and has an epoch that only a recovery can reach.
-   */
-  private recoveredOver(range: number, { genesis, epoch, boundary }: InquiredRange): number {
+  /** Returns a local range that has taken over keys of `range` through a forced recovery. */
+  private recoveredOver(range: number, inquired: InquiredRange): Descriptor | undefined {
     for (const { rangeId, descriptor } of this.table.byRange.values())
-      if (
-        descriptor !== undefined &&
-        rangeId !== range &&
-        descriptor.genesis === genesis &&
-        descriptor.epoch - epoch >= RECOVERY_STEP / 2 &&
-        overlap(descriptor.boundary, boundary)
-      )
-        return rangeId;
-    return 0;
+      if (descriptor !== undefined && rangeId !== range && isRecoveredOver(descriptor, inquired))
+        return descriptor;
+    return undefined;
   }
 
   private sendGone(store: number, range: number, replica: number, target: number): void {

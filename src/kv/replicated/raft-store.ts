@@ -5,7 +5,7 @@ import type { Env } from '../../base/env.js';
 import { isStorageFull } from '../../base/errors.js';
 import { VarintReader } from '../../base/varint.js';
 import type { KvWriter, SnapshotEngine } from '../engine/engine.js';
-import type { StoreCache, StoreJournal } from '../kv.js';
+import { type Boundary, overlap, type StoreCache, type StoreJournal } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
 import { RAFT_LIMITS, RAFT_TIMING, type RaftLimits, type RaftTiming } from '../raft/settings.js';
@@ -17,7 +17,7 @@ import {
   OUTCOME,
   splitCommand,
 } from './commands.js';
-import type { Descriptor } from './descriptor.js';
+import { type Descriptor, randomId } from './descriptor.js';
 import { MessageDispatch } from './dispatch.js';
 import { Frames, ITEM, readFrameHead } from './frames.js';
 import { openIdentity, randomU53, type StoreIdentity } from './identity.js';
@@ -79,6 +79,7 @@ export class RaftStore implements ReplicaHost {
   readonly identity: StoreIdentity;
   readonly applied = { entries: 0, commands: 0, ms: 0 };
   readonly reportsOutputsOf: (range: Descriptor) => boolean;
+  readonly nowMs: () => number;
   private readonly outer: RangeSink;
   private readonly frames: Frames;
   private readonly sender: SnapshotSender;
@@ -113,6 +114,7 @@ export class RaftStore implements ReplicaHost {
     const { engine, env, sink, send } = options;
     this.engine = engine;
     this.env = env;
+    this.nowMs = options.nowMs ?? (() => env.clock.wallMs());
     this.outer = sink;
     this.reportsOutputsOf = options.reportsOutputsOf ?? (() => false);
     this.journal = options.journal;
@@ -200,6 +202,21 @@ export class RaftStore implements ReplicaHost {
     this.toCreate.push({ descriptor, prepare });
   }
 
+  /** Like `bootstrap`, but for a range that replaces lost ones. The store must not be occupied by any of its keys. */
+  recreate(descriptor: Descriptor, prepare: (writer: KvWriter) => void): void {
+    this.toCreate.push({ descriptor, prepare, recoveredAtMs: Math.floor(this.nowMs()) });
+  }
+
+  /** Returns whether the store holds, receives, creates or still deletes any key of `span`. */
+  isOccupied(span: Boundary): boolean {
+    const coming = [...this.replicas].flatMap(({ install }) => install?.head?.descriptor ?? []);
+    const held = [...this.replicas, ...this.toCreate].flatMap(({ descriptor }) => descriptor ?? []);
+    return (
+      [...coming, ...held].some(({ boundary }) => overlap(boundary, span)) ||
+      this.table.garbage.overlaps(span)
+    );
+  }
+
   /**
    * Proposes `body` to the range's coprocessor. `epoch` is the epoch at which the proposer looked the range up. The
    * outcome is reported once through `sink.outcome`, and is UNKNOWN after `limits.proposalTimeoutMs`. A proposal that
@@ -241,7 +258,7 @@ export class RaftStore implements ReplicaHost {
   /** Proposes to split the range at `key`, and returns the id of the new range. */
   split(range: number, epoch: number, session: number, sequence: number, key: Uint8Array): number {
     const replica = this.replicaFor(range, session, sequence);
-    const child = 1 + (randomU53(this.env.random) % (Number.MAX_SAFE_INTEGER - 2));
+    const child = randomId(this.env.random);
     if (replica === undefined) return 0;
     replica.proposeCommand(session, sequence, splitCommand(epoch, child, key));
     this.touch(replica);
@@ -288,11 +305,18 @@ export class RaftStore implements ReplicaHost {
     return true;
   }
 
-  /** Calls `Raft.recoverAsSoleVoterAndLoseWhatOnlyOthersHave`, and makes this replica the range's only member. */
-  recoverAsSoleVoterAndLoseWhatOnlyOthersHave(range: number): boolean {
+  /**
+   * Calls `Raft.recoverAsSoleVoterAndLoseWhatOnlyOthersHave`, and makes this replica the range's only member. The range
+   * gives up its keys from `end` on.
+   */
+  recoverAsSoleVoterAndLoseWhatOnlyOthersHave(range: number, end: Uint8Array = NO_BYTES): boolean {
     const replica = this.replica(range);
     if (replica === undefined || !recoverAlone(replica)) return false;
-    this.reconfigurer.recover(replica);
+    this.reconfigurer.recover(replica, {
+      nowMs: Math.floor(this.nowMs()),
+      end,
+      child: randomId(this.env.random),
+    });
     this.driven.add(replica);
     this.touch(replica);
     return true;

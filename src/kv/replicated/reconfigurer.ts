@@ -6,6 +6,7 @@ import {
   commitMergeCommand,
   fenceCommand,
   OUTCOME,
+  type Recovery,
   recoverCommand,
   rollBackMergeCommand,
 } from './commands.js';
@@ -59,8 +60,8 @@ export class Reconfigurer {
   private readonly table: ReplicaTable;
   private readonly asked: (replica: Replica) => void;
   private readonly rangeRequests = new Map<number, RangeRequest>();
-  /** Maps each range in forced recovery to the epoch that it had when the recovery started. */
-  private readonly recovering = new Map<number, number>();
+  /** The ranges in forced recovery, each with the epoch that it had when the recovery started. */
+  private readonly recovering = new Map<number, Recovery & { readonly epoch: number }>();
   private readonly abandoned = new Set<number>();
   private sequence = 0;
 
@@ -86,10 +87,10 @@ export class Reconfigurer {
    * Proposes RECOVER after a replica has made itself leader by force. The command becomes durable together with the
    * forced configuration. Otherwise a crash between the two could leave a range that still listens to the lost members.
    */
-  recover(replica: Replica): void {
+  recover(replica: Replica, recovery: Recovery): void {
     const { epoch } = replica.descriptor!;
-    this.recovering.set(replica.rangeId, epoch);
-    this.propose(replica, recoverCommand(epoch));
+    this.recovering.set(replica.rangeId, { ...recovery, epoch });
+    this.propose(replica, recoverCommand(epoch, recovery));
   }
 
   /** Proposes a command once, without retries. The caller must ask again if it has no effect. */
@@ -184,12 +185,13 @@ export class Reconfigurer {
   private driveRecovery(replica: Replica, { descriptor }: RangeState, nowMs: number): void {
     const { rangeId, log, raft, appliedIndex } = replica;
     if (log.lastChange > appliedIndex || log.term(log.applied) !== raft.term) return;
-    if (descriptor.epoch - this.recovering.get(rangeId)! >= RECOVERY_STEP) {
+    const recovery = this.recovering.get(rangeId)!;
+    if (descriptor.epoch - recovery.epoch >= RECOVERY_STEP) {
       this.recovering.delete(rangeId);
       return;
     }
     const rangeRequest = this.rangeRequest(rangeId, 'recover', nowMs);
-    this.ask(rangeRequest, replica, recoverCommand(descriptor.epoch), nowMs);
+    this.ask(rangeRequest, replica, recoverCommand(descriptor.epoch, recovery), nowMs);
   }
 
   // -- Merges --------------------------------------------------------------------------------------------------

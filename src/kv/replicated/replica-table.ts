@@ -40,6 +40,8 @@ export interface Creation {
   readonly descriptor: Descriptor;
   /** Writes the range's initial data. */
   readonly prepare: ((writer: KvWriter) => void) | undefined;
+  /** The cluster's time, if the range replaces lost ones. */
+  readonly recoveredAtMs?: number;
 }
 
 /** A replica that the next turn destroys. */
@@ -156,7 +158,7 @@ export class ReplicaTable implements TransitionHost {
   }
 
   /** Creates this store's replica of a new range. All stores of the range must use the same descriptor. */
-  bootstrap(writer: KvWriter, { descriptor, prepare }: Creation): Replica {
+  bootstrap(writer: KvWriter, { descriptor, prepare, recoveredAtMs }: Creation): Replica {
     const fault = descriptorFault(descriptor);
     assert(fault === undefined, `a new range has a valid descriptor: ${fault}`);
     const member = descriptor.members.find(({ store }) => store === this.store);
@@ -166,7 +168,17 @@ export class ReplicaTable implements TransitionHost {
     );
     prepare?.(writer);
     putDescriptor(writer, descriptor);
-    return this.begin(writer, descriptor, wantedConfiguration(descriptor), member.replica, NO_HARD_STATE);
+    const replica = this.begin(
+      writer,
+      descriptor,
+      wantedConfiguration(descriptor),
+      member.replica,
+      NO_HARD_STATE,
+    );
+    if (recoveredAtMs === undefined) return replica;
+    replica.state!.coprocessor.recover?.(recoveredAtMs, writer);
+    replica.state!.coprocessor.finish(writer);
+    return replica;
   }
 
   private begin(

@@ -13,6 +13,8 @@ import type { SnapshotLimits } from './snapshot.js';
 export interface RaftStoreOptions {
   readonly engine: SnapshotEngine;
   readonly env: Env;
+  /** Returns the cluster's time, which a recovery records. The default is the machine's clock. */
+  readonly nowMs?: () => number;
   readonly sink: RangeSink;
   readonly coprocessors: CoprocessorFactory;
   readonly journal?: StoreJournal;

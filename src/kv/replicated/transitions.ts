@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { copyOf } from '../keys.js';
-import { union } from '../kv.js';
+import { overlap, union } from '../kv.js';
 import type { Configuration } from '../raft/configuration.js';
 import { COMMAND, type MemberSpec, OUTCOME, readKey, readMemberSpecs } from './commands.js';
 import {
@@ -94,7 +94,7 @@ export function applyTransition(
     case COMMAND.ROLL_BACK_MERGE:
       return rollBackMerge(state, body.u53());
     case COMMAND.RECOVER:
-      return recover(state, index);
+      return recover(state, body, index, turn, host);
     case COMMAND.DISCARD:
       if (!state.descriptor.pristine || state.descriptor.merging !== undefined) return OUTCOME.REFUSED;
       host.discard(state, turn);
@@ -118,7 +118,13 @@ function isJoint({ outgoing }: Configuration): boolean {
   return outgoing.length > 0;
 }
 
-function split(state: RangeState, child: number, key: Uint8Array, turn: Turn, host: TransitionHost): number {
+function split(
+  state: RangeState,
+  child: number,
+  key: Uint8Array,
+  turn: Turn,
+  host: Pick<TransitionHost, 'createChild'>,
+): number {
   const { descriptor, configuration } = state;
   const { boundary, epoch } = descriptor;
   if (descriptor.merging !== undefined || isJoint(configuration)) return OUTCOME.REFUSED;
@@ -253,8 +259,29 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, host: Tran
 /** A recovery advances the epoch and replica ids by this much, past any value that the lost majority may have used. */
 export const RECOVERY_STEP = 2 ** 20;
 
-/** Completes a forced recovery: only the replicas of the forced configuration remain members. */
-function recover(state: RangeState, index: number): number {
+type Extent = Pick<Descriptor, 'genesis' | 'epoch' | 'boundary'>;
+
+/** Returns whether `newer` overlaps `older`, descends from the same bootstrap, and is ahead of it by a recovery. */
+export function isRecoveredOver(newer: Extent, older: Extent): boolean {
+  return (
+    newer.genesis === older.genesis &&
+    newer.epoch - older.epoch >= RECOVERY_STEP / 2 &&
+    overlap(newer.boundary, older.boundary)
+  );
+}
+
+/**
+ * Completes a forced recovery: only the replicas of the forced configuration remain members. If that is one, no other
+ * replica ever applies the entry, because later members start from a snapshot. If there are more, the sole voter still
+ * led its learners, and nothing was lost.
+ */
+function recover(
+  state: RangeState,
+  body: ByteReader,
+  index: number,
+  turn: Turn,
+  host: TransitionHost,
+): number {
   const { descriptor, configuration } = state;
   const inForce = [...configuration.voters, ...configuration.learners];
   const members = descriptor.members
@@ -270,5 +297,14 @@ function recover(state: RangeState, index: number): number {
     nextReplica: descriptor.nextReplica + RECOVERY_STEP,
     epoch: descriptor.epoch + RECOVERY_STEP,
   });
+  if (members.length > 1 || body.remaining === 0) return OUTCOME.DONE;
+  const nowMs = body.u53();
+  // A range has taken over the upper keys in a split that the survivor missed. With its new epoch, the recovered range
+  // would replace that range and its newer data. So they go to a child without members, whose data is deleted.
+  split(state, body.u53(), readKey(body), turn, {
+    createChild: (child, ...rest) => host.createChild({ ...child, members: [] }, ...rest),
+  });
+  turn.touch(state.coprocessor);
+  state.coprocessor.recover?.(nowMs, turn.writer);
   return OUTCOME.DONE;
 }

@@ -58,7 +58,7 @@ export class FrameDispatcher {
         this.shard.flusher.onRequest(peer, callId, reader.u8());
         return this.shard.endTurn();
       case OP.INBOX_MESSAGES:
-        return this.onMessages(peer, reader);
+        return this.onMessages(peer, callId, reader);
       case OP.ROUTES_INVALIDATE:
         return this.onInvalidate(peer, callId, reader);
       case OP.SHARD_SHARED:
@@ -78,11 +78,19 @@ export class FrameDispatcher {
     this.shard.log.error({ op, peer }, 'dropped a malformed or unknown frame');
   }
 
-  private onMessages(store: number, reader: ByteReader): void {
+  private onMessages(store: number, recipient: number, reader: ByteReader): void {
     const { push } = this;
     const inboxConsumer = this.shard.inboxConsumers.find(store, push.over(reader).attachment);
-    if (push.count === 0) inboxConsumer?.session.onStoreLost();
-    else inboxConsumer?.onMessages(push, reader);
+    if (inboxConsumer === undefined) return;
+    const { session } = inboxConsumer;
+    if (push.count === 0) return session.onStoreLost();
+    if (recipient === inboxConsumer.recipient || recipient === 0)
+      return inboxConsumer.onMessages(push, reader);
+    this.shard.log.error(
+      { tenant: session.tenant.name, clientId: session.clientId, attachment: push.attachment },
+      "the store sent this connection another client's messages; they stay queued, and the connection is closed",
+    );
+    session.onStoreLost();
   }
 
   private onInvalidate(peer: number, callId: number, reader: ByteReader): void {

@@ -3,6 +3,7 @@ import { OP, STATUS } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
 import {
   type PushReader,
+  recipientOf,
   writePull,
   writeReleased,
   writeSeq,
@@ -61,6 +62,8 @@ export class InboxConsumer {
   readonly attachment: number;
   /** The mesh peer of the store thread that holds the session. */
   readonly store: number;
+  /** The digest of the tenant and the client id, which pushes for this connection carry. */
+  readonly recipient: number;
   readonly inflight = new InflightOut();
   /** A packet id in flight plus this multiple of `IDS` is its sequence number, unless `otherSeqs` has the id. */
   private seqBase = 0;
@@ -93,6 +96,7 @@ export class InboxConsumer {
     this.session = session;
     this.store = store;
     this.attachment = attachment;
+    this.recipient = recipientOf(session.tenant.name, session.clientId);
     this.sentSeq = sentSeq;
     this.redeliverTo = sentSeq;
     this.limit = limit;

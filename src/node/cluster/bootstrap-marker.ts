@@ -11,8 +11,8 @@ import { writePrivate } from '../../base/io/private-file.js';
  * may be the last to return, and the others would bootstrap an empty key space and report every key as absent. So a
  * node that has seen a key space waits for the stores that hold it, however long they take.
  *
- * If all of those stores and their disks are gone for good, the data is lost. An operator must confirm the loss by
- * removing the marker file from each node, and only then is the service bootstrapped again.
+ * If all of those stores and their disks are gone for good, the data is lost. An operator must confirm the loss with
+ * `shoalmq kv recreate`.
  */
 export class BootstrapMarker {
   private readonly dataDir: string;

@@ -23,7 +23,10 @@ const order: fc.Arbitrary<Order> = fc.oneof(
     range: id,
     key: fc.option(fc.uint8Array({ minLength: 1, maxLength: 4096 }), { nil: undefined }),
   }),
-  fc.record({ kind: fc.constant('merge' as const), range: id }),
+  fc.record({ kind: fc.constantFrom('merge' as const, 'tenants' as const), range: id }),
+  fc
+    .uint8Array({ minLength: 1, maxLength: 100 })
+    .map(start => ({ kind: 'recreate' as const, start, end: Uint8Array.of(...start, 0) })),
   fc.record({ kind: fc.constant('move' as const), range: id, from: id, to: id }),
   fc.record({ kind: fc.constant('recover' as const), range: id, forced: fc.boolean() }),
   fc.record({ kind: fc.constant('empty' as const), wanted: fc.constantFrom(...DRAIN_MODES) }),
@@ -32,6 +35,11 @@ const order: fc.Arbitrary<Order> = fc.oneof(
 
 const answer: fc.Arbitrary<OrderAnswer> = fc.oneof(
   fc.record({ kind: fc.constantFrom('done' as const, 'begun' as const) }),
+  fc.record({
+    kind: fc.constant('tenants' as const),
+    tenants: fc.array(fc.record({ name: text, count: fc.nat() })),
+    more: fc.nat(),
+  }),
   fc.record({ kind: fc.constant('refused' as const), why: text, leader: id }),
   fc.record({
     kind: fc.constant('balancers' as const),

@@ -233,6 +233,36 @@ describe('members', () => {
     expect(cluster.put(RANGE, 'k0', 'x')).toBe('0000000000');
   });
 
+  it('can be reduced by force on the leader of a range that was idle when it lost its majority', () => {
+    const cluster = new Cluster();
+    cluster.found(RANGE);
+    fill(cluster, 0, 1);
+    const survivor = cluster.leaderOf(RANGE)!;
+    cluster.until(() => survivor.store.replica(RANGE)!.raft.isQuiescent);
+    cluster.cut(cluster.hosts.indexOf(survivor));
+    cluster.run(10_000);
+    expect(survivor.store.recoverAsSoleVoterAndLoseWhatOnlyOthersHave(RANGE)).toBe(true);
+  });
+
+  it('keep their range when one of them returns from before a split whose other half was recovered', () => {
+    const cluster = new Cluster({ stores: 4 });
+    cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 3));
+    fill(cluster, 0, 1);
+    cluster.cut(2);
+    cluster.run(5000);
+    const child = cluster
+      .leaderOf(RANGE)!
+      .store.split(RANGE, cluster.epochOf(RANGE), 1, ++cluster.sequence, registerKey('m'));
+    cluster.run(3000);
+    cluster.cut(1);
+    cluster.until(() => cluster.hosts[0]!.store.recoverAsSoleVoterAndLoseWhatOnlyOthersHave(child));
+    cluster.run(1000);
+    cluster.cuts.clear();
+    cluster.restart(2);
+    cluster.run(30_000);
+    expect(cluster.put(RANGE, 'k0', 'x')).toBe('0000000000');
+  });
+
   it('are not changed by a command that is based on outdated members', () => {
     const cluster = new Cluster({ stores: 4 });
     cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 3));

@@ -1,4 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
+import { recipientOf } from '../../../src/contract/inbox-messages.js';
+import { REASON } from '../../../src/mqtt/codec/packet.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;
@@ -32,6 +34,23 @@ describe('a persistent session', () => {
     for (const messageId of [2, 3, 4]) again.send({ cmd: 'puback', messageId });
     again.cut();
     expect(broker.connect(KEEP).messages()).toEqual([]);
+  });
+
+  it.each([
+    ['client id', 'default', 'other'],
+    ['tenant', 'other', 'persistent'],
+  ])('is closed, and gets nothing, if a push under its number is for another %s', (_, tenant, clientId) => {
+    open();
+    const client = broker.connect(KEEP);
+    client.subscribe('t', { qos: 1 });
+    const [stored] = broker.store.inbox.memory.attached.values();
+    Object.defineProperty(stored, 'recipient', { value: recipientOf(tenant, clientId) });
+    broker.connect().publish('t', 'secret', { qos: 1 });
+    client.take('disconnect', { reasonCode: REASON.serverBusy });
+    expect(client.messages()).toEqual([]);
+    expect(broker.errors.splice(0)).toEqual([
+      [expect.stringContaining("another client's"), expect.anything()],
+    ]);
   });
 
   it('gets a queue longer than there are packet ids whole and once, after a crash', { tags: 'long' }, () => {

@@ -1,0 +1,174 @@
+import type { Command } from 'commander';
+import { clean, list } from '../../admin/finding.js';
+import { affectedWords, holeWords } from '../../admin/holes.js';
+import { type AdminPort, askAdmin } from '../../admin/io/client.js';
+import type { RangesReport } from '../../admin/ranges.js';
+import type { OrderReport } from '../../admin/ranges-commands.js';
+import type { AffectedReport, RecreateReport } from '../../admin/recovery-commands.js';
+import { ShoalError } from '../../base/errors.js';
+import { type AskingOptions, agrees, askingStores, type ConfigReader, portOf, print } from '../asking.js';
+
+/** Defines the commands `shoalmq kv recover`, `recreate` and `forget`, which give up data after a loss. */
+
+const RECOVER_HELP = `
+LOSES DATA. For a range that has lost a majority of its voters for good, and so can never elect a leader again: the named
+store continues alone with the data it has. What only the others had is lost, although it was acknowledged. If one of them
+still runs somewhere, stop it and remove its data directory first: it must not come back with its old data.
+
+  $ shoalmq kv ranges                                    # which range has no quorum, and which of its stores are alive
+  $ shoalmq kv recover 1x7q apply-0@a
+
+If the lost nodes still have their disks, start them again instead: then nothing is lost.`;
+
+const FORGET_HELP = `
+The cluster remembers a lost store, because its data may come back. Use this when the store is gone for good: ranges that
+have a replica on it then replace that replica at once, if another store can take it. A store that does come back after all
+is listed again.
+
+  $ shoalmq kv forget apply-0@c`;
+
+const RECREATE_HELP = `
+LOSES DATA. For keys whose replicas are all gone for good: the named store creates an empty range in their place, so that
+their clients can connect and store again. The service is sessions, retained or map. A lost store that comes back after
+this deletes its replica of those keys.
+
+  $ shoalmq cluster doctor                               # which keys are missing, and whose data they held
+  $ shoalmq kv recreate sessions apply-0@a
+
+If the lost nodes still have their disks, start them again instead: then nothing is lost.`;
+
+export const NOT_FINISHED = 'started, not finished yet; "shoalmq kv ranges" shows the progress';
+
+type Options = AskingOptions & { yes?: true; force?: true };
+
+export function addRecoveryCommands(kv: Command, reader: ConfigReader): void {
+  const confirmed = (usage: string, description: string, help: string) =>
+    askingStores(kv.command(usage), reader)
+      .description(description)
+      .addHelpText('after', help)
+      .option('-y, --yes', 'do not ask for confirmation');
+  confirmed(
+    'recover <range> <store>',
+    'LOSES DATA: let one store continue a range that has lost its majority for good',
+    RECOVER_HELP,
+  )
+    .option('--force', 'even if the range has a leader, or could elect one')
+    .action((range: string, store: string, options: Options) =>
+      recover(portOf(options, reader), range, store, options),
+    );
+  confirmed(
+    'recreate <service> <store>',
+    'LOSES DATA: create empty ranges in place of those that have lost all their replicas',
+    RECREATE_HELP,
+  ).action((service: string, store: string, options: Options) =>
+    recreate(portOf(options, reader), service, store, options.yes === true),
+  );
+  confirmed(
+    'forget <store>',
+    'remove a lost store from the lists, because it is gone for good',
+    FORGET_HELP,
+  ).action((store: string, options: Options) => forget(portOf(options, reader), store, options.yes === true));
+}
+
+async function recover(port: AdminPort, range: string, store: string, options: Options): Promise<void> {
+  const { ranges } = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
+  const found = ranges.find(({ id }) => id === range);
+  const others = (found?.members ?? []).filter(({ name, id }) => name !== store && id !== store);
+  const names = clean(others.map(({ name }) => name).join(', ')) || 'all others';
+  const effects =
+    found === undefined
+      ? []
+      : affectedLines((await affectedBy(port, range, store)) ?? { ...found, tenants: null, more: 0 });
+  const question = [
+    `THIS LOSES DATA. ${clean(store)} continues range ${clean(range)} alone, with the data it has. What only ${names} had is lost,`,
+    'although it was acknowledged. Do this only if they are gone for good.',
+    ...effects,
+    `Let ${clean(store)} continue alone? [y/N] `,
+  ].join('\n');
+  if (!(await isConfirmed(options.yes === true, question))) return;
+  const body = { range, store, forced: options.force === true };
+  const { state } = await askAdmin<OrderReport>(port, 'POST', '/kv/recover', body);
+  print(
+    state === 'done' ? `${store} leads range ${range} alone; the balancers add new replicas` : NOT_FINISHED,
+  );
+  if (options.yes) effects.forEach(print);
+}
+
+/** Returns undefined if the node refuses, as one of an older release does. The recovery then reports a wrong name. */
+async function affectedBy(
+  port: AdminPort,
+  range: string,
+  store: string,
+): Promise<AffectedReport | undefined> {
+  try {
+    return await askAdmin<AffectedReport>(port, 'POST', '/kv/affected', { range, store });
+  } catch (error) {
+    if (error instanceof ShoalError && error.code === 'SHOAL_ADMIN_REFUSED') return undefined;
+    throw error;
+  }
+}
+
+function affectedLines(report: AffectedReport): string[] {
+  const { tenants, more } = report;
+  const keys = `This affects ${affectedWords(report)}.`;
+  if (tenants === null || tenants.length === 0) return [keys];
+  const counts = tenants.map(({ name, count }) => `${clean(name)} ${count.toLocaleString('en')}`);
+  return [
+    keys,
+    `By tenant, the replica holds: ${counts.join(', ')}${more > 0 ? `, and some of ${more} more` : ''}.`,
+  ];
+}
+
+async function recreate(port: AdminPort, service: string, store: string, isSure: boolean): Promise<void> {
+  const { holes = [] } = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
+  const lost = holes.filter(hole => hole.service === service);
+  if (lost.length === 0)
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', `no keys of ${clean(service)} have lost all their replicas`, {
+      remedy:
+        'The services are sessions, retained and map. "shoalmq cluster doctor" says what is wrong, and what helps.',
+    });
+  const stores = [...new Set(lost.flatMap(hole => hole.stores))];
+  const question = [
+    'THIS LOSES DATA. Empty ranges take the place of',
+    ...lost.map(hole => `  ${holeWords(hole)}`),
+    `Do this only if the disks of ${clean(list(stores)) || 'the nodes that had this data'} are gone for good.`,
+    'Create the empty ranges? [y/N] ',
+  ].join('\n');
+  if (!(await isConfirmed(isSure, question))) return;
+  const report = await askAdmin<RecreateReport>(port, 'POST', '/kv/recreate', { service, store });
+  print(
+    report.state === 'done'
+      ? `${store} has created the empty ranges; the balancers add new replicas`
+      : NOT_FINISHED,
+  );
+  for (const hole of report.holes) print(`Lost are ${holeWords(hole)}.`);
+}
+
+async function forget(port: AdminPort, store: string, isSure: boolean): Promise<void> {
+  const { ranges } = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
+  const held = ranges.filter(({ members }) =>
+    members.some(({ name, id, alive }) => !alive && (name === store || id === store)),
+  ).length;
+  const replaced = held === 0 ? '' : ` It has replicas of ${held} ranges, which are replaced where possible.`;
+  const question = `Forget ${clean(store)}? Its data is then given up.${replaced} [y/N] `;
+  if (!(await isConfirmed(isSure, question))) return;
+  await askAdmin(port, 'POST', '/kv/forget', { store });
+  print(`${store} is forgotten`);
+}
+
+/** Asks for confirmation. Without a terminal, the command must be given `--yes`. */
+async function isConfirmed(isSure: boolean, question: string): Promise<boolean> {
+  if (isSure) return true;
+  if (!process.stdin.isTTY)
+    throw new ShoalError(
+      'SHOAL_ADMIN_REFUSED',
+      'this needs a confirmation, and standard input is not a terminal',
+      {
+        remedy: 'If you are sure, add --yes.',
+      },
+    );
+  if (await agrees(question)) return true;
+  process.stderr.write('nothing was done\n');
+  process.exitCode = 1;
+  return false;
+}

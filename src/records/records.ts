@@ -6,6 +6,7 @@
  * | --- | --- |
  * | records.ts | `Records`: the node's copy, and atomic updates |
  * | replication.ts | keeps the copy equal to the cluster's map |
+ * | budgets.ts | the limits on the number and size of records |
  * | lease.ts | decides whether the copy is current |
  * | announcements.ts | detects announcements of changes that have not arrived |
  * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
@@ -28,14 +29,10 @@
  */
 import type { Log } from '../base/env.js';
 import { MAP_VALUE_BYTES_MAX, mapKeyFault } from '../kv/map/map-codec.js';
+import { Budgets } from './budgets.js';
 import type { CopyState } from './lease.js';
 
 export const RECORD_PREFIX = '$records/';
-
-/** Every node and every mqtt thread keeps the records in memory, so their number is limited. */
-export const RECORDS_MAX = 200_000;
-/** The limit on the size of all records, with their keys. */
-export const RECORDS_BYTES_MAX = 128 * 2 ** 20;
 
 export interface RecordKind<Value> {
   /** The name consists of lower-case letters. */
@@ -98,11 +95,6 @@ export function readRecord<Value>(kind: RecordKind<Value>, text: string | undefi
   }
 }
 
-/** Returns the size of a record as the limits count it, which is 0 for an absent one. */
-export function bytesOf(key: string, text: string | undefined): number {
-  return text === undefined ? 0 : Buffer.byteLength(key) + Buffer.byteLength(text);
-}
-
 export class Records {
   /** Receives every change of the copy. */
   onChange: (change: RecordChange) => void = () => undefined;
@@ -117,14 +109,14 @@ export class Records {
   private readonly log: Log;
   private lastCommit: Promise<unknown> = Promise.resolve();
   private hasSaveFailed = false;
-  private bytes = 0;
+  private readonly budgets = new Budgets();
 
   /** Without a journal, the copy is kept in memory only. */
   constructor(journal: Journal | undefined, log: Log) {
     this.journal = journal;
     this.log = log;
     this.copy = new Map(journal?.initial);
-    for (const [key, { text }] of this.copy) this.bytes += bytesOf(key, text);
+    for (const [key, { text }] of this.copy) this.budgets.count(key, undefined, text);
   }
 
   /** All records of all kinds, by key. */
@@ -180,14 +172,8 @@ export class Records {
       if (next === undefined) return undefined;
       if (Buffer.byteLength(next) > MAP_VALUE_BYTES_MAX)
         throw new RecordsError('invalid', `a record has ${MAP_VALUE_BYTES_MAX} bytes at most`);
-      if (text === undefined && this.copy.size >= RECORDS_MAX)
-        throw new RecordsError('full', `there are ${RECORDS_MAX} records already: delete some first`);
-      const growth = bytesOf(key, next) - bytesOf(key, text);
-      if (growth > 0 && this.bytes + growth > RECORDS_BYTES_MAX)
-        throw new RecordsError(
-          'full',
-          `all records together have ${RECORDS_BYTES_MAX / 2 ** 20} MiB at most: delete some first`,
-        );
+      const lack = this.budgets.fault(key, text, next);
+      if (lack !== undefined) throw new RecordsError('full', lack);
       return next;
     });
   }
@@ -230,7 +216,7 @@ export class Records {
   }
 
   private apply(key: string, record: StoredRecord | undefined): void {
-    this.bytes += bytesOf(key, record?.text) - bytesOf(key, this.copy.get(key)?.text);
+    this.budgets.count(key, this.copy.get(key)?.text, record?.text);
     if (record === undefined) this.copy.delete(key);
     else this.copy.set(key, record);
     this.onChange([key, record?.text]);

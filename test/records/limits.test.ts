@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { ruleRoutes } from '../../src/api/routes/access.js';
-import { RECORDS_BYTES_MAX, Records } from '../../src/records/records.js';
+import { banId } from '../../src/records/bans.js';
+import { RECORDS_BYTES_MAX, RECORDS_MAX } from '../../src/records/budgets.js';
+import { Records } from '../../src/records/records.js';
 import { call, SILENT } from '../api/calls.js';
 
 const MIB = 2 ** 20;
@@ -11,6 +13,26 @@ function filled(prefix: string, count: number): Records {
   const initial = new Map(Array.from({ length: count }, (_, at) => [`${prefix}${at}`, record]));
   return new Records({ initial, save: async () => undefined }, SILENT);
 }
+
+const banKey = (tenant?: string) => `ban/${banId({ kind: 'user', who: 'u', tenant })}`;
+
+it.each([
+  ['user/acme/', ['user/other/u', 'rules/other/all/']],
+  [banKey('acme'), [banKey('other')]],
+])(
+  'tenants that fill %s leave room for a suspension, a key and a ban of the operator',
+  async (full, refused) => {
+    const record = { text: '1', isLocal: true };
+    const initial = new Map(
+      Array.from({ length: RECORDS_MAX }, (_, at) => [`$records/${full}${at}`, record]),
+    );
+    const records = new Records({ initial, save: async () => undefined }, SILENT);
+    const failed: string[] = [];
+    for (const id of ['user/other/u', 'rules/other/all/', banKey('other'), banKey(), 'tenant/acme', 'key/k'])
+      await records.updateText(`$records/${id}`, () => '1').catch(() => failed.push(id));
+    expect(failed).toEqual(refused);
+  },
+);
 
 describe('the size of records', () => {
   it('is limited for all together, and a record can still shrink or go', async () => {

@@ -38,7 +38,10 @@ describe('the records of a standalone node', () => {
     await (await open()).update(COUNT, 'a', increment);
     expect((await open()).get(COUNT, 'a')).toBe(2);
     appendFileSync(file, 'damage\n');
-    await expect(open()).rejects.toMatchObject({ code: 'SHOAL_STORAGE_CORRUPT' });
+    await expect(open()).rejects.toMatchObject({
+      code: 'SHOAL_STORAGE_CORRUPT',
+      message: expect.stringContaining('line 2 is damaged'),
+    });
   });
 
   it('do not change if the change cannot be written', async () => {

@@ -14,7 +14,8 @@ import {
   userFault,
   userId,
 } from '../../records/access.js';
-import { bytesOf, prefixOf, type RecordKind, type Records } from '../../records/records.js';
+import { bytesOf } from '../../records/budgets.js';
+import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
 import { type ApiRequest, NO_CONTENT, type Route, route } from '../api.js';
 
 /**

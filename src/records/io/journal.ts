@@ -36,14 +36,15 @@ export class FileJournal implements Journal, Closable {
     const records = new Map<string, StoredRecord>();
     try {
       // The text after the last line break is empty, or a change that was never acknowledged.
-      for (const line of (await readFile(file, 'utf8')).split('\n').slice(0, -1)) apply(records, parse(line));
+      const lines = (await readFile(file, 'utf8')).split('\n').slice(0, -1);
+      for (const [at, line] of lines.entries()) apply(records, parse(line, at + 1));
     } catch (cause) {
       const { code, message } = cause as NodeJS.ErrnoException;
       if (code !== 'ENOENT')
         throw new ShoalError('SHOAL_STORAGE_CORRUPT', `cannot read ${file}: ${message}`, {
           cause,
           remedy:
-            'Restore or delete the file. A cluster node reads its records from the cluster again; a standalone node loses its API keys and bans.',
+            'On a cluster node, delete the file: the node reads its records from the cluster again. On a standalone node, restore the file or remove the damaged line, which undoes one change. Without the file, it loses all stored users, rules, API keys and bans, and the quotas and suspensions of its tenants.',
         });
     }
     return new FileJournal(dataDir, records);
@@ -100,10 +101,15 @@ function apply(records: Map<string, StoredRecord>, [key, record]: Change): void 
   else records.set(key, record);
 }
 
-function parse(line: string): Change {
-  const [key, text, isLocal] = JSON.parse(line) as unknown[];
-  if (typeof key !== 'string') throw new Error('a line has no key');
-  return [key, typeof text === 'string' ? { text, isLocal: isLocal === true } : undefined];
+function parse(line: string, number: number): Change {
+  try {
+    const [key, text, isLocal] = JSON.parse(line) as unknown[];
+    if (typeof key === 'string')
+      return [key, typeof text === 'string' ? { text, isLocal: isLocal === true } : undefined];
+  } catch {
+    // The parser's message would quote the line, which may hold the hash of a password.
+  }
+  throw new Error(`line ${number} is damaged`);
 }
 
 async function writeDurably(file: string, flags: string, changes: readonly Change[]): Promise<void> {

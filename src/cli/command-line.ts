@@ -2,7 +2,13 @@ import { performance } from 'node:perf_hooks';
 import { Command, Option } from 'commander';
 import { ShoalError } from '../base/errors.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../config/cluster.js';
-import { type Config, loadConfig, overriddenDataDir, withoutSecrets } from '../config/config.js';
+import {
+  type Config,
+  configReader,
+  loadConfig,
+  overriddenDataDir,
+  withoutSecrets,
+} from '../config/config.js';
 import { contradictions } from '../config/contradictions.js';
 import { configTable } from '../config/keys.js';
 import { authSettingsOf } from '../config/listeners.js';
@@ -89,7 +95,8 @@ function warningsOf({ config: file }: ConfigOptions, config: Config): string[] {
 // -- start -------------------------------------------------------------------------------------------------
 
 async function start(options: ConfigOptions): Promise<void> {
-  const config = configOf(options);
+  const read = configReader({ file: options.config, set: options.set, env: process.env });
+  const config = read();
   assertSecure(config);
   assertSecureCluster(config);
   assertSecureRpc(config);
@@ -98,7 +105,7 @@ async function start(options: ConfigOptions): Promise<void> {
   const { startNode } = await import('../node/node.js');
   (await import('../node/process/garbage.js')).disableMemoryReducer();
   const manager = new SystemdNotifier(process.env, log);
-  const starting = startNode(config, log, undefined, () => configOf(options));
+  const starting = startNode(config, log, undefined, read);
   const stop = async () => {
     manager.stopping();
     await (await starting).stop();

@@ -95,9 +95,32 @@ export function defaultConfig(): Config {
  * @throws ShoalError SHOAL_CONFIG_UNREADABLE for the file, SHOAL_CONFIG_INVALID naming all faults at once.
  */
 export function loadConfig(input: ConfigInput): Config {
+  return configReader(input)();
+}
+
+/**
+ * Returns a function that loads the configuration, for the start and for each reload. It refuses a file that has
+ * become empty, as a file is while it is rewritten, because the defaults have no logins.
+ */
+export function configReader(input: ConfigInput): () => Config {
+  let hadContent = false;
+  return () => {
+    const text = input.file === undefined ? '' : readConfigFile(input.file);
+    const hasContent = /^[^\S\n]*[^\s#]/m.test(text);
+    if (hadContent && !hasContent)
+      throw new ShoalError('SHOAL_CONFIG_INVALID', `${input.file} has become empty`, {
+        remedy: 'Reload again when the file is written. To return to the defaults, write {} into it.',
+      });
+    hadContent = hasContent;
+    return parseConfig(input, text);
+  };
+}
+
+/** `text` is the content of `input.file`. */
+function parseConfig(input: ConfigInput, text: string): Config {
   const faults: string[] = [];
   const given: Given[] = [];
-  if (input.file !== undefined) given.push(...readYaml(input.file, readConfigFile(input.file), faults));
+  if (input.file !== undefined) given.push(...readYaml(input.file, text, faults));
   given.push(...readEnvironment(input.env, faults), ...readAssignments(input.set, faults));
   given.push(...readValues(input.values ?? {}));
 

@@ -1,3 +1,4 @@
+import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { ShoalError } from '../base/errors.js';
 import type { Config } from './config.js';
@@ -29,6 +30,7 @@ type Section = Record<string, unknown>;
 
 /** @throws ShoalError SHOAL_INSECURE_LISTENER or SHOAL_CONFIG_INVALID if the result would not be safe. */
 export function planReload(running: Config, wanted: Config): ReloadPlan {
+  assertSameNode(running, wanted);
   assertSecure(wanted);
   const config = structuredClone(running);
   const applied: string[] = [];
@@ -58,6 +60,16 @@ export function planReload(running: Config, wanted: Config): ReloadPlan {
       assertLocal(listener, pending);
   }
   return { config, applied, needRestart };
+}
+
+/** A file that names another data directory belongs to another node, or has lost the part that names this one. */
+function assertSameNode({ node: running }: Config, { node: wanted }: Config): void {
+  if (resolve(running.dataDir) === resolve(wanted.dataDir)) return;
+  throw new ShoalError(
+    'SHOAL_CONFIG_INVALID',
+    `node.dataDir is now ${wanted.dataDir}, but this node runs in ${running.dataDir}, so the file is not meant for it`,
+    { remedy: 'Correct the file, or restart the node to use the other directory.' },
+  );
 }
 
 /** New access settings were written for the new socket, and must not apply to an old one that other machines reach. */

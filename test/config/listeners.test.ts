@@ -102,6 +102,13 @@ describe('the plan of a reload', () => {
     );
   });
 
+  it('refuses the file of another node', () => {
+    expect(() => planReload(load('node.dataDir=a'), load('node.dataDir=b'))).toThrow('not meant for it');
+    expect(planReload(load('node.dataDir=a'), load('node.dataDir=./a log.level=debug')).applied).toEqual([
+      'log.level',
+    ]);
+  });
+
   it('never opens a socket that stays on all addresses', () => {
     const running = load('auth.passwordFile=p');
     for (const wanted of ['', 'auth.passwordFile=p ~tcp.host=127.0.0.1 ~tcp.auth.anonymous=true'])

@@ -58,6 +58,8 @@ it('gives each listener its own logins, rules, tenant and limit, and reloads the
   const refused = await broker.reload({ ...next, listeners: { ...listeners, more, taken } });
   expect([refused.status, refused.body.error]).toEqual([409, expect.stringContaining('is in use')]);
   await expect(connect(at(added), as('ann'))).rejects.toThrow('ECONNREFUSED');
+  for (const empty of ['', '# a comment\n\n'])
+    expect((await broker.reload(empty)).body.error).toContain('has become empty');
   expect((await connect(at(main), as('ann'))).connack.properties?.maximumQoS).toBeUndefined();
 
   const wider = { ...listeners.plant, connectionsMax: 5 };

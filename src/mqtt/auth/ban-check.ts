@@ -35,7 +35,9 @@ export class BanCheck {
     const client = connection.session?.identity ?? connection.connect?.banCandidate;
     if (client === undefined) return false;
     const { shard, remote, session, connect } = connection;
-    const ban = this.bans.find({ ...client, address: remote.remoteAddress }, shard.wallMs());
+    // A tenant's own key can add the tenant's bans, so only the bans for all tenants apply to the operator's bridges.
+    const tenant = remote.bridge === undefined ? client.tenant : undefined;
+    const ban = this.bans.find({ ...client, tenant, address: remote.remoteAddress }, shard.wallMs());
     if (ban === undefined) return false;
     const why = whyBanned(ban);
     if (session === null) connect?.refuse(REASON.banned, why);

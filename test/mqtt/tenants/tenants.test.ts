@@ -2,6 +2,8 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
 import { acceptAll } from '../../../src/plugin/plugin.js';
+import { BAN, banId } from '../../../src/records/bans.js';
+import { prefixOf } from '../../../src/records/records.js';
 import { FIGURE, OTHER_TENANTS, RATE, usageOf } from '../../../src/tenants/tenants.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
@@ -369,6 +371,16 @@ describe('the local session of a bridge', () => {
     broker.advance(5_000);
     configure(settings);
     expect(openBridge().connack.sessionPresent).toBe(true);
+  });
+
+  it.each([
+    ['acme', 0],
+    [undefined, 0x8a],
+  ])('is banned only by a ban for all tenants: %s', (tenant, reasonCode) => {
+    start({});
+    const ban = { kind: 'clientId', who: '$bridge/cloud', tenant, reason: '', by: 'key', atMs: 0 } as const;
+    for (const shard of broker.shards) shard.bans.apply([[prefixOf(BAN) + banId(ban), JSON.stringify(ban)]]);
+    expect(openBridge().connack.reasonCode).toBe(reasonCode);
   });
 });
 

@@ -11,6 +11,7 @@
  * | invoke.ts | checks a caller's rights and a request's schemas, and then runs the handler |
  * | openapi.ts | generates the OpenAPI document |
  * | audit.ts | the log line for each change and each forbidden request |
+ * | node-topics.ts | keeps the node's `$SYS` figures from the keys of a tenant |
  * | ban-commands.ts | the operations on bans |
  * | io/ | the fastify application; API keys, login links and sessions (io/gate.ts) |
  *

@@ -42,12 +42,7 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
   const { dataDir } = config.node;
   const tls = readAdminTls(config);
   const keys = new ApiKeys(control.records);
-  if (keysFile !== undefined) {
-    const read = (text: string) => {
-      keys.ofFile = parseKeysFile(text, keysFile);
-    };
-    scope.own(await WatchedFile.open(keysFile, read, env.log));
-  }
+  if (keysFile !== undefined) scope.own(await watchKeys(keysFile, keys, env.log));
   const token = unlessFull(env.log, () => renewToken(dataDir)) ?? newSecret();
   const staleRecords = () => config.auth.staleRecords;
   const gate = new Gate({ env, token, keys, isTls: tls !== undefined, staleRecords });
@@ -78,6 +73,18 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
     if (file !== undefined) scope.own(await WatchedFile.open(file, renew, env.log));
   const url = urlOf(certifiedName(files.certFile, reachable(host)));
   return { host, port: server.port, url, loginLink: () => url + gate.newLink() };
+}
+
+async function watchKeys(file: string, keys: ApiKeys, log: Log): Promise<WatchedFile> {
+  const read = (text: string) => {
+    keys.ofFile = parseKeysFile(text, file);
+  };
+  const watched = await WatchedFile.open(file, read, log);
+  watched.onDeleted = () => {
+    read('');
+    log.warn({ file }, 'admin.keysFile was deleted, so its keys are no longer valid');
+  };
+  return watched;
 }
 
 /** Binds `admin.port`. If that is `auto` and the default port is taken, it binds a free one. */

@@ -93,6 +93,18 @@ describe('an API key', () => {
     expect(outcome(gate.byKey('reader', 'weak', HERE))).toBe('reader');
   });
 
+  it('does not reveal its existence by the status of a refusal', () => {
+    for (let at = 0; at < 2 * FAILURES_MAX; at++) {
+      const earlier = at % 3 === 0 ? 'root' : 'unknown';
+      const [existing, absent] = ['reader', 'absent'].map((name, other) => {
+        const address = `10.1.${at}.${other}`;
+        for (let count = 0; count < at; count++) gate.byKey(earlier, 'wrong', address);
+        return gate.byKey(name, 'wrong', address);
+      });
+      expect(existing).toEqual(absent);
+    }
+  });
+
   it('cannot be guessed from ever new addresses of one IPv6 network', () => {
     for (let at = 0; at < FAILURES_MAX; at++) gate.byKey('reader', 'wrong', `2001:db8::${at}`);
     expect(outcome(gate.byKey('reader', 'weak', '2001:db8::ffff'))).toBe(429);

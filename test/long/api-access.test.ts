@@ -1,5 +1,5 @@
 /** API keys and bans across restarts, backups, the growth into a cluster and the loss of its majority. */
-import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
+import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { connect as connectTls } from 'node:tls';
@@ -89,6 +89,14 @@ describe('a standalone node', () => {
     writeFileSync(set['admin.keysFile'], 'second:secret:viewer\n');
     await eventually(async () => expect(await api.status('GET /api/v1/bans')).toBe(401));
     expect(await api.withKey('second:secret').status('GET /api/v1/bans')).toBe(200);
+    rmSync(set['admin.keysFile']);
+    await eventually(async () =>
+      expect(await api.withKey('second:secret').status('GET /api/v1/bans')).toBe(401),
+    );
+    writeFileSync(set['admin.keysFile'], 'third:secret:viewer\n');
+    await eventually(async () =>
+      expect(await api.withKey('third:secret').status('GET /api/v1/bans')).toBe(200),
+    );
   });
 
   it('speaks TLS, which its commands trust, and renews its certificate', async () => {

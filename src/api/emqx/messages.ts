@@ -10,6 +10,7 @@ import {
 } from '../../clients/clients.js';
 import { NO_CONTENT, type Route, route } from '../api.js';
 import { timeText } from '../io/rfc3339.js';
+import { refuseNodeTopic } from '../node-topics.js';
 import { refusalFor } from '../routes/client-schemas.js';
 import { CHANGING, flag, pageOf, paging, readPage, VIEWING } from './conventions.js';
 
@@ -129,7 +130,8 @@ export function emqxRetainerRoutes(clients: Clients): Route[] {
       summary: 'List retained messages, as EMQX does',
       query: z.object({ ...paging, topic: z.string().optional().describe('A topic filter.') }),
       response: pageOf(retained),
-      handle: ({ query, tenant }) =>
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.topic) ??
         readPage(
           query,
           page => clients.retained({ ...page, tenant, filter: query.topic, payloadBytesMax: 0 }),
@@ -151,7 +153,8 @@ export function emqxRetainerRoutes(clients: Clients): Route[] {
       response: retained.extend({
         payload: z.string().optional().describe('In Base64, and absent above 1 MiB.'),
       }),
-      handle: ({ params, tenant }) =>
+      handle: ({ params, tenant, caller }) =>
+        refuseNodeTopic(caller, params.topic) ??
         clients.getRetained({ ...params, tenant }).then(message => {
           const payload = message.payloadBytes > PAYLOAD_BYTES_MAX ? undefined : message.payloadBase64;
           return ok({ ...rowOf(message), payload });

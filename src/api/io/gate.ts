@@ -62,7 +62,8 @@ export class Gate {
   private readonly sessions: ExpiringMap<Login & { readonly csrfHash: string }>;
   /** The hashes of each key's latest links and sessions, oldest first. */
   private readonly hashesByKey: ExpiringMap<string[]>;
-  private readonly failures: ExpiringMap<{ count: number }>;
+  /** The failed logins of each source, in all and for each existing key. */
+  private readonly failures: ExpiringMap<{ count: number; readonly byKey: Map<string, number> }>;
 
   constructor(options: GateOptions) {
     const { clock } = options.env;
@@ -90,14 +91,14 @@ export class Gate {
 
   /**
    * Checks an API key. Its secret may be weak if it comes from a file, so even the right one is refused after too many
-   * failures. Each key has its own count, so that one misconfigured program does not lock out its neighbours.
+   * failures. Each key has its own count, so that one misconfigured program does not lock out its neighbours. The
+   * status of a refusal depends only on the count of the source, so that it does not tell which keys exist.
    */
   byKey(name: string, secret: string, address: string): Login | Denial {
     const key = this.options.keys.get(name);
-    const counted = key === undefined ? '' : name;
-    const isBlocked = (this.failures.get(sourceOf(address, counted))?.count ?? 0) >= FAILURES_MAX;
+    const isBlocked = (this.failures.get(sourceOf(address))?.byKey.get(name) ?? 0) >= FAILURES_MAX;
     if (key === undefined || isBlocked || !isSecret(key.secretHash, secret))
-      return this.fail(address, counted, 'the API key or its secret is wrong');
+      return this.fail(address, key?.name ?? '', 'the API key or its secret is wrong');
     return { caller: callerOf(key), secretHash: key.secretHash };
   }
 
@@ -154,15 +155,17 @@ export class Gate {
   }
 
   private fail(address: string, key: string, why: string): Denial {
-    const source = sourceOf(address, key);
+    const source = sourceOf(address);
     let failures = this.failures.get(source);
-    if (failures === undefined) this.failures.set(source, (failures = { count: 0 }));
+    if (failures === undefined) this.failures.set(source, (failures = { count: 0, byKey: new Map() }));
+    const ofKey = (failures.byKey.get(key) ?? 0) + 1;
+    failures.byKey.set(key, ofKey);
     const { log } = this.options.env;
     const fields = { address, ...(key !== '' && { key }) };
-    if (++failures.count === 1) log.warn({ ...fields, why }, 'a login to the API failed');
-    if (failures.count === FAILURES_MAX)
+    if (ofKey === 1) log.warn({ ...fields, why }, 'a login to the API failed');
+    if (ofKey === FAILURES_MAX)
       log.warn(fields, 'logins to the API keep failing, and are refused for a minute');
-    if (failures.count <= FAILURES_MAX) return unauthorized(why);
+    if (++failures.count <= FAILURES_MAX) return unauthorized(why);
     const headers = { 'Retry-After': String(FAILURE_WINDOW_SECONDS) };
     return {
       ...refusal(429, 'too many logins from this address have failed: try again in a minute'),
@@ -234,7 +237,7 @@ function unauthorized(why: string): Denial {
   return { ...refusal(401, why), headers: { 'WWW-Authenticate': 'Bearer' } };
 }
 
-function sourceOf(address: string, key: string): string {
+function sourceOf(address: string): string {
   const bits = parseAddress(address) ?? 0n;
-  return `${isIpv4(bits) ? bits : rangeAround(bits, IPV6_NETWORK_BITS).first} ${key}`;
+  return String(isIpv4(bits) ? bits : rangeAround(bits, IPV6_NETWORK_BITS).first);
 }

@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { ok, refusal } from '../../admin/admin.js';
 import { type Clients, type NewMessage, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { type Route, route } from '../api.js';
+import { refuseNodeTopic } from '../node-topics.js';
 import {
   answered,
   message,
@@ -47,8 +48,7 @@ function messageOf({ payload, payloadBase64, ...rest }: z.infer<typeof newMessag
 const result = z.enum(['published', 'no-subscribers', 'refused', 'failed']);
 
 const FAILURES = {
-  refused:
-    "a subscriber's queue is full, a setting or quota of the tenant forbids it, or the store has no majority",
+  refused: "a subscriber's queue is full, a setting, quota or limit forbids it, or the store has no majority",
   failed: 'a thread or node was lost, or the disk is full',
 } as const;
 
@@ -63,7 +63,10 @@ function publishRoutes(clients: Clients): Route[] {
       handle: ({ body, tenant }) =>
         clients.publish({ tenant, messages: [messageOf(body)] }).then(([result = 'failed']) => {
           if (result === 'published' || result === 'no-subscribers') return ok({ result });
-          return refusal(503, `not all subscribers have the message: ${FAILURES[result]}`);
+          return refusal(
+            503,
+            `not all subscribers have the message, or it is not retained: ${FAILURES[result]}`,
+          );
         }, refusalFor),
     }),
     route({
@@ -106,7 +109,8 @@ function retainedRoutes(clients: Clients): Route[] {
         filter: z.string().optional().describe('A topic filter, # by default.'),
       }),
       response: pageOf(message),
-      handle: ({ query, tenant }) => answered(clients.retained({ ...query, tenant })),
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.filter) ?? answered(clients.retained({ ...query, tenant })),
     }),
     route({
       ...VIEWING,
@@ -114,7 +118,8 @@ function retainedRoutes(clients: Clients): Route[] {
       summary: 'Read the retained message of a topic',
       query: z.object({ topic: z.string() }),
       response: message,
-      handle: ({ query, tenant }) => answered(clients.getRetained({ ...query, tenant })),
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.topic) ?? answered(clients.getRetained({ ...query, tenant })),
     }),
     route({
       ...VIEWING,
@@ -126,7 +131,14 @@ function retainedRoutes(clients: Clients): Route[] {
         parent: z.string().optional().describe('Absent for the first level.'),
       }),
       response: pageOf(level),
-      handle: ({ query, tenant }) => answered(clients.retainedChildren({ ...query, tenant })),
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.parent) ??
+        answered(
+          clients.retainedChildren({ ...query, tenant }).then(page => ({
+            ...page,
+            items: page.items.filter(({ topic }) => refuseNodeTopic(caller, topic) === undefined),
+          })),
+        ),
     }),
     route({
       method: 'DELETE',

@@ -51,6 +51,7 @@ function allows(
 }
 
 class OperatorPublisher extends BrokerPublisher {
+  readonly insistsOnRetain = true;
   private readonly report: (result: PublishResult) => void;
 
   constructor(router: Router, report: (result: PublishResult) => void) {

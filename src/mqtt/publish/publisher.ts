@@ -21,6 +21,8 @@ export interface Source {
    * True if a store's refusal must close the connection and fail all messages that the store has not been given yet.
    */
   readonly closesOnRefusal?: boolean;
+  /** True if a message that is not retained counts as refused, at every QoS and whichever limit is the reason. */
+  readonly insistsOnRetain?: boolean;
 }
 
 /**

@@ -102,7 +102,7 @@ export abstract class AckCall implements Call {
 
 export class RetainCall extends AckCall {
   /**
-   * Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). The publisher
+   * Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). A client
    * is told only if a quota of its tenant is the reason.
    */
   override onReply(status: number, body: ByteReader): void {
@@ -112,7 +112,7 @@ export class RetainCall extends AckCall {
       if (quota !== undefined) {
         this.tenant.account?.countRefusal();
         this.publication.refuseForQuota(quotaReached(quota));
-      }
+      } else if (this.publisher.insistsOnRetain === true) this.publication.refuse(REASON.quotaExceeded);
     }
     super.onReply(status === STATUS.LIMIT ? STATUS.OK : status, body);
   }

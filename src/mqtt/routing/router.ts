@@ -503,7 +503,8 @@ export class Router {
   }
 
   private setRetained(publication: Publication, publisher: Source): void {
-    if (publication.qos === 0) return this.sendRetained(publication, this.qos0RetainCall);
+    if (publication.qos === 0 && publisher.insistsOnRetain !== true)
+      return this.sendRetained(publication, this.qos0RetainCall);
     publication.waits++;
     new RetainCall(this, publication, publisher).send();
   }

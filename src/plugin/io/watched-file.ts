@@ -16,6 +16,8 @@ export type Watch = (path: string, apply: (text: string) => void) => Promise<voi
  * and with every way of replacing a file, which change notifications do not.
  */
 export class WatchedFile implements Closable {
+  /** If this is set, a deleted file does not stay in force, and this is called instead. */
+  onDeleted: (() => void) | undefined;
   private readonly path: string;
   private readonly apply: (text: string) => void;
   private readonly log: Log;
@@ -76,6 +78,11 @@ export class WatchedFile implements Closable {
       this.apply(await readWritten(this.path, FILE_BYTES_MAX));
       this.log.info({ file: this.path }, 'reread a changed file');
     } catch (error) {
+      if (this.onDeleted !== undefined && (error as NodeJS.ErrnoException).code === 'ENOENT') {
+        if (this.seen !== DELETED) this.onDeleted();
+        this.seen = DELETED;
+        return;
+      }
       if (this.seen === UNREADABLE && !(error instanceof ShoalError)) return;
       if (!(error instanceof ShoalError)) this.seen = UNREADABLE;
       const reason = error instanceof Error ? error.message : String(error);
@@ -94,6 +101,7 @@ export class WatchedFile implements Closable {
 
 /** Stands for "the last attempt failed", so that the failure is logged once and the next success is noticed. */
 const UNREADABLE = '';
+const DELETED = 'deleted';
 
 async function fingerprint(path: string): Promise<string> {
   const { mtimeNs, size, ino } = await stat(path, { bigint: true });

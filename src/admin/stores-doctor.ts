@@ -35,7 +35,8 @@ function lagging(view: ClusterView, status: StoreStatus): Finding[] {
     ];
   // A range without a leader has a finding of its own.
   const behind = status.replicas.filter(({ catchingUp, range }) => catchingUp && leadersOf(view).of(range));
-  if (behind.length === 0) return [];
+  // So has a full disk.
+  if (behind.length === 0 || status.isFull) return [];
   return [
     note(
       `The store ${status.name} has started, and is still catching up in ${count(behind)}.`,

@@ -6,6 +6,7 @@ import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descr
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { stateSpans } from '../../src/kv/replicated/spans.js';
+import { FullEngine } from './full-engine.js';
 import { type HarnessOptions, StoreHarness, TICK_MS } from './store-harness.js';
 
 /** The limits are small, so that a store that was down needs a snapshot, and a few subscribers need several chunks. */
@@ -22,6 +23,8 @@ export class StoreCluster {
   readonly cutOff = new Set<number>();
   /** These report a full disk in the next `gossip`. */
   readonly full = new Set<number>();
+  /** The next `gossip` has no status of these. */
+  readonly unlisted = new Set<number>();
   /** Returns false for a frame that is to be lost. */
   passes: (from: number, to: number, frame: Uint8Array) => boolean = () => true;
   /** The statuses that all stores see. A test publishes them with `gossip`. */
@@ -48,7 +51,7 @@ export class StoreCluster {
   add(): StoreHarness {
     const index = this.stores.length;
     const store = new StoreHarness(
-      { network: this.networkOf(index) },
+      { engine: new FullEngine(), network: this.networkOf(index) },
       this.stores[0]?.nowMs,
       1000 * (index + 1),
     );
@@ -87,7 +90,7 @@ export class StoreCluster {
       isFull: this.full.has(at),
       replicas: new OwnStatus({ loadOf }).of(raft.replicas, nowMs),
     }));
-    this.view = { stores } as unknown as ClusterView;
+    this.view = { stores: stores.filter((_, at) => !this.unlisted.has(at)) } as unknown as ClusterView;
     this.pass(TICK_MS);
   }
 

@@ -13,8 +13,8 @@ import {
 /**
  * Evens out how many ranges each store leads, first per service and then in total, by transferring leadership to the
  * voter whose store leads the fewest. The process converges: only a store above the mean gives up a range, and only to
- * a store that is not above the mean, leads at least two fewer, and leads fewer of that service. A draining store gives
- * up all the ranges that it can.
+ * a store that is not above the mean, leads at least two fewer, and leads fewer of that service. A store that is draining
+ * or has a full disk gives up all the ranges that it can, and gets none.
  */
 export const leaderSpread: Balancer = {
   name: 'leader-spread',
@@ -56,16 +56,17 @@ function spreadLeaders(
   const led = new Map(view.stores.map(one => [one.store, one.replicas.filter(isCounted).length]));
   const leadsFewer = (store: number) =>
     statusOf(view, store)!.replicas.filter(one => isLedOf(one, service)).length < own.length;
-  const open = eligible(view, service);
+  const open = eligible(view, service).filter(({ isFull }) => !isFull);
   const mine = led.get(self) ?? 0;
-  const isDraining = statusOf(view, self)?.draining === true;
+  const status = statusOf(view, self);
+  const givesUpAll = status?.draining === true || status?.isFull === true;
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
-  if (!isDraining && mine <= Math.ceil(mean)) return NO_ACTION;
+  if (!givesUpAll && mine <= Math.ceil(mean)) return NO_ACTION;
   let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;
   for (const replica of own)
     for (const to of transferTargets(self, open, replica)) {
       const its = led.get(to)!;
-      const isBetter = isDraining || (its <= Math.floor(mean) && mine - its >= 2 && leadsFewer(to));
+      const isBetter = givesUpAll || (its <= Math.floor(mean) && mine - its >= 2 && leadsFewer(to));
       if (isBetter && (best === undefined || its < led.get(best.to)!)) best = { replica, to };
     }
   if (best === undefined) return NO_ACTION;

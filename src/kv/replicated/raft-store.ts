@@ -588,6 +588,8 @@ export class RaftStore implements ReplicaHost {
       'a write failed because the disk is full; reopening the replicas and retrying',
     );
     this.frames.clear();
+    // The reopened replicas have forgotten their leaders, and quiescent groups wake only if they notice a restart.
+    this.frames.starts = this.history.run + this.failures;
     this.sender.close();
     const all = [...this.replicas, ...this.table.removed.map(({ replica }) => replica)];
     const kept = new Set(all.filter(one => !active.includes(one) && !one.isDestroyed && one.isAloneAndIdle));
@@ -597,7 +599,12 @@ export class RaftStore implements ReplicaHost {
     this.journal?.replay(this.engine, true);
     this.cache?.failed([...kept].map(({ descriptor }) => descriptor!.boundary));
     this.table.open(kept);
-    for (const replica of this.replicas) if (!kept.has(replica)) this.start(replica);
+    for (const replica of this.replicas) {
+      if (kept.has(replica)) continue;
+      // The others may go on without this replica, so gateways must use the leader until it has caught up.
+      if (!replica.raft.isSoleVoter) replica.verify();
+      this.start(replica);
+    }
     for (const replica of kept) this.touch(replica);
     this.current.outcomes.fail(this.sink, OUTCOME.UNKNOWN);
     for (const replica of all) if (!kept.has(replica)) replica.abandon();

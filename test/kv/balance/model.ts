@@ -31,6 +31,7 @@ interface ModelStore {
   alive: boolean;
   sinceMs: number;
   draining: boolean;
+  isFull?: boolean;
   readonly balancerLoop: BalancerLoop;
   /** Commands that it has heard of. */
   seen: number;
@@ -126,7 +127,16 @@ export class Model {
     return { stores: this.stores.map(store => this.status(store)) };
   }
 
-  private status({ id, node, zone, level, alive, sinceMs, draining }: ModelStore): StoreStatus {
+  private status({
+    id,
+    node,
+    zone,
+    level,
+    alive,
+    sinceMs,
+    draining,
+    isFull = false,
+  }: ModelStore): StoreStatus {
     const replicas = this.ranges
       .filter(range => range.members.some(member => member.store === id))
       .map(range => this.replica(range, id));
@@ -138,6 +148,7 @@ export class Model {
       alive,
       sinceMs,
       draining,
+      isFull,
       cores: 2,
       level,
       name: `n${id}`,

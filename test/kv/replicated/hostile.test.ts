@@ -1,14 +1,12 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ShoalError } from '../../../src/base/errors.js';
 import { VarintWriter } from '../../../src/base/varint.js';
-import type { KvWriter } from '../../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { ITEM } from '../../../src/kv/replicated/frames.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import { encodeChunk, PART } from '../../../src/kv/replicated/snapshot.js';
 import { cases } from '../../seed.js';
+import { FullEngine } from '../full-engine.js';
 import { Cluster, put } from './cluster.js';
 
 const RANGE = 5;
@@ -95,18 +93,6 @@ describe('forged frames', () => {
     expect(cluster.hosts[0]!.store.commits).toBe(commits);
   });
 });
-
-/** Has room for a while. */
-class FullEngine extends MemoryEngine {
-  full = false;
-
-  override write(work: (writer: KvWriter) => void, durable: () => void): void {
-    super.write(writer => {
-      work(writer);
-      if (this.full) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
-    }, durable);
-  }
-}
 
 describe('a store that is out of space', () => {
   it('undoes the failed write, reports UNKNOWN, and resumes when there is space', () => {

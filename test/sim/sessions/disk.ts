@@ -1,3 +1,4 @@
+import { ShoalError } from '../../../src/base/errors.js';
 import type {
   EngineSnapshot,
   EntryVisitor,
@@ -17,6 +18,8 @@ export class Killed extends Error {}
 export class NodeDisk implements SnapshotEngine {
   /** The probability that the process dies at each of its next writes. */
   deadliness = 0;
+  /** The probability that a commit fails because the disk is full. */
+  fullness = 0;
   readonly #engine = new MemoryEngine();
   readonly #random: SeededRandom;
 
@@ -39,7 +42,12 @@ export class NodeDisk implements SnapshotEngine {
   write(work: (writer: KvWriter) => void, durable: () => void): void {
     const dies = this.#random.chance(this.deadliness);
     if (dies && this.#random.chance(0.5)) throw new Killed();
-    this.#engine.write(work, () => {
+    const commit = (writer: KvWriter) => {
+      work(writer);
+      if (this.fullness > 0 && this.#random.chance(this.fullness))
+        throw new ShoalError('SHOAL_STORAGE_FULL', 'the simulated disk is full');
+    };
+    this.#engine.write(commit, () => {
       if (dies) throw new Killed();
       durable();
     });
@@ -51,7 +59,8 @@ export class NodeDisk implements SnapshotEngine {
 
   /** Discards the held changes after the process has died. */
   crash(): void {
-    this.deadliness = 0;
+    // A real node frees its reserve to start on a full disk.
+    this.deadliness = this.fullness = 0;
     try {
       this.#engine.write(
         () => {

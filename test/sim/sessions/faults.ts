@@ -45,6 +45,17 @@ export function crashInWriting(world: SessionWorld): void {
   world.random.pick(world.stores).disk.deadliness = world.random.pick([0.02, 1]);
 }
 
+/** Lets some or all of a node's commits fail for lack of space. */
+export function fullDisk(world: SessionWorld, forMs: number): void {
+  const { disk, node } = world.random.pick(world.stores);
+  if (!node.isUp) return;
+  disk.fullness = world.random.pick([0.05, 0.3, 1, 1]);
+  world.note(node.label, `has no room for ${disk.fullness * 100} % of its transactions`);
+  world.time.after(forMs, () => {
+    disk.fullness = 0;
+  });
+}
+
 export function blackout(world: SessionWorld): void {
   for (const store of world.stores) {
     store.crash();

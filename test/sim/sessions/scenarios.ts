@@ -12,6 +12,7 @@ import {
   fallBehind,
   freeze,
   freezeStore,
+  fullDisk,
   join,
   move,
   outage,
@@ -78,6 +79,14 @@ const REPLICATED_EVERYWHERE: readonly SessionScenario[] = [
     about: 'whole nodes or only their store threads pause, one or a majority of them',
     faults: [freeze, freeze, freezeStore, freezeStore, stall],
     everyMs: 6_000,
+  },
+  {
+    name: 'session-full-disks',
+    about:
+      'disks are full, for a while or now and then, and their nodes serve clients through other replicas',
+    faults: [fullDisk],
+    everyMs: 5_000,
+    isBrief: true,
   },
   {
     name: 'session-parts',

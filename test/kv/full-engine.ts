@@ -1,0 +1,15 @@
+import { ShoalError } from '../../src/base/errors.js';
+import type { KvWriter } from '../../src/kv/engine/engine.js';
+import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
+
+/** An engine whose commits fail while `full` is true. */
+export class FullEngine extends MemoryEngine {
+  full = false;
+
+  override write(work: (writer: KvWriter) => void, durable: () => void): void {
+    super.write(writer => {
+      work(writer);
+      if (this.full) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
+    }, durable);
+  }
+}

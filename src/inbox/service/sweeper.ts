@@ -1,6 +1,7 @@
 import { type ByteReader, ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
+import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
@@ -12,6 +13,7 @@ import { INBOX_COMMAND } from '../state/commands.js';
 import { type Client, InboxKeys, KIND } from '../state/keys.js';
 import { numberOfWill } from '../state/lifecycle.js';
 import { REKEYED_MAX } from '../state/rekey.js';
+import type { Session } from '../state/session.js';
 import { type FiredWill, nameOf, type Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
 
@@ -21,6 +23,7 @@ export interface SweeperContext {
   /** It must differ for each incarnation of this thread, so that a reply to an earlier one matches no new call. */
   readonly seed: number;
   isGone(store: number): boolean;
+  readonly clusterView?: () => ClusterView | undefined;
   monotonicMs(): number;
 }
 
@@ -36,6 +39,11 @@ const DEADLINE_COMMANDS = [
 ] as const;
 /** A will that could not be published is retried after this many ticks. */
 const RETRY_TICKS = 1;
+/**
+ * A store without a status counts as gone after this many ticks. Statuses are kept only in memory, so after a stop of
+ * all nodes a store that does not return has none. The wait lets the status of a running store arrive.
+ */
+const UNKNOWN_TICKS_MAX = 10;
 /** The most wills that mqtt threads may be publishing at once. */
 const IN_FLIGHT_MAX = 256;
 const VISITS_PER_TURN = 512;
@@ -80,6 +88,8 @@ export class Sweeper {
   /** The replicas that lead, each with its term and the time from which it may publish wills. */
   private led = new Map<Replica, { readonly term: number; readonly publishesMs: number }>();
   private seenChanges = 0;
+  /** The stores that have attached sessions, each with the number of ticks for which it has not been seen alive. */
+  private absentTicks = new Map<number, number>();
   private readonly reader = new Reader();
   private readonly keys = new InboxKeys();
 
@@ -107,7 +117,7 @@ export class Sweeper {
     const { proposer } = this.context;
     const { directory } = proposer;
     this.ticks++;
-    if (!directory.replicas.some(replica => this.sweeps(replica))) return;
+    if (!directory.replicas.some(replica => this.sweeps(replica))) return this.absentTicks.clear();
     let work = 0;
     let rekeys = directory.version < SPLIT_VERSION ? 0 : REKEYS_PER_TICK;
     for (
@@ -138,15 +148,33 @@ export class Sweeper {
   }
 
   private detachGone({ attached }: Sessions, nowMs: number): void {
-    const { proposer, isGone } = this.context;
+    const { proposer } = this.context;
+    const gone = this.goneAmong(attached.values());
+    if (gone.size === 0) return;
     const proposed = new Set<string>();
     for (const session of attached.values()) {
-      const replica = isGone(session.store) ? this.replicaOf(session) : undefined;
+      const replica = gone.has(session.store) ? this.replicaOf(session) : undefined;
       if (replica === undefined || !this.sweeps(replica)) continue;
       if (proposed.size === proposed.add(`${replica.rangeId} ${session.store}`).size) continue;
       const command = new ByteWriter(32).u8(INBOX_COMMAND.DETACH_STORE).u53(session.store).u53(0);
       proposer.submitIn(replica.heldBoundary!, command.u53(nowMs).u8(0).view());
     }
+  }
+
+  /** Returns the sessions' gateways that are gone. Call it once in each tick. */
+  private goneAmong(sessions: Iterable<Session>): Set<number> {
+    const view = this.context.clusterView?.();
+    const before = this.absentTicks;
+    const gone = new Set<number>();
+    this.absentTicks = new Map();
+    for (const { store } of sessions) {
+      if (this.absentTicks.has(store)) continue;
+      const isAbsent = view !== undefined && statusOf(view, store)?.alive !== true;
+      const ticks = isAbsent ? (before.get(store) ?? 0) + 1 : 0;
+      this.absentTicks.set(store, ticks);
+      if (ticks > UNKNOWN_TICKS_MAX || this.context.isGone(store)) gone.add(store);
+    }
+    return gone;
   }
 
   private nextOf(sessions: Sessions): TenantState {

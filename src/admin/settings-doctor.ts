@@ -1,3 +1,4 @@
+import { TIME_SCALE_VARIABLE } from '../base/io/time-scale.js';
 import type { Peers } from './calls-doctor.js';
 import { clean, type Finding, list, NAMES_MAX, note, wrong } from './finding.js';
 import type { MembersReport } from './members.js';
@@ -26,8 +27,16 @@ export function settingFindings({
   }
   const differing = [...byKey].filter(([, values]) => values.size > 1);
   const access = differing.filter(([key]) => key.startsWith('auth.'));
-  const limits = differing.filter(([key]) => !key.startsWith('auth.'));
+  const limits = differing.filter(([key]) => key.startsWith('limits.'));
+  const timings = differing.filter(([key]) => key === TIME_SCALE_VARIABLE);
   const found: Finding[] = [];
+  if (timings.length > 0)
+    found.push(
+      wrong(
+        `The nodes have different timings: ${describe(timings)}. Two of them may take themselves for the leader of a range, and serve stale data.`,
+        `Remove ${TIME_SCALE_VARIABLE} from the environment of every node, and restart those that had it. It is meant for tests.`,
+      ),
+    );
   if (access.length > 0)
     found.push(
       wrong(

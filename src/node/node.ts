@@ -45,6 +45,7 @@ import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../admin/io/http.js';
 import type { Env, Log } from '../base/env.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
+import { TIME_SCALE } from '../base/io/time-scale.js';
 import {
   CONNECTIONS,
   CONNECTIONS_MAX,
@@ -265,6 +266,11 @@ class Node {
 
   async start(): Promise<RunningNode> {
     const { config, scope, log, env, control } = this;
+    if (TIME_SCALE !== 1)
+      log.warn(
+        { scale: TIME_SCALE },
+        'SHOALMQ_TIME_SCALE changes the timings of this node, and is meant for tests; unset it, because unequal values in a cluster make the leases of leaders unsafe',
+      );
     this.watchdog.start();
     this.time = scope.own(new PersistentClock(await this.openData(), log));
     // Read once here, so that a bad file is one error and not one per thread.

@@ -98,6 +98,12 @@ describe('the settings of the nodes', () => {
     ).toMatchObject(wrong('auth.aclFile is x on a, c and y on b.'));
     expect(only(reporting({ 'limits.qosMax': '1' }, { 'limits.qosMax': '2' })).severity).toBe('note');
   });
+
+  it('include the scale of the timings', () => {
+    expect(only(reporting({ SHOALMQ_TIME_SCALE: '1' }, { SHOALMQ_TIME_SCALE: '0.33' }))).toMatchObject(
+      wrong('SHOALMQ_TIME_SCALE is 1 on a and 0.33 on b.'),
+    );
+  });
 });
 
 describe('the queried node', () => {

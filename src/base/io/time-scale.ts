@@ -1,7 +1,9 @@
 const SCALE_MIN = 0.2;
 const SCALE_MAX = 10;
 
-const written = process.env.SHOALMQ_TIME_SCALE ?? '1';
+export const TIME_SCALE_VARIABLE = 'SHOALMQ_TIME_SCALE';
+
+const written = process.env[TIME_SCALE_VARIABLE] ?? '1';
 
 /**
  * The factor by which tests shorten or lengthen all of timings.ts. Every node of a cluster must have the same value,

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import type { Setting } from '../../admin/node-service.js';
+import { TIME_SCALE, TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
 import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 
@@ -26,6 +27,7 @@ export class CommonSettings {
     const values: [string, unknown][] = Object.entries(limits)
       .filter(([name]) => !MACHINE_LIMITS.test(name))
       .map(([name, value]) => [`limits.${name}`, value]);
+    values.push([TIME_SCALE_VARIABLE, TIME_SCALE]);
     // A node without clients controls no access.
     if (services.mqtt.enabled)
       values.push(

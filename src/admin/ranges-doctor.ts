@@ -2,6 +2,7 @@ import {
   type ClusterView,
   eligible,
   leadersOf,
+  leavesForGood,
   MEMBER,
   type ReplicaStatus,
   type StoreStatus,
@@ -227,13 +228,19 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
   const since = duration(nowMs - status.sinceMs);
   const forget = `"shoalmq kv forget ${storeArgument(view, status)}"`;
   if (successorOf(view, status) !== undefined) return [succeeded(name, forget, naming)];
-  if (naming.length === 0)
+  if (naming.every(row => canSpare(row, id))) {
+    if (leavesForGood(status)) return [];
+    const isOlder = view.stores.every(({ alive, level }) => !alive || level > status.level);
+    const held = isOlder
+      ? ' It ran an older release, so the ranges keep their version until it is back or forgotten.'
+      : '';
     return [
       note(
-        `The store ${name} has been lost for ${since}; no range needs it.`,
+        `The store ${name} has been lost for ${since}; no range needs it.${held}`,
         `It comes back with its node. If it is gone for good, ${forget} removes it from the lists.`,
       ),
     ];
+  }
   // Ranges that are unavailable without this store are already reported by `unavailable`.
   const counting = naming.filter(isServed);
   if (counting.length === 0) return [];
@@ -253,6 +260,12 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
       `If it comes back, nothing has to be done. ${replaced}`,
     ),
   ];
+}
+
+/** Returns whether a range is as safe without a store. The learners of a sole voter hold its only other copies. */
+function canSpare({ members }: RangeRow, id: string): boolean {
+  const role = members.find(member => member.id === id)?.role;
+  return role !== 'voter' && members.filter(member => member.id !== id && member.alive).length > 1;
 }
 
 /** Reports a lost store whose node has returned with a new one. `naming` are the ranges that still count on it. */

@@ -10,8 +10,9 @@ import {
   storesOf,
 } from '../kv/balance/cluster-view.js';
 import { formatRange } from '../kv/balance/orders.js';
+import { KeySpans } from '../kv/key-spans.js';
 import { KIND_CLIENT, KIND_TOPIC, SERVICE } from '../kv/keys.js';
-import type { Boundary } from '../kv/kv.js';
+import { type Boundary, overlap } from '../kv/kv.js';
 
 /** Builds the reports on ranges and stores from the statuses that all stores publish. */
 
@@ -147,7 +148,23 @@ function replicasByRange({ stores }: ClusterView): Map<number, StoredReplica[]> 
       if (held === undefined) byRange.set(replica.range, [{ store, replica }]);
       else held.push({ store, replica });
     }
+  const all = [...byRange.values()].flat().map(({ replica }) => replica);
+  for (const [range, held] of byRange)
+    if (held.every(({ store, replica }) => !store.alive && isSuperseded(replica, all))) byRange.delete(range);
   return byRange;
+}
+
+/**
+ * Returns whether newer ranges hold all keys of a replica. The last status of a lost store may name a range that has
+ * been merged away or discarded since.
+ */
+function isSuperseded(old: ReplicaStatus, all: readonly ReplicaStatus[]): boolean {
+  const newer = new KeySpans();
+  for (const { range, boundary, genesis, epoch, pristine } of all) {
+    const isNewer = genesis === old.genesis ? epoch > old.epoch : old.pristine && !pristine;
+    if (isNewer && range !== old.range && overlap(boundary, old.boundary)) newer.add(boundary);
+  }
+  return newer.firstGapIn(old.boundary) === undefined;
 }
 
 function rowOf(view: ClusterView, replicas: readonly StoredReplica[]): RangeRow {
@@ -339,9 +356,7 @@ export function storeArgument(view: ClusterView, { store, alive }: StoreStatus):
 
 /** Finds a range by its id, and returns the status of one of its replicas, preferably the leader. */
 export function namedRange(view: ClusterView, words: string): Named<ReplicaStatus> {
-  const found = view.stores
-    .flatMap(({ replicas }) => replicas)
-    .find(({ range }) => formatRange(range) === words);
+  const found = [...replicasByRange(view)].find(([range]) => formatRange(range) === words)?.[1][0]?.replica;
   if (found === undefined)
     return { kind: 'unknown', why: `there is no range ${words}; "kv ranges" lists them` };
   return { kind: 'found', value: leadersOf(view).of(found.range)?.replica ?? found };

@@ -64,10 +64,8 @@ async function endSessions(clients: Clients, tenant: string): Promise<number> {
   let count = 0;
   let cursor: string | undefined;
   do {
-    const page = await clients.list({ tenant, limit: BATCH, cursor });
     // A node that does not answer may hold sessions which no other node has.
-    if (page.missing.length > 0)
-      throw new ClientsError('unavailable', `no answer came from ${page.missing.join(', ')}`);
+    const page = await clients.list({ tenant, limit: BATCH, cursor, mustBeComplete: true });
     await Promise.all(
       page.items.map(({ clientId }) => clients.endSession({ tenant, clientId }).catch(skipChanged)),
     );

@@ -112,6 +112,8 @@ export interface Paging {
    * 0, only the last page is short, however long the search takes.
    */
   readonly skip?: number | undefined;
+  /** Fails with `unavailable` if a node that does not answer may have items. A lost node has none that count. */
+  readonly mustBeComplete?: boolean | undefined;
 }
 
 export interface Page<Item> {

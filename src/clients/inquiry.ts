@@ -19,8 +19,8 @@ export interface Surroundings {
   nodes(): readonly AskedNode[];
   /** Returns the names of the nodes that the cluster has declared dead and still looks for. */
   lost(): readonly string[];
-  /** Returns true if some range of sessions has replicas only on lost nodes. */
-  lacksSessions?(): boolean;
+  /** Returns the names of the nodes that have the only replicas of some range of sessions, and are all down. */
+  absentHolders?(): readonly string[];
   /** Asks one mqtt thread of any node. Fails with `unavailable` if none answers. */
   askAny(question: Question, tenant: string): Promise<unknown>;
 }
@@ -39,8 +39,7 @@ export class Inquiry {
   constructor(surroundings: Surroundings) {
     this.surroundings = surroundings;
     this.nodes = surroundings.nodes();
-    const lost = this.missing;
-    if (lost.length > 0 && surroundings.lacksSessions?.()) this.silent.push(...lost);
+    this.silent.push(...new Set(surroundings.absentHolders?.()));
   }
 
   /**
@@ -85,6 +84,8 @@ export class Inquiry {
       // The time counts from the first answer, which a silent node may have delayed.
       endMs ??= paging.skip === undefined ? clock.monotonicMs() + PAGE_MS_MAX : Number.POSITIVE_INFINITY;
     } while (from !== undefined && items.length < limit && clock.monotonicMs() < endMs);
+    if (paging.mustBeComplete && this.silent.length > 0)
+      throw new ClientsError('unavailable', silenceOf(this.silent));
     const next = from === undefined ? undefined : Buffer.from(from).toString('base64url');
     return { items, cursor: next, missing: this.missing };
   }

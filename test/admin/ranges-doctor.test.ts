@@ -184,6 +184,18 @@ describe('the findings about the replicated storage', () => {
     expect(examine(pictureOf(4, [WHOLE], { 4: { ...LOST, services: [] } }))).toEqual([]);
   });
 
+  it('raise no alarm for a lost learner, unless it had the only second copy', () => {
+    const ranges = [{ ...WHOLE, learners: [4] }];
+    expect(finding(pictureOf(4, ranges, { 4: LOST })).severity).toBe('note');
+    expect(examine(pictureOf(4, ranges, { 4: { ...LOST, draining: true, services: [] } }))).toEqual([]);
+    const pair = examine(pictureOf(2, [{ id: 40, stores: [1], learners: [2] }], { 2: LOST }));
+    expect(pair.map(({ severity }) => severity)).toContain('wrong');
+  });
+
+  it('say that a lost store of an older release holds the version back', () => {
+    expect(finding(pictureOf(4, [WHOLE], { 4: { ...LOST, level: 1 } })).what).toContain('keep their version');
+  });
+
   it('report members whose stores were forgotten', () => {
     const picture = pictureOf(3, [WHOLE]);
     const { what } = finding({ stores: picture.stores.slice(0, 2) });

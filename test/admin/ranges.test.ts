@@ -20,6 +20,20 @@ function stateOf(range: RangeSpec, ...lost: number[]): unknown {
 }
 
 describe('ranges', () => {
+  it('leave out those that only a lost store names, once newer ones hold all their keys', () => {
+    const old = { id: 41, from: 'k', stores: [4], more: { epoch: 2 } };
+    const viewOf = (...ranges: RangeSpec[]) => pictureOf(4, [...ranges, old], { 4: LOST });
+    const idsWith = (...ranges: RangeSpec[]) => rangesReport(viewOf(...ranges)).ranges.map(({ id }) => id);
+    const at = (epoch: number, spec: Partial<RangeSpec> = {}) => ({ ...WHOLE, ...spec, more: { epoch } });
+    expect(idsWith(at(3))).toEqual(['14']);
+    expect(namedRange(viewOf(at(3)), '15').kind).toBe('unknown');
+    expect(idsWith(at(4, { to: 'p' }), at(4, { id: 42, from: 'p' }))).toEqual(['14', '16']);
+    // The lost store may still have the only copy of some keys.
+    expect(idsWith(at(2, { to: 'k' }))).toEqual(['14', '15']);
+    expect(idsWith(at(4, { to: 'p' }))).toEqual(['14', '15']);
+    expect(idsWith({ ...WHOLE, more: { epoch: 3, genesis: 8 } })).toEqual(['14', '15']);
+  });
+
   it('take their state from the state of their voters', () => {
     expect(stateOf(WHOLE)).toEqual(['well', 'apply-0@a']);
     expect(stateOf({ ...WHOLE, more: { changing: true } })).toEqual(['changing', 'apply-0@a']);

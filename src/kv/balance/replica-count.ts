@@ -73,6 +73,7 @@ function isStranded(input: Situation, { members }: ReplicaStatus): boolean {
 /** Returns whether a store is lost and no longer expected back. */
 export function isGivenUp({ view, rules, nowMs }: Omit<Situation, 'self'>, status: StoreStatus): boolean {
   if (status.alive) return false;
+  if (leavesForGood(status)) return true;
   return nowMs - status.sinceMs >= rules.replaceAfterMs || successorOf(view, status) !== undefined;
 }
 

@@ -1,6 +1,7 @@
 import { kindAt, SERVICE } from '../keys.js';
 import { type Balancer, type BalancerInput, type Decision, NO_ACTION } from './balancer.js';
 import {
+  type ClusterView,
   leadersOf,
   ledBy,
   type ReplicaStatus,
@@ -8,14 +9,15 @@ import {
   type StoreStatus,
   serviceOf,
   statusOf,
+  successorOf,
 } from './cluster-view.js';
 import { mergeStep } from './merge.js';
 
 /**
  * Raises a range's version (RANGE_VERSION in replicated/records.ts) to the highest one that its members, all stores
- * that accept its service, and the nodes without a store support. Lost stores count until they are forgotten, because
- * they may return with their old release. A level never falls, so raising it rules out a downgrade. An operator can
- * keep that option by stopping this balancer before the upgrade.
+ * that accept its service, and the nodes without a store support. Lost stores count until they are forgotten or their
+ * nodes have new ones, because they may return with their old release. A level never falls, so raising it rules out a
+ * downgrade. An operator can keep that option by stopping this balancer before the upgrade.
  *
  * A tenant whose sessions were split by hand is merged before {@link SPREAD_VERSION}. Its QoS 2 messages in progress
  * have no numbers, so several ranges could not tell their repetitions from new messages.
@@ -59,9 +61,13 @@ export function isInsideTenant(key: Uint8Array): boolean {
 
 function supportedLevel({ view, hostsLevel }: BalancerInput, replica: ReplicaStatus): number {
   if (!replica.members.every(({ store }) => statusOf(view, store) !== undefined)) return 0;
-  return Math.min(hostsLevel, ...view.stores.filter(one => isConcerned(one, replica)).map(one => one.level));
+  return Math.min(
+    hostsLevel,
+    ...view.stores.filter(one => isConcerned(view, one, replica)).map(one => one.level),
+  );
 }
 
-function isConcerned({ store, services }: StoreStatus, replica: ReplicaStatus): boolean {
-  return services.includes(serviceOf(replica)) || replica.members.some(member => member.store === store);
+function isConcerned(view: ClusterView, status: StoreStatus, replica: ReplicaStatus): boolean {
+  if (replica.members.some(({ store }) => store === status.store)) return true;
+  return status.services.includes(serviceOf(replica)) && successorOf(view, status) === undefined;
 }

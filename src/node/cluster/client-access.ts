@@ -65,7 +65,7 @@ export class ClientAccess implements ClusterPart {
       },
       nodes: () => this.nodes(),
       lost,
-      lacksSessions: () => views().some(lacksSessions),
+      absentHolders: () => views().flatMap(absentHolders),
       askAny: (question, tenant) => this.askAny(question, tenant),
     });
   }
@@ -163,9 +163,9 @@ export class ClientAccess implements ClusterPart {
   }
 }
 
-function lacksSessions(view: ClusterView): boolean {
-  return rangesReport(view).ranges.some(
-    ({ service, members }) =>
-      service === serviceWords(SERVICE.SESSIONS) && !members.some(({ alive }) => alive),
-  );
+function absentHolders(view: ClusterView): string[] {
+  return rangesReport(view)
+    .ranges.filter(({ service }) => service === serviceWords(SERVICE.SESSIONS))
+    .filter(({ members }) => !members.some(({ alive }) => alive))
+    .flatMap(({ members }) => members.map(({ name }) => name.slice(name.indexOf('@') + 1)));
 }

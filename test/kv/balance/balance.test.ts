@@ -246,6 +246,17 @@ describe('a store that drains', () => {
     expect(drained(4, [1, 2, 3], [])).toEqual({ leader: 2, voters: [2, 3, 4], learners: [1] });
   });
 
+  it('for good is removed from all ranges as soon as it has stopped', () => {
+    const model = new Model(4, everywhere);
+    const range = model.addRange('s', 't', [1, 2, 3]);
+    model.stores[0]!.draining = true;
+    model.servicesOf.set(1, []);
+    model.settle();
+    model.kill(1);
+    model.settle(DEFAULT_RULES.replaceAfterMs / 5);
+    expect(range.members.map(({ store }) => store)).toEqual([2, 3, 4]);
+  });
+
   it('and then stops stays a learner until it has been lost for long', () => {
     const model = new Model(4, everywhere);
     const range = model.addRange('s', 't', [1, 2, 3]);
@@ -261,6 +272,17 @@ describe('a store that drains', () => {
 });
 
 describe('leader-spread', () => {
+  it('takes all ranges from a store with a full disk, unless the others are full too', () => {
+    const leadersWith = (full: readonly number[]) => {
+      const model = new Model(3);
+      for (let i = 0; i < 3; i++) model.addRange(`a${i}`, `a${i + 1}`, [1, 2, 3]);
+      for (const store of full) model.stores[store - 1]!.isFull = true;
+      model.settle();
+      return new Set(model.ranges.map(({ leader }) => leader));
+    };
+    expect([leadersWith([1]), leadersWith([1, 2, 3])]).toEqual([new Set([2, 3]), new Set([1])]);
+  });
+
   it('evens leaders, and leaves a difference of one', () => {
     const model = new Model(3);
     for (let i = 0; i < 8; i++) model.addRange(`a${i}`, `a${i + 1}`, [1, 2, 3]);

@@ -249,7 +249,7 @@ function lost({ report, reached }: DoctorInput): Finding[] {
     const words = tcp === 'open' ? 'Something answers by TCP at its address, though.' : tcpText(tcp);
     return wrong(
       `${nameOf(host)} is lost${since(host.sinceMs, report.atMs)}. ${words}`.trim(),
-      'It comes back by itself once it can be reached. If it is gone for good, nothing has to be done; a new host with its name, address or data directory takes its place.',
+      `It comes back by itself once it can be reached, and a new host with its name, address or data directory takes its place. If it is gone for good, "shoalmq cluster evict ${host.id}" removes it from the lists.`,
     );
   });
   const more = report.lost.length - rows.length;

@@ -22,6 +22,7 @@ import { ClientAccess } from './cluster/client-access.js';
 import { ClientIds } from './cluster/client-ids.js';
 import type { Cluster, NodeLoad } from './cluster/cluster.js';
 import { NodeMaintenance } from './cluster/maintenance.js';
+import { MembersFile } from './cluster/members-file.js';
 import type { RecordReplicator } from './cluster/record-replicator.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
@@ -216,6 +217,9 @@ export class ControlPlane implements Closable {
           this.usage,
         ],
         data: this.data,
+        membersFile: this.keepsFiles
+          ? scope.own(new MembersFile(config.node.dataDir, config.cluster, env.log))
+          : undefined,
         fullDisk: this.options.fullDisk,
         evicted: this.options.evicted,
         setRefusing: isClosed => {
@@ -227,11 +231,15 @@ export class ControlPlane implements Closable {
     );
   }
 
+  /** A cluster node that stores nothing has a data directory only for its admin port. */
+  private get keepsFiles(): boolean {
+    const { storage, admin } = this.config;
+    return storage.kind === 'disk' || (isClustered(this.config) && admin.enabled === true);
+  }
+
   private async openRecords(): Promise<void> {
-    const { node, storage, admin } = this.config;
-    // A cluster node that stores nothing has a data directory only for its admin port.
-    const isKept = storage.kind === 'disk' || (isClustered(this.config) && admin.enabled === true);
-    const journal = isKept ? this.scope.own(await FileJournal.open(node.dataDir)) : undefined;
+    const { node } = this.config;
+    const journal = this.keepsFiles ? this.scope.own(await FileJournal.open(node.dataDir)) : undefined;
     this.records = new Records(journal, this.env.log);
     this.records.onChange = change => {
       for (const thread of this.mqtt()) thread.send({ kind: 'records', changes: [change] });

@@ -3,6 +3,7 @@ import { type DataIdentity, hasData, isOtherData } from './data-identity.js';
 import type { Healer } from './healer.js';
 import { isHostRecord, isLater } from './host-record.js';
 import type { Address, Claim, ConflictKind, HostId, HostRecord, Message, Packet, Path } from './message.js';
+import type { MissingStores } from './missing-stores.js';
 import { Pace } from './pace.js';
 import type { Seeds } from './seeds.js';
 import type { StoreClaims } from './store-claims.js';
@@ -38,7 +39,14 @@ export const RANK = {
   JOINING: 1,
   ALONE: 2,
   CLUSTER: 3,
+  /** The host is alone, but its data belongs to a cluster. It ranks between ALONE and CLUSTER. */
+  LAST_MEMBER: 4,
 } as const;
+
+/** Orders the ranks. Hosts of release 0.3.0 compare the numbers, and so take LAST_MEMBER for a cluster. */
+function precedenceOf(rank: number): number {
+  return rank === RANK.LAST_MEMBER ? RANK.CLUSTER - 0.5 : rank;
+}
 
 /** Conflicts that are kept; the one that was quiet for longest is dropped. */
 const CONFLICTS_MAX = 64;
@@ -74,6 +82,7 @@ export interface ConflictParts extends Context {
   readonly view: View;
   readonly seeds: Seeds;
   readonly healer: Healer;
+  readonly missingStores: MissingStores;
   readonly identity: DataIdentity;
   readonly storeClaims: StoreClaims;
 }
@@ -156,7 +165,7 @@ export class Conflicts {
     if (kind !== undefined) {
       const to = source ?? advertised;
       if (to !== undefined && this.isDue(packet.from))
-        this.send(to, { why: kind, rank: this.rankAgainst(to, advertised), reply: true, owner: '' });
+        this.send(to, { why: kind, rank: this.rankAgainst(kind, to, advertised), reply: true, owner: '' });
       return false;
     }
     if (member === undefined && storeClaims.holdsBack(packet, record, source)) return false;
@@ -180,9 +189,10 @@ export class Conflicts {
     }
     if (kind === undefined) return;
     this.note({ kind, host: record, owner: kind === 'store' ? labelOf(own.record) : '', hasYielded });
-    const rank = this.rankAgainst(to, record.address);
+    const rank = this.rankAgainst(kind, to, record.address);
     if (reply) this.send(to, { why: kind, rank, reply: false, owner: '' });
-    const isSecond = rank === told.rank ? isLater(own.record, record) : rank < told.rank;
+    const lead = precedenceOf(rank) - precedenceOf(told.rank);
+    const isSecond = lead === 0 ? isLater(own.record, record) : lead < 0;
     if (!isSecond || hasYielded) return;
     if (kind === 'store') this.withdraw(kind, labelOf(record), to);
     else if (rank !== RANK.CLUSTER) this.yielded ??= { kind, to: labelOf(record), isFinal: false };
@@ -193,10 +203,11 @@ export class Conflicts {
     return this.parts.view.members.list.every(({ record }) => this.rows.has(record.id));
   }
 
-  private rankAgainst(source: Address, advertised = source): number {
-    const { seeds } = this.parts;
+  private rankAgainst(kind: ConflictKind, source: Address, advertised = source): number {
+    const { seeds, identity } = this.parts;
     if (this.yielded !== undefined) return RANK.YIELDED;
     if (!this.isAlone) return RANK.CLUSTER;
+    if (kind === 'data' && identity.isReplicated) return RANK.LAST_MEMBER;
     return seeds.has(source) || seeds.has(advertised) ? RANK.JOINING : RANK.ALONE;
   }
 
@@ -244,6 +255,7 @@ export class Conflicts {
     // Looking for a lost host there would keep the two sides in contact after their seeds were corrected.
     for (const { record } of parts.healer.all())
       if (record.address === host.address) parts.healer.delete(record.id);
+    parts.missingStores.forget(host.address);
     if (this.logs.allows(host.id, clock.monotonicMs()))
       log.error({ host: host.name, address: host.address }, LOG_MESSAGES[kind]);
   }

@@ -10,10 +10,14 @@ export interface KnownKeySpace extends KeySpace {
 export interface DataSource {
   /** The id of this host's store, or 0 if it has none. */
   readonly store: number;
+  /** True if some data of this host has replicas on other stores, whether or not they run. */
+  readonly isReplicated: boolean;
   /** Returns all known key spaces, the most credible first. The array stays the same object until they change. */
   keySpaces(): readonly KnownKeySpace[];
   /** Returns the host that last ran a store, or 0 if it is unknown. */
   hostOf(store: number): HostId;
+  /** Returns whether the status of some store, alive or lost, names the host. */
+  hasStatusOn(host: HostId): boolean;
   /** Returns the last hosts of the stores that are down and are still members of a range. 0 is an unknown host. */
   missingHosts(): readonly HostId[];
 }
@@ -79,6 +83,10 @@ export class DataIdentity {
 
   get store(): number {
     return this.source?.store ?? 0;
+  }
+
+  get isReplicated(): boolean {
+    return this.source?.isReplicated === true;
   }
 
   /** One key space for each name. */

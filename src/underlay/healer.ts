@@ -15,6 +15,8 @@ export interface Lost {
   readonly sinceMs: number;
   /** The id of the host's store, or 0 if it is unknown. */
   readonly store: number;
+  /** True if the status of some store named the host when it failed. */
+  readonly hadStatus: boolean;
 }
 
 /**

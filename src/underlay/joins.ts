@@ -1,13 +1,12 @@
 import type { Env } from '../base/env.js';
 import { below } from './chance.js';
 import type { Context } from './context.js';
-import type { DataSource } from './data-identity.js';
 import { Healer } from './healer.js';
 import { isHostId, isHostRecord, isIncarnation } from './host-record.js';
 import type { Member } from './members.js';
 import type { Address, HostId, HostRecord, Message, Path } from './message.js';
 import { messageBytes } from './message-size.js';
-import { MissingStores } from './missing-stores.js';
+import type { MissingStores } from './missing-stores.js';
 import { DATAGRAM_BUDGET_BYTES, type Outbox } from './outbox.js';
 import type { OwnRecord } from './own-record.js';
 import { Pace } from './pace.js';
@@ -56,7 +55,7 @@ export class Joins {
   private readonly corrections = new Pace<HostId>(CORRECTION_GAP_MS, CORRECTIONS_PER_SECOND);
   private readonly asks = new Pace<HostId>(ASK_GAP_MS, ASKS_PER_SECOND);
 
-  constructor(context: Context, view: View, data: DataSource | undefined, onContact: OnContact) {
+  constructor(context: Context, view: View, missingStores: MissingStores, onContact: OnContact) {
     const { own, outbox, env, environment, counters, timing } = context;
     this.own = own;
     this.view = view;
@@ -67,7 +66,7 @@ export class Joins {
     this.onContact = onContact;
     this.seeds = new Seeds(env.random, timing);
     this.healer = new Healer(env.random, timing);
-    this.missingStores = new MissingStores(context, data);
+    this.missingStores = missingStores;
   }
 
   get nextMs(): number {

@@ -12,6 +12,7 @@ import { Joins } from './joins.js';
 import { Departure } from './leave.js';
 import { hostView, type Member } from './members.js';
 import type { Address, Claim, GoneReason, HostId, HostRecord, Message, Packet, Path } from './message.js';
+import { MissingStores } from './missing-stores.js';
 import { Outbox } from './outbox.js';
 import { OwnRecord } from './own-record.js';
 import { Reception } from './reception.js';
@@ -93,6 +94,8 @@ export interface UnderlayOptions {
   readonly timing: UnderlayTiming;
   /** Without it, the host claims no data. */
   readonly data?: DataSource | undefined;
+  /** The result of `addressesToRemember` in this node's previous run. */
+  readonly remembered?: readonly Address[] | undefined;
 }
 
 export interface UnderlayTiming {
@@ -173,7 +176,7 @@ export interface UnderlayMachine {
   setAgents(agents: readonly string[]): void;
   /** To a host of the view; false when it is not in the view. */
   send(to: HostId, path: Path, message: Extract<Message, { kind: 'payload' | 'crdt' }>): boolean;
-  /** Evicts a host on an operator's order, until its process restarts. Returns false if it is not in the view. */
+  /** Evicts a host on an operator's order, until its process restarts. Returns false unless it is in the view or lost. */
   evict(id: HostId): boolean;
   /** Starts to leave. `left()` becomes true once the news has spread or the time-out of leave.ts has passed. */
   leave(): void;
@@ -186,7 +189,7 @@ export interface UnderlayMachine {
   /** Returns the seeds at whose addresses no host of the view answers. */
   silentSeeds(): readonly Address[];
   refusals(): readonly Refusal[];
-  /** Returns the hosts that have failed, except those whose node has returned as another host. */
+  /** Returns the hosts that have failed, except those whose node has returned as another host or whose stores were forgotten. */
   lostHosts(): readonly { readonly record: HostRecord; readonly sinceMs: number }[];
   /** Counted since the start, for metrics. */
   readonly counters: UnderlayCounters;
@@ -252,7 +255,7 @@ export class Underlay implements UnderlayMachine {
   private readonly reception: Reception;
   private isEvicted = false;
 
-  constructor({ environment, timing, data, ...names }: UnderlayOptions, env: Env) {
+  constructor({ environment, timing, data, remembered = [], ...names }: UnderlayOptions, env: Env) {
     const { counters, outbox, health } = this;
     this.env = env;
     this.timing = timing;
@@ -264,7 +267,8 @@ export class Underlay implements UnderlayMachine {
     const view = new View(context, this);
     this.view = view;
     this.detector = new Detector(context, view);
-    this.joins = new Joins(context, view, data, id => this.hostMap.addContact(id));
+    const missingStores = new MissingStores(context, data, remembered);
+    this.joins = new Joins(context, view, missingStores, id => this.hostMap.addContact(id));
     this.hostMap = new HostMap(context, view, this);
     this.gossip = new Gossip(context, view);
     this.identity = new DataIdentity(data);
@@ -274,7 +278,15 @@ export class Underlay implements UnderlayMachine {
     });
     const { detector, joins, hostMap, identity, storeClaims, refused: refusals } = this;
     const { seeds, healer } = joins;
-    const conflicts = new Conflicts({ ...context, view, seeds, healer, identity, storeClaims });
+    const conflicts = new Conflicts({
+      ...context,
+      view,
+      seeds,
+      healer,
+      missingStores,
+      identity,
+      storeClaims,
+    });
     this.conflicts = conflicts;
     this.reception = new Reception({ ...context, view, detector, joins, hostMap, refusals, conflicts });
   }
@@ -362,7 +374,7 @@ export class Underlay implements UnderlayMachine {
   evict(id: HostId): boolean {
     if (this.isSilent) return false;
     const { own, view } = this;
-    const member = view.members.get(id);
+    const member = view.members.get(id) ?? this.joins.healer.get(id);
     if (member === undefined && id !== own.id) return false;
     const incarnation = member?.record.incarnation ?? own.incarnation;
     const gone = { kind: 'gone', id, incarnation, reason: 'evicted', by: own.id } as const;
@@ -438,13 +450,19 @@ export class Underlay implements UnderlayMachine {
     return this.joins.silentSeeds();
   }
 
+  /** Returns some addresses at which this node should look for its cluster after a restart. */
+  addressesToRemember(): readonly Address[] {
+    return this.joins.missingStores.toRemember(this.view.members.list);
+  }
+
   refusals(): readonly Refusal[] {
     return this.refused.all();
   }
 
   lostHosts(): readonly { readonly record: HostRecord; readonly sinceMs: number }[] {
     const alive = [this.own, ...this.view.members.list].map(({ record }) => record);
-    return this.joins.healer.withoutSuccessor(alive).filter(({ record, store }) => {
+    return this.joins.healer.withoutSuccessor(alive).filter(({ record, store, hadStatus }) => {
+      if (hadStatus) return this.data!.hasStatusOn(record.id);
       const host = this.data?.hostOf(store) ?? 0;
       return host === 0 || host === record.id;
     });
@@ -507,8 +525,10 @@ export class Underlay implements UnderlayMachine {
 
   onGone({ record, store }: Member, reason: GoneReason): void {
     const nowMs = this.env.clock.monotonicMs();
-    if (reason === 'failed')
-      this.joins.healer.add({ record, store, sinceMs: this.env.clock.wallMs() }, nowMs);
+    if (reason === 'failed') {
+      const hadStatus = this.data?.hasStatusOn(record.id) === true;
+      this.joins.healer.add({ record, store, hadStatus, sinceMs: this.env.clock.wallMs() }, nowMs);
+    }
     this.joins.healer.onGone(record);
     this.joins.missingStores.onGone(record);
     this.joins.seeds.onGone(record.address, record.id, nowMs);

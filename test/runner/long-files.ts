@@ -43,6 +43,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/kv-nodes', 60, 'kv'),
   file('long/listeners', 60, 'config node'),
   file('long/logins', 60, 'plugin records'),
+  file('long/lost-nodes', 90, 'underlay node clients'),
   file('long/membership', 60, 'underlay admin'),
   file('long/messages-netns', 60, 'deliverer routes'),
   file('long/model-broker', 60, 'mqtt topic routes retain'),

@@ -50,6 +50,12 @@ const UNDERLAY: Plan = {
       fault: 'a suspicion from before a heal was not refuted within its half minute',
       isLong: true,
     },
+    {
+      scenario: 'empty-seed',
+      hosts: 3,
+      seed: 1,
+      fault: 'the hosts with the data yielded to their empty seed, and never found each other',
+    },
     { scenario: 'chaos', hosts: 10, seed: 2, fault: 'the estimated size of a datagram was too small' },
   ],
   repeated: { scenario: 'chaos', hosts: 5 },

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
 import type { Finding } from '../../admin/finding.js';
 import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import type { MemberRow, MembersReport } from '../../admin/members.js';
+import type { HostName, MembersReport } from '../../admin/members.js';
 import { ShoalError } from '../../base/errors.js';
 import { type AskingOptions, agrees, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { report } from '../report.js';
@@ -45,7 +45,9 @@ export function addClusterCommands(program: Command, reader: ConfigReader): void
   ask(
     cluster
       .command('evict <host>')
-      .description('remove a host, by name or id, from the cluster until its process starts again'),
+      .description(
+        'remove a running or lost host, by name or id, from the cluster until its process starts again',
+      ),
   )
     .option('-y, --yes', 'do not ask for confirmation')
     .action((host: string, options: AskingOptions & { yes?: true }) => {
@@ -100,8 +102,9 @@ async function doctor(port: AdminPort, isJson: boolean): Promise<void> {
 // -- evict, leave ------------------------------------------------------------------------------------------
 
 async function evict(port: AdminPort, wanted: string, isSure: boolean): Promise<void> {
-  const { members: all, self } = await askMembers(port);
-  const host = theHost(all, wanted);
+  const { members: running, lost, self } = await askMembers(port);
+  const lostOnly = lost.filter(({ name }) => !running.some(one => one.name === name));
+  const host = theHost([...running, ...lostOnly], wanted);
   const words = `${host.name} (${host.address}, id ${host.id})`;
   if (!isSure && process.stdin.isTTY) {
     const own = host.id === self.id ? ' It is the asked node itself.' : '';
@@ -116,7 +119,7 @@ async function evict(port: AdminPort, wanted: string, isSure: boolean): Promise<
   print(`evicted ${words}`);
 }
 
-function theHost(all: readonly MemberRow[], wanted: string): MemberRow {
+function theHost(all: readonly HostName[], wanted: string): HostName {
   const named = all.filter(({ name }) => name === wanted);
   const [host, ...others] = named.length > 0 ? named : all.filter(({ id }) => String(id) === wanted);
   if (host === undefined) {

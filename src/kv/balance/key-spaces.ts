@@ -1,5 +1,11 @@
 import type { Descriptor } from '../replicated/descriptor.js';
-import { type ClusterView, type StoreStatus, serviceOf, statusOf } from './cluster-view.js';
+import {
+  type ClusterView,
+  type ReplicaStatus,
+  type StoreStatus,
+  serviceOf,
+  statusOf,
+} from './cluster-view.js';
 
 /** The ranges of one service that descend from one bootstrap, as far as a store holds them. */
 export interface HeldKeySpace {
@@ -20,6 +26,18 @@ export function keySpacesOf(
     byGenesis.set(genesis, { service: serviceOf(range), genesis, isWritten: !pristine });
   }
   return [...byGenesis.values()];
+}
+
+/**
+ * Returns whether a store shares one of its written ranges with another store. A range that is changing does not count,
+ * because its new members may never get the data.
+ */
+export function hasReplicatedData(
+  ranges: readonly (Pick<ReplicaStatus | Descriptor, 'pristine' | 'changing' | 'members'> | undefined)[],
+): boolean {
+  return ranges.some(
+    range => range !== undefined && !range.pristine && !range.changing && range.members.length > 1,
+  );
 }
 
 const HELD = new WeakMap<StoreStatus, readonly HeldKeySpace[]>();

@@ -46,6 +46,7 @@ import { BootstrapGate } from './bootstrap-gate.js';
 import { CommonSettings } from './common-settings.js';
 import { ConflictWatch } from './conflict-watch.js';
 import { logHostEvent } from './host-events.js';
+import type { MembersFile } from './members-file.js';
 import type { ClusterContext, ClusterPart } from './part.js';
 import { RpcHost } from './rpc-host.js';
 import type { ClusterStores } from './store-groups.js';
@@ -92,6 +93,8 @@ export interface ClusterOptions {
   readonly modules: () => Modules;
   readonly parts: readonly ClusterPart[];
   readonly data: StoredData;
+  /** Undefined if the node has no data directory. */
+  readonly membersFile: MembersFile | undefined;
   /** Returns a description of the data directory's disk while it is full. */
   readonly fullDisk: () => string | undefined;
   /** Disconnects and refuses all clients, or accepts them again. */
@@ -159,6 +162,7 @@ export class Cluster implements Closable {
     this.settings = new CommonSettings(config);
     const underlay = makeUnderlay(config, env, options);
     this.underlay = underlay;
+    options.membersFile?.follow(() => underlay.addressesToRemember());
     this.conflictWatch = this.watchConflicts(options);
     this.machine = new Overlay({
       underlay,
@@ -466,8 +470,12 @@ export class Cluster implements Closable {
 
   evict(wanted: WantedHost): Evicted {
     if (this.membership !== 'member') return { kind: 'out', standing: this.membership };
-    const all = this.machine.hosts().map(({ record }) => nameOf(record));
-    const hosts = all.filter(({ name, id }) => ('id' in wanted ? id === wanted.id : name === wanted.name));
+    const among = (all: readonly { readonly record: HostRecord }[]) =>
+      all
+        .map(({ record }) => nameOf(record))
+        .filter(({ name, id }) => ('id' in wanted ? id === wanted.id : name === wanted.name));
+    const members = among(this.machine.hosts());
+    const hosts = members.length > 0 ? members : among(this.machine.lostHosts());
     const [host, ...others] = hosts;
     if (host === undefined) return { kind: 'unknown' };
     if (others.length > 0) return { kind: 'ambiguous', hosts };
@@ -539,9 +547,13 @@ export class Cluster implements Closable {
   }
 }
 
-function makeUnderlay({ cluster, node }: Config, env: Env, { id, address, data }: Prepared): Underlay {
+function makeUnderlay(
+  { cluster, node }: Config,
+  env: Env,
+  { id, address, data, membersFile }: Prepared,
+): Underlay {
   const names = { id, name: node.name, address, version: packageVersion(), environment: cluster.env };
-  return new Underlay({ ...names, timing: timingOf(cluster), data }, env);
+  return new Underlay({ ...names, timing: timingOf(cluster), data, remembered: membersFile?.addresses }, env);
 }
 
 function nameOf({ id, name, address }: HostRecord): HostName {

@@ -38,7 +38,8 @@ export class ConflictWatch implements Closable {
   get finding(): Finding | undefined {
     const { underlay, data, dataDir } = this.options;
     const { yielded } = underlay.conflicts;
-    return yielded && yieldedFinding(yielded, data.holdsData ? dataDir : undefined);
+    if (yielded === undefined) return undefined;
+    return yieldedFinding(yielded, { dataDir, holdsData: data.holdsData, isReplicated: data.isReplicated });
   }
 
   private check(): void {

@@ -1,6 +1,12 @@
 import { hashText } from '../../base/hash.js';
-import type { ClusterView } from '../../kv/balance/cluster-view.js';
-import { type HeldKeySpace, heldBy, missingMembers, rivalsOfSoleStore } from '../../kv/balance/key-spaces.js';
+import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
+import {
+  type HeldKeySpace,
+  hasReplicatedData,
+  heldBy,
+  missingMembers,
+  rivalsOfSoleStore,
+} from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { DataSource, KnownKeySpace } from '../../underlay/data-identity.js';
 import type { HostId } from '../../underlay/message.js';
@@ -9,6 +15,7 @@ import type { HostId } from '../../underlay/message.js';
 export interface OpenedStore {
   readonly store: number;
   readonly keySpaces: readonly HeldKeySpace[];
+  readonly isReplicated: boolean;
 }
 
 /** The part of a store group that tells which data it holds. */
@@ -45,10 +52,10 @@ export class StoredData implements DataSource {
   }
 
   /** Records the store of the apply thread `index`. The threads after those of the groups are of the default group. */
-  opened(index: number, { store, keySpaces }: OpenedStore): void {
+  opened(index: number, store: OpenedStore): void {
     const group = this.groups[index];
-    if (group === undefined) this.groups[0]!.further.set(index, { store, keySpaces });
-    else group.own = { store, keySpaces };
+    if (group === undefined) this.groups[0]!.further.set(index, store);
+    else group.own = store;
     this.known = undefined;
   }
 
@@ -62,6 +69,15 @@ export class StoredData implements DataSource {
     return this.keySpaces().some(({ isOwn, isWritten }) => isOwn && isWritten);
   }
 
+  get isReplicated(): boolean {
+    return this.groups.some(group =>
+      storesIn(group).some(({ store, isReplicated }) => {
+        const replicas = statusOf(group.statuses.view(), store)?.replicas ?? [];
+        return replicas.length > 0 ? hasReplicatedData(replicas) : isReplicated;
+      }),
+    );
+  }
+
   keySpaces(): readonly KnownKeySpace[] {
     this.dropStale();
     this.known ??= this.groups.flatMap(knownIn);
@@ -70,6 +86,12 @@ export class StoredData implements DataSource {
 
   hostOf(store: number): HostId {
     return this.groups.map(({ statuses }) => statuses.hostOf(store)).find(host => host !== 0) ?? 0;
+  }
+
+  hasStatusOn(host: HostId): boolean {
+    return this.groups.some(({ statuses }) =>
+      statuses.view().stores.some(({ store }) => statuses.hostOf(store) === host),
+    );
   }
 
   missingHosts(): readonly HostId[] {
@@ -96,16 +118,21 @@ export class StoredData implements DataSource {
   }
 }
 
+/** Returns this node's stores of a group. */
+function storesIn({ own, further }: Group): OpenedStore[] {
+  return [...(own === undefined ? [] : [own]), ...further.values()];
+}
+
 /**
  * Lists the key spaces of a group: those of live stores before those of lost ones, and among them the lowest genesis
  * first, which is the one that stays if all are pristine (kv/balance/redundant.ts).
  */
-function knownIn({ name: group, statuses, own, further }: Group): KnownKeySpace[] {
-  const local = [...(own === undefined ? [] : [own]), ...further.values()];
-  const { stores } = statuses.view();
+function knownIn(group: Group): KnownKeySpace[] {
+  const local = storesIn(group);
+  const { stores } = group.statuses.view();
   const describe = (held: readonly HeldKeySpace[], isOwn: boolean) =>
     held.map(({ service, genesis, isWritten }) => ({
-      name: nameOf(group, service),
+      name: nameOf(group.name, service),
       genesis,
       isWritten,
       isOwn,

@@ -21,7 +21,7 @@ import { StoredClients } from '../../contract/stored-clients.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
-import { keySpacesOf } from '../../kv/balance/key-spaces.js';
+import { hasReplicatedData, keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { SERVICE, TENANT_SERVICES } from '../../kv/keys.js';
@@ -353,7 +353,12 @@ class StoreWorker {
     const held = [...ranges.raft.replicas].map(({ descriptor }) => descriptor);
     if (kept.size === 0 && held.length === 0) return host;
     kv.open(host, services, new TransferHandler(ranges, env.clock, () => this.time.nowMs()));
-    post(this.port, { kind: 'opened', store: ranges.raft.id, keySpaces: keySpacesOf(held) });
+    post(this.port, {
+      kind: 'opened',
+      store: ranges.raft.id,
+      keySpaces: keySpacesOf(held),
+      isReplicated: hasReplicatedData(held),
+    });
     return host;
   }
 

@@ -3,7 +3,7 @@ import type { ClusterView } from '../../../src/kv/balance/cluster-view.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { StoredData } from '../../../src/node/cluster/stored-data.js';
 import { DEFAULT_NAME_MAX } from '../../../src/underlay/data-identity.js';
-import { pictureOf } from '../../admin/stores.js';
+import { pictureOf, type RangeSpec } from '../../admin/stores.js';
 
 const EMPTY: ClusterView = { stores: [] };
 
@@ -51,6 +51,19 @@ describe('the data of a node', () => {
     const down = { alive: false };
     const { data } = node(pictureOf(3, [{ id: 1, stores: [1, 2, 9] }], { 2: down, 3: down }));
     expect(data.missingHosts()).toEqual([102, 0]);
+  });
+
+  it('is replicated as its disk says, until its status is known', () => {
+    const { state, data } = node();
+    data.opened(0, { store: 1, keySpaces: [], isReplicated: true });
+    const isReplicatedWith = (ranges: RangeSpec[]) => {
+      state.view = pictureOf(2, ranges);
+      return data.isReplicated;
+    };
+    expect(isReplicatedWith([])).toBe(true);
+    expect(isReplicatedWith([{ id: 1, stores: [1] }])).toBe(false);
+    expect(isReplicatedWith([{ id: 1, stores: [1], learners: [2] }])).toBe(true);
+    expect(isReplicatedWith([{ id: 1, stores: [1, 2], more: { pristine: true } }])).toBe(false);
   });
 
   it('has rivals only if no other store shares it', () => {

@@ -27,6 +27,20 @@ export const DATA_STORIES: readonly Scenario[] = [
     play: emptyReturn,
   },
   {
+    name: 'empty-seed',
+    about: 'all hosts stop, and the only seed returns first with an empty disk and stores other data',
+    hosts: 10,
+    hostsMin: 3,
+    play: emptySeed,
+  },
+  {
+    name: 'gone-for-good',
+    about: 'a lost host is reported until an operator evicts it or forgets its store',
+    hosts: 10,
+    hostsMin: 4,
+    play: goneForGood,
+  },
+  {
     name: 'copied-store',
     about: 'a copy of a running store is refused, and a store that has moved to another address is not',
     hosts: 10,
@@ -167,6 +181,63 @@ function emptyReturn(cluster: Cluster): readonly Figure[] {
     cluster.mustConverge(MERGE_MS, 'after the empty return');
   }
   return [{ what: 'the empty host is found', text: seconds(longestMs) }];
+}
+
+function emptySeed(cluster: Cluster): readonly Figure[] {
+  const { seats, random, world } = cluster;
+  const [seed, members] = [seats[0]!, random.sample(seats.slice(1), seats.length - 1)];
+  give(cluster, seats, 'A');
+  keepApart(cluster);
+  up(cluster);
+  // The hosts stop one after another, by leaving or by losing power.
+  for (const seat of random.sample(seats, seats.length)) {
+    seat.remembered = seat.host!.underlay.addressesToRemember();
+    if (random.chance(0.5)) {
+      cluster.leave(seat);
+      world.runUntil(() => seat.host!.machine.left(), MERGE_MS);
+    }
+    cluster.kill(seat);
+    seat.store!.loseStatuses();
+  }
+  seed.remembered = [];
+  give(cluster, [seed], 'B');
+  cluster.start(seed);
+  for (const seat of members) {
+    world.run(random.between(0, 20_000));
+    cluster.start(seat);
+    world.run(DISCOVERY_MS);
+    mustServe([seat], 'beside the seed with other data');
+    if (yieldedOf(seed) === undefined) fail('the seed serves other data');
+  }
+  const tookMs = cluster.mustConverge(MERGE_MS, 'without the seed');
+  give(cluster, [seed], '');
+  seed.side = 'A';
+  const { identity } = cluster.start(seed).underlay;
+  if (world.runUntil(() => identity.isExpectingData, LONE_MS, 10) === undefined)
+    fail('the emptied seed would have bootstrapped again');
+  cluster.mustConverge(MERGE_MS, 'after the seed was emptied');
+  return [{ what: 'the hosts with the data have met', text: seconds(tookMs) }];
+}
+
+function goneForGood(cluster: Cluster): readonly Figure[] {
+  const { seats, random, world } = cluster;
+  const [evicted, forgotten, ...others] = random.sample(seats, seats.length);
+  give(cluster, seats, 'A');
+  up(cluster);
+  const { id } = evicted!.host!.options;
+  const mustReport = (count: number) => {
+    const isReported = () => others.every(({ host }) => host!.machine.lostHosts().length === count);
+    if (world.runUntil(isReported, MINUTE_MS) === undefined) fail(`not all hosts report ${count} lost ones`);
+  };
+  cluster.kill(evicted!);
+  cluster.kill(forgotten!);
+  mustReport(2);
+  others[0]!.host!.machine.evict(id);
+  cluster.drive(others[0]!);
+  mustReport(1);
+  for (const { store } of others) store!.forget(forgotten!.store!.store);
+  mustReport(0);
+  return [];
 }
 
 function copyOf(cluster: Cluster, original: Seat, seed: Seat): Seat {

@@ -10,6 +10,7 @@ export class SimStore implements DataSource {
   readonly store: number;
   /** The genesis of the data on the disk, or 0 if it is empty. */
   readonly genesis: number;
+  isReplicated = false;
   readonly #seat: Seat;
   readonly #keySpaces: readonly KnownKeySpace[];
   readonly #hostByStore = new Map<number, HostId>();
@@ -24,6 +25,17 @@ export class SimStore implements DataSource {
   /** Records that a host with the store `other` has entered the view. */
   onJoined(host: HostId, other: DataSource): void {
     this.#hostByStore.set(other.store, host);
+    this.isReplicated ||= this.genesis !== 0;
+  }
+
+  /** Forgets the statuses, as a stop of all hosts does. The members of the ranges are still on the disk. */
+  loseStatuses(): void {
+    for (const store of this.#hostByStore.keys()) this.#hostByStore.set(store, 0);
+  }
+
+  /** Deletes the status of a store, as `kv forget` does. */
+  forget(store: number): void {
+    this.#hostByStore.delete(store);
   }
 
   keySpaces(): readonly KnownKeySpace[] {
@@ -32,6 +44,10 @@ export class SimStore implements DataSource {
 
   hostOf(store: number): HostId {
     return this.#hostByStore.get(store) ?? 0;
+  }
+
+  hasStatusOn(host: HostId): boolean {
+    return [...this.#hostByStore.values()].includes(host);
   }
 
   missingHosts(): readonly HostId[] {

@@ -45,6 +45,8 @@ export interface Seat {
   environment: string;
   /** The seat's disk. Without one, its hosts claim no data. */
   store: SimStore | undefined;
+  /** The addresses that the next host finds on the disk. */
+  remembered?: readonly Address[];
   /** Names the data that the host is expected to follow. Hosts of different sides must not see each other. */
   side: string;
   /** True if the host has left or was evicted by an operator, so that no view should contain it. */
@@ -148,6 +150,7 @@ export class Cluster implements HostSink {
       environment: seat.environment,
       timing: { ...DEFAULT_TIMING, ...this.#settings.timing },
       data: seat.store,
+      remembered: seat.remembered,
     };
     const isEncoded = this.#settings.isEncoded ?? this.#isSmall;
     const { upper } = this.#settings;

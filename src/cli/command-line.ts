@@ -5,6 +5,7 @@ import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '
 import {
   type Config,
   configReader,
+  ignoredValues,
   loadConfig,
   overriddenDataDir,
   withoutSecrets,
@@ -89,7 +90,11 @@ function configOf({ config, set }: ConfigOptions): Config {
 }
 
 function warningsOf({ config: file }: ConfigOptions, config: Config): string[] {
-  return [...overriddenDataDir({ file, env: process.env }, config), ...contradictions(config)];
+  return [
+    ...ignoredValues(file),
+    ...overriddenDataDir({ file, env: process.env }, config),
+    ...contradictions(config),
+  ];
 }
 
 // -- start -------------------------------------------------------------------------------------------------

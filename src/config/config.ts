@@ -166,6 +166,13 @@ export function overriddenDataDir({ file, env }: Omit<ConfigInput, 'set'>, { nod
   ];
 }
 
+/** Returns a warning for each value of the file that has no effect, because YAML reads it as an alias without an anchor. */
+export function ignoredValues(file: string | undefined): string[] {
+  const warnings: string[] = [];
+  if (file !== undefined) readYaml(file, readConfigFile(file), [], warnings);
+  return warnings;
+}
+
 function failOn(faults: readonly string[]): void {
   if (faults.length > 0) throw new ShoalError('SHOAL_CONFIG_INVALID', faults.join('; '));
 }

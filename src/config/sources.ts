@@ -23,13 +23,15 @@ export const yaml = (): typeof import('yaml') => createRequire(import.meta.url)(
 const ENV_PREFIX = 'SHOALMQ_';
 const DEPTH_MAX = 8;
 const QUOTE_HINT = 'A text that begins with ! or * needs quotes';
+const NO_ANCHOR = `An alias has no anchor. ${QUOTE_HINT}`;
 
 /**
- * Values of a YAML file. An empty section is the same as none. Faults of structure go to `faults`.
+ * Values of a YAML file. An empty section is the same as none. Faults of structure go to `faults`, and values that
+ * are ignored to `warnings`.
  *
  * @throws ShoalError SHOAL_CONFIG_UNREADABLE when it is not YAML.
  */
-export function readYaml(file: string, text: string, faults: string[]): Given[] {
+export function readYaml(file: string, text: string, faults: string[], warnings: string[] = []): Given[] {
   const { isAlias, isMap, isScalar, LineCounter, parseDocument } = yaml();
   const lines = new LineCounter();
   // At a lower level the library prints warnings that quote the file.
@@ -49,6 +51,7 @@ export function readYaml(file: string, text: string, faults: string[]): Given[] 
   const visit = (prefix: string, raw: unknown, line: number, depth: number): void => {
     const node = isAlias(raw) ? raw.resolve(document) : (raw as Node | null | undefined);
     const source = `${file} line ${line}`;
+    if (isAlias(raw) && node === undefined) warnings.push(`${source} is ignored: ${NO_ANCHOR}`);
     if (node === null || node === undefined || (isScalar(node) && node.value === null)) return;
     if (isMap(node) && leafOf(prefix) === undefined && depth < DEPTH_MAX) {
       for (const { key, value } of node.items) {
@@ -58,6 +61,8 @@ export function readYaml(file: string, text: string, faults: string[]): Given[] 
       }
       return;
     }
+    // The library's error would quote the alias, which may be a secret.
+    if (hasLoneAlias(node, document)) return void faults.push(`${source}: ${NO_ANCHOR}`);
     const value: unknown = node.toJS(document);
     if (prefix === '') faults.push(`${file} is ${typeName(value)}, allowed is a mapping of keys`);
     else if (isSection(prefix)) {
@@ -75,17 +80,20 @@ function syntaxErrorOf(
   document: Document,
 ): { readonly offset: number; readonly message: string } | undefined {
   const [error] = document.errors;
-  if (error) {
-    const message = error.code === 'TAG_RESOLVE_FAILED' ? `A tag is unknown. ${QUOTE_HINT}` : error.message;
-    return { offset: error.pos[0], message: message.replace(/(?<=\S): .*| \\.*/s, '') };
-  }
-  let offset: number | undefined;
-  yaml().visit(document, {
+  if (error === undefined) return undefined;
+  const message = error.code === 'TAG_RESOLVE_FAILED' ? `A tag is unknown. ${QUOTE_HINT}` : error.message;
+  return { offset: error.pos[0], message: message.replace(/(?<=\S): .*| \\.*/s, '') };
+}
+
+/** Returns whether a node contains an alias without an anchor. */
+function hasLoneAlias(node: Node, document: Document): boolean {
+  let isFound = false;
+  yaml().visit(node, {
     Alias(_, alias) {
-      if (alias.resolve(document) === undefined) offset ??= alias.range?.[0];
+      isFound ||= alias.resolve(document) === undefined;
     },
   });
-  return offset === undefined ? undefined : { offset, message: `An alias has no anchor. ${QUOTE_HINT}` };
+  return isFound;
 }
 
 /**

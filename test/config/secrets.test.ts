@@ -9,7 +9,7 @@ import { readSecrets } from '../../src/bridge/io/secrets.js';
 import { readLine } from '../../src/cli/prompt.js';
 import { suggestionFor, withoutOptionValue } from '../../src/cli/suggestions.js';
 import { readClusterKeys } from '../../src/config/cluster.js';
-import { type ConfigInput, loadConfig, withoutSecrets } from '../../src/config/config.js';
+import { type ConfigInput, ignoredValues, loadConfig, withoutSecrets } from '../../src/config/config.js';
 import { checkListenerFiles } from '../../src/node/threads/listeners.js';
 import { makeCertificates, protectKey, removeCertificates } from '../e2e/certificates.js';
 import { fileWith, startRig } from '../plugin/chain/rig.js';
@@ -74,11 +74,19 @@ describe('no secret is printed', () => {
     );
   });
 
+  it('for a value that is read as an alias, which is ignored with a warning', () => {
+    const file = fileWith('cluster:\n  key: *HUSH');
+    expect(loadConfig({ file, set: [], env: {} }).cluster.key).toBeUndefined();
+    expect(ignoredValues(file)).toEqual([
+      `${file} line 2 is ignored: An alias has no anchor. A text that begins with ! or * needs quotes`,
+    ]);
+  });
+
   it.each([
     ['HUSH', 'is a text, allowed is a mapping of keys'],
     ['bridges:\n  - password: HUSH', 'bridges is a list (from'],
     ['events:\n  webhook: http://h/HUSH', 'events.webhook is a text (from'],
-    ['cluster:\n  key: *HUSH', 'line 2: An alias has no anchor'],
+    ['auth:\n  login: [{ kind: jwt, secret: *HUSH }]', 'line 2: An alias has no anchor'],
     ['cluster:\n  port: { key: HUSH }', 'cluster.port is a mapping (from'],
     ['auth:\n  login: [{ kind: jwt, secret:HUSH }]', '"secret:(not shown)"'],
   ])('for the file %j', (text, fault) => {

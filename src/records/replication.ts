@@ -43,6 +43,8 @@ export class Replication {
   private readonly stale = new Set<string>();
   /** The keys that this node has changed since the running read began. */
   private readonly changed = new Set<string>();
+  /** The keys of the standalone node's records that the map still lacks. They are added while nothing is stale. */
+  private local: string[] = [];
   private readonly lease: Lease;
   private probedMs = Number.NEGATIVE_INFINITY;
   private isAllStale = false;
@@ -87,7 +89,8 @@ export class Replication {
 
   /** Reads a record from the map, and has the copy corrected if it differs. @throws RecordsError. */
   async read(key: string): Promise<string | undefined> {
-    const { text } = await this.options.map.get(key);
+    const local = this.localText(key);
+    const { text = local } = await this.options.map.get(key);
     if (text !== this.options.records.stored.get(key)?.text) this.refresh(key);
     return text;
   }
@@ -126,15 +129,17 @@ export class Replication {
 
   private async readStale(): Promise<void> {
     this.isReading = true;
-    while (!this.isClosed && (this.isAllStale || this.stale.size > 0)) {
+    while (!this.isClosed && (this.isAllStale || this.stale.size > 0 || this.local.length > 0)) {
+      const isAdding = !this.isAllStale && this.stale.size === 0;
       try {
-        if (this.isAllStale || this.stale.size > STALE_KEYS_MAX) await this.readAll();
+        if (isAdding) await this.addLocalRecord(this.local.pop()!);
+        else if (this.isAllStale || this.stale.size > STALE_KEYS_MAX) await this.readAll();
         else await this.readOne(this.stale.values().next().value!);
       } catch (error) {
         if (!(error instanceof RecordsError)) throw error;
         // The node may miss messages while it cannot reach the map, so it reads everything afterwards.
         this.isAllStale = true;
-        this.lease.onReadFailed(this.options.nowMs());
+        if (!isAdding) this.lease.onReadFailed(this.options.nowMs());
         await this.options.pause();
       }
     }
@@ -153,7 +158,6 @@ export class Replication {
     this.isAllStale = false;
     this.stale.clear();
     this.changed.clear();
-    await this.addLocalRecords();
     const absent = new Set(records.stored.keys());
     for await (const page of map.pages()) {
       this.lease.onPage(nowMs());
@@ -163,12 +167,14 @@ export class Replication {
       }
     }
     for (const key of absent) this.take(key, undefined);
+    this.local = [...absent].filter(key => this.localText(key) !== undefined);
     this.lease.onListed(epoch);
     onStatus();
   }
 
   private take(key: string, text: string | undefined): void {
-    if (!this.changed.has(key) && !this.isClosed) this.options.records.cache(key, text);
+    const isStillToAdd = text === undefined && this.localText(key) !== undefined;
+    if (!isStillToAdd && !this.changed.has(key) && !this.isClosed) this.options.records.cache(key, text);
   }
 
   private takeOwn(key: string, text: string | undefined): void {
@@ -176,17 +182,16 @@ export class Replication {
     this.options.records.cache(key, text);
   }
 
-  /** Adds the records that this node wrote while it was standalone. A record that the cluster already has wins. */
-  private async addLocalRecords(): Promise<void> {
-    const { records, log } = this.options;
-    const local = [...records.stored].filter(([, { isLocal }]) => isLocal);
-    for (const [key, { text }] of local)
-      await this.commit(key, present => present ?? (records.stored.get(key)?.isLocal ? text : undefined));
-    if (local.length > 0)
-      log.info(
-        { records: local.length },
-        'the records of this formerly standalone node were added to the cluster',
-      );
+  /** Adds a record that this node wrote while it was standalone. A record that the cluster already has wins. */
+  private async addLocalRecord(key: string): Promise<void> {
+    await this.commit(key, present => present ?? this.localText(key));
+    if (this.local.length === 0)
+      this.options.log.info({}, 'the records of this formerly standalone node were added to the cluster');
+  }
+
+  private localText(key: string): string | undefined {
+    const record = this.options.records.stored.get(key);
+    return record?.isLocal ? record.text : undefined;
   }
 
   close(): void {

@@ -152,6 +152,23 @@ describe('the records of a cluster', () => {
     }
   });
 
+  it('serve and keep those of a standalone node while they are being added', async () => {
+    const world = new World();
+    const newcomer = new Records(undefined, SILENT);
+    for (let at = 0; at < 50; at++) await newcomer.update(COUNT, `${at}`, () => at);
+    world.join(newcomer);
+    const [replication] = world.replications;
+    const keys = [...newcomer.stored.keys()];
+    replication.tick();
+    for (let turn = 0; turn < 10_000 && replication.status.state !== 'current'; turn++)
+      await Promise.resolve();
+    expect(world.entries.size).toBeLessThan(keys.length);
+    for (const key of keys) replication.refresh(key);
+    expect(await Promise.all(keys.map(key => replication.read(key)))).toEqual(keys.map((_, at) => `${at}`));
+    await world.settled();
+    expect([world.entries.size, newcomer.stored.size]).toEqual([keys.length, keys.length]);
+  });
+
   it('take over those of a standalone node, but not the stale copy of a returning node', async () => {
     const world = new World();
     const member = world.join();

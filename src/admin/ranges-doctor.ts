@@ -1,12 +1,15 @@
 import {
   type ClusterView,
+  electorsOf,
   eligible,
   leadersOf,
   leavesForGood,
   MEMBER,
   type ReplicaStatus,
+  replicaAt,
   type StoreStatus,
   serviceOf,
+  storesOf,
   successorOf,
 } from '../kv/balance/cluster-view.js';
 import { domainsOf } from '../kv/balance/failure-domains.js';
@@ -81,7 +84,7 @@ function unavailable(view: ClusterView, ranges: readonly RangeRow[]): Finding[] 
   const unhealthy = [...groups.values()];
   const found = unhealthy
     .slice(0, NAMES_MAX)
-    .map(rows => (rows[0]!.state === 'no-quorum' ? noQuorum(view, rows) : noLeader(rows)));
+    .map(rows => (rows[0]!.state === 'no-quorum' ? noQuorum(view, rows) : noLeader(view, rows)));
   if (unhealthy.length > NAMES_MAX)
     found.push(wrong('More ranges have no leader or no majority.', 'See "shoalmq kv ranges".'));
   return found;
@@ -104,23 +107,38 @@ function noQuorum(view: ClusterView, rows: readonly RangeRow[]): Finding {
   const effect = isPart
     ? ` Only the sessions in ${rows.length === 1 ? 'it' : 'them'}, and messages at QoS 1 and 2 to which these subscribe, are refused.`
     : '';
-  const survivors = rows.map(one => storeArgument(view, survivorOf(view, rangeOf(one))!));
-  const commands = rows.map(({ id }, at) => `"shoalmq kv recover ${id} ${survivors[at]}"`);
-  const survivor = new Set(survivors).size === 1 ? survivors[0] : 'the named store';
-  const affected = rows.length === 1 ? ` That affects ${affectedWords(row!)}.` : '';
-  const recover = ` Only if their disks are gone for good: ${list(commands)}, which LOSES everything that ${survivor} does not have.${affected}`;
   return wrong(
     `${words(rows)} can be neither read nor written: ${aliveVoters}; lost: ${list(lost)}.${effect}`,
-    `Start the nodes of ${list(lost)} again, or let them reach the others: service then resumes by itself, and nothing is lost.${recover}`,
+    `Start the nodes of ${list(lost)} again, or let them reach the others: service then resumes by itself, and nothing is lost. Only if their disks are gone for good: ${recoverWords(view, rows)}`,
   );
 }
 
-function noLeader(rows: readonly RangeRow[]): Finding {
+function recoverWords(view: ClusterView, rows: readonly RangeRow[]): string {
+  const survivors = rows.map(row => storeArgument(view, survivorOf(view, rangeOf(row))!));
+  const commands = rows.map(({ id }, at) => `"shoalmq kv recover ${id} ${survivors[at]}"`);
+  const survivor = new Set(survivors).size === 1 ? survivors[0] : 'the named store';
+  const affected = rows.length === 1 ? ` That affects ${affectedWords(rows[0]!)}.` : '';
+  return `${list(commands)}, which LOSES everything that ${survivor} does not have.${affected}`;
+}
+
+/** Returns whether too few of a range's voters have a current replica of it to elect a leader. */
+function lacksElectors(view: ClusterView, row: RangeRow): boolean {
+  const range = rangeOf(row);
+  const { members } = replicaAt(survivorOf(view, range), range)!;
+  return 2 * electorsOf(view, range, members).length <= storesOf(members, MEMBER.VOTER).length;
+}
+
+function noLeader(view: ClusterView, rows: readonly RangeRow[]): Finding {
   const voters = rows[0]!.members.filter(({ role, alive }) => role === 'voter' && alive);
   const aliveVoters = list(voters.map(({ name }) => name));
+  const stuck = rows.filter(row => lacksElectors(view, row));
+  const recover =
+    stuck.length === 0
+      ? ''
+      : ` Too few of these stores have a current replica, as after a restore from older copies. If that lasts for a minute, and no other voter can be started: ${recoverWords(view, stuck)}`;
   return wrong(
     `${words(rows)} ${rows.length === 1 ? 'has' : 'have'} no leader now, although a majority of the voters is alive: ${aliveVoters}.`,
-    'They normally elect one within seconds. If not, check that their nodes reach each other by RPC (rpc.port) and that their disks work, and look at their logs.',
+    `They normally elect one within seconds. If not, check that their nodes reach each other by RPC (rpc.port) and that their disks work, and look at their logs.${recover}`,
   );
 }
 
@@ -245,7 +263,11 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
   const counting = naming.filter(isServed);
   if (counting.length === 0) return [];
   const canBeReplaced = counting.some(({ members, start }) => {
-    const staying = members.filter(member => member.id !== id).map(member => Number.parseInt(member.id, 36));
+    // A learner can take the place of a voter.
+    const isVoter = members.some(member => member.id === id && member.role === 'voter');
+    const staying = members
+      .filter(member => member.id !== id && (member.role === 'voter' || !isVoter))
+      .map(member => Number.parseInt(member.id, 36));
     return eligible(view, Number.parseInt(start.slice(0, 2), 16)).some(
       ({ store }) => !domainsOf(view).sharesNode(store, staying),
     );

@@ -1,6 +1,5 @@
 import {
   type ClusterView,
-  canVote,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
@@ -10,6 +9,7 @@ import {
   storesOf,
 } from '../kv/balance/cluster-view.js';
 import { departure } from '../kv/balance/departure.js';
+import { survivorOf } from '../kv/balance/holes.js';
 import { formatRange } from '../kv/balance/orders.js';
 import { type Finding, list, NAMES_MAX, note, wrong } from './finding.js';
 import { serviceWords, storeArgument } from './ranges.js';
@@ -49,11 +49,10 @@ function restoreRemedy(view: ClusterView, status: StoreStatus, restored: readonl
   const leaderless = restored.filter(({ range }) => leadersOf(view).of(range) === undefined);
   if (leaderless.length === 0)
     return 'It catches up by itself; stop no other node meanwhile. A leader of release 0.2.0 does not send the lost data again: give its ranges to another voter with "shoalmq kv transfer".';
-  const commands = leaderless.map(replica => {
-    const holders = replica.members.map(({ store }) => statusOf(view, store));
-    const newer = holders.find(one => canVote(one, replica.range) && replicaAt(one, replica.range));
-    return `"shoalmq kv recover ${formatRange(replica.range)} ${storeArgument(view, newer ?? status)}"`;
-  });
+  const commands = leaderless.map(
+    ({ range }) =>
+      `"shoalmq kv recover ${formatRange(range)} ${storeArgument(view, survivorOf(view, range) ?? status)}"`,
+  );
   const hasNewerVoter = leaderless.some(({ range, members }) =>
     storesOf(members, MEMBER.VOTER).some(store => !replicaAt(statusOf(view, store), range)?.restored),
   );

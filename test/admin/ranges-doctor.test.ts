@@ -57,6 +57,19 @@ describe('the findings about the replicated storage', () => {
     );
   });
 
+  it('offer a learner for recovery if no voter is left, and in place of one lost voter', () => {
+    const range = { ...WHOLE, learners: [4] };
+    const [stopped] = examine(pictureOf(4, [range], { 1: LOST, 2: LOST, 3: LOST }));
+    expect(stopped!.remedy).toContain('"shoalmq kv recover 14 apply-0@d"');
+    expect(finding(pictureOf(4, [range], { 3: LOST })).remedy).toContain('"shoalmq kv forget apply-0@c"');
+  });
+
+  it('offer a recovery if most voters run without a replica', () => {
+    const empty = { replicas: [] };
+    const { remedy } = finding(pictureOf(3, [{ ...WHOLE, leader: 0 }], { 1: empty, 2: empty }));
+    expect(remedy).toContain('"shoalmq kv recover 14 apply-0@c"');
+  });
+
   it('offer no lost store for recovery', () => {
     const { what, remedy } = finding(pictureOf(3, [WHOLE], { 1: LOST, 2: LOST, 3: LOST }));
     expect(what).toMatch(/^No running store has the keys of the map/);

@@ -249,6 +249,17 @@ export function canVote(status: StoreStatus | undefined, range: number): boolean
   return status?.alive === true && replicaAt(status, range)?.restored !== true;
 }
 
+/**
+ * Returns the voters of a range that can take part in an election. A store that was put back to an older copy may have
+ * no replica of the range, or a former one, and only a leader can give it the right one.
+ */
+export function electorsOf(view: ClusterView, range: number, members: readonly Member[]): readonly Member[] {
+  return members.filter(({ store, replica, role }) => {
+    const status = statusOf(view, store);
+    return role === MEMBER.VOTER && canVote(status, range) && replicaAt(status, range)?.replica === replica;
+  });
+}
+
 /** Returns whether a range is being changed and all stores that will vote are up, so that the change can end. */
 export function isChangeUnderWay(view: ClusterView, { changing, members }: ReplicaStatus): boolean {
   return changing && storesOf(members, MEMBER.VOTER).every(store => statusOf(view, store)?.alive === true);

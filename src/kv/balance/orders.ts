@@ -4,7 +4,7 @@ import type { Replica } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import {
   type ClusterView,
-  canVote,
+  electorsOf,
   leadersOf,
   MEMBER,
   type Member,
@@ -198,7 +198,7 @@ function recover(
 ): OrderAnswer {
   const name = formatRange(range);
   const voters = storesOf(members, MEMBER.VOTER);
-  const living = voters.filter(id => canVote(statusOf(view, id), range));
+  const living = electorsOf(view, range, members);
   if (!forced && leader !== undefined)
     return refused(
       `range ${name} has a live leader, ${formatStore(view, leader.store)}: nothing is to be recovered`,

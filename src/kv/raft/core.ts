@@ -82,6 +82,8 @@ export class Core {
   timerStartMs: number;
   timeoutMs = 0;
   isQuiescent = false;
+  /** True if this replica has won an election only with the votes of restored replicas (restore.ts). */
+  mayLackCommitted = false;
   /** The time of the group's last activity, which delays quiescence. */
   busyMs: number;
 

@@ -58,7 +58,7 @@ function concludeIfDecided(core: Core): boolean {
   if (result === 'pending' && !isUnanimous(core)) return false;
   if (result === 'lost') core.becomeFollower(core.term, NOBODY);
   else if (core.role === ROLE.PRE_CANDIDATE) startElection(core, false);
-  else becomeLeader(core);
+  else becomeLeader(core, result === 'pending');
   return true;
 }
 
@@ -69,8 +69,9 @@ function isUnanimous({ log, votes, restoredVotes }: Core): boolean {
 }
 
 /** Becomes leader. If its own vote is not durable yet, it is the sole voter, and its messages wait for the disk. */
-function becomeLeader(core: Core): void {
+function becomeLeader(core: Core, needsRestoredVotes: boolean): void {
   core.beginLeadership();
+  core.mayLackCommitted ||= needsRestoredVotes;
   core.termStartIndex = core.log.lastIndex + 1;
   appendOwn(core, ENTRY.EMPTY, 0, 0, NO_BYTES);
   core.startRound();

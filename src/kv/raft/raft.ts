@@ -273,6 +273,13 @@ export class Raft {
     return true;
   }
 
+  /** Returns true, once, if this replica was elected by a restored majority, which may have lost committed entries. */
+  takeMayLackCommitted(): boolean {
+    const { mayLackCommitted } = this.core;
+    this.core.mayLackCommitted = false;
+    return mayLackCommitted;
+  }
+
   /** Reports that the replica's storage is an older copy. Raft also finds that out by itself in some cases. */
   restored(): void {
     this.core.readClock();

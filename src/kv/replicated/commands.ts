@@ -27,8 +27,8 @@ export const COMMAND = {
   /** Unfreezes the source once the target's epoch has moved on. Body: u53 index of the PREPARE_MERGE entry. */
   ROLL_BACK_MERGE: 6,
   /**
-   * Reduces the members to the survivors of a lost quorum. It applies at any epoch. Body, which release 0.3.0 omits:
-   * u53 nowMs, and the body of a SPLIT whose child is deleted.
+   * Reduces the members to the survivors of a lost quorum, and skips the epochs and replica ids of lost entries. It applies
+   * at any epoch. Body, only in a forced recovery after release 0.3.0: u53 nowMs, and the body of a SPLIT whose child is deleted.
    */
   RECOVER: 7,
   /** Deletes a range that was never written to. It has no body. */
@@ -199,8 +199,9 @@ export interface Recovery {
   readonly child: number;
 }
 
-export function recoverCommand(epoch: number, { nowMs, end, child }: Recovery): Uint8Array {
-  return beginCommand(new ByteWriter(64), COMMAND.RECOVER, epoch).u53(nowMs).u53(child).blob(end).view();
+export function recoverCommand(epoch: number, forced: Recovery | undefined): Uint8Array {
+  const writer = beginCommand(new ByteWriter(64), COMMAND.RECOVER, epoch);
+  return (forced ? writer.u53(forced.nowMs).u53(forced.child).blob(forced.end) : writer).view();
 }
 
 /** Reads a key and returns a copy of it. */

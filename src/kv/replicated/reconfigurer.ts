@@ -60,8 +60,8 @@ export class Reconfigurer {
   private readonly table: ReplicaTable;
   private readonly asked: (replica: Replica) => void;
   private readonly rangeRequests = new Map<number, RangeRequest>();
-  /** The ranges in forced recovery, each with the epoch that it had when the recovery started. */
-  private readonly recovering = new Map<number, Recovery & { readonly epoch: number }>();
+  /** The ranges that have lost entries, each with the epoch that it had when the recovery started. */
+  private readonly recovering = new Map<number, { readonly epoch: number; readonly forced?: Recovery }>();
   private readonly abandoned = new Set<number>();
   private sequence = 0;
 
@@ -89,7 +89,7 @@ export class Reconfigurer {
    */
   recover(replica: Replica, recovery: Recovery): void {
     const { epoch } = replica.descriptor!;
-    this.recovering.set(replica.rangeId, { ...recovery, epoch });
+    this.recovering.set(replica.rangeId, { epoch, forced: recovery });
     this.propose(replica, recoverCommand(epoch, recovery));
   }
 
@@ -103,6 +103,9 @@ export class Reconfigurer {
   drive(replica: Replica, nowMs: number): boolean {
     const { state, rangeId } = replica;
     const isOurs = state !== undefined && replica.isLeader && !replica.isDestroyed;
+    // Lost entries may have split the range or changed its members, and other stores remember that.
+    if (isOurs && replica.raft.takeMayLackCommitted())
+      this.recovering.set(rangeId, { epoch: state.descriptor.epoch });
     const isWanted =
       isOurs &&
       (state.descriptor.changing || state.descriptor.merging !== undefined || this.recovering.has(rangeId));
@@ -184,14 +187,15 @@ export class Reconfigurer {
 
   private driveRecovery(replica: Replica, { descriptor }: RangeState, nowMs: number): void {
     const { rangeId, log, raft, appliedIndex } = replica;
-    if (log.lastChange > appliedIndex || log.term(log.applied) !== raft.term) return;
+    if (isJoint(raft.configuration) || log.lastChange > appliedIndex || log.term(log.applied) !== raft.term)
+      return;
     const recovery = this.recovering.get(rangeId)!;
     if (descriptor.epoch - recovery.epoch >= RECOVERY_STEP) {
       this.recovering.delete(rangeId);
       return;
     }
     const rangeRequest = this.rangeRequest(rangeId, 'recover', nowMs);
-    this.ask(rangeRequest, replica, recoverCommand(descriptor.epoch, recovery), nowMs);
+    this.ask(rangeRequest, replica, recoverCommand(descriptor.epoch, recovery.forced), nowMs);
   }
 
   // -- Merges --------------------------------------------------------------------------------------------------

@@ -272,8 +272,8 @@ export function isRecoveredOver(newer: Extent, older: Extent): boolean {
 
 /**
  * Completes a forced recovery: only the replicas of the forced configuration remain members. If that is one, no other
- * replica ever applies the entry, because later members start from a snapshot. If there are more, the sole voter still
- * led its learners, and nothing was lost.
+ * replica ever applies the entry, because later members start from a snapshot. If there are more, all releases must apply
+ * it alike, so only the descriptor changes.
  */
 function recover(
   state: RangeState,

@@ -3,6 +3,7 @@ import { VarintWriter } from '../../../src/base/varint.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { ROLE } from '../../../src/kv/replicated/descriptor.js';
 import { RunHistory } from '../../../src/kv/replicated/run-history.js';
+import { RECOVERY_STEP } from '../../../src/kv/replicated/transitions.js';
 import { copyInto } from '../../sim/ranges/disk.js';
 import { Cluster, type Host, put, registerKey } from './cluster.js';
 
@@ -46,6 +47,21 @@ function configure(cluster: Cluster, roles: readonly number[]): void {
 }
 
 describe('a store that is put back to an older copy', () => {
+  it('makes its range skip the lost epochs if it is restored together with a majority', () => {
+    const { cluster, a, b, c } = founded();
+    const copies = [a, b].map(index => copyOf(cluster.hosts[index]!));
+    write(cluster, 'second');
+    cluster.restart(c);
+    cluster.run(5_000);
+    write(cluster, 'third');
+    expect(cluster.epochOf(RANGE)).toBe(1);
+    cluster.restart(a, copies[0]);
+    cluster.restart(b, copies[1]);
+    cluster.run(10_000);
+    expect(cluster.epochOf(RANGE)).toBe(1 + RECOVERY_STEP);
+    expectAllToHold(cluster, 'first', 'second', 'third');
+  });
+
   it.each([
     ['the log', {}],
     ['a snapshot', { limits: { logBytesMax: 100, tailBytesMax: 50 } }],

@@ -175,6 +175,16 @@ const SESSIONS: Plan = {
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };
 
+const DISASTERS: Plan = {
+  variants: () => [
+    { scenario: 'disaster', seeds: 30 },
+    { scenario: 'disasters', seeds: 15, isLong: true },
+  ],
+  runsPerRound: 1,
+  regressions: [],
+  repeated: { scenario: 'disaster', isLong: true },
+};
+
 const INTEREST: Plan = {
   variants: scenarios =>
     scenarios
@@ -203,5 +213,6 @@ export const PLANS: Readonly<Record<string, Plan>> = {
   kv: KV,
   ranges: RANGES,
   sessions: SESSIONS,
+  disasters: DISASTERS,
   interest: INTEREST,
 };

@@ -6,6 +6,7 @@ import { randomInt } from 'node:crypto';
 import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { IDS_SCENARIOS, playIds } from './client-ids/scenarios.js';
+import { SUITE as DISASTERS } from './disasters/suite.js';
 import { SUITE as INTEREST } from './interest/suite.js';
 import { MUTABLE_SUITES, printMutants, SEARCH_SEEDS } from './mutants.js';
 import { SUITE as OVERLAY } from './overlay/suite.js';
@@ -29,6 +30,7 @@ const SUITES: Readonly<Record<string, readonly Playable[]>> = {
   kv: KV,
   ranges: RANGES,
   sessions: SESSIONS,
+  disasters: DISASTERS,
   interest: INTEREST,
   'client-ids': IDS_SCENARIOS.map(one => ({
     ...one,

@@ -51,6 +51,11 @@ export class Gossip {
     this.hear([{ key, version, bytes }]);
   }
 
+  /** Deletes an entry of a process that is down. */
+  erase(key: string): void {
+    this.hear([{ key, version: (this.#entries.get(key)?.version ?? 0) + 1, bytes: undefined }]);
+  }
+
   beat(): void {
     this.put(`${HEART}${this.host}`, undefined);
   }

@@ -7,6 +7,7 @@ import type {
 } from '../../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import type { SeededRandom } from '../random.js';
+import { copyInto } from '../ranges/disk.js';
 
 /** Thrown to kill the simulated process in the middle of its work. */
 export class Killed extends Error {}
@@ -20,6 +21,8 @@ export class NodeDisk implements SnapshotEngine {
   deadliness = 0;
   /** The probability that a commit fails because the disk is full. */
   fullness = 0;
+  /** The services that are known to be bootstrapped, as in node/cluster/bootstrap-marker.ts. */
+  readonly bootstrapped = new Set<number>();
   readonly #engine = new MemoryEngine();
   readonly #random: SeededRandom;
 
@@ -71,6 +74,14 @@ export class NodeDisk implements SnapshotEngine {
     } catch (error) {
       if (!(error instanceof Killed)) throw error;
     }
+  }
+
+  /** Returns a copy, as if the held changes had just been flushed. */
+  copy(): NodeDisk {
+    const copy = new NodeDisk(this.#random.fork('copy'));
+    copyInto(copy.#engine, this);
+    for (const service of this.bootstrapped) copy.bootstrapped.add(service);
+    return copy;
   }
 
   close(): void {}

@@ -17,7 +17,7 @@ import { MatchThread } from './match.js';
 import { fromMqtt, toMqtt } from './mqtt.js';
 import type { StoreNode } from './node.js';
 
-/** The tenant of anonymous clients. */
+/** The tenant of anonymous clients. Other clients give their tenant as the user name. */
 export const TENANT = 'default';
 /**
  * The peer numbers of the threads. Lookups of retained messages come from their own peer, since MQTT does not signal
@@ -77,7 +77,10 @@ export class Front {
         places: new Map(),
       },
       wire: { send, publish: () => undefined, congested: false },
-      authenticator: acceptAll,
+      authenticator: {
+        ...acceptAll,
+        authenticate: ({ userName }) => ({ kind: 'accept', tenant: userName || TENANT, user: '' }),
+      },
       authorizer: permitAll,
       observer: null,
       takeConnect: () => true,

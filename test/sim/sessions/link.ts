@@ -1,5 +1,4 @@
 import type { SeededRandom } from '../random.js';
-import type { Client } from './client.js';
 import type { StoreNode } from './node.js';
 
 export interface Will {
@@ -11,7 +10,13 @@ export interface Will {
 
 /** The MQTT packets, reduced to the fields that the simulation needs. */
 export type Packet =
-  | { readonly kind: 'connect'; readonly clean: boolean; readonly expiry: number; readonly will?: Will }
+  | {
+      readonly kind: 'connect';
+      readonly tenant?: string;
+      readonly clean: boolean;
+      readonly expiry: number;
+      readonly will?: Will;
+    }
   | { readonly kind: 'connack'; readonly ok: boolean; readonly present: boolean }
   | {
       readonly kind: 'publish';
@@ -38,6 +43,14 @@ export type Packet =
 
 export type Publish = Extract<Packet, { kind: 'publish' }>;
 
+/** The client's end of a link. */
+export interface LinkClient {
+  readonly id: string;
+  /** The connection that the broker has accepted last. */
+  readonly link: Link | undefined;
+  packet(link: Link, packet: Packet): void;
+}
+
 const DELAY_MS_MAX = 1.5;
 /** The time that a server needs to notice a client that vanished without closing its connection. */
 const KEEP_ALIVE_MS = 15_000;
@@ -45,7 +58,7 @@ const PACKET_BYTES = 100;
 
 /** A client's connection to a node: in order in both directions, until it breaks. */
 export class Link {
-  readonly client: Client;
+  readonly client: LinkClient;
   readonly at: StoreNode;
   readonly #incarnation: number;
   readonly #random: SeededRandom;
@@ -55,7 +68,7 @@ export class Link {
   /** The will of the connection's CONNECT. */
   #will: Will | undefined;
 
-  constructor(client: Client, at: StoreNode, random: SeededRandom) {
+  constructor(client: LinkClient, at: StoreNode, random: SeededRandom) {
     this.client = client;
     this.at = at;
     this.#incarnation = at.node.incarnation;

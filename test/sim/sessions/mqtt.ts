@@ -17,7 +17,16 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
       retain: packet.will.retain,
       properties: { willDelayInterval: packet.will.delaySeconds },
     };
-    return { cmd, protocolVersion: 5, clientId, clean: packet.clean, keepalive: 0, properties, will };
+    return {
+      cmd,
+      protocolVersion: 5,
+      clientId,
+      username: packet.tenant,
+      clean: packet.clean,
+      keepalive: 0,
+      properties,
+      will,
+    };
   }
   if (cmd === 'publish') {
     const { topic, text: payload, retain, via } = packet;

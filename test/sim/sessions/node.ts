@@ -42,6 +42,7 @@ export class StoreNode implements Process {
   readonly limits: InboxLimits;
   /** The range version of the release that the node runs from its next start on. */
   level = RANGE_VERSION;
+  name: string;
   disk: NodeDisk;
   ranges!: StoreRanges;
   manager!: StoreManager;
@@ -54,10 +55,7 @@ export class StoreNode implements Process {
   #toFront: [to: number, frame: Buffer][] = [];
   readonly #rings = { polls: 0, more: false, pollsMax: 1 };
   #peers = new Set<number>();
-  /**
-   * The services that are known to be bootstrapped. The set survives a crash, as in node/cluster/bootstrap-marker.ts.
-   */
-  readonly #bootstrapped = new Set<number>();
+  #isReplaced = false;
   readonly #journalLimits: Partial<JournalLimits>;
   #nextTickMs = 0;
   #nextManagerMs = 0;
@@ -66,6 +64,7 @@ export class StoreNode implements Process {
   constructor(world: SessionWorld, node: SimNode) {
     this.world = world;
     this.node = node;
+    this.name = node.label;
     this.random = world.random.fork(node.label);
     this.disk = new NodeDisk(this.random.fork('disk'));
     // Each node has its own limits, and none of them may affect the replicated state.
@@ -132,7 +131,7 @@ export class StoreNode implements Process {
       clusterView: () => this.manager.statuses.view(),
     });
     const { raft, attempts } = this.ranges;
-    const bootstrapped = this.#bootstrapped;
+    const { bootstrapped } = this.disk;
     world.named(raft.id, node);
     this.manager = new StoreManager({
       store: raft,
@@ -140,7 +139,7 @@ export class StoreNode implements Process {
       loadOf: () => ({ ...NO_HINTS, ...attempts.load.of(0) }),
       status: {
         host: this.gossip.host,
-        name: node.label,
+        name: this.name,
         cores: 4,
         node: 0,
         thread: 0,
@@ -166,7 +165,7 @@ export class StoreNode implements Process {
       },
     });
     this.manager.rules = world.settings.rules;
-    this.manager.isSettled = node.index < world.settings.stores;
+    this.manager.isSettled = node.index < world.settings.stores && !this.#isReplaced;
     this.gossip.onEntry = (key, bytes) => this.manager.statuses.applyEntry(key, bytes);
     this.front = new Front(this, env, (from, frame) => this.#toStore.push([from, frame]));
     this.#nextTickMs = env.clock.monotonicMs() + random.between(0, TICK_MS);
@@ -182,6 +181,12 @@ export class StoreNode implements Process {
     this.disk.crash();
     this.front.died();
     this.world.note(this.node.label, 'crashes');
+  }
+
+  /** Gives a node that is down an empty disk. */
+  replaceDisk(): void {
+    this.disk = new NodeDisk(this.random.fork(`disk ${this.node.incarnation}`));
+    this.#isReplaced = true;
   }
 
   get replicas(): readonly Replica[] {
@@ -260,7 +265,7 @@ export class StoreNode implements Process {
     this.manager.tick();
     for (const { replicas } of this.manager.statuses.view().stores)
       for (const replica of replicas)
-        if (isEstablished(replica)) this.#bootstrapped.add(replica.boundary.start[0]!);
+        if (isEstablished(replica)) this.disk.bootstrapped.add(replica.boundary.start[0]!);
     for (const { node } of this.random.sample(this.world.stores, 2))
       if (node !== this.node) this.#post(node, { kind: 'gossip', entries: this.gossip.all() });
   }

@@ -1,0 +1,3 @@
+import { describeLongPart } from '../tiers.js';
+
+await describeLongPart(import.meta.url);

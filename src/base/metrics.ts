@@ -195,6 +195,10 @@ export const SOCKET_WRITES = counter(
   'Writes handed to the kernel or to uWebSockets.js.',
 );
 export const PENDING_BYTES = gauge('pending_bytes', 'Bytes waiting for slow sockets.');
+export const QUEUE_BUDGET_BYTES = gauge(
+  'queue_budget_bytes',
+  'Memory of the queues of clean sessions that counts against limits.connectedQueuesBytesMax.',
+);
 
 // -- Subscriptions, matching, retained messages ------------------------------------------------------------
 export const SUBSCRIPTIONS = gauge('subscriptions', 'Subscriptions of the sessions of this thread.');

@@ -232,7 +232,10 @@ function dropped({ client, inspection, payloadBytes, qos }: Delivery): Finding |
   const { queueMessagesMax, queueBytesMax, queueDropPolicy } = inspection.limits;
   const held = queuedMessages + (persistent ? (connection?.inflight ?? 0) : 0);
   const isQueued = qos > 0 && (persistent || mustWait(client, inspection));
-  if (!isQueued || (held < queueMessagesMax && queuedBytes + payloadBytes <= queueBytesMax)) return undefined;
+  const isWithinLimits = held < queueMessagesMax && queuedBytes + payloadBytes <= queueBytesMax;
+  const { budget } = inspection;
+  if (!isQueued || (isWithinLimits && (persistent || budget === undefined))) return undefined;
+  if (budget !== undefined) return overBudget(client, budget, held, payloadBytes);
   const key = held < queueMessagesMax ? 'limits.queueBytesMax' : 'limits.queueMessagesMax';
   const full = `its queue is full with ${counted(held, 'message')} of ${queuedBytes} bytes`;
   const remedy = `${connection === undefined ? 'Let the client connect' : 'Make the client acknowledge faster'}, or raise ${key}.`;
@@ -244,6 +247,23 @@ function dropped({ client, inspection, payloadBytes, qos }: Delivery): Finding |
         summary: `Later: ${full}, so the oldest would be dropped.`,
         remedy,
       };
+}
+
+function overBudget(
+  { persistent, queuedBytes, queueDropped }: Client,
+  { bytesMax, isExhausted }: NonNullable<Inspection['budget']>,
+  held: number,
+  payloadBytes: number,
+): Finding | undefined {
+  // Only a drop shows that the store has no more room for a stalled session.
+  const isFull = isExhausted && (!persistent || queueDropped > 0);
+  if (!isFull && queuedBytes + payloadBytes <= bytesMax) return undefined;
+  return {
+    verdict: 'no',
+    reason: 'queue-full',
+    summary: `No: its queue holds ${counted(held, 'message')} of ${queuedBytes} bytes, and the node's budget for connected sessions has no more room for it.`,
+    remedy: 'Make the client acknowledge faster, or raise limits.connectedQueuesBytesMax.',
+  };
 }
 
 function mustWait({ connection, queuedMessages }: Client, { isOutputFull }: Inspection): boolean {

@@ -132,6 +132,11 @@ export interface Inspection {
   readonly denial?: string | undefined;
   /** The latest filter that was refused to the connection. */
   readonly refused?: FilterResult | undefined;
+  /**
+   * It is present if the node's budget bounds the queue of the connected session. `isExhausted` says that a clean
+   * session would get no room for another message, or that a persistent one has stopped reading.
+   */
+  readonly budget?: { readonly bytesMax: number; readonly isExhausted: boolean } | undefined;
   /** True if the connection's output buffer is full. */
   readonly isOutputFull: boolean;
 }

@@ -3,6 +3,7 @@ import { resolve } from 'node:path';
 import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
+import { QUEUE_LIMITS } from '../base/queue-limits.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
 import { linkFaults, withoutLinkSecrets } from './auth-links.js';
 import { bridgeFaults } from './bridges.js';
@@ -239,6 +240,12 @@ export function nest(effective: ReadonlyMap<string, { value: unknown }>): Record
   return root;
 }
 
+/** Returns the default budget, lowered to a quarter of a container's memory. A packet of the largest size always fits. */
+function defaultQueueBudget({ connectedQueuesBytesMax, queueBytesMax }: Config['limits']): number {
+  const affordable = Math.floor((process.constrainedMemory() || Number.POSITIVE_INFINITY) / 4);
+  return Math.max(Math.min(connectedQueuesBytesMax, affordable), 2 * queueBytesMax);
+}
+
 /** Checks the rules that involve several keys. */
 function crossCheck(config: Config, sourceOf: (key: string) => string, faults: string[]): void {
   const { limits, features } = config;
@@ -250,6 +257,10 @@ function crossCheck(config: Config, sourceOf: (key: string) => string, faults: s
   }
   if (sourceOf('limits.queueBytesMax') === 'the default')
     limits.queueBytesMax = Math.max(limits.queueBytesMax, queueBytesFor(limits.packetBytesMax));
+  if (sourceOf('limits.connectedQueuesBytesMax') === 'the default') {
+    const hasQueueLimits = QUEUE_LIMITS.some(key => sourceOf(`limits.${key}`) !== 'the default');
+    limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultQueueBudget(limits);
+  }
   if (!features.mqtt31 && !features.mqtt311 && !features.mqtt5) {
     faults.push(
       'features.mqtt31, features.mqtt311 and features.mqtt5 are all false, allowed is at least one true',

@@ -324,6 +324,12 @@ const limits = z.strictObject({
     'bytes queued for one session; the default grows to fit a packet of the largest size',
   ),
   queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message is dropped when a queue is full'),
+  connectedQueuesBytesMax: whole(
+    256 * MIB,
+    0,
+    64 * GIB,
+    'bytes that all connected sessions of the node may queue, in place of the three settings above; 0 applies those, and is the default if one of them is set',
+  ),
   connectionBufferBytesMax: whole(
     MIB,
     16 * KIB,

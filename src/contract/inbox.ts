@@ -34,9 +34,10 @@
  *   it never follows the client's new messages.
  *
  * INBOX_SUBSCRIBE
- *   request: u53 attachment, u32 n, n × Subscription, [QueueLimits]
+ *   request: u53 attachment, u32 n, n × Subscription, [QueueLimits, [u8 isStalled]]
  *   reply:   u8 STATUS, [u53 sequence number of the next message to be queued]
  * - QueueLimits stay with the session until another request replaces them. The reply to ATTACH says if there are any.
+ * - isStalled says that the client has stopped reading. It lasts until the next such request or ATTACH.
  *
  * INBOX_UNSUBSCRIBE
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)
@@ -106,6 +107,8 @@ export const INSERT_RESULT = {
   DROPPED_NEWEST: 2,
   /** The message was queued, and the oldest message was dropped to make space. */
   DROPPED_OLDEST: 3,
+  /** The session has a connection, and its queue has used up its part of the budget. From range version 8 on. */
+  OVER_BUDGET: 4,
 } as const;
 
 /** The last byte of an INBOX_INSERT whose publisher cannot hear a refusal. */

@@ -16,7 +16,12 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { QUEUE_LIMITS_VERSION, SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
+import {
+  BACKLOG_VERSION,
+  QUEUE_LIMITS_VERSION,
+  SPLIT_NEEDS_UPGRADE,
+  SPLIT_VERSION,
+} from '../kv/replicated/records.js';
 import { INBOX_COMMAND } from './state/commands.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
@@ -73,6 +78,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
  * | service/stored-filters.ts | reporting all filters from a store that holds all ranges |
  * | service/session-reader.ts | an operator's questions about sessions |
+ * | service/backlog-budget.ts | how far the queues of connected sessions may exceed the queue limits |
  * | service/gauges.ts | the metrics of stored sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
  *
@@ -92,7 +98,8 @@ import { RangeTally } from './state/tallies.js';
  * - All ranges of a store share one in-memory state, so a split or merge rebuilds nothing. Each range ignores the
  *   clients outside its boundary.
  *
- * Limits: queueMessagesMax and queueBytesMax apply per session, with queueDropPolicy. An ended session is deleted
+ * Limits: queueMessagesMax and queueBytesMax apply per session, with queueDropPolicy. An attached session without
+ * limits of its own may exceed them within the `Allowance` of the log entry. An ended session is deleted
  * `COLLECT_MAX` entries at a time. A message for many sessions is written once to the journal. If it outlasts a
  * checkpoint, it is stored once per session: at common sizes (below 200 bytes) a reference would cost as much as the
  * copy, and removal would need reference counts. All subscriptions are held in memory, at about 100 bytes each, and are
@@ -153,12 +160,7 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.RELEASED:
         return queue.released(input, writer, output);
       case INBOX_COMMAND.LIMITS:
-        queue.limits = {
-          queueMessagesMax: input.u53(),
-          queueBytesMax: input.u53(),
-          queueDropPolicy: input.u8() === 0 ? 'newest' : 'oldest',
-        };
-        return;
+        return queue.setLimits(input);
       case INBOX_COMMAND.ATTACH:
         return lifecycle.attach(input, writer, output);
       case INBOX_COMMAND.DETACH:
@@ -227,6 +229,7 @@ export class InboxCoprocessor implements Coprocessor {
     }
     if (input.remaining === 0 || this.meta.version < QUEUE_LIMITS_VERSION) return;
     session.queueLimits = readQueueLimits(input);
+    if (input.remaining > 0 && this.meta.version >= BACKLOG_VERSION) session.isStalled = input.u8() === 1;
     sessions.touch(session);
   }
 

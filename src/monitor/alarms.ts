@@ -36,6 +36,14 @@ export interface CertificateReading {
   readonly validToMs: number;
 }
 
+/** A session that has lost messages to its full queue. */
+export interface FullQueue {
+  readonly tenant: string;
+  readonly clientId: string;
+  /** The change of settings that would help, as a clause such as "raise limits.queueBytesMax". */
+  readonly remedy: string;
+}
+
 type Problem = Pick<Alarm, 'what' | 'remedy'>;
 
 const MIB = 2 ** 20;
@@ -64,11 +72,8 @@ const NO_QUORUM: Problem = {
   remedy: 'Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.',
 };
 
-const FULL_QUEUES: Problem = {
-  what: 'Sessions with full queues have lost messages within the last minute.',
-  remedy:
-    'Find them with "shoalmq clients list --largest-queues", and let them read faster, or raise limits.queueMessagesMax and limits.queueBytesMax.',
-};
+/** The alarm names at most this many sessions with full queues. */
+const FULL_QUEUES_NAMED_MAX = 3;
 
 /** The raised alarms of one node. Each change leaves a line in the log. */
 export class Alarms {
@@ -76,6 +81,7 @@ export class Alarms {
   private readonly env: Env;
   private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
   private queueDrops = 0;
+  private fullQueues: readonly FullQueue[] = [];
 
   constructor(node: string, env: Env) {
     this.node = node;
@@ -86,11 +92,19 @@ export class Alarms {
     return [...this.raised.values()].map(({ alarm }) => alarm);
   }
 
+  /** Remembers a session for the text of the alarm `full-queues`. */
+  noteFullQueue(queue: FullQueue): void {
+    const others = this.fullQueues.filter(
+      one => one.tenant !== queue.tenant || one.clientId !== queue.clientId,
+    );
+    this.fullQueues = [queue, ...others].slice(0, FULL_QUEUES_NAMED_MAX);
+  }
+
   update({ disk, memory, hasQuorum, queueDrops, certificates }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
     this.set('memory', memoryProblem(memory));
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
-    this.set('full-queues', queueDrops > this.queueDrops ? FULL_QUEUES : undefined);
+    this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
     this.queueDrops = queueDrops;
   }
@@ -104,6 +118,7 @@ export class Alarms {
       if (before === undefined) log.warn({ alarm: name, ...problem }, 'an alarm is raised');
     } else if (before !== undefined && clock.monotonicMs() - before.seenMs >= HOLD_MS[name]) {
       this.raised.delete(name);
+      if (name === 'full-queues') this.fullQueues = [];
       log.info({ alarm: name }, 'an alarm is cleared');
     }
   }
@@ -150,5 +165,15 @@ function certificateProblem(readings: readonly CertificateReading[], nowMs: numb
   return {
     what: `The certificate ${first.file} (${first.key}) ${when}.`,
     remedy: 'Replace the certificate and its key. The node reads the new files without a restart.',
+  };
+}
+
+function fullQueuesProblem(queues: readonly FullQueue[]): Problem {
+  const names = queues.map(({ tenant, clientId }) => `${JSON.stringify(clientId)} of the tenant ${tenant}`);
+  const remedies = new Set(queues.map(({ remedy }) => `, or ${remedy}`));
+  const latest = names.length === 0 ? '' : ` The latest: ${names.join(', ')}.`;
+  return {
+    what: `Sessions with full queues have lost messages within the last minute.${latest}`,
+    remedy: `Find them with "shoalmq clients list --largest-queues", and let them read faster${[...remedies].join('')}.`,
   };
 }

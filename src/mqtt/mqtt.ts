@@ -69,8 +69,9 @@
  * **Bounds.** Reading from a client pauses while it has `pendingPublishMax` messages pending, a ring is full, 64
  * control packets are in progress, or it does not read the replies to its own packets. A connection buffers
  * `connectionBufferBytesMax` of output. Above that, QoS 0 messages are dropped and counted, and QoS 1 and 2 messages
- * wait in a queue of `queueMessagesMax`. Retained messages are fetched page by page as the receiver takes them. The
- * topic cache holds `topicCacheEntriesMax` topics per tenant and `topicCacheBytesMax` bytes for all tenants.
+ * wait in a queue, within the node's budget (session/queue-budget.ts) or, without one, the limits of one session.
+ * Retained messages are fetched page by page as the receiver takes them. The topic cache
+ * holds `topicCacheEntriesMax` topics per tenant and `topicCacheBytesMax` bytes for all tenants.
  *
  * **Deliberate leniency.** MQTT 3.1 limits client ids to 23 bytes and refuses longer ones with 0x02 (its section 3.1).
  * Here they may have `clientIdBytesMax` in every version, as later versions allow, because refusing such a client gains
@@ -83,11 +84,13 @@
 import type { Env } from '../base/env.js';
 import type { CounterBlock } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
+import type { FullQueue } from '../monitor/alarms.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
 import type { Wire } from './peers/caller.js';
 import type { Remote } from './peers/remote.js';
 import type { Links } from './peers/thread-peers.js';
+import type { SharedUsage } from './session/queue-budget.js';
 import type { TenantOptions } from './tenants/shard-tenants.js';
 
 /** The settings that the data path obeys; the meaning and the bounds of each are in the configuration's schema. */
@@ -111,6 +114,7 @@ export interface Limits {
   readonly queueMessagesMax: number;
   readonly queueBytesMax: number;
   readonly queueDropPolicy: 'newest' | 'oldest';
+  readonly connectedQueuesBytesMax: number;
   readonly connectionBufferBytesMax: number;
   readonly pendingPublishMax: number;
   readonly pendingPublishBytesMax: number;
@@ -154,6 +158,10 @@ export interface ShardOptions {
   readonly tenants?: TenantOptions;
   /** Counts a CONNECT against the node's rate limit. Returns false if the limit is reached. */
   readonly takeConnect: () => boolean;
+  /** Without it, this thread has the whole budget for queues. */
+  readonly sharedUsage?: SharedUsage;
+  /** Is told of each session that the log names for its full queue. */
+  readonly onFullQueue?: (queue: FullQueue) => void;
   /** Schedules `flushTurn` for the end of the turn. It may be called many times per turn. */
   readonly schedule: () => void;
   /** Without it, every turn ends through `schedule`. */

@@ -38,6 +38,7 @@ import type { WillPolicy } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
+import { QueueBudget } from './session/queue-budget.js';
 import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
@@ -78,6 +79,7 @@ export class Shard {
   readonly flusher: Flusher;
   readonly broker: BrokerPublisher;
   readonly tenants: ShardTenants;
+  readonly queueBudget: QueueBudget;
   /** The object that is refilled for each PUBLISH, as long as no message has to wait. */
   reusablePublication = new Publication();
   private readonly env: Env;
@@ -149,8 +151,9 @@ export class Shard {
       this.router.egress = this.egress;
       this.router.cacheLease.watch(() => this.monotonicMs());
     }
-    const limitsOf = (tenant: string) => this.tenants.policyOf(tenant).limits;
-    this.router.dropLog = new DropLog(this.log, limitsOf, () => this.monotonicMs());
+    const policyOf = (tenant: string) => this.tenants.policyOf(tenant);
+    this.router.dropLog = new DropLog(this.log, policyOf, () => this.monotonicMs(), options.onFullQueue);
+    this.queueBudget = new QueueBudget(limits, counters, options.sharedUsage);
     this.frames = new FrameDispatcher(this, this.ingress);
     this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());
     this.broker = new BrokerPublisher(this.router);
@@ -250,6 +253,8 @@ export class Shard {
     this.egress?.tick();
     this.flusher.tick();
     this.paused.tick();
+    this.queueBudget.tick();
+    this.inboxConsumers.tick();
     this.endTurn();
   }
 

@@ -391,6 +391,7 @@ class Node {
         else if (report.kind === 'traced') this.control.traces.hub.onBatch(report);
         else if (report.kind === 'events') this.control.events.onBatch(thread, report);
         else if (report.kind === 'bridge-statuses') this.control.bridges.onReport(thread, report.statuses);
+        else if (report.kind === 'full-queue') this.control.stats.onFullQueue(report.queue);
         else if (report.kind === 'opened') this.control.data.opened(i, report);
       };
     }

@@ -191,6 +191,22 @@ describe('configTable', () => {
   });
 });
 
+describe('the budget for the queues of connected sessions', () => {
+  const budgetOf = (limits: string) => load(`limits: {${limits}}`).limits.connectedQueuesBytesMax;
+
+  it.each(['queueMessagesMax: 1000', 'queueBytesMax: 99999999', 'queueDropPolicy: oldest'])(
+    'gives way to %s, unless it is set too',
+    limit => {
+      expect(budgetOf(limit)).toBe(0);
+      expect(budgetOf(`${limit}, connectedQueuesBytesMax: 5000`)).toBe(5000);
+    },
+  );
+
+  it('has room for the largest packet by default', () => {
+    expect(budgetOf('packetBytesMax: 268435460')).toBeGreaterThan(268_435_460);
+  });
+});
+
 describe('limits that contradict each other', () => {
   it('are reported with their consequence, and are not changed', () => {
     const limits = 'limits: {packetBytesMax: 50000000, queueBytesMax: 20000000, retainedBytesMax: 40000000}';

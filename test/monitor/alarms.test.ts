@@ -57,6 +57,16 @@ it('an alarm is logged once, keeps its first time, and ends a while after its ca
   expect(lines).toEqual(['full-queues: an alarm is raised', 'full-queues: an alarm is cleared']);
 });
 
+it('the alarm of full queues names the latest sessions, and the settings that would help them', () => {
+  const { alarms } = watch();
+  for (const clientId of ['a', 'b', 'c', 'd', 'c'])
+    alarms.noteFullQueue({ tenant: 't', clientId, remedy: 'raise x' });
+  alarms.update({ ...WELL, queueDrops: 1 });
+  const [{ what, remedy }] = alarms.list;
+  expect(what.match(/"\w"/g)).toEqual(['"c"', '"d"', '"b"']);
+  expect(remedy).toMatch(/read faster, or raise x\.$/);
+});
+
 it('the metric has a label for each alarm', () => {
   expect(METRICS.find(({ base }) => base === ALARMS)!.labels[0]!.values).toEqual(ALARM_NAMES);
 });

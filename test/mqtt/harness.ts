@@ -11,6 +11,7 @@ import { expect } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { ShoalError } from '../../src/base/errors.js';
 import { CounterBlock } from '../../src/base/metrics.js';
+import { QUEUE_LIMITS } from '../../src/base/queue-limits.js';
 import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import { HOST_PEER } from '../../src/contract/hosts.js';
@@ -163,7 +164,12 @@ export class Broker {
     this.admission = admissionMemory(this.count);
     this.engine = options.left?.engine ?? new FillableEngine();
     this.random = this.storeRandom = options.left?.random ?? 1;
-    this.limits = { ...DEFAULTS.limits, ...options.limits };
+    const hasQueueLimits = QUEUE_LIMITS.some(key => options.limits?.[key] !== undefined);
+    this.limits = {
+      ...DEFAULTS.limits,
+      ...(hasQueueLimits && { connectedQueuesBytesMax: 0 }),
+      ...options.limits,
+    };
     this.mesh = new InlineMesh(this.count + 3, {
       handlerOf: peer => (from, bytes, start, end) => this.onFrame(peer, from, bytes, start, end),
       onTurn: peer => this.onTurn(peer),
@@ -213,6 +219,7 @@ export class Broker {
         },
       },
       limits: this.limits,
+      sharedUsage: new Admission(this.admission, shard, this.limits, () => 0n),
       features: { ...DEFAULTS.features, ...this.options.features },
       serverReference: this.options.serverReference,
       links: {

@@ -33,6 +33,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/doctor', 60, 'admin'),
   file('long/emqx-api', 60, 'api'),
   file('long/failures-netns', 60, 'underlay'),
+  file('long/fan-in', 300, 'mqtt inbox'),
   file('long/gateways', 60, 'inbox kv'),
   file('long/grow', 60, 'kv admin'),
   file('long/identity', 60, 'node underlay'),

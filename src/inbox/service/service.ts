@@ -33,11 +33,12 @@ import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND } from '../state/commands.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionEnd } from '../state/lifecycle.js';
-import type { InboxLimits } from '../state/queue.js';
+import type { Allowance, InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
 import { AttachmentNumbers } from './attachment-numbers.js';
 import { Attachments, type Connection } from './attachments.js';
+import { allowanceOf } from './backlog-budget.js';
 import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
 import { Claims } from './claims.js';
 import { Dispatcher } from './dispatcher.js';
@@ -130,6 +131,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   private readonly fullRanges = new FullRanges();
   private readonly out = new FrameBatch();
   readonly prelude: Buffer;
+  private limits: InboxLimits;
+  private allowance: Allowance;
   /** The delayed refusals of INSERT requests for tenants that have moved out. */
   private readonly refused = new BoundedWait<DelayedRefusal>(
     ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
@@ -181,12 +184,25 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       refuseLater: (peer, callId) => this.refuseLater(peer, callId),
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });
-    this.prelude = limitsCommand(limits);
+    this.limits = limits;
+    this.allowance = allowanceOf(limits, undefined);
+    this.prelude = limitsCommand(limits, this.allowance);
   }
 
   /** Changes the limits for later proposals. The command has a fixed size, and the proposal queues share its buffer. */
   setLimits(limits: InboxLimits): void {
-    this.prelude.set(limitsCommand(limits));
+    this.limits = limits;
+    this.allowance = allowanceOf(limits, undefined);
+    this.prelude.set(limitsCommand(limits, this.allowance));
+  }
+
+  private updateAllowance(): void {
+    const local = allowanceOf(this.limits, this.memory.backlogged);
+    const now = this.proposer.directory.isAllLocal ? local : allowanceOf(this.limits, undefined);
+    const { readingBytes, stalledBytes } = this.allowance;
+    if (now.readingBytes === readingBytes && now.stalledBytes === stalledBytes) return;
+    this.allowance = now;
+    this.prelude.set(limitsCommand(this.limits, now));
   }
 
   open({ store, proposer, readBarrier, reads, wire }: OpenStore): void {
@@ -510,6 +526,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.fullRanges.update(this.options.clusterView?.(), this.options.store());
     this.attachments.tick();
     this.pullServer.tick();
+    this.updateAllowance();
   }
 
   /** Runs the periodic work of the inbox. Call it about once a second. */
@@ -542,11 +559,16 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 }
 
-function limitsCommand({ queueMessagesMax, queueBytesMax, queueDropPolicy }: InboxLimits): Buffer {
-  return new ByteWriter(32)
+function limitsCommand(
+  { queueMessagesMax, queueBytesMax, queueDropPolicy }: InboxLimits,
+  allowance: Allowance,
+): Buffer {
+  return new ByteWriter(64)
     .u8(INBOX_COMMAND.LIMITS)
     .u53(queueMessagesMax)
     .u53(queueBytesMax)
     .u8(queueDropPolicy === 'newest' ? 0 : 1)
+    .u53(allowance.readingBytes)
+    .u53(allowance.stalledBytes)
     .copy();
 }

@@ -29,7 +29,10 @@ export const INBOX_COMMAND = {
    * Detaches the sessions of a store that died or restarted. Layout: u53 store, u53 incarnation, u53 nowMs, u8 isAlone.
    */
   DETACH_STORE: 13,
-  /** Sets the proposing node's queue limits for the commands that follow in the same log entry. */
+  /**
+   * Sets the proposing node's queue limits for the commands that follow in the same log entry. Layout: u53 messages, u53
+   * bytes, u8 drops the oldest, optional Allowance (two u53), which ranges below version 8 ignore.
+   */
   LIMITS: 14,
   /**
    * ADD and ADD_QUEUED import sessions (import.ts). A range that does not hold the client gets only the step header.

@@ -129,6 +129,7 @@ export class SessionLifecycle {
     const { hasWill, expirySeconds } = request;
     session.expirySeconds = expirySeconds;
     session.hasWill = hasWill;
+    session.isStalled = false;
     this.sessions.touch(session);
     if (!hasWill) return;
     session.willDelaySeconds = readWillDelay(will);

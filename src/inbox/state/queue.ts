@@ -10,13 +10,26 @@ import {
   writeTargetPart,
 } from '../../contract/inbox-messages.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
+import { BACKLOG_VERSION } from '../../kv/replicated/records.js';
 import { DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
-export type InboxLimits = QueueLimits;
+export interface InboxLimits extends QueueLimits {
+  /** Without it, the queue limits hold for attached sessions too. */
+  readonly connectedQueuesBytesMax?: number;
+}
+
+/** The bytes up to which the queue of an attached session may grow beyond the node's queue limits. */
+export interface Allowance {
+  /** It is 0 if the node has no budget for connected sessions. */
+  readonly readingBytes: number;
+  readonly stalledBytes: number;
+}
+
+const NO_ALLOWANCE: Allowance = { readingBytes: 0, stalledBytes: 0 };
 
 /** Receives each message that is queued for an attached session. The bytes are valid only during the call. */
 export type QueuedSink = (
@@ -30,7 +43,8 @@ export type QueuedSink = (
 /** Maintains the message queues of sessions and their QoS 2 state. */
 export class Queue {
   /** The queue limits of the node that proposed the current log entry. */
-  limits: InboxLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
+  private limits: QueueLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
+  private allowance = NO_ALLOWANCE;
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
@@ -41,6 +55,17 @@ export class Queue {
     this.publishers = publishers;
     this.sessions = sessions;
     this.onQueued = onQueued;
+  }
+
+  /** Applies LIMITS. */
+  setLimits(input: ByteReader): void {
+    this.limits = {
+      queueMessagesMax: input.u53(),
+      queueBytesMax: input.u53(),
+      queueDropPolicy: input.u8() === 0 ? 'newest' : 'oldest',
+    };
+    const hasAllowance = input.remaining > 0 && this.meta.version >= BACKLOG_VERSION;
+    this.allowance = hasAllowance ? { readingBytes: input.u53(), stalledBytes: input.u53() } : NO_ALLOWANCE;
   }
 
   /**
@@ -86,6 +111,13 @@ export class Queue {
     const bytes = value.length;
     let result: number = INSERT_RESULT.QUEUED;
     while (session.queueMessages >= queueMessagesMax || session.queueBytes + bytes > queueBytesMax) {
+      const { readingBytes, stalledBytes } = this.allowance;
+      if (readingBytes > 0 && session.isAttached && session.queueLimits === undefined) {
+        this.sessions.backlogged.add(session);
+        if (session.queueBytes + bytes <= (session.isStalled ? stalledBytes : readingBytes)) break;
+        session.dropped++;
+        return INSERT_RESULT.OVER_BUDGET;
+      }
       session.dropped++;
       if (queueDropPolicy === 'newest' || bytes > queueBytesMax || !this.dropOldest(session, writer))
         return INSERT_RESULT.DROPPED_NEWEST;

@@ -44,6 +44,8 @@ export class Session {
   queueBytes = 0;
   /** The limits that the session's tenant has set in place of those of the node. */
   queueLimits: QueueLimits | undefined;
+  /** True if the session's connection has reported that its client has stopped reading. */
+  isStalled = false;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
   source = 0;
   /** Caches the session's tail. Only the journal uses it. */
@@ -90,6 +92,7 @@ export class Session {
     this.isNew = (flags & IS_NEW) !== 0;
     this.hasWill = (flags & HAS_WILL) !== 0;
     this.isWillDeferred = (flags & WILL_DEFERRED) !== 0;
+    this.isStalled = (flags & IS_STALLED) !== 0;
     this.instance = reader.u53();
     this.attachment = reader.u53();
     if (this.isAttached) {
@@ -116,6 +119,7 @@ export class Session {
       (this.isNew ? IS_NEW : 0) |
         (this.hasWill ? HAS_WILL : 0) |
         (this.isWillDeferred ? WILL_DEFERRED : 0) |
+        (this.isStalled ? IS_STALLED : 0) |
         (this.source === 0 ? 0 : IS_IMPORTED) |
         (this.queueLimits === undefined ? 0 : HAS_QUEUE_LIMITS),
     );
@@ -134,4 +138,5 @@ const IS_NEW = 1;
 const HAS_WILL = 2;
 const WILL_DEFERRED = 4;
 const IS_IMPORTED = 8;
+const IS_STALLED = 64;
 const HAS_QUEUE_LIMITS = 128;

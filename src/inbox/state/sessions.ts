@@ -42,6 +42,8 @@ export class Sessions {
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
   /** The sessions that have a connection, by attachment number. */
   readonly attached = new Map<number, Session>();
+  /** The attached sessions that have reached the queue limits. No command reads it, because replicas differ in it. */
+  readonly backlogged = new Set<Session>();
   /** The clients whose wills are deferred after an orderly stop, by {@link nameOf}. */
   readonly deferredWills = new Map<string, Client>();
   /** Is told of each subscription that has entered the index (`by` is 1) or has left it (-1). */
@@ -368,6 +370,7 @@ export class Sessions {
   /** Drops everything from memory. */
   clear(): void {
     for (const all of [this.tenantStates, this.firedWills, this.attached, this.deferredWills]) all.clear();
+    this.backlogged.clear();
     this.sample.clear();
     this.stored?.clear();
     this.dirty = [];

@@ -14,7 +14,10 @@
  * **CONNECT rate.** One shared timestamp says when the next CONNECT would be due at an even rate. Each CONNECT advances
  * it, and is admitted while it lies less than a second ahead. A second's worth of CONNECTs may therefore arrive at
  * once.
+ *
+ * **Queues.** Each thread also publishes, in KiB, how much of the budget for queues it uses (session/queue-budget.ts).
  */
+import type { SharedUsage } from '../session/queue-budget.js';
 import { type ConnectionSlots, SLOT, type Slot } from './transport.js';
 
 /** The most connections per thread that are kept open only to be told that the broker is full. */
@@ -22,6 +25,8 @@ const REFUSALS_MAX = 64;
 /** Each thread's counter has a cache line to itself. */
 const LINE_BYTES = 64;
 const LINE_WORDS = LINE_BYTES / 4;
+/** The index of the queued KiB within a thread's line. */
+const QUEUED_WORD = 1;
 const NANOSECONDS = 1_000_000_000;
 /** Bounds the compare-and-swap loop. An attempt fails only if another thread has admitted a CONNECT meanwhile. */
 const RATE_ATTEMPTS_MAX = 1000;
@@ -36,13 +41,15 @@ export function admissionMemory(threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer((1 + threads) * LINE_BYTES);
 }
 
-/** Releases the connection slots of a thread that has ended. */
+/** Releases the connection slots and the queued bytes of a thread that has ended. */
 export function releaseThreadSlots(memory: SharedArrayBuffer, thread: number): void {
-  Atomics.store(new Int32Array(memory), (1 + thread) * LINE_WORDS, 0);
+  const words = new Int32Array(memory);
+  Atomics.store(words, (1 + thread) * LINE_WORDS, 0);
+  Atomics.store(words, (1 + thread) * LINE_WORDS + QUEUED_WORD, 0);
 }
 
 /** One thread's view of the shared memory. */
-export class Admission implements ConnectionSlots {
+export class Admission implements ConnectionSlots, SharedUsage {
   /** The number of connections that this thread has refused at the limit. */
   refused = 0;
   private limits!: AdmissionLimits;
@@ -68,6 +75,19 @@ export class Admission implements ConnectionSlots {
     this.own = (1 + thread) * LINE_WORDS;
     this.due = new BigInt64Array(memory, 0, 1);
     this.setLimits(limits);
+  }
+
+  get threads(): number {
+    return this.words.length / LINE_WORDS - 1;
+  }
+
+  exchangeQueued(bytes: number): number {
+    const { words, own } = this;
+    Atomics.store(words, own + QUEUED_WORD, Math.ceil(bytes / 1024));
+    let others = 0;
+    for (let line = LINE_WORDS; line < words.length; line += LINE_WORDS)
+      if (line !== own) others += Atomics.load(words, line + QUEUED_WORD);
+    return others * 1024;
   }
 
   /** A lower limit closes no connection. */

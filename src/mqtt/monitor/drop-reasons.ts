@@ -1,6 +1,7 @@
 /** The reasons why a message is dropped: the names in events, with the sentences in traces. */
 export const DROP_TEXTS = {
-  queue_full: "the session's queue is full (limits.queueMessagesMax, limits.queueBytesMax)",
+  queue_full:
+    "the session's queue is full (limits.queueMessagesMax, limits.queueBytesMax, limits.connectedQueuesBytesMax)",
   displaced: "the session's queue is full, so its oldest message was dropped to make room for this one",
   slow_consumer:
     'the client reads too slowly, and its output buffer is full (limits.connectionBufferBytesMax)',

@@ -179,6 +179,7 @@ export class ConnectionReader {
       inflight: session === undefined ? [] : inflightOf(session),
       denial: identity && this.readDenialOf(access!, identity, session, request.topic),
       refused: refused && this.explainRefused(access!, identity!, refused.filter, refused.reasonCode),
+      budget: session && budgetOf(session),
       isOutputFull: session?.connection.isFull ?? false,
     };
   }
@@ -241,6 +242,14 @@ function meets({ connection, identity, clientId, inboxConsumer }: Session, filte
     connection.connectedAtMs >= connectedFromMs &&
     connection.connectedAtMs <= connectedToMs
   );
+}
+
+function budgetOf({ shard, connection, sendQueue, inboxConsumer }: Session): Inspection['budget'] {
+  const bytesMax = connection.policy.limits.connectedQueuesBytesMax;
+  if (bytesMax === 0 || connection.remote.bridge !== undefined) return undefined;
+  const isExhausted =
+    inboxConsumer?.isStalled ?? (sendQueue !== null && shard.queueBudget.isFullFor(sendQueue));
+  return { bytesMax, isExhausted };
 }
 
 function delayMsOf({ shard, connection, sendQueue, inboxConsumer }: Session): number {

@@ -118,6 +118,8 @@ export class Publication {
   memoBuffer: Buffer = NO_BYTES;
   memoStart = 0;
   memoEnd = 0;
+  /** The number of queue entries in the `QueueBudget` that hold this object. */
+  queueCount = 0;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
 

@@ -145,7 +145,7 @@ export function countRefusal({ values }: CounterBlock, status: number): void {
 
 function dropReasonOf(insertResult: number): DropReason {
   if (insertResult === INSERT_RESULT.GONE) return 'session_gone';
-  return insertResult === INSERT_RESULT.DROPPED_NEWEST ? 'queue_full' : 'displaced';
+  return insertResult === INSERT_RESULT.DROPPED_OLDEST ? 'displaced' : 'queue_full';
 }
 
 const NO_TARGETS: readonly never[] = [];
@@ -256,8 +256,9 @@ export class InsertCall extends AckCall {
         gone++;
         continue;
       }
-      router.dropLog?.queueFull(publication.topic!.tenant.name, clientId);
-      if (result === INSERT_RESULT.DROPPED_NEWEST && publication.failure === 0)
+      const bound = result === INSERT_RESULT.OVER_BUDGET ? 'budget' : 'limits';
+      router.dropLog?.queueFull(publication.topic!.tenant.name, clientId, bound);
+      if (result !== INSERT_RESULT.DROPPED_OLDEST && publication.failure === 0)
         publication.refuse(REASON.quotaExceeded);
     }
     values[DROPS + DROP.SESSION_GONE]! += gone;

@@ -1,38 +1,75 @@
 import type { Log } from '../../base/env.js';
-import type { Limits } from '../mqtt.js';
+import { DROP, DROPS } from '../../base/metrics.js';
+import type { FullQueue } from '../../monitor/alarms.js';
+import type { Publication } from '../publish/publication.js';
+import type { Policy } from '../tenants/policy.js';
+import type { Session } from './session.js';
 
 const WINDOW_MS = 60_000;
 /** The most sessions that are logged per `WINDOW_MS`. The metrics count every drop. */
 const NAMED_MAX = 20;
 
-/** Logs the sessions whose queues are full, each at most once a minute. */
+/** A queue is bounded either by the limits of one session, or by the node's budget for connected sessions. */
+export type QueueBound = 'limits' | 'budget';
+
+/** Counts and reports a message that the queue of a transient session has dropped. */
+export function countQueueDrop(session: Session, publication: Publication, bound: QueueBound): void {
+  const { shard, connection } = session;
+  shard.counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
+  connection.queueDropped++;
+  session.router.dropLog?.queueFull(session.tenant.name, session.clientId, bound);
+  shard.monitor?.droppedFor(connection, publication, 'queue_full');
+}
+
+/** Logs the sessions whose queues are full, each at most once a minute, and reports them for the alarm. */
 export class DropLog {
   private readonly log: Log;
-  private readonly limitsOf: (tenant: string) => Limits;
+  private readonly policyOf: (tenant: string) => Policy;
   private readonly nowMs: () => number;
+  private readonly report: ((queue: FullQueue) => void) | undefined;
   private readonly named = new Set<string>();
   private sinceMs = 0;
 
-  constructor(log: Log, limitsOf: (tenant: string) => Limits, nowMs: () => number) {
+  constructor(
+    log: Log,
+    policyOf: (tenant: string) => Policy,
+    nowMs: () => number,
+    report?: (queue: FullQueue) => void,
+  ) {
     this.log = log;
-    this.limitsOf = limitsOf;
+    this.policyOf = policyOf;
     this.nowMs = nowMs;
+    this.report = report;
   }
 
   /** Reports that a session's full queue has dropped a message, either the new one or an older one. */
-  queueFull(tenant: string, clientId: string): void {
+  queueFull(tenant: string, clientId: string, bound: QueueBound): void {
     const nowMs = this.nowMs();
     if (nowMs - this.sinceMs >= WINDOW_MS) {
       this.named.clear();
       this.sinceMs = nowMs;
     }
+    if (this.named.size >= NAMED_MAX) return;
     const name = `${tenant}\0${clientId}`;
-    if (this.named.size >= NAMED_MAX || this.named.has(name)) return;
+    if (this.named.has(name)) return;
     this.named.add(name);
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = this.limitsOf(tenant);
+    const policy = this.policyOf(tenant);
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy, connectedQueuesBytesMax } = policy.limits;
+    const values =
+      bound === 'budget' ? { connectedQueuesBytesMax } : { queueMessagesMax, queueBytesMax, queueDropPolicy };
+    const remedy = remedyFor(bound, policy);
     this.log.warn(
-      { tenant, clientId, queueMessagesMax, queueBytesMax, queueDropPolicy },
-      'a session is losing messages because its queue is full; raise limits.queueMessagesMax or limits.queueBytesMax',
+      { tenant, clientId, ...values },
+      `a session is losing messages because its queue is full; ${remedy}`,
     );
+    this.report?.({ tenant, clientId, remedy });
   }
+}
+
+function remedyFor(bound: QueueBound, { limits, queueLimits }: Policy): string {
+  if (bound === 'budget') return 'raise limits.connectedQueuesBytesMax';
+  const raise = 'raise limits.queueMessagesMax or limits.queueBytesMax';
+  if (queueLimits !== undefined) return `${raise} in the settings of its tenant`;
+  if (limits.connectedQueuesBytesMax === 0) return raise;
+  return `${raise}, and set limits.connectedQueuesBytesMax so that connected sessions keep their budget`;
 }

@@ -85,6 +85,8 @@ export class InboxConsumer {
   private namedUntilMs = 0;
   /** True while a handover delays the inbox's messages (handover.ts). */
   isPaused = false;
+  /** True while the inbox is told that the client has stopped reading (inbox-consumers.ts). */
+  isStalled = false;
   /** Knows the messages that were delivered live during a handover. Null if none is expected from the inbox. */
   copyBalance: CopyBalance | null = null;
   private readonly creditMax: number;
@@ -210,9 +212,12 @@ export class InboxConsumer {
       empty(waiting);
       this.head = 0;
       if (this.copyBalance?.isObsolete(session.shard.monotonicMs())) this.copyBalance = null;
-    } else if (this.head > 512) {
-      waiting.splice(0, this.head);
-      this.head = 0;
+    } else {
+      session.shard.inboxConsumers.watch(this);
+      if (this.head > 512) {
+        waiting.splice(0, this.head);
+        this.head = 0;
+      }
     }
     const backlog = waiting.length - this.head;
     if (this.credit <= this.creditMax >> 1 && backlog < CREDIT_AHEAD) this.pull(0);

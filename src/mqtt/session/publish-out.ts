@@ -8,6 +8,7 @@ import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/packet.js';
 import { BURST_BYTES_MAX, renumber } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
+import { countQueueDrop } from './drop-log.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import { AWAITING } from './inflight-out.js';
 import { QueuedMessage, SendQueue, SharedInFlight, type SharedRedelivery, takeShared } from './queue.js';
@@ -120,18 +121,22 @@ export function deliverRetained(
 }
 
 function enqueue(session: Session, queued: QueuedMessage): boolean {
-  const { counters } = session.shard;
   const { limits } = session.connection.policy;
-  session.sendQueue ??= new SendQueue();
+  session.sendQueue ??= new SendQueue(session);
   const { sendQueue } = session;
-  const cost = queued.publication.costBytes;
-  while (sendQueue.count >= limits.queueMessagesMax || sendQueue.bytes + cost > limits.queueBytesMax) {
-    counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
-    session.connection.queueDropped++;
-    session.router.dropLog?.queueFull(session.tenant.name, session.clientId);
-    const dropped = limits.queueDropPolicy === 'newest' || sendQueue.count === 0 ? queued : sendQueue.shift();
-    session.shard.monitor?.droppedFor(session.connection, dropped.publication, 'queue_full');
-    if (dropped === queued) return false;
+  const budget = limits.connectedQueuesBytesMax > 0 ? session.shard.queueBudget : null;
+  sendQueue.useBudget(budget);
+  if (budget === null) {
+    const cost = queued.publication.costBytes;
+    while (sendQueue.count >= limits.queueMessagesMax || sendQueue.bytes + cost > limits.queueBytesMax) {
+      const dropped =
+        limits.queueDropPolicy === 'newest' || sendQueue.count === 0 ? queued : sendQueue.shift();
+      countQueueDrop(session, dropped.publication, 'limits');
+      if (dropped === queued) return false;
+    }
+  } else if (!budget.admit(sendQueue, queued.publication)) {
+    countQueueDrop(session, queued.publication, 'budget');
+    return false;
   }
   sendQueue.push(queued);
   return true;

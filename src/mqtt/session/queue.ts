@@ -1,6 +1,8 @@
 import type { QueuedCopy } from '../auth/read-acl.js';
 import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
+import type { QueueBudget } from './queue-budget.js';
+import type { Session } from './session.js';
 
 /** A QoS 1 or 2 message for a transient session: in its queue, or in flight. */
 export class QueuedMessage {
@@ -8,6 +10,8 @@ export class QueuedMessage {
   readonly subscription: Subscription;
   readonly qos: number;
   readonly retain: number;
+  /** The tick of the `QueueBudget` in which the message entered a queue. */
+  queuedAtTick = 0;
 
   constructor(publication: Publication, subscription: Subscription, qos: number, retain: number) {
     this.publication = publication;
@@ -24,10 +28,27 @@ export class QueuedMessage {
 
 /** The messages that wait, in order, until a transient session's in-flight window or socket has capacity. */
 export class SendQueue {
-  private readonly queue: QueuedMessage[] = [];
+  readonly session: Session;
+  private readonly queue: (QueuedMessage | undefined)[] = [];
   private head = 0;
   /** The approximate memory that the queued messages hold. */
   bytes = 0;
+  /** The tick of the budget in which the oldest message was last taken. */
+  takenAtTick = 0;
+  private budget: QueueBudget | null = null;
+
+  constructor(session: Session) {
+    this.session = session;
+  }
+
+  /** Counts the messages in this budget from now on, or in none. */
+  useBudget(budget: QueueBudget | null): void {
+    if (budget === this.budget) return;
+    const messages: QueuedMessage[] = [];
+    while (this.count > 0) messages.push(this.shift());
+    this.budget = budget;
+    for (const queued of messages) this.push(queued);
+  }
 
   get count(): number {
     return this.queue.length - this.head;
@@ -41,13 +62,29 @@ export class SendQueue {
   push(queued: QueuedMessage): void {
     this.queue.push(queued);
     this.bytes += queued.publication.costBytes;
+    if (this.budget === null) return;
+    queued.queuedAtTick = this.budget.ticks;
+    this.budget.add(this, queued);
   }
 
   /** Removes and returns the oldest message. The queue must not be empty. */
   shift(): QueuedMessage {
     const { queue } = this;
-    const queued = queue[this.head++]!;
+    const queued = queue[this.head]!;
+    queue[this.head++] = undefined;
+    if (this.budget !== null) this.takenAtTick = this.budget.ticks;
+    return this.removed(queued);
+  }
+
+  /** Removes and returns the newest message. The queue must not be empty. */
+  pop(): QueuedMessage {
+    return this.removed(this.queue.pop()!);
+  }
+
+  private removed(queued: QueuedMessage): QueuedMessage {
+    const { queue } = this;
     this.bytes -= queued.publication.costBytes;
+    this.budget?.remove(this, queued);
     if (this.head === queue.length) queue.length = this.head = 0;
     else if (this.head > 512 && this.head * 2 > queue.length) {
       queue.splice(0, this.head);

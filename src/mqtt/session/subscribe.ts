@@ -418,7 +418,7 @@ export function ownQueueLimits({ connection }: Session): QueueLimits | undefined
   return connection.remote.bridge ?? connection.policy.queueLimits;
 }
 
-/** Gives a stored session its own queue limits, or takes them away if it has none. */
+/** Gives a stored session its own queue limits, or takes them away if it has none, and says whether it is stalled. */
 export function storeQueueLimits(session: Session): void {
   const { inboxConsumer, router } = session;
   if (inboxConsumer === null) return;
@@ -428,6 +428,7 @@ export function storeQueueLimits(session: Session): void {
   );
   writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), []);
   writeQueueLimits(writer, ownQueueLimits(session));
+  writer.u8(Number(inboxConsumer.isStalled));
   router.caller.send(inboxConsumer.store);
 }
 

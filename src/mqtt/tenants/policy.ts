@@ -1,3 +1,4 @@
+import { QUEUE_LIMITS } from '../../base/queue-limits.js';
 import type { QueueLimits } from '../../contract/inbox.js';
 import { CAPPED_LIMITS, type Quotas, type Settings } from '../../tenants/settings.js';
 import type { TopicLimits } from '../../topic/topic.js';
@@ -16,11 +17,12 @@ export interface Policy {
   readonly refusal: string | undefined;
 }
 
-const QUEUE_LIMITS = ['queueMessagesMax', 'queueBytesMax', 'queueDropPolicy'] as const;
-
 export function policyOver(node: Policy, own: Settings, refusal: string | undefined): Policy {
   const limits = { ...node.limits, ...own.limits };
   for (const key of CAPPED_LIMITS) limits[key] = Math.min(limits[key], node.limits[key]);
+  const hasQueueLimits = QUEUE_LIMITS.some(key => key in own.limits);
+  // A tenant's own queue limits hold for its connected sessions too.
+  if (hasQueueLimits) limits.connectedQueuesBytesMax = 0;
   const { topicLevelsMax: levelsMax, topicLevelBytesMax: levelBytesMax, topicBytesMax } = limits;
   const lowersTopics =
     levelsMax < node.limits.topicLevelsMax ||
@@ -30,7 +32,7 @@ export function policyOver(node: Policy, own: Settings, refusal: string | undefi
     limits: Object.keys(own.limits).length === 0 ? node.limits : limits,
     features: Object.keys(own.features).length === 0 ? node.features : { ...node.features, ...own.features },
     topicLimits: lowersTopics ? { levelsMax, levelBytesMax, topicBytesMax } : node.topicLimits,
-    queueLimits: QUEUE_LIMITS.some(key => key in own.limits) ? limits : undefined,
+    queueLimits: hasQueueLimits ? limits : undefined,
     quotas: own.quotas,
     refusal,
   };

@@ -7,7 +7,7 @@ import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 
 /** These limits are chosen to fit a machine, so they may differ between nodes. */
-const MACHINE_LIMITS = /^(connectionsMax$|connectRate|topicCache|auth)/;
+const MACHINE_LIMITS = /^(connectionsMax$|connectRate|connectedQueues|topicCache|auth)/;
 
 /** A digest has this many hexadecimal digits. They are the first that `sha256sum` prints. */
 const DIGEST_DIGITS = 12;

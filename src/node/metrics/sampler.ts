@@ -73,7 +73,7 @@ export class Sampler {
   readonly history = new History();
   private readonly node: SampledNode;
   private readonly meter: Meter;
-  private readonly alarms: Alarms;
+  readonly alarms: Alarms;
   private samplesUntilProbe = 0;
   private disk: Omit<DiskReading, 'isFull'> | undefined;
   private memory: readonly MemoryReading[] = [];

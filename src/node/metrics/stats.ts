@@ -25,6 +25,7 @@ import {
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import type { BridgeStatus } from '../../contract/bridges.js';
+import type { FullQueue } from '../../monitor/alarms.js';
 import { type HistoryWindow, type Series, windowOf } from '../../monitor/history.js';
 import { mergeAlarms, mergeHistory, mergeStats } from '../../monitor/merge.js';
 import type { NodeAnswer, NodeState } from '../../monitor/monitor.js';
@@ -106,6 +107,10 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
     this.isReady = options.isReady;
     this.clock = options.env.clock;
     this.sampler = new Sampler(options);
+  }
+
+  onFullQueue(queue: FullQueue): void {
+    this.sampler.alarms.noteFullQueue(queue);
   }
 
   join(context: ClusterContext): void {

@@ -12,6 +12,7 @@ import { authSettingsOf } from '../../config/listeners.js';
 import type { BridgeStatus } from '../../contract/bridges.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
+import type { FullQueue } from '../../monitor/alarms.js';
 import type { EventBatch } from '../../monitor/events.js';
 import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
 import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
@@ -131,6 +132,7 @@ export type MqttReport =
   | ({ readonly kind: 'usage' } & UsageReport)
   | ({ readonly kind: 'traced' } & TraceBatch)
   | { readonly kind: 'bridge-statuses'; readonly statuses: readonly BridgeStatus[] }
+  | { readonly kind: 'full-queue'; readonly queue: FullQueue }
   | { readonly kind: 'ready' }
   | { readonly kind: 'listening'; readonly port: number; readonly fd: number }
   | { readonly kind: 'prepared' }
@@ -264,6 +266,8 @@ class MqttWorker {
       observer: auth.observer,
       tenants: { hooks: auth.tenantHooks, report: usage => this.post({ kind: 'usage', ...usage }) },
       takeConnect: this.admission.takeConnect,
+      sharedUsage: this.admission,
+      onFullQueue: queue => this.post({ kind: 'full-queue', queue }),
       schedule: () => this.loop.schedule(),
       reads: { begin: () => this.loop.beginRead(), end: this.endRead },
     });

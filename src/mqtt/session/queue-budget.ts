@@ -1,0 +1,135 @@
+/**
+ * Bounds the memory of the queues of transient sessions by `limits.connectedQueuesBytesMax`, for the whole node.
+ *
+ * Any queue may grow while the budget has room. The last quarter is kept for queues that do not lag. When that is used
+ * up too, a queue takes room from those that lag more than itself, and refuses the message if there are none.
+ *
+ * A thread may use what the other threads leave, and always its equal share. Because it cannot reach their queues, each
+ * thread that is above its own limit gives up lagging queues at its next tick.
+ */
+import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';
+import type { Limits } from '../mqtt.js';
+import type { Publication } from '../publish/publication.js';
+import { countQueueDrop } from './drop-log.js';
+import type { QueuedMessage, SendQueue } from './queue.js';
+
+/** A client that has taken none of its waiting messages for this many ticks of 100 ms has stopped reading. */
+export const STALLED_TICKS = 20;
+/** A queue lags if its client has stopped reading, or if its oldest message has waited this many ticks. */
+const LAGGING_TICKS = 100;
+/** This is added to the lag of a stalled queue, so that it ranks before every queue that is being read. */
+const STALLED_LAG = 2 ** 32;
+/** Lagging queues may use this share of the budget. */
+const LAGGING_SHARE = 3 / 4;
+/** Room is made for this share of the budget at once, so that the queues are not ranked for every message. */
+const RECLAIMED_SHARE = 1 / 16;
+/** The memory of a `QueuedMessage` and of its slot in the queue. */
+const ENTRY_BYTES = 80;
+/** The memory of a `Publication` that `costBytes` leaves out. Counting it there would tighten `queueBytesMax`. */
+const COPY_BYTES = 256;
+
+/** Lets the mqtt threads of a node learn how much of the budget the others use. */
+export interface SharedUsage {
+  readonly threads: number;
+  /** Publishes this thread's bytes, and returns the sum of the other threads. */
+  exchangeQueued(bytes: number): number;
+}
+
+const SINGLE_THREAD: SharedUsage = { threads: 1, exchangeQueued: () => 0 };
+
+export class QueueBudget {
+  /** Time is counted in ticks, so that a pause of this thread makes no client seem stalled. */
+  ticks = 0;
+  private usedBytes = 0;
+  /** The queues that hold messages. */
+  private readonly queues = new Set<SendQueue>();
+  /** No queue lags more than this in the current tick. It is infinite until the queues have been ranked. */
+  private lagMax = Number.POSITIVE_INFINITY;
+  private readonly limits: Limits;
+  private readonly counters: CounterBlock;
+  private readonly shared: SharedUsage;
+
+  constructor(limits: Limits, counters: CounterBlock, shared = SINGLE_THREAD) {
+    this.limits = limits;
+    this.counters = counters;
+    this.shared = shared;
+  }
+
+  /** Counts a message that has entered a queue. A copy that several queues hold is counted once. */
+  add(queue: SendQueue, { publication }: QueuedMessage): void {
+    this.usedBytes += costOf(publication);
+    publication.queueCount++;
+    if (queue.count === 1) this.queues.add(queue);
+  }
+
+  /** Counts a message that has left a queue. */
+  remove(queue: SendQueue, { publication }: QueuedMessage): void {
+    publication.queueCount--;
+    this.usedBytes -= costOf(publication);
+    if (queue.count === 0) this.queues.delete(queue);
+  }
+
+  /** Returns whether a queue may take a message. Queues that lag more may lose messages to make room for it. */
+  admit(queue: SendQueue, publication: Publication): boolean {
+    const bytesMax = this.bytesMax();
+    // The message may lose its other holders below, so it is counted in full.
+    const bytes = ENTRY_BYTES + COPY_BYTES + publication.costBytes;
+    const lag = this.lagOf(queue);
+    if (lag >= LAGGING_TICKS) return this.usedBytes + bytes <= bytesMax * LAGGING_SHARE;
+    if (this.usedBytes + bytes > bytesMax && bytes <= bytesMax)
+      this.reclaim(bytesMax * (1 - RECLAIMED_SHARE) - bytes, lag);
+    return this.usedBytes + bytes <= bytesMax;
+  }
+
+  /** Returns whether `admit` would refuse another message like the queue's newest. It changes no queue. */
+  isFullFor(queue: SendQueue): boolean {
+    const lag = this.lagOf(queue);
+    const neededBytes =
+      this.usedBytes + ENTRY_BYTES + COPY_BYTES + (queue.at(queue.count - 1)?.publication.costBytes ?? 0);
+    if (lag >= LAGGING_TICKS) return neededBytes > this.bytesMax() * LAGGING_SHARE;
+    return neededBytes > this.bytesMax() && ![...this.queues].some(other => this.lagOf(other) > lag);
+  }
+
+  tick(): void {
+    this.ticks++;
+    this.lagMax = Number.POSITIVE_INFINITY;
+    const bytesMax = this.bytesMax();
+    if (bytesMax > 0 && this.usedBytes > bytesMax) this.reclaim(bytesMax, LAGGING_TICKS - 1);
+    this.counters.values[QUEUE_BUDGET_BYTES] = this.usedBytes;
+  }
+
+  /** Returns the bytes that this thread may use now. */
+  private bytesMax(): number {
+    const { shared } = this;
+    const total = this.limits.connectedQueuesBytesMax;
+    return Math.max(total / shared.threads, total - shared.exchangeQueued(this.usedBytes));
+  }
+
+  private lagOf(queue: SendQueue): number {
+    const oldest = queue.at(0);
+    if (oldest === undefined) return 0;
+    const waited = this.ticks - oldest.queuedAtTick;
+    const idle = Math.min(waited, this.ticks - queue.takenAtTick);
+    return idle >= STALLED_TICKS ? STALLED_LAG + idle : waited;
+  }
+
+  /** Drops the newest messages of the queues that lag more than `lag`, the worst first, down to `targetBytes`. */
+  private reclaim(targetBytes: number, lag: number): void {
+    if (lag >= this.lagMax) return;
+    const ranked = [...this.queues]
+      .map(queue => ({ queue, lag: this.lagOf(queue) }))
+      .filter(one => one.lag > lag)
+      .sort((one, other) => other.lag - one.lag);
+    for (const { queue } of ranked) {
+      while (queue.count > 0 && this.usedBytes > targetBytes)
+        countQueueDrop(queue.session, queue.pop().publication, 'budget');
+      if (this.usedBytes <= targetBytes) return;
+    }
+    this.lagMax = lag;
+  }
+}
+
+/** Returns the memory that one more queue entry for this message takes. */
+function costOf(publication: Publication): number {
+  return publication.queueCount === 0 ? ENTRY_BYTES + COPY_BYTES + publication.costBytes : ENTRY_BYTES;
+}

@@ -1,0 +1,152 @@
+/** Many devices report to few backends, and many subscribers stop reading beside one that reads. */
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { findAdmin } from '../../src/admin/io/client.js';
+import { loadConfig } from '../../src/config/config.js';
+import { type Broker, useBroker } from '../e2e/broker.js';
+import { type ConnectOptions, connect, type TestClient, unique } from '../e2e/client/client.js';
+import { useCluster } from '../e2e/cluster-host.js';
+import { eventually, until } from '../e2e/deadline.js';
+import { Operator } from '../e2e/operator.js';
+
+const DEVICES = 15_000;
+const ROUNDS = 10;
+const STALLED = 1000;
+const BUDGET_BYTES = 32 * 2 ** 20;
+const PERSISTENT: ConnectOptions = { clean: false };
+const BACKENDS = [
+  { name: 'one clean backend', count: 1, options: {} },
+  { name: 'one persistent backend', count: 1, options: PERSISTENT },
+  { name: 'a group of three clean backends', count: 3, options: {} },
+  { name: 'a group of three persistent backends', count: 3, options: PERSISTENT },
+];
+
+const queueDrops = (broker: Broker) => broker.metric('shoalmq_drops_total', /queue_full/);
+
+/** Connects clients a hundred at a time. */
+async function connectMany(count: number, one: (n: number) => Promise<TestClient>): Promise<TestClient[]> {
+  const clients: TestClient[] = [];
+  while (clients.length < count) {
+    const length = Math.min(100, count - clients.length);
+    clients.push(...(await Promise.all(Array.from({ length }, (_, n) => one(clients.length + n)))));
+  }
+  return clients;
+}
+
+/** Connects a subscriber that acknowledges at once, and adds the first word of each payload to `received`. */
+async function reader(
+  broker: Broker,
+  filter: string,
+  options: ConnectOptions,
+  received: string[],
+): Promise<TestClient> {
+  const client = await connect(broker, { keepalive: 0, ...options });
+  await client.subscribe(filter, { qos: 1 });
+  client.handler = packet => {
+    if (packet.cmd !== 'publish') return;
+    received.push(String(packet.payload).trimEnd());
+    client.send({ cmd: 'puback', messageId: packet.messageId });
+  };
+  return client;
+}
+
+function fleetSuite(brokers: () => readonly Broker[]): void {
+  it.each(BACKENDS)(
+    '15,000 devices report at once, ten times, to $name',
+    async ({ count, options }) => {
+      const at = (n: number) => brokers()[n % brokers().length];
+      const topic = unique('meters');
+      const received: string[] = [];
+      const filter = count === 1 ? `${topic}/#` : `$share/backends/${topic}/#`;
+      for (let n = 0; n < count; n++) await reader(at(n), filter, options, received);
+      const devices = await connectMany(DEVICES, n => connect(at(n), { keepalive: 0 }));
+      let acknowledged = 0;
+      for (const device of devices)
+        device.handler = ({ cmd }) => void (acknowledged += Number(cmd === 'puback'));
+      // A round waits only for its acknowledgements, so the backends may fall several rounds behind.
+      for (let round = 1; round <= ROUNDS; round++) {
+        for (const [n, device] of devices.entries())
+          device.post(`${topic}/${n}`, `${round}/${n}`, { qos: 1 });
+        await until('the round is acknowledged', () => acknowledged === round * DEVICES);
+      }
+      for (const broker of brokers()) expect(await queueDrops(broker)).toBe(0);
+      await until('the backends have every message', () => received.length >= acknowledged);
+      expect([received.length, new Set(received).size]).toEqual([acknowledged, acknowledged]);
+    },
+    600_000,
+  );
+}
+
+describe('one node with default settings', () => {
+  const broker = useBroker();
+  fleetSuite(() => [broker]);
+});
+
+describe('three nodes with default settings', () => {
+  const hosts = useCluster();
+  fleetSuite(() => hosts.map(({ broker }) => broker));
+});
+
+describe.each([
+  ['clean', {}],
+  ['persistent', PERSISTENT],
+])('1,000 %s subscribers stop reading under load', (_, options) => {
+  const broker = useBroker({
+    set: {
+      'admin.enabled': true,
+      'admin.port': 0,
+      'threads.mqtt': 2,
+      'limits.connectedQueuesBytesMax': BUDGET_BYTES,
+      // A stored queue may always reach this limit, which would hide the budget at this size.
+      'limits.queueMessagesMax': 10,
+    },
+  });
+
+  it('the queues stay within the budget, the reader loses nothing, and the operator learns who does', async () => {
+    const [rounds, payloadBytes] = [100, 2000];
+    const stalled = await connectMany(STALLED, async n => {
+      const properties = { receiveMaximum: 1 };
+      const client = await connect(broker, {
+        ...options,
+        clientId: `stalled-${n}`,
+        version: 5,
+        expiry: options === PERSISTENT ? 600 : 0,
+        keepalive: 0,
+        properties,
+      });
+      await client.subscribe(`load/${n}`, { qos: 1 });
+      client.wire.pause();
+      return client;
+    });
+    const received: string[] = [];
+    await reader(broker, 'load/#', { ...options, clientId: 'reader' }, received);
+    const publisher = await connect(broker, { keepalive: 0 });
+    const gauge = options === PERSISTENT ? 'shoalmq_queued_bytes' : 'shoalmq_queue_budget_bytes';
+    let peakBytes = 0;
+    for (let round = 1; round <= rounds; round++) {
+      for (const n of stalled.keys())
+        publisher.post(`load/${n}`, `${round}/${n}`.padEnd(payloadBytes), { qos: 1 });
+      for (const _ of stalled) await publisher.expect('puback');
+      await until('the reader has the round', () => received.length === round * STALLED);
+      peakBytes = Math.max(peakBytes, await broker.metric(gauge));
+    }
+    expect(new Set(received).size).toBe(rounds * STALLED);
+    expect(peakBytes).toBeGreaterThan(BUDGET_BYTES / 2);
+    // The load is six times the budget. Threads and stores may exceed the budget until their next tick.
+    expect(peakBytes).toBeLessThan(BUDGET_BYTES * 1.5);
+
+    const setting = expect.stringContaining('limits.connectedQueuesBytesMax');
+    expect(broker.log()).toMatch(/"clientId":"stalled-\d+".*raise limits.connectedQueuesBytesMax/);
+    expect(broker.log()).not.toMatch(/"clientId":"reader".*losing messages/);
+    const config = loadConfig({ set: [`node.dataDir=${join(broker.dataDir, 'data')}`], env: {} });
+    const operator = new Operator({ port: findAdmin(config, {}) });
+    await eventually(async () => {
+      expect(broker.log()).toMatch(/"alarm":"full-queues".*stalled-\d+.*limits.connectedQueuesBytesMax/);
+      const explained = await Promise.all(
+        [0, 1, 2, 3].map(n => operator.explain(`stalled-${n}`, `load/${n}`)),
+      );
+      expect(explained).toContainEqual(expect.objectContaining({ reason: 'queue-full', remedy: setting }));
+    });
+    expect(await operator.explain('reader', 'load/0')).toMatchObject({ verdict: 'yes' });
+  }, 600_000);
+});

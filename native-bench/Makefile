@@ -6,7 +6,7 @@ BUILD = build
 
 SHARED = buffer.c mqtt.c base.c tls.c
 LOAD = load.c options.c report.c histogram.c process.c websocket.c client.c loop.c fleet.c flow.c \
-       publisher.c traffic.c connect.c idle.c subscribe.c retained.c
+       publisher.c topics.c churn.c traffic.c connect.c idle.c subscribe.c retained.c
 FLOOR = floor.c
 
 objects = $(patsubst %.c,$(BUILD)/%.o,$(1))

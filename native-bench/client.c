@@ -107,7 +107,7 @@ static void greet(struct client *client) {
   const struct options *options = client->loop->options;
   uint8_t packet[MQTT_CONNECT_BYTES_MAX];
   char id[64];
-  snprintf(id, sizeof id, "load-%08x-%u", options->run_id, client->index);
+  snprintf(id, sizeof id, CLIENT_ID_FORMAT, options->run_id, client->index);
   struct mqtt_connect connect = {
       .version = client->version,
       .client_id = id,
@@ -187,6 +187,7 @@ static void on_packet(struct client *client, uint8_t first, const uint8_t *body,
     case MQTT_CONNACK: return on_connack(client, body, length);
     case MQTT_SUBACK: return on_suback(client, body, length);
     case MQTT_DISCONNECT: return on_disconnect(client, body, length);
+    case MQTT_UNSUBACK:
     case MQTT_PINGRESP: return;
     default: fail(client, "a packet that no broker sends");
   }

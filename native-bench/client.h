@@ -9,6 +9,9 @@
 #include "tls.h"
 #include "websocket.h"
 
+/* A client id holds the number of the run and the index of the client. */
+#define CLIENT_ID_FORMAT "load-%08x-%u"
+
 enum client_state {
   CLIENT_UNUSED,
   CLIENT_CONNECTING,

@@ -5,6 +5,7 @@
  *   loop       the turns of the event loop      fleet      many clients at once
  *   publisher  a window of messages in flight   flow       exact loss, duplicates, disorder
  *   traffic    fan-out, fan-in, pairs, ...      connect, idle, subscribe, retained   the other scenarios
+ *   topics     publishers with many topics      churn      subscriptions that change all the time
  *   report     JSON or text                     process    a broker's CPU time and memory from /proc
  */
 #include <signal.h>

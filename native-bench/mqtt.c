@@ -62,6 +62,12 @@ size_t mqtt_put_subscribe(uint8_t *out, int version, uint16_t id, const char *co
   return frame(out, MQTT_SUBSCRIBE << 4 | 2, p);
 }
 
+size_t mqtt_put_unsubscribe(uint8_t *out, int version, uint16_t id, const char *filter) {
+  uint8_t *p = put16(out + 5, id);
+  if (version == 5) *p++ = 0;
+  return frame(out, MQTT_UNSUBSCRIBE << 4 | 2, put_text(p, filter));
+}
+
 size_t mqtt_put_ack(uint8_t *out, enum mqtt_type type, uint16_t id) {
   out[0] = (uint8_t)(type << 4 | (type == MQTT_PUBREL ? 2 : 0));
   out[1] = 2;
@@ -83,6 +89,7 @@ struct mqtt_template mqtt_publish_template(int version, const char *topic, int q
   made.bytes = allocate(1, made.length);
   made.bytes[0] = (uint8_t)(MQTT_PUBLISH << 4 | qos << 1 | (retain ? 1 : 0));
   uint8_t *p = put_text(mqtt_put_varint(made.bytes + 1, (uint32_t)body), topic);
+  made.topic_end = (uint32_t)(p - made.bytes);
   made.id_offset = (uint32_t)(p - made.bytes);
   if (qos) p += 2;
   if (version == 5) *p++ = 0;

@@ -44,7 +44,7 @@ struct mqtt_publish {
 /* Where in a prepared PUBLISH the changing parts stand. */
 struct mqtt_template {
   uint8_t *bytes;
-  uint32_t length, id_offset, payload_offset;
+  uint32_t length, topic_end, id_offset, payload_offset;
 };
 
 #define MQTT_TEXT_MAX 512
@@ -79,6 +79,7 @@ uint8_t *mqtt_put_varint(uint8_t *p, uint32_t value);
 size_t mqtt_put_connect(uint8_t *out, const struct mqtt_connect *connect);
 /* One SUBSCRIBE over `count` filters, each at most MQTT_TEXT_MAX long. */
 size_t mqtt_put_subscribe(uint8_t *out, int version, uint16_t id, const char *const *filters, size_t count, int qos);
+size_t mqtt_put_unsubscribe(uint8_t *out, int version, uint16_t id, const char *filter);
 size_t mqtt_put_ack(uint8_t *out, enum mqtt_type type, uint16_t id);
 /* DISCONNECT; in MQTT 5 with session expiry 0 where `forget` asks for it. */
 size_t mqtt_put_disconnect(uint8_t *out, int version, bool forget);

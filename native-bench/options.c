@@ -10,8 +10,8 @@
 
 #include "base.h"
 
-static const char *const scenario_names[] = {"fan-out", "fan-in",  "pairs",     "shared",  "persistent",
-                                             "connect", "idle",    "subscribe", "retained"};
+static const char *const scenario_names[] = {"fan-out", "fan-in",  "pairs", "shared",    "persistent", "topics",
+                                             "fleet",   "connect", "idle",  "subscribe", "retained"};
 
 static const char help[] =
     "load: an MQTT load generator that counts every message\n"
@@ -24,6 +24,9 @@ static const char help[] =
     "  pairs       -P publishers (200), each to one subscriber of its own\n"
     "  shared      -P publishers (100) -> -S members (10) of one $share group (--ordered: $oshare)\n"
     "  persistent  -P publishers (16), QoS 1 -> -S subscribers (1) that are online with a kept session\n"
+    "  topics      -P publishers (200) go through --topics N (200000) -> -S subscribers (as -P), a filter for each topic\n"
+    "  fleet       -P publishers (10000): nine tenths are devices with five topics each -> one backend on wildcards;\n"
+    "              the rest send commands to single devices\n"
     "Other scenarios:\n"
     "  connect     connect, CONNACK, DISCONNECT, again: --window at a time, connections/s\n"
     "  idle        open -C connections (10000), one own subscription each: broker memory per connection\n"
@@ -55,6 +58,8 @@ static const char help[] =
     "  --rate R                  messages/s of each publisher instead of a window; latency counts from the\n"
     "                            moment a message was due. For idle: new connections/s\n"
     "  --filters-per-packet N (1)    --wild PERCENT (0) of filters with a '+'   --prime N (500, see idle)\n"
+    "  --once                    for topics: the last level differs in each message, and all filters have a '+' there\n"
+    "  --churn R                 one more client subscribes or unsubscribes R times a second\n"
     "\n"
     "Time, in seconds:\n"
     "  --warmup (2)  --seconds (5)  --drain (10: give up when nothing came for so long)\n"
@@ -74,7 +79,7 @@ enum {
   OPTION_HOST = 256, OPTION_PORT, OPTION_TLS, OPTION_KEEP_ALIVE, OPTION_WS, OPTION_WS_BATCH, OPTION_WS_PATH, OPTION_VERSION, OPTION_USER, OPTION_PASSWORD, OPTION_PID, OPTION_SUBSCRIBER_PORT,
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
-  OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS,
+  OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_CHURN,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -110,6 +115,9 @@ static const struct option long_options[] = {
     {"ordered", 0, 0, OPTION_ORDERED},
     {"persistent-subscribers", 0, 0, OPTION_PERSISTENT_SUBSCRIBERS},
     {"persistent-publishers", 0, 0, OPTION_PERSISTENT_PUBLISHERS},
+    {"topics", 1, 0, OPTION_TOPICS},
+    {"once", 0, 0, OPTION_ONCE},
+    {"churn", 1, 0, OPTION_CHURN},
     {"warmup", 1, 0, OPTION_WARMUP},
     {"seconds", 1, 0, OPTION_SECONDS},
     {"drain", 1, 0, OPTION_DRAIN},
@@ -183,6 +191,9 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_ORDERED: o->ordered = true; break;
     case OPTION_PERSISTENT_SUBSCRIBERS: o->persistent_subscribers = true; break;
     case OPTION_PERSISTENT_PUBLISHERS: o->persistent_publishers = true; break;
+    case OPTION_TOPICS: o->topics = whole(name, optarg, 1, 100000000); break;
+    case OPTION_ONCE: o->once = true; break;
+    case OPTION_CHURN: o->churn = decimal(name, optarg, 1e6); break;
     case OPTION_WARMUP: o->warmup_s = decimal(name, optarg, 86400); break;
     case OPTION_SECONDS: o->seconds = decimal(name, optarg, 86400); break;
     case OPTION_DRAIN: o->drain_s = decimal(name, optarg, 86400); break;
@@ -215,11 +226,12 @@ static void resolve_host(struct options *o) {
 }
 
 static void set_defaults(struct options *o) {
-  static const uint32_t publishers[] = {1, 100, 200, 100, 16, 0, 0, 0, 10};
-  static const uint32_t subscribers[] = {1000, 1, 0, 10, 1, 0, 0, 0, 1};
+  static const uint32_t publishers[] = {1, 100, 200, 100, 16, 200, 10000, 0, 0, 0, 10};
+  static const uint32_t subscribers[] = {1000, 1, 0, 10, 1, 0, 1, 0, 0, 0, 1};
   if (!o->publishers) o->publishers = publishers[o->scenario];
   if (!o->subscribers) o->subscribers = subscribers[o->scenario];
   if (o->scenario == SCENARIO_PAIRS) o->subscribers = o->publishers;
+  if (o->scenario == SCENARIO_TOPICS && !o->subscribers) o->subscribers = o->publishers;
   if (o->scenario == SCENARIO_PERSISTENT) o->persistent_subscribers = true;
   if (!o->connections) o->connections = o->scenario == SCENARIO_IDLE ? 10000 : 10;
   if (o->qos < 0) o->qos = o->scenario == SCENARIO_PERSISTENT || o->scenario == SCENARIO_RETAINED ? 1 : 0;
@@ -233,11 +245,19 @@ static void set_defaults(struct options *o) {
   raise_file_limit(all + o->window + 64);
 }
 
+static void check_topics(const struct options *o) {
+  if (o->scenario == SCENARIO_FLEET && (o->publishers % 10 || o->subscribers != 1))
+    die("fleet: want a multiple of 10 for -P, and no -S");
+  if (o->scenario != SCENARIO_TOPICS) return;
+  if (o->subscribers % o->publishers || o->topics % o->subscribers || o->topics / o->subscribers > 1000000)
+    die("topics: want a multiple of -P for -S, and a multiple of -S for --topics, with 1000000 for each at most");
+}
+
 void options_parse(struct options *o, int count, char **arguments) {
   *o = (struct options){
       .host = "127.0.0.1", .ws_path = "/mqtt", .version = 4, .qos = -1, .subscriber_qos = -1, .payload = 64,
       .window = 64, .connect_burst = 200, .filters = 100000, .filters_per_packet = 1, .retained = 100000,
-      .prime = 500, .warmup_s = 2, .seconds = 5, .drain_s = 10, .settle_s = 3, .stall_s = 1,
+      .prime = 500, .topics = 200000, .warmup_s = 2, .seconds = 5, .drain_s = 10, .settle_s = 3, .stall_s = 1,
   };
   int option, index = 0;
   while ((option = getopt_long(count, arguments, "P:S:C:", long_options, &index)) != -1)
@@ -246,5 +266,6 @@ void options_parse(struct options *o, int count, char **arguments) {
   set_scenario(o, arguments[optind]);
   resolve_host(o);
   set_defaults(o);
+  check_topics(o);
   o->run_id = (uint32_t)(clock_ns() / 1000 ^ (uint64_t)getpid() << 20);
 }

@@ -12,6 +12,8 @@ enum scenario {
   SCENARIO_PAIRS,
   SCENARIO_SHARED,
   SCENARIO_PERSISTENT,
+  SCENARIO_TOPICS,
+  SCENARIO_FLEET,
   SCENARIO_CONNECT,
   SCENARIO_IDLE,
   SCENARIO_SUBSCRIBE,
@@ -34,11 +36,11 @@ struct options {
   struct in_addr address;
   int version, qos, subscriber_qos;
   struct numbers ports, pids, subscriber_ports; /* of the broker, or of its nodes */
-  bool tls, websocket, ws_batch, human, ordered, persistent_subscribers, persistent_publishers;
+  bool tls, websocket, ws_batch, human, ordered, once, persistent_subscribers, persistent_publishers;
   uint32_t publishers, subscribers, connections, window, payload, sources, connect_burst, keep_alive_s;
-  uint32_t filters, filters_per_packet, wild_percent, retained, prime;
+  uint32_t filters, filters_per_packet, wild_percent, retained, prime, topics;
   enum window_by window_by;
-  double rate, warmup_s, seconds, drain_s, settle_s, stall_s;
+  double rate, churn, warmup_s, seconds, drain_s, settle_s, stall_s;
   uint32_t run_id;
 };
 

@@ -1,6 +1,7 @@
 #include "publisher.h"
 
 #include "base.h"
+#include "topics.h"
 
 enum { ID_FREE, ID_AWAITS_ACK, ID_AWAITS_COMP };
 
@@ -27,7 +28,8 @@ static bool has_room(const struct publisher *publisher, const struct options *op
 
 bool publisher_send(struct publisher *publisher, uint64_t sent_ns) {
   struct client *client = publisher->client;
-  if (client->state != CLIENT_READY || !has_room(publisher, client->loop->options)) return false;
+  const struct options *options = client->loop->options;
+  if (client->state != CLIENT_READY || !has_room(publisher, options)) return false;
   struct mqtt_template *packet = &publisher->packet;
   if (publisher->id_count) {
     uint32_t id = publisher->next_id;
@@ -37,7 +39,8 @@ bool publisher_send(struct publisher *publisher, uint64_t sent_ns) {
     publisher->in_flight++;
     put16(packet->bytes + packet->id_offset, id + 1);
   }
-  struct stamp stamp = {client->loop->options->run_id, publisher->number, publisher->sent, sent_ns};
+  if (has_many_topics(options)) topics_change(options, publisher->number, publisher->sent, packet->bytes + packet->topic_end);
+  struct stamp stamp = {options->run_id, publisher->number, publisher->sent, sent_ns};
   memcpy(packet->bytes + packet->payload_offset, &stamp, sizeof stamp);
   client_write(client, packet->bytes, packet->length);
   publisher->sent++;

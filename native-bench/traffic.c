@@ -3,16 +3,21 @@
 #include <stdio.h>
 
 #include "base.h"
+#include "churn.h"
 #include "fleet.h"
 #include "flow.h"
 #include "histogram.h"
 #include "publisher.h"
 #include "report.h"
+#include "topics.h"
 
 enum phase { PHASE_SETUP, PHASE_WARMUP, PHASE_MEASURE, PHASE_DRAIN };
 
-/* How receivers and publishers meet: everyone hears everyone, each hears its own, or the group shares. */
-enum meeting { MEET_ALL, MEET_OWN, MEET_GROUP };
+/* How receivers and publishers meet: everyone hears everyone, each hears its own, the group shares, or the topic decides. */
+enum meeting { MEET_ALL, MEET_OWN, MEET_GROUP, MEET_BY_TOPIC };
+
+#define FILTERS_PER_PACKET 100
+#define FILTERS_IN_FLIGHT_MAX 20000
 
 struct counts {
   uint64_t received, duplicates, disordered, stray, moved, unknown_acks, disconnects, stalls;
@@ -26,11 +31,13 @@ static struct {
   struct client *publisher_clients, *subscribers;
   struct publisher *publishers;
   struct publisher **queue; /* publishers whose window may have room again */
-  uint32_t queue_count, subscribed;
+  uint32_t queue_count, filters_sent, subscribed;
+  struct churn churn;
   struct flow *flows;
   uint64_t *member_next; /* shared: by member and publisher, one above the highest number seen */
   uint32_t *last_member; /* shared: by publisher */
   uint64_t *member_received; /* shared: by member */
+  uint64_t *receiver_next; /* by topic: by client, one above the highest number seen */
   struct counts counts;
   uint64_t received_measured;
   struct histogram latency, ack_latency;
@@ -58,7 +65,25 @@ static void record_shared(uint32_t member, const struct stamp *stamp) {
   else if (late) traffic.counts.disordered++;
 }
 
+/* Messages for different receivers may overtake each other, so order is judged for each receiver. */
+static void record_by_topic(uint32_t receiver, const struct stamp *stamp) {
+  enum flow_verdict verdict = flow_record(&traffic.flows[stamp->publisher], stamp->sequence);
+  bool late = verdict == FLOW_LATE;
+  if (!topics_has_one_receiver(traffic.options, stamp->publisher)) {
+    late = stamp->sequence < traffic.receiver_next[receiver];
+    if (!late) traffic.receiver_next[receiver] = stamp->sequence + 1;
+  }
+  if (verdict == FLOW_DUPLICATE) traffic.counts.duplicates++;
+  else if (late) traffic.counts.disordered++;
+}
+
+static bool is_meant_for(uint32_t client, const struct stamp *stamp) {
+  if (traffic.meeting == MEET_BY_TOPIC) return topics_receiver(traffic.options, stamp->publisher, stamp->sequence) == client;
+  return traffic.meeting != MEET_OWN || stamp->publisher == client;
+}
+
 static void record(uint32_t subscriber, const struct stamp *stamp) {
+  if (traffic.meeting == MEET_BY_TOPIC) return record_by_topic(subscriber, stamp);
   if (traffic.meeting == MEET_GROUP) return record_shared(subscriber, stamp);
   uint64_t at = subscriber;
   if (traffic.meeting == MEET_ALL) at = at * traffic.options->publishers + stamp->publisher;
@@ -76,7 +101,7 @@ static void on_publish(struct client *client, const struct mqtt_publish *publish
   }
   memcpy(&stamp, publish->payload, sizeof stamp);
   bool known = stamp.run_id == traffic.options->run_id && stamp.publisher < traffic.options->publishers;
-  if (!known || (traffic.meeting == MEET_OWN && stamp.publisher != subscriber)) {
+  if (!known || !is_meant_for(subscriber, &stamp)) {
     traffic.counts.stray++;
     return;
   }
@@ -104,9 +129,9 @@ static void on_acked(struct client *client, enum mqtt_type type, uint16_t id, ui
 
 static void on_suback(struct client *client, uint16_t id, const uint8_t *codes, size_t count) {
   (void)id;
-  if (count != 1 || codes[0] != traffic.options->subscriber_qos)
-    die("subscriber %u: SUBACK code 0x%02x", client->index, count ? codes[0] : 0xff);
-  traffic.subscribed++;
+  for (size_t i = 0; i < count; i++)
+    if (codes[i] != traffic.options->subscriber_qos) die("subscriber %u: SUBACK code 0x%02x", client->index, codes[i]);
+  traffic.subscribed += (uint32_t)count;
 }
 
 static void on_closed(struct client *client, const char *why) {
@@ -142,6 +167,7 @@ static void on_turn(void) {
   bool sending = traffic.phase == PHASE_WARMUP || traffic.phase == PHASE_MEASURE;
   uint64_t now_ns = clock_ns();
   if (sending && traffic.options->rate > 0) send_due(now_ns);
+  if (sending && traffic.options->churn > 0) churn_send_due(&traffic.churn, now_ns);
   for (uint32_t i = 0; i < traffic.queue_count; i++) {
     traffic.queue[i]->queued = false;
     if (sending && traffic.options->rate == 0) publisher_fill(traffic.queue[i], now_ns);
@@ -154,7 +180,8 @@ static const struct client_handler handler = {
     .publish = on_publish, .acked = on_acked, .suback = on_suback, .closed = on_closed, .turn = on_turn};
 
 static void topic_of(char *out, size_t size, uint32_t number) {
-  if (traffic.options->scenario == SCENARIO_FAN_OUT) snprintf(out, size, "b/%08x", traffic.options->run_id);
+  if (has_many_topics(traffic.options)) topics_first(traffic.options, number, out);
+  else if (traffic.options->scenario == SCENARIO_FAN_OUT) snprintf(out, size, "b/%08x", traffic.options->run_id);
   else snprintf(out, size, "b/%08x/%u", traffic.options->run_id, number);
 }
 
@@ -166,19 +193,47 @@ static void filter_of(char *out, size_t size, uint32_t number) {
   else snprintf(out, size, "b/%08x/+", o->run_id);
 }
 
-static void open_subscribers(void) {
+static void subscribe_to_topics(struct client *client) {
+  const struct options *o = traffic.options;
+  char texts[FILTERS_PER_PACKET][TOPIC_TEXT_MAX];
+  const char *filters[FILTERS_PER_PACKET];
+  uint8_t packet[FILTERS_PER_PACKET * (TOPIC_TEXT_MAX + 3) + 16];
+  uint32_t total = topics_filter_count(o, client->index);
+  for (uint32_t sent = 0, count; sent < total; sent += count) {
+    for (count = 0; count < FILTERS_PER_PACKET && sent + count < total; count++) {
+      topics_filter(o, client->index, sent + count, texts[count]);
+      filters[count] = texts[count];
+    }
+    uint16_t id = (uint16_t)(sent / FILTERS_PER_PACKET + 1);
+    client_write(client, packet, mqtt_put_subscribe(packet, o->version, id, filters, count, o->subscriber_qos));
+    traffic.filters_sent += count;
+    if (traffic.filters_sent - traffic.subscribed > FILTERS_IN_FLIGHT_MAX)
+      fleet_await(&traffic.loop, &traffic.subscribed, traffic.filters_sent - FILTERS_IN_FLIGHT_MAX / 2, "subscribe");
+  }
+}
+
+static void subscribe_all(void) {
   const struct options *o = traffic.options;
   char filter[128];
+  if (has_many_topics(o)) {
+    for (uint32_t i = 0; i < o->subscribers; i++) subscribe_to_topics(&traffic.subscribers[i]);
+    for (uint32_t i = 0; i < o->publishers; i++) subscribe_to_topics(&traffic.publisher_clients[i]);
+  } else {
+    for (; traffic.filters_sent < o->subscribers; traffic.filters_sent++) {
+      filter_of(filter, sizeof filter, traffic.filters_sent);
+      client_subscribe(&traffic.subscribers[traffic.filters_sent], 1, filter, o->subscriber_qos);
+    }
+  }
+  fleet_await(&traffic.loop, &traffic.subscribed, traffic.filters_sent, "subscribe");
+}
+
+static void open_subscribers(void) {
+  const struct options *o = traffic.options;
   traffic.subscribers = fleet_allocate(o->subscribers);
   const struct numbers *ports = &o->subscriber_ports;
   for (uint32_t i = 0; ports->count && i < o->subscribers; i++)
     traffic.subscribers[i].port = ports->items[i % (uint32_t)ports->count];
   fleet_open(&traffic.loop, traffic.subscribers, o->subscribers, 0, o->persistent_subscribers);
-  for (uint32_t i = 0; i < o->subscribers; i++) {
-    filter_of(filter, sizeof filter, i);
-    client_subscribe(&traffic.subscribers[i], 1, filter, o->subscriber_qos);
-  }
-  fleet_await(&traffic.loop, &traffic.subscribed, o->subscribers, "subscribe");
 }
 
 static void open_publishers(void) {
@@ -202,6 +257,10 @@ static void allocate_ledger(void) {
   traffic.meeting = MEET_ALL;
   if (o->scenario == SCENARIO_PAIRS) traffic.meeting = MEET_OWN;
   if (o->scenario == SCENARIO_SHARED) traffic.meeting = MEET_GROUP;
+  if (has_many_topics(o)) {
+    traffic.meeting = MEET_BY_TOPIC;
+    traffic.receiver_next = allocate(o->subscribers + o->publishers, sizeof *traffic.receiver_next);
+  }
   if (traffic.meeting == MEET_ALL) flows *= o->subscribers;
   traffic.flows = allocate(flows, sizeof *traffic.flows);
   if (traffic.meeting != MEET_GROUP) return;
@@ -251,6 +310,7 @@ static void report_load(void) {
   report_open("load");
   report_count("publishers", o->publishers);
   report_count("subscribers", o->subscribers);
+  report_count("filters", traffic.filters_sent);
   report_count("publishQos", (uint64_t)o->qos);
   report_count("subscribeQos", (uint64_t)o->subscriber_qos);
   report_count("payloadBytes", o->payload);
@@ -318,8 +378,10 @@ void traffic_run(const struct options *options) {
   allocate_ledger();
   open_subscribers();
   open_publishers();
+  if (options->churn > 0) fleet_open(&traffic.loop, &traffic.churn.client, 1, options->subscribers + options->publishers, false);
+  subscribe_all();
   traffic.phase = PHASE_WARMUP;
-  traffic.rate_start_ns = clock_ns();
+  traffic.rate_start_ns = traffic.churn.start_ns = clock_ns();
   for (uint32_t i = 0; i < options->publishers; i++) enqueue(&traffic.publishers[i]);
   run_until(clock_ns() + (uint64_t)(options->warmup_s * (double)NANOSECONDS));
 
@@ -348,6 +410,7 @@ void traffic_run(const struct options *options) {
   report_usage(&usage, traffic.received_measured);
   report_end();
   traffic.phase = PHASE_DRAIN;
+  if (options->churn > 0) fleet_close(&traffic.churn.client, 1, true);
   fleet_close(traffic.publisher_clients, options->publishers, true);
   fleet_close(traffic.subscribers, options->subscribers, true);
 }

@@ -1,11 +1,15 @@
 import { type ChildProcess, spawn } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { get } from 'node:http';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { freePort } from './kv-cluster.js';
-import { ROOT } from './targets.js';
+import { ROOT, type Running } from './targets.js';
 
 const START_MS = 60_000;
+/** A node that started alone has found the others after this wait. */
+export const MEET_MS = 2_000;
 const LOOK_MS = 20;
 /** An error about a start quotes this much of the end of the log. */
 const LOG_LENGTH_MAX = 4096;
@@ -18,10 +22,10 @@ export class ClusterNode {
   private readonly args: readonly string[];
   private child: ChildProcess | undefined;
 
-  private constructor(port: number, metricsPort: number, set: readonly string[]) {
+  private constructor(port: number, metricsPort: number, set: readonly string[], root: string) {
     this.port = port;
     this.metricsPort = metricsPort;
-    this.args = [path.join(ROOT, 'dist', 'cli.js'), 'start', ...set.flatMap(one => ['--set', one])];
+    this.args = [path.join(root, 'dist', 'cli.js'), 'start', ...set.flatMap(one => ['--set', one])];
   }
 
   /**
@@ -32,21 +36,27 @@ export class ClusterNode {
     directory: string,
     count: number,
     more: (at: number) => readonly string[] = () => [],
+    root = ROOT,
   ): Promise<ClusterNode[]> {
     const ports = await Promise.all(Array.from({ length: 3 * count }, freePort));
     return Array.from({ length: count }, (_, at) => {
       const [port, metricsPort, clusterPort] = ports.slice(3 * at) as [number, number, number];
-      return new ClusterNode(port, metricsPort, [
-        `node.name=n${at}`,
-        `node.dataDir=${path.join(directory, String(at))}`,
-        `listeners.tcp.port=${port}`,
-        'listeners.ws.enabled=false',
-        `metrics.port=${metricsPort}`,
-        ...(count === 1 ? [] : [`cluster.port=${clusterPort}`, `cluster.seeds=127.0.0.1:${ports[2]}`]),
-        'admin.port=0',
-        'rpc.port=0',
-        ...more(at),
-      ]);
+      return new ClusterNode(
+        port,
+        metricsPort,
+        [
+          `node.name=n${at}`,
+          `node.dataDir=${path.join(directory, String(at))}`,
+          `listeners.tcp.port=${port}`,
+          'listeners.ws.enabled=false',
+          `metrics.port=${metricsPort}`,
+          ...(count === 1 ? [] : [`cluster.port=${clusterPort}`, `cluster.seeds=127.0.0.1:${ports[2]}`]),
+          'admin.port=0',
+          'rpc.port=0',
+          ...more(at),
+        ],
+        root,
+      );
     });
   }
 
@@ -96,4 +106,24 @@ export class ClusterNode {
       request.once('error', () => done(false));
     });
   }
+}
+
+/** Starts a cluster whose first node takes the publishers of a load, and whose other nodes take the subscribers. */
+export async function startCluster(count: number, root?: string): Promise<Running> {
+  const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-cluster-'));
+  const nodes = await ClusterNode.make(directory, count, undefined, root);
+  const stop = async () => {
+    await Promise.all(nodes.map(node => node.stop()));
+    rmSync(directory, { recursive: true, force: true });
+  };
+  try {
+    await Promise.all(nodes.map(node => node.start()));
+    await sleep(MEET_MS);
+  } catch (error) {
+    await stop();
+    throw error;
+  }
+  const [first, ...others] = nodes.map(({ port }) => port);
+  const loadArguments = ['--subscriber-port', others.join()];
+  return { pids: nodes.map(({ pid }) => pid), tcpPort: first!, wsPort: 0, loadArguments, stop };
 }

@@ -11,7 +11,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { Command } from 'commander';
-import { ClusterNode } from './cluster-node.js';
+import { ClusterNode, MEET_MS } from './cluster-node.js';
 import { FILTERS_HEAD, measureFilters } from './filters.js';
 import { describeMachine, machineLine } from './machine.js';
 import { faults } from './measurement.js';
@@ -19,7 +19,6 @@ import { alignedTable, formatNumber } from './report.js';
 import { median, metric } from './statistics.js';
 import { buildNative, LOAD, ROOT } from './targets.js';
 
-const MEET_MS = 2_000;
 const LOAD_MS = 180_000;
 
 interface ClusterRow {
@@ -126,7 +125,6 @@ async function load(row: ClusterRow, isAcross: boolean, options: Options): Promi
   const nodes = await ClusterNode.make(directory, isAcross ? row.nodes : 1);
   try {
     await Promise.all(nodes.map(node => node.start()));
-    // A node that started alone has found the others after this wait.
     if (isAcross) await sleep(MEET_MS);
     const ports = nodes.map(({ port }) => port);
     const [first, ...others] = ports;

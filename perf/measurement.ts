@@ -1,4 +1,5 @@
 import { execFile } from 'node:child_process';
+import { startCluster } from './cluster-node.js';
 import type { Row, TargetName } from './scenarios.js';
 import { metric } from './statistics.js';
 import { LOAD, startTarget, type Variant } from './targets.js';
@@ -35,7 +36,9 @@ export async function measure(
   variant: Variant = {},
 ): Promise<Measurement> {
   try {
-    const server = await startTarget(target, variant);
+    const server = await (row.nodes === undefined
+      ? startTarget(target, { ...variant, rules: row.rules })
+      : startCluster(row.nodes, variant.root));
     try {
       const port = row.transport === 'ws' ? server.wsPort : server.tcpPort;
       const result = await runLoad([
@@ -45,7 +48,7 @@ export async function measure(
         '--port',
         String(port),
         '--pid',
-        String(server.pid),
+        server.pids.join(),
         '--warmup',
         String(Math.max(duration.warmupSeconds, row.warmupMin ?? 0)),
         '--seconds',

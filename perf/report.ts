@@ -12,6 +12,7 @@ export interface Line {
   /** (max - min) / median of our own values. */
   readonly spread: number;
   readonly toMosquitto: number;
+  readonly toFlashMq: number;
   readonly toFloor: number;
   /** The value that is compared with the goal: a ratio, or ShoalMQ's median itself. */
   readonly reached: number;
@@ -60,6 +61,7 @@ function judge(all: readonly Measurement[], row: Row, goal: Goal): Line {
   const medians = {
     shoalmq: median(own),
     mosquitto: median(valuesOf(all, row.name, 'mosquitto', goal.metric)),
+    flashmq: median(valuesOf(all, row.name, 'flashmq', goal.metric)),
     floor: median(valuesOf(all, row.name, 'floor', goal.metric)),
   };
   const reached = medians.shoalmq / yardstickOf(all, row, goal);
@@ -78,6 +80,7 @@ function judge(all: readonly Measurement[], row: Row, goal: Goal): Line {
     medians,
     spread: spread(own),
     toMosquitto: medians.shoalmq / medians.mosquitto,
+    toFlashMq: medians.shoalmq / medians.flashmq,
     toFloor: medians.shoalmq / medians.floor,
     reached,
     wanted: wantedText(goal),
@@ -105,8 +108,10 @@ const HEAD = [
   'shoalmq',
   '±',
   'mosquitto',
+  'flashmq',
   'floor',
   '× mosquitto',
+  '× flashmq',
   '× floor',
   'wanted',
   'verdict',
@@ -122,8 +127,10 @@ function cells(line: Line): string[] {
     formatNumber(line.medians.shoalmq),
     Number.isNaN(half) ? '-' : `${Math.round(half * 100)}%`,
     formatNumber(line.medians.mosquitto),
+    formatNumber(line.medians.flashmq),
     formatNumber(line.medians.floor),
     formatNumber(line.toMosquitto),
+    formatNumber(line.toFlashMq),
     formatNumber(line.toFloor),
     line.wanted,
     line.faults > 0 ? `${line.verdict} (${line.faults} faults)` : line.verdict,

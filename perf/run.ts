@@ -1,5 +1,5 @@
 /**
- * `npm run perf`: ShoalMQ beside Debian's mosquitto and the floor, on this machine.
+ * `npm run perf`: ShoalMQ beside Debian's mosquitto, FlashMQ and the floor, on this machine.
  *
  * For every row of scenarios.ts and every round, each target in turn is started afresh, loaded by native-bench/load,
  * and stopped; no two servers run at a time. Targets alternate inside a round (A B C, A B C, ...), so that a machine
@@ -60,7 +60,7 @@ import { buildNative, ROOT, targetVersion } from './targets.js';
 import { measureTenants } from './tenants.js';
 import { measureTls } from './tls.js';
 
-const TARGETS: readonly TargetName[] = ['shoalmq', 'mosquitto', 'floor'];
+const TARGETS: readonly TargetName[] = ['shoalmq', 'mosquitto', 'flashmq', 'floor'];
 
 interface Options {
   readonly only: readonly Row[];
@@ -69,6 +69,7 @@ interface Options {
   readonly seconds: number;
   readonly warmup: number;
   readonly secured: boolean;
+  readonly flashmq?: string;
 }
 
 function targetsNamed(text: string): readonly TargetName[] {
@@ -81,31 +82,33 @@ function targetsNamed(text: string): readonly TargetName[] {
 
 function parse(): Options {
   return new Command('perf')
-    .description('Measures ShoalMQ beside mosquitto and the floor, and writes perf/results/.')
+    .description('Measures ShoalMQ beside mosquitto, FlashMQ and the floor, and writes perf/results/.')
     .addOption(
       new Option('--only <names>', 'rows whose names begin so, comma-separated')
         .argParser(rowsNamed)
         .default(ROWS, 'all'),
     )
     .addOption(
-      new Option('--targets <names>', 'of shoalmq,mosquitto,floor')
-        .argParser(targetsNamed)
-        .default(TARGETS, 'all'),
+      new Option('--targets <names>', `of ${TARGETS.join()}`).argParser(targetsNamed).default(TARGETS, 'all'),
+    )
+    .option('--flashmq <file>', 'the binary of FlashMQ, which is left out without it', file =>
+      path.resolve(file),
     )
     .option('--rounds <n>', 'runs of each row on each target', positive, 3)
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
     .option('--warmup <s>', 'seconds before them', positive, 2)
     .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
-    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(20)}${row.title}`).join('\n')}`)
+    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(21)}${row.title}`).join('\n')}`)
     .parse()
     .opts<Options>();
 }
 
-function versionsOf(targets: readonly TargetName[]): Record<string, string> {
+function versionsOf({ targets, flashmq }: Options): Record<string, string> {
   const versions: Record<string, string> = {};
   for (const target of targets) {
-    const version = targetVersion(target);
-    if (version === undefined) process.stderr.write(`${target} is not installed or not built: left out\n`);
+    const version = targetVersion(target, { flashmq });
+    if (version === undefined)
+      process.stderr.write(`${target} is not installed, not built or not named: left out\n`);
     else versions[target] = version;
   }
   return versions;
@@ -134,7 +137,7 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
         row,
         target,
         { warmupSeconds: options.warmup, seconds: options.seconds },
-        { isSecured: options.secured },
+        { isSecured: options.secured, flashmq: options.flashmq },
       ),
     );
   }
@@ -146,7 +149,7 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
 async function main(): Promise<void> {
   const options = parse();
   buildNative();
-  const versions = versionsOf(options.targets);
+  const versions = versionsOf(options);
   if (options.secured && versions.shoalmq !== undefined)
     versions.shoalmq += ' with JWT login, cached HTTP rights and quotas';
   const now = new Date();

@@ -4,7 +4,7 @@ export type Yardstick =
   | { readonly kind: 'row'; readonly row: string }
   | { readonly kind: 'number' };
 
-export type TargetName = 'shoalmq' | 'mosquitto' | 'floor';
+export type TargetName = 'shoalmq' | 'mosquitto' | 'flashmq' | 'floor';
 
 export interface Goal {
   /** Dotted path into the load generator's JSON. */
@@ -24,14 +24,19 @@ export interface Row {
   /** The minimum warm-up, in seconds. */
   readonly warmupMin?: number;
   readonly transport: 'tcp' | 'ws';
+  /** The lines of ShoalMQ's ACL file. */
+  readonly rules?: readonly string[];
+  /** The size of a cluster of ShoalMQ. The publishers are on its first node, and the subscribers on the others. */
+  readonly nodes?: number;
   readonly targets: readonly TargetName[];
   readonly goals: readonly Goal[];
 }
 
-const ALL: readonly TargetName[] = ['shoalmq', 'mosquitto', 'floor'];
-const BROKERS: readonly TargetName[] = ['shoalmq', 'mosquitto'];
+const ALL: readonly TargetName[] = ['shoalmq', 'mosquitto', 'flashmq', 'floor'];
+const BROKERS: readonly TargetName[] = ['shoalmq', 'mosquitto', 'flashmq'];
 
 const DELIVERIES = { metric: 'deliveriesPerSecond', label: 'deliveries/s' } as const;
+const CPU = { metric: 'broker.cpuUsPerMessage', label: 'CPU µs/message', bound: 'at-most' } as const;
 
 function overMosquitto(value: number): Goal {
   return { ...DELIVERIES, against: { kind: 'target', target: 'mosquitto' }, bound: 'at-least', value };
@@ -43,6 +48,14 @@ function overFloor(value: number): Goal {
 
 function ownTcp(row: string): Goal {
   return { ...DELIVERIES, against: { kind: 'row', row }, bound: 'at-least', value: 1 };
+}
+
+function cpuOfTarget(target: TargetName, value: number): Goal {
+  return { ...CPU, against: { kind: 'target', target }, value };
+}
+
+function cpuOfRow(row: string, value: number): Goal {
+  return { ...CPU, against: { kind: 'row', row }, value };
 }
 
 function memory(bytes: number): Goal {
@@ -101,6 +114,84 @@ function idle(transport: 'tcp' | 'ws', bytes: number): Row {
   };
 }
 
+/** `load` has the load generator's options for the scenario `topics`, whose defaults are 200 pairs and 200,000 topics. */
+function topics(name: string, title: string, load: string, goal: Goal, more: Partial<Row> = {}): Row {
+  const args = ['topics', ...load.split(' ')];
+  return {
+    name: `topics-${name}`,
+    title,
+    load: args,
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [goal],
+    ...more,
+  };
+}
+
+const LIKE_EXACT = cpuOfRow('topics-exact', 2);
+const THREE_NODES = { nodes: 3, targets: ['shoalmq'], warmupMin: 8 } as const;
+const PERSISTENT = '--qos 1 --window 16 --window-by both --persistent-subscribers';
+const ALONE = { targets: ['shoalmq'], warmupMin: 8 } as const;
+const SLOW = { warmupMin: 12 };
+const RULES = { rules: ['pattern write t/%c/#', 'pattern read t/#'], targets: ['shoalmq'] } as const;
+
+/** Rows whose publishers change their topic with every message. A session has at most 10,000 filters. */
+const TOPIC_ROWS: readonly Row[] = [
+  topics('exact', '200 publishers, 200,000 topics, exact filters', '-P 200', cpuOfTarget('flashmq', 1.5)),
+  topics('wild', 'the same with wildcard filters', '--wild 100', cpuOfTarget('flashmq', 1.5)),
+  topics(
+    'one-exact',
+    'one publisher, 200,000 topics, exact filters',
+    '-P 1 -S 20',
+    cpuOfTarget('flashmq', 1.3),
+  ),
+  topics('one-wild', 'the same with wildcard filters', '-P 1 -S 20 --wild 100', cpuOfTarget('flashmq', 1.3)),
+  topics('few', '200 publishers, 1,000 topics', '--topics 1000', cpuOfTarget('flashmq', 1)),
+  topics(
+    'million',
+    '200 publishers, a million filters, half with a wildcard',
+    '--topics 1000000 --wild 50',
+    LIKE_EXACT,
+  ),
+  topics('once', '200 publishers, 200,000 filters, each topic used once', '--once', LIKE_EXACT),
+  topics('churn', '200,000 topics, 5,000 changes of subscriptions a second', '--churn 5000', LIKE_EXACT),
+  topics('rules', '200,000 topics, each client may publish only below its id', '-P 200', LIKE_EXACT, RULES),
+  topics('nodes-few', 'three nodes, 1,000 topics', '--topics 1000', cpuOfRow('topics-few', 4), THREE_NODES),
+  topics('nodes-many', 'three nodes, 200,000 topics', '-P 200', cpuOfRow('topics-nodes-few', 2), THREE_NODES),
+  topics(
+    'stored-few',
+    'persistent subscribers, QoS 1, 1,000 topics',
+    `--topics 1000 ${PERSISTENT}`,
+    cpuOfTarget('mosquitto', 1),
+    { warmupMin: 8 },
+  ),
+  topics('stored-many', 'the same with 200,000 topics', PERSISTENT, cpuOfRow('topics-stored-few', 2), ALONE),
+  topics(
+    'rate-few',
+    '2,000 pairs at 10 messages/s each, one topic each',
+    '-P 2000 --rate 10 --topics 2000',
+    cpuOfTarget('mosquitto', 1),
+    SLOW,
+  ),
+  topics(
+    'rate-many',
+    'the same over 200,000 topics',
+    '-P 2000 --rate 10',
+    cpuOfRow('topics-rate-few', 1.1),
+    SLOW,
+  ),
+  {
+    name: 'topics-fleet',
+    title:
+      '9,000 devices with five topics → a backend on wildcards, and commands to single devices; 20,000/s',
+    load: ['fleet', '-P', '10000', '--rate', '2'],
+    warmupMin: 12,
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [cpuOfTarget('flashmq', 1)],
+  },
+];
+
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
 /** The rows that `npm run perf` measures, in the order of its table. */
@@ -128,6 +219,7 @@ export const ROWS: readonly Row[] = [
   pairs(500, 1, 30),
   fanIn(100),
   fanIn(200),
+  ...TOPIC_ROWS,
   {
     name: 'pairs-200-rate',
     title: '200 pairs at 100 messages/s each, QoS 0, after 12 s',
@@ -137,13 +229,7 @@ export const ROWS: readonly Row[] = [
     transport: 'tcp',
     targets: ALL,
     goals: [
-      {
-        metric: 'broker.cpuUsPerMessage',
-        label: 'CPU µs/message',
-        against: { kind: 'target', target: 'mosquitto' },
-        bound: 'at-most',
-        value: 1,
-      },
+      cpuOfTarget('mosquitto', 1),
       {
         metric: 'latencyUs.p99',
         label: 'p99 µs',

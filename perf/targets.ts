@@ -17,10 +17,10 @@ const STOP_TIMEOUT_MS = 10_000;
 
 /** A server under measurement; `stop` ends it and removes its directory. */
 export interface Running {
-  readonly pid: number;
+  readonly pids: readonly number[];
   readonly tcpPort: number;
   readonly wsPort: number;
-  /** The arguments with which the load generator logs in. */
+  /** The arguments with which the load generator logs in, or finds other nodes. */
   readonly loadArguments: readonly string[];
   stop(): Promise<void>;
 }
@@ -38,21 +38,30 @@ export interface Launch {
   readonly awaits: readonly number[];
 }
 
-/** The way in which ShoalMQ is started. Other targets ignore it. */
+/** The way in which a target is started. */
 export interface Variant {
-  /** True for the settings of secured.ts. */
+  /** True if ShoalMQ gets the settings of secured.ts. */
   readonly isSecured?: boolean;
   /** The built checkout that runs; by default this one. */
   readonly root?: string;
+  /** The lines of ShoalMQ's ACL file. */
+  readonly rules?: readonly string[] | undefined;
+  /** The path of FlashMQ's binary. */
+  readonly flashmq?: string | undefined;
 }
 
-function launchShoalMq(directory: string, ports: Ports, root = ROOT): Launch {
+function launchShoalMq(directory: string, ports: Ports, { root = ROOT, rules }: Variant): Launch {
   const settings = [
     `listeners.tcp.port=${ports.tcp}`,
     `listeners.ws.port=${ports.ws}`,
     `metrics.port=${ports.metrics}`,
     `node.dataDir=${path.join(directory, 'data')}`,
   ];
+  if (rules !== undefined) {
+    const file = path.join(directory, 'acl');
+    writeFileSync(file, `${rules.join('\n')}\n`);
+    settings.push(`auth.aclFile=${file}`);
+  }
   return {
     command: process.execPath,
     args: [path.join(root, 'dist', 'cli.js'), 'start', ...settings.flatMap(s => ['--set', s])],
@@ -74,6 +83,21 @@ function launchMosquitto(directory: string, ports: Ports): Launch {
   return { command: 'mosquitto', args: ['-c', file], awaits: [ports.tcp, ports.ws] };
 }
 
+function launchFlashMq(directory: string, ports: Ports, { flashmq }: Variant): Launch {
+  const file = path.join(directory, 'flashmq.conf');
+  const listener = (protocol: string, port: number) =>
+    `listen {\nprotocol ${protocol}\ninet_protocol ip4\ninet4_bind_address 127.0.0.1\nport ${port}\n}`;
+  // All else is FlashMQ's default, which includes a thread for each core. It drops QoS 1 messages beyond 512 in flight.
+  const lines = [
+    'allow_anonymous true',
+    'max_qos_msg_pending_per_client 65535',
+    listener('mqtt', ports.tcp),
+    listener('websockets', ports.ws),
+  ];
+  writeFileSync(file, `${lines.join('\n')}\n`);
+  return { command: flashmq!, args: ['--config-file', file], awaits: [ports.tcp, ports.ws] };
+}
+
 function launchFloor(_directory: string, ports: Ports): Launch {
   return {
     command: FLOOR,
@@ -82,11 +106,13 @@ function launchFloor(_directory: string, ports: Ports): Launch {
   };
 }
 
-const LAUNCHERS: Readonly<Record<TargetName, (directory: string, ports: Ports, root?: string) => Launch>> = {
-  shoalmq: launchShoalMq,
-  mosquitto: launchMosquitto,
-  floor: launchFloor,
-};
+const LAUNCHERS: Readonly<Record<TargetName, (directory: string, ports: Ports, variant: Variant) => Launch>> =
+  {
+    shoalmq: launchShoalMq,
+    mosquitto: launchMosquitto,
+    flashmq: launchFlashMq,
+    floor: launchFloor,
+  };
 
 /** Builds the load generator and the floor; throws with the compiler's words when that fails. */
 export function buildNative(): void {
@@ -98,7 +124,9 @@ export function buildNative(): void {
 }
 
 /** A one-line version, or undefined when the target is not there to be measured. */
-export function targetVersion(name: TargetName, root = ROOT): string | undefined {
+export function targetVersion(name: TargetName, { root = ROOT, flashmq }: Variant = {}): string | undefined {
+  if (name === 'flashmq')
+    return flashmq && /Version (\S+)/.exec(execFileSync(flashmq, ['--version'], { encoding: 'utf8' }))?.[1];
   if (name === 'floor') return existsSync(FLOOR) ? 'native-bench' : undefined;
   if (name === 'mosquitto') {
     const help = spawnSync('mosquitto', ['-h'], { encoding: 'utf8' });
@@ -152,7 +180,10 @@ async function stop(child: ChildProcess, directory: string): Promise<void> {
 }
 
 /** Starts a server in `directory`, and waits until it accepts connections. `stop` also removes the directory. */
-export async function startServer(directory: string, launch: Launch): Promise<Pick<Running, 'pid' | 'stop'>> {
+export async function startServer(
+  directory: string,
+  launch: Launch,
+): Promise<{ pid: number; stop(): Promise<void> }> {
   const logFile = path.join(directory, 'log');
   const log = openSync(logFile, 'w');
   const child = spawn(launch.command, launch.args, { cwd: directory, stdio: ['ignore', log, log] });
@@ -177,18 +208,18 @@ export async function startServer(directory: string, launch: Launch): Promise<Pi
 }
 
 /** Starts a target on free ports with a directory of its own. */
-export async function startTarget(name: TargetName, { isSecured, root }: Variant = {}): Promise<Running> {
+export async function startTarget(name: TargetName, variant: Variant = {}): Promise<Running> {
   const directory = mkdtempSync(path.join(os.tmpdir(), `shoalmq-perf-${name}-`));
   const ports = { tcp: await freePort(), ws: await freePort(), metrics: await freePort() };
-  const launch = LAUNCHERS[name](directory, ports, root);
-  const security = isSecured && name === 'shoalmq' ? await openSecurity(directory) : undefined;
+  const launch = LAUNCHERS[name](directory, ports, variant);
+  const security = variant.isSecured && name === 'shoalmq' ? await openSecurity(directory) : undefined;
   const args = [...launch.args, ...(security?.settings.flatMap(entry => ['--set', entry]) ?? [])];
   const server = await startServer(directory, { ...launch, args }).catch(error => {
     security?.close();
     throw error;
   });
   return {
-    pid: server.pid,
+    pids: [server.pid],
     tcpPort: ports.tcp,
     wsPort: ports.ws,
     loadArguments: security?.loadArguments ?? [],

@@ -52,7 +52,7 @@ function listenerSettings(transport: Transport, port: number, certificate: Certi
 export function shoalMq(name: string, root: string, certificate: Certificate): Broker {
   return {
     name,
-    version: targetVersion('shoalmq', root),
+    version: targetVersion('shoalmq', { root }),
     transports: TRANSPORTS,
     start: starter((directory, ports, transport) => {
       const settings = [

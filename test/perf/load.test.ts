@@ -62,7 +62,7 @@ function relay(fault: Fault, injected: Injected): Server {
       if (packet.cmd === 'connect') send({ cmd: 'connack', returnCode: 0, sessionPresent: false });
       else if (packet.cmd === 'subscribe') {
         subscriber = send;
-        send({ cmd: 'suback', messageId: packet.messageId!, granted: [1] });
+        send({ cmd: 'suback', messageId: packet.messageId!, granted: packet.subscriptions.map(() => 1) });
       } else if (packet.cmd === 'publish') {
         forward(packet.payload, packet.topic);
         send({ cmd: 'puback', messageId: packet.messageId! });
@@ -126,6 +126,7 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', { tags: 'long
   async function load(
     fault: Fault,
     times: readonly string[],
+    scenario = 'pairs',
   ): Promise<{ accounts: Counts; injected: Injected }> {
     const injected: Injected = { published: 0, dropped: 0, repeated: 0, overtaken: 0 };
     server = relay(fault, injected);
@@ -133,7 +134,7 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', { tags: 'long
     const address = server.address();
     if (address === null || typeof address === 'string') throw new Error('no port');
     const { accounts } = await run([
-      'pairs',
+      scenario,
       '-P',
       '1',
       '--qos',
@@ -159,21 +160,28 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', { tags: 'long
     expect(accounts.unacknowledged).toBe(0);
   });
 
-  it('counts each lost, repeated and overtaken message of a faulty broker', async () => {
-    // Lost messages never arrive, so the generator waits for the whole drain time.
-    const times = ['--warmup', '0.1', '--seconds', '0.2', '--drain', '3'];
-    const { accounts, injected } = await load(number => {
-      if (number % 10 === 3) return 'drop';
-      if (number % 10 === 5) return 'repeat';
-      return number % 10 === 7 ? 'hold' : 'deliver';
-    }, times);
-    expect(injected.dropped).toBeGreaterThan(5);
-    const heldAtTheEnd = accounts.lost - injected.dropped;
-    expect(heldAtTheEnd === 0 || heldAtTheEnd === 1).toBe(true);
-    expect(accounts.duplicates).toBe(injected.repeated);
-    expect(accounts.disordered).toBe(injected.overtaken);
-    expect(accounts.received).toBe(accounts.sent - accounts.lost + accounts.duplicates);
-  });
+  it.each(['pairs', 'topics'])(
+    'counts each lost, repeated and overtaken message of a faulty broker in %s',
+    async scenario => {
+      // Lost messages never arrive, so the generator waits for the whole drain time.
+      const times = ['--warmup', '0.1', '--seconds', '0.2', '--drain', '3', '--topics', '50'];
+      const { accounts, injected } = await load(
+        number => {
+          if (number % 10 === 3) return 'drop';
+          if (number % 10 === 5) return 'repeat';
+          return number % 10 === 7 ? 'hold' : 'deliver';
+        },
+        times,
+        scenario,
+      );
+      expect(injected.dropped).toBeGreaterThan(5);
+      const heldAtTheEnd = accounts.lost - injected.dropped;
+      expect(heldAtTheEnd === 0 || heldAtTheEnd === 1).toBe(true);
+      expect(accounts.duplicates).toBe(injected.repeated);
+      expect(accounts.disordered).toBe(injected.overtaken);
+      expect(accounts.received).toBe(accounts.sent - accounts.lost + accounts.duplicates);
+    },
+  );
 
   it('tells the empty messages that clear retained ones from those of unknown publishers', async () => {
     server = retainer();

@@ -25,7 +25,7 @@ describe('judgement', () => {
     const runs = [90, 110, 100, 1].map(v => measured('a', 'shoalmq', v));
     const others = [9, 9.5, 40].map(v => measured('a', 'mosquitto', v));
     const [line] = judgeAll([row('a', ratio)], [...runs, ...others, measured('b', 'mosquitto', 1)]);
-    expect(line!.medians).toEqual({ shoalmq: 95, mosquitto: 9.5, floor: Number.NaN });
+    expect(line!.medians).toEqual({ shoalmq: 95, mosquitto: 9.5, flashmq: Number.NaN, floor: Number.NaN });
     expect(line!.toMosquitto).toBe(10);
     expect(line!.toFloor).toBeNaN();
     expect(line!.verdict).toBe('met');

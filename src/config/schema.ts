@@ -449,7 +449,7 @@ export const configSchema = z.strictObject({
         'CPUs to plan for; auto is all that this process may use, within its limits of CPU and memory',
       ),
       mqtt: threadCount('threads that own connections'),
-      match: threadCount('threads that match topics against subscriptions, each with a copy of the index'),
+      match: threadCount('has no effect: a node has one match thread, and matching grows with threads.mqtt'),
       apply: threadCount(
         'stores, which share the sessions; auto is one for every four CPUs, eight at most. Each of storage.groups takes one of them, or adds one to auto',
       ),

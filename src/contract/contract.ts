@@ -24,7 +24,6 @@
  * | ROUTES_STORED | inbox → match | u8 STORED_PART, Changes | |
  * | ROUTES_RANGE | inbox ↔ match | see contract/range-sets.ts | |
  * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
- * | ROUTES_RELAY … | match ↔ match | see contract/match-replica.ts | |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
  * | RETAIN_SET, RETAIN_LOOKUP | mqtt → retain | see contract/retain.ts | |
  * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/threads/own-clients.ts) | see contract/session-dict.ts | |
@@ -53,10 +52,6 @@ export const OP = {
    * reply.
    */
   ROUTES_STORED: 16,
-  /** These frames pass between the primary match thread and its replicas (match-replica.ts). */
-  ROUTES_RELAY: 17,
-  ROUTES_REPLICATE: 18,
-  ROUTES_SHARD_LOST: 19,
 
   INBOX_ATTACH: 20,
   INBOX_DETACH: 21,

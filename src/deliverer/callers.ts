@@ -114,14 +114,6 @@ export class Callers implements AcceptorOwner {
     if (this.pending.delete(acceptor)) this.owner.onRefused(why, acceptor.hello?.from);
   }
 
-  /** Stops or resumes reading from all present links. */
-  hold(isHeld: boolean): void {
-    for (const callers of this.byHost.values())
-      for (const { link } of callers.values())
-        if (isHeld) link?.hold();
-        else link?.release();
-  }
-
   /** Closes and returns the links of a host that is gone. */
   lose(number: number): Link[] {
     const links: Link[] = [];

@@ -318,11 +318,6 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     this.byPeer.get(peer)?.release();
   }
 
-  /** Stops or resumes reading from the links that other threads have opened so far. */
-  holdIncoming(isHeld: boolean): void {
-    this.callers.hold(isHeld);
-  }
-
   /** Writes each link that has pending frames. Call it at the end of the turn. */
   flush(): void {
     const { dirty } = this;

@@ -85,7 +85,6 @@ function settingsOf({ host = '127.0.0.1', ...options }: BrokerOptions): Record<s
     ...(options.dataDir === undefined ? {} : { 'node.dataDir': options.dataDir }),
     ...options.settings,
     'threads.mqtt': 1,
-    'threads.match': 1,
     'threads.apply': 1,
     'threads.pin': 'off',
   };

@@ -170,9 +170,6 @@ class Node {
   private readonly block = new CounterBlock();
   private readonly deaths = new Map<Thread, number[]>();
   private readonly down = new Set<string>();
-  /** The incarnations of threads that a restart replaces, so that their end causes no further restart. */
-  private readonly replaced = new WeakSet<Promise<unknown>>();
-  private matchRestart: Promise<void> = Promise.resolve();
   private readonly watchdog = new Watchdog(
     () => this.threads,
     thread => this.die(thread),
@@ -283,6 +280,11 @@ class Node {
     await control.open(this.time, () => this.loadOf(vitals));
     const { cluster } = control;
     const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
+    if (config.threads.match !== 'auto' && config.threads.match > 1)
+      log.warn(
+        {},
+        'threads.match has no effect: the mqtt threads match topics, so matching grows with threads.mqtt',
+      );
     this.open('mqtt', this.plan.mqtt, 1);
     this.open('match', this.plan.match, 1 + this.plan.mqtt);
     this.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
@@ -377,8 +379,7 @@ class Node {
     this.pools.push(pool);
     for (let i = 0; i < count; i++) {
       const stores = groupsOf(this.config).length + this.further.length;
-      const working = role === 'apply' ? stores : Math.max(1, this.plan.mqtt);
-      const thread = new Thread(role, i, firstPeer + i, pool, this.log, i < working);
+      const thread = new Thread(role, i, firstPeer + i, pool, this.log, role !== 'apply' || i < stores);
       this.threads.push(thread);
       const { linkedAs } = thread;
       if (linkedAs === undefined) continue;
@@ -411,9 +412,11 @@ class Node {
     // The records come first, because a bridge needs no listener and must find its tenant suspended.
     if (thread.role === 'mqtt') control.sendRecords(thread);
     await started;
-    const { ended } = thread;
-    const onEnd = (error: unknown) => this.replaced.has(ended) || this.onEnd(thread, error);
-    ended.then(end => onEnd(end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'), onEnd);
+    const onEnd = (error: unknown) => this.onEnd(thread, error);
+    thread.ended.then(
+      end => onEnd(end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'),
+      onEnd,
+    );
   }
 
   /** Waits for `settled`, but throws if a thread dies first, because `settled` would then never resolve. */
@@ -435,51 +438,32 @@ class Node {
     this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
     this.block.values[THREAD_RESTARTS]! += 1;
     this.down.add(thread.name);
-    const restart =
-      thread.role === 'match' ? this.restartMatchThreads(thread) : this.restart(thread, [thread]);
-    restart.catch(failure => {
+    this.restart(thread).catch(failure => {
       this.log.error({ thread: thread.name, err: failure }, 'the thread does not start');
       setTimeout(() => this.onEnd(thread, failure), RESTART_DELAY_MS).unref();
     });
   }
 
-  /** Restarts all match threads, because a replica cannot catch up with the primary (routes/replica.ts). */
-  private restartMatchThreads(dead: Thread): Promise<void> {
-    const threads = this.threadsOf('match').filter(({ hasWork }) => hasWork === dead.hasWork);
-    const retire = () => {
-      for (const { ended } of threads) this.replaced.add(ended);
-    };
-    const restart = async () => {
-      retire();
-      await Promise.all(threads.map(thread => thread.stop(this.config.shutdown.timeoutMs)));
-      await this.restart(dead, threads);
-    };
-    retire();
-    this.matchRestart = this.matchRestart.then(restart, restart);
-    return this.matchRestart;
-  }
-
-  /** Starts `threads`, which include `dead`, with fresh rings. All other threads are told before they start. */
-  private async restart(dead: Thread, threads: readonly Thread[]): Promise<void> {
+  /** Starts a dead thread again with fresh rings. All other threads are told before it starts. */
+  private async restart(dead: Thread): Promise<void> {
+    const { peer, linkedAs } = dead;
     this.watchdog.threadDied(dead);
     dead.closePort();
-    this.control.groups.relayOfPeer(dead.peer)?.peerLost(dead.peer);
+    this.control.groups.relayOfPeer(peer)?.peerLost(peer);
     if (dead.role === 'apply' && this.stored !== undefined) forgetStoredClients(this.stored);
-    for (const { linkedAs } of threads) if (linkedAs !== undefined) this.control.remote.setPort(linkedAs, 0);
+    if (linkedAs !== undefined) this.control.remote.setPort(linkedAs, 0);
     if (dead.role === 'mqtt') releaseThreadSlots(this.admission.memory, dead.index);
     const nowMs = performance.now();
     const recent = (this.deaths.get(dead) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
     this.deaths.set(dead, [...recent, nowMs]);
     if (recent.length > 0) await new Promise(resolve => setTimeout(resolve, RESTART_DELAY_MS));
     await this.control.reloads.settled();
-    for (const { peer } of threads) this.memory.renew(peer);
-    const others = this.threads.filter(other => !threads.includes(other));
-    for (const { peer } of threads) {
-      this.control.replace(peer, this.memory.link(MAIN, peer));
-      for (const other of others)
+    this.memory.renew(peer);
+    this.control.replace(peer, this.memory.link(MAIN, peer));
+    for (const other of this.threads)
+      if (other !== dead)
         other.send({ kind: 'peer-replaced', peer, link: this.memory.link(other.peer, peer) });
-    }
-    await Promise.all(threads.map(thread => this.launch(thread)));
+    await this.launch(dead);
     this.control.remote.resendList();
     if (dead.role === 'mqtt') await this.listen(dead);
     this.down.delete(dead.name);

@@ -19,7 +19,6 @@ import { commonVersion, HostStream, type InterestWire, type Laggard, PART_BYTES 
 import type { Origin } from './origin.js';
 import type { OwnSet } from './own-set.js';
 import { RangeSender } from './range-sender.js';
-import type { ReplicaFeed } from './replica-feed.js';
 
 /**
  * Tracks which topics have subscribers on other nodes, and when a subscription is in effect on all of them. It is a
@@ -97,7 +96,6 @@ export class Interest {
   private readonly caches: InterestCaches;
   private readonly index: HostFilters;
   private readonly rangeIndex: RangeIndex;
-  private readonly replicas: ReplicaFeed;
   /**
    * The SUBACKs that wait until all hosts have seen announcement `requiredSeq`, each with the tick at which it began to
    * wait.
@@ -107,7 +105,7 @@ export class Interest {
   private readonly changes = new ChangesWriter(this.frame);
   private readonly reader = new ByteReader();
 
-  constructor({ env, origin, wire, caches, index, rangeIndex, replicas }: InterestOptions) {
+  constructor({ env, origin, wire, caches, index, rangeIndex }: InterestOptions) {
     this.env = env;
     this.origin = origin;
     this.wire = wire;
@@ -115,7 +113,6 @@ export class Interest {
     this.index = index;
     this.rangeIndex = rangeIndex;
     this.ranges = new RangeSender(wire, this.streams);
-    this.replicas = replicas;
     this.checkedMs = env.clock.monotonicMs();
   }
 
@@ -133,7 +130,6 @@ export class Interest {
       this.streams.delete(peer);
       this.index.remove(host.number);
       this.rangeIndex.endRanges(host.number);
-      this.replicas.hostGone(host.number);
     }
     for (const host of hosts) {
       const peer = HOST_PEER + host.number;
@@ -341,7 +337,6 @@ export class Interest {
       case OP.INTEREST_CHANGE: {
         const seq = reader.u53();
         if (!stream.hasFullSet && !stream.filters.isReceivingSet) return;
-        this.replicas.hostChanged(stream.host, 0, reader);
         this.apply(stream, reader, stream.hasFullSet ? seq : 0, 0);
         return;
       }
@@ -393,7 +388,6 @@ export class Interest {
       stream.filters.begin();
       this.rangeIndex.endRanges(stream.host.number);
     } else if (!stream.filters.isReceivingSet) return;
-    this.replicas.hostChanged(stream.host, place, reader);
     const isLast = (place & PLACE.LAST) !== 0;
     this.apply(stream, reader, isLast ? seq : 0, part);
     if (!isLast) return;
@@ -556,7 +550,6 @@ export interface InterestOptions {
   readonly caches: InterestCaches;
   readonly index: HostFilters;
   readonly rangeIndex: RangeIndex;
-  readonly replicas: ReplicaFeed;
 }
 
 /** Milliseconds between two ticks. */

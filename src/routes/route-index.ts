@@ -18,7 +18,7 @@ export interface IndexOptions {
   readonly storePeers: readonly number[];
 }
 
-/** The filters that a topic is matched against. Each match thread has its own copy. */
+/** The filters that a topic is matched against. */
 export class RouteIndex {
   readonly routes: Routes;
   readonly stored: StoredSubscriptions;

@@ -14,9 +14,8 @@ import type { FilterState, Origin, OwnRoutes } from './origin.js';
 import { RouteTable } from './route-table.js';
 
 /**
- * Component `routes` knows who receives a topic. All its state is in the memory of the match threads, and is sent again
- * when they are restarted. The first of them, the primary, applies all changes. The others are replicas that share the
- * look-ups.
+ * Component `routes` knows who receives a topic. All its state is in the memory of the match thread, and is sent again
+ * when that is restarted.
  *
  * | files | contents |
  * | --- | --- |
@@ -32,7 +31,6 @@ import { RouteTable } from './route-table.js';
  * | own-ranges.ts, own-set.ts, range-sender.ts | the range sets that this node announces, and their barrier |
  * | service.ts | queries and changes from the mqtt threads, and the barrier before a SUBACK |
  * | cache-rounds.ts | invalidation of the mqtt threads' topic caches |
- * | replica.ts, replica-feed.ts | a replica, and the primary's side of it |
  *
  * Invariants
  * - The tables hold exactly the routes that the live mqtt threads have reported.

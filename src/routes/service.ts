@@ -8,12 +8,9 @@ import { ChangedFilters } from './filter-trie.js';
 import { Interest, type InterestCaches, type InterestOptions, type RangeIndex } from './interest.js';
 import { OwnRanges } from './own-ranges.js';
 import { OWN_NODE } from './range-sets.js';
-import { ReplicaFeed } from './replica-feed.js';
 import { type IndexOptions, RouteIndex } from './route-index.js';
 
 export interface RoutesOptions extends IndexOptions {
-  /** The mesh peer of the replica (replica.ts) for each mqtt thread that this thread does not serve itself. */
-  readonly replicaOf?: ReadonlyMap<number, number>;
   readonly send: FrameSender;
   /**
    * A random unsigned 32-bit start for call ids, so that replies to this thread's previous incarnation match no round.
@@ -23,7 +20,7 @@ export interface RoutesOptions extends IndexOptions {
   readonly cluster?: RoutesCluster | undefined;
 }
 
-export type RoutesCluster = Omit<InterestOptions, 'caches' | 'index' | 'rangeIndex' | 'replicas'>;
+export type RoutesCluster = Omit<InterestOptions, 'caches' | 'index' | 'rangeIndex'>;
 
 /** The listeners of a starting node wait at most this long for the filters of stored sessions. */
 const STORED_SECONDS_MAX = 10;
@@ -37,7 +34,7 @@ interface Query {
 }
 
 /**
- * Handles the frames that this node's threads send to the primary match thread.
+ * Handles the frames that this node's threads send to the match thread.
  *
  * It enforces the SUBACK barrier. Every mqtt shard is sent the filters that changed in a turn, and the other nodes are
  * sent the new ones (interest.ts). The replies go out when all shards have confirmed that their caches are clean and
@@ -52,7 +49,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
   readonly interest: Interest | null;
   private readonly options: RoutesOptions;
   readonly index: RouteIndex;
-  private readonly replicas: ReplicaFeed;
   private readonly ownRanges: OwnRanges;
   readonly needsRanges: boolean;
   private isOpen = false;
@@ -69,18 +65,14 @@ export class RoutesService implements InterestCaches, RangeIndex {
   private readonly out = new FrameBatch();
 
   constructor(options: RoutesOptions) {
-    const { shardPeers, replicaOf = new Map(), send, callIdSeed, cluster } = options;
-    const replicas = new ReplicaFeed(replicaOf, send);
+    const { shardPeers, send, callIdSeed, cluster } = options;
     this.options = options;
-    this.replicas = replicas;
     this.index = new RouteIndex(options, cluster?.origin ?? null);
-    this.caches = new CacheRounds(shardPeers, replicas.send, callIdSeed);
+    this.caches = new CacheRounds(shardPeers, send, callIdSeed);
     const index = this.index.hosts;
     this.needsRanges = shardPeers.length > 0;
     this.interest =
-      cluster === undefined
-        ? null
-        : new Interest({ ...cluster, caches: this, index, rangeIndex: this, replicas });
+      cluster === undefined ? null : new Interest({ ...cluster, caches: this, index, rangeIndex: this });
     this.ownRanges = new OwnRanges({
       interest: this.interest,
       send,
@@ -124,8 +116,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
         return this.ownRanges.handle(peer, body);
       case OP.BACKEND_LOST:
         return this.reportLost(peer);
-      case OP.ROUTES_SHARD_LOST:
-        return this.shardLost(body.u16());
     }
   }
 
@@ -136,7 +126,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
       this.parked.push({ peer, op, callId, body: Buffer.from(body.raw(body.remaining)) });
     else {
       this.answer(peer, op, callId, body);
-      this.out.sendAll(this.replicas.send);
+      this.out.sendAll(this.options.send);
     }
   }
 
@@ -147,13 +137,12 @@ export class RoutesService implements InterestCaches, RangeIndex {
   }
 
   onCurrent(): void {
-    if (!this.isOpen) this.replicas.open();
     this.isOpen = true;
     if (this.parked.length === 0) return;
     const { parked } = this;
     this.parked = [];
     for (const { peer, op, callId, body } of parked) this.answer(peer, op, callId, this.reader.over(body));
-    this.out.sendAll(this.replicas.send);
+    this.out.sendAll(this.options.send);
   }
 
   /** Invalidates the cached topics that match the filters. Until this thread has answered a query, no cache has any. */
@@ -167,7 +156,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
   private change(peer: number, isAdding: boolean, callId: number, body: ByteReader): void {
     const origin = this.options.cluster?.origin;
     if (origin !== undefined) origin.requiredSeq = 0;
-    this.replicas.routesChanged(isAdding, body);
     const tenant = this.index.routes.change(isAdding, body, this.outcome.reset());
     this.noteChanges(tenant, this.index.routes.changed);
     if (callId === 0) return;
@@ -183,7 +171,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
   /** Applies a store's report. A subscriber waits for its filters through its own thread's route change. */
   private onStored(store: number, body: ByteReader): void {
     if (!this.needsRanges) return;
-    this.replicas.storedChanged(store, body);
     const changed = new ChangedFilters();
     if (this.index.stored.takeReport(store, body, changed)) this.caches.invalidateAll();
     else for (const [tenant, filters] of changed) this.noteChanges(tenant, filters);
@@ -191,7 +178,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
 
   takeRange(source: number, part: ByteReader, done: () => void): void {
     if (!this.needsRanges) return done();
-    this.replicas.rangeChanged(source, part);
     const changed = new ChangedFilters();
     if (this.index.stored.takeRange(source, part, changed)) this.caches.invalidateAll();
     // A filter that changes nothing may still be on its way to the caches for the set of an earlier leader.
@@ -199,7 +185,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
   }
 
   endRanges(host: number): void {
-    this.replicas.rangesEnded(host);
     if (this.index.stored.endRanges(host)) this.caches.invalidateAll();
   }
 
@@ -231,7 +216,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
    */
   private settle(adds: Adds): void {
     const { interest, out } = this;
-    const { send } = this.replicas;
+    const { send } = this.options;
     const waiting: Add[] = [];
     for (const add of adds.requests) {
       if (interest === null || interest.hasSeen(add.requiredSeq)) out.reply(add.peer, add.callId, add.reply);
@@ -275,22 +260,20 @@ export class RoutesService implements InterestCaches, RangeIndex {
   /** Marks the report of a lost store as incomplete until its replacement has reported again. */
   private reportLost(store: number): void {
     if (!this.index.stored.lost(store)) return;
-    this.replicas.peerLost(store);
     this.caches.invalidateAll();
   }
 
-  /** Handles the death of another thread. A replica reports that of its own mqtt threads, behind their last frames. */
+  /** Handles the death of another thread. */
   peerLost(peer: number): void {
     if (!this.options.shardPeers.includes(peer)) {
       this.ownRanges.storeLost(peer);
       this.reportLost(peer);
-    } else if (!this.replicas.serves(peer)) this.shardLost(peer);
+    } else this.shardLost(peer);
   }
 
   /** Removes the routes of an mqtt thread that died, before its replacement reports any. */
   private shardLost(peer: number): void {
     const shard = this.options.shardPeers.indexOf(peer);
-    this.replicas.peerLost(peer);
     this.caches.peerLost(peer);
     this.parked = this.parked.filter(query => query.peer !== peer);
     for (const [tenant, filters] of this.index.routes.purge(shard)) this.noteChanges(tenant, filters);

@@ -1,4 +1,4 @@
-/** Runs the protocol suites in which clients of different threads meet, on one broker with three mqtt and two match threads. */
+/** Runs the protocol suites in which clients of different threads meet, on one broker with three mqtt threads. */
 import { describeSuites, useBroker } from './broker.js';
 import { TRANSPORTS } from './client/wire.js';
 import { conformanceSuite } from './protocol/conformance-suite.js';
@@ -8,7 +8,6 @@ import { willSuite } from './protocol/will-suite.js';
 // The conformance suite goes beyond both limits.
 const set = {
   'threads.mqtt': 3,
-  'threads.match': 2,
   'limits.packetBytesMax': 1_000_000,
   'limits.connectionBufferBytesMax': 65_536,
 };

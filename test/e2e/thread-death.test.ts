@@ -115,33 +115,29 @@ for (const [[thread, name], tier] of rotate('thread death', [
     });
   });
 
-for (const [thread, name] of [
-  [3, 'primary'],
-  [4, 'replica'],
-] as const)
-  describe(`the ${name} of two match threads dies`, LONG, () => {
-    const breaker = threadBreaker();
-    const set = { 'threads.mqtt': 2, 'threads.match': 2 };
-    const broker = useBroker({ env: breaker.env, logsErrors: true, set });
+describe('the match thread of two mqtt threads dies', LONG, () => {
+  const breaker = threadBreaker();
+  const set = { 'threads.mqtt': 2 };
+  const broker = useBroker({ env: breaker.env, logsErrors: true, set });
 
-    it('both are restarted, and old and new subscriptions work across the mqtt threads', async () => {
-      const [before, after] = [unique('t'), unique('t')];
-      const clients = await Promise.all(Array.from({ length: 24 }, () => connect(broker, { version: 5 })));
-      for (const client of clients) await client.subscribe(before, { qos: 0 });
-      for (const client of clients) await client.publish(after, 'fills the caches', { qos: 1 });
-      breaker.break(thread);
-      await until('it died', async () => (await broker.metric('shoalmq_thread_restarts_total')) === 1);
-      await until('all threads run', async () => (await get(broker.metricsPort, '/readyz')).status === 200);
-      for (const client of clients) await client.subscribe(after, { qos: 0 });
-      for (const topic of [before, after]) {
-        for (const publisher of clients) {
-          await publisher.publish(topic, 'x', { qos: 1 });
-          for (const client of clients) await client.receive({ topic });
-        }
+  it('it is restarted, and old and new subscriptions work across the mqtt threads', async () => {
+    const [before, after] = [unique('t'), unique('t')];
+    const clients = await Promise.all(Array.from({ length: 24 }, () => connect(broker, { version: 5 })));
+    for (const client of clients) await client.subscribe(before, { qos: 0 });
+    for (const client of clients) await client.publish(after, 'fills the caches', { qos: 1 });
+    breaker.break(3);
+    await until('it died', async () => (await broker.metric('shoalmq_thread_restarts_total')) === 1);
+    await until('all threads run', async () => (await get(broker.metricsPort, '/readyz')).status === 200);
+    for (const client of clients) await client.subscribe(after, { qos: 0 });
+    for (const topic of [before, after]) {
+      for (const publisher of clients) {
+        await publisher.publish(topic, 'x', { qos: 1 });
+        for (const client of clients) await client.receive({ topic });
       }
-      expect(await broker.metric('shoalmq_thread_restarts_total')).toBe(1);
-    });
+    }
+    expect(await broker.metric('shoalmq_thread_restarts_total')).toBe(1);
   });
+});
 
 describe('a store thread that is terminated but never exits', LONG, () => {
   const breaker = threadBreaker();

@@ -3,7 +3,6 @@ import { describe, expect, it } from 'vitest';
 import { lacks } from '../requirements.js';
 import { get, useBroker } from './broker.js';
 import { connect, unique } from './client/client.js';
-import { eventually } from './deadline.js';
 import { LONG } from './rotation.js';
 
 /** Returns the CPUs that each thread of a process may run on, in the kernel's list format. */
@@ -18,23 +17,12 @@ const [allowed] = allowedCpus('self');
 const cpu = allowed!.match(/^\d+/)![0];
 
 describe('threads.match', LONG, () => {
-  const broker = useBroker({ set: { 'threads.mqtt': 4, 'threads.match': 4, 'sys.intervalSeconds': 0 } });
+  const broker = useBroker({ set: { 'threads.mqtt': 2, 'threads.match': 4 } });
 
-  it('gives each match thread exactly the look-ups of its mqtt thread, and none more than 40 %', async () => {
-    const clients = await Promise.all(Array.from({ length: 800 }, () => connect(broker, { version: 5 })));
-    const byThread = async (name: string) => {
-      const { body } = await get(broker.metricsPort, '/metrics');
-      return [...body.matchAll(new RegExp(`^shoalmq_${name}-\\d"} (\\d+)$`, 'gm'))].map(([, value]) =>
-        Number(value),
-      );
-    };
-    await Promise.all(clients.map(client => client.publish(unique('t'), 'x', { qos: 1 })));
-    const lookUps = await byThread('match_seconds_count{thread="match');
-    expect(lookUps).toHaveLength(4);
-    expect(Math.max(...lookUps) / clients.length).toBeLessThanOrEqual(0.4);
-    await eventually(async () =>
-      expect(await byThread('connections{transport="tcp",thread="mqtt')).toEqual(lookUps),
-    );
+  it('is accepted, and the log says that it has no effect', async () => {
+    const { body } = await get(broker.metricsPort, '/metrics');
+    expect(new Set(body.match(/thread="match-\d+"/g))).toEqual(new Set(['thread="match-0"']));
+    expect(broker.log()).toContain('matching grows with threads.mqtt');
   });
 });
 

@@ -1,4 +1,4 @@
-/** A tenant whose sessions lie in four ranges, on three nodes with two mqtt threads and two match threads each. */
+/** A tenant whose sessions lie in four ranges, on three nodes with two mqtt threads each. */
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/admin/ranges.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
@@ -13,7 +13,7 @@ import { cases } from '../seed.js';
 const LETTERS = ['a', 'c', 'm', 't'];
 const MESSAGES = 200;
 
-const hosts = useCluster({ 'threads.mqtt': 2, 'threads.match': 2 });
+const hosts = useCluster({ 'threads.mqtt': 2 });
 const client = (at: number, options = {}) =>
   connect(hosts[at % hosts.length]!.broker, { version: 5, ...options });
 const persistent = (letter: string) => ({ clientId: unique(letter), clean: false, expiry: 600 });

@@ -13,7 +13,6 @@ import {
 } from '../../src/contract/routes.js';
 import { Interest } from '../../src/routes/interest.js';
 import { Origin } from '../../src/routes/origin.js';
-import { ReplicaFeed } from '../../src/routes/replica-feed.js';
 import { RouteIndex } from '../../src/routes/route-index.js';
 import { Routes } from '../../src/routes/routes.js';
 import { KEYS, shardRoute, TENANT } from './route-calls.js';
@@ -67,7 +66,6 @@ class Machine {
       },
       index: this.index.hosts,
       rangeIndex: { needsRanges: true, takeRange: () => undefined, endRanges: () => undefined },
-      replicas: new ReplicaFeed(new Map(), () => false),
     });
     this.interest.onRoutesSynced();
   }

@@ -60,9 +60,6 @@ export class ThreadInputs {
     };
     if (role === 'mqtt')
       return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index, places) };
-    const mqttPeers = this.peersOf('mqtt');
-    const matchPeer = this.peersOf('match')[0] ?? 0;
-    const served = mqttPeers.map((mqtt, shard) => [mqtt, this.matchPeerOf(shard)] as const);
     const storePeers = this.peersOf('apply').slice(0, stores.length);
     const further = role === 'apply' ? this.options.further[index - stores.length] : undefined;
     const own = further ? configOfFurther(stores[0]!, further) : role === 'apply' ? stores[index] : undefined;
@@ -72,9 +69,8 @@ export class ThreadInputs {
       role,
       index,
       hasWork: thread.hasWork,
-      mqttPeers,
-      matchPeer,
-      replicaOf: new Map(served.filter(([, match]) => match !== matchPeer)),
+      mqttPeers: this.peersOf('mqtt'),
+      matchPeer: this.peersOf('match')[0] ?? 0,
       storePeers,
       further,
       siblings: role === 'apply' ? this.siblingsOf(peer) : undefined,
@@ -109,12 +105,6 @@ export class ThreadInputs {
         thread.send(control.kind === 'hosts' ? this.hostsFor(thread, control) : control);
   }
 
-  /** Returns the match thread that serves an mqtt thread. */
-  private matchPeerOf(shard: number): number {
-    const peers = this.peersOf('match');
-    return peers[shard % peers.length]!;
-  }
-
   private linksOf(shard: number, places: StorePeers): Links {
     const [store] = this.peersOf('apply');
     const { node } = this.options.config;
@@ -123,7 +113,7 @@ export class ThreadInputs {
       shard,
       shards: this.peersOf('mqtt'),
       main: 0,
-      routesPeer: this.matchPeerOf(shard),
+      routesPeer: this.peersOf('match')[0]!,
       store: store!,
       gateway: this.options.gateways.of(shard),
       places,

@@ -1,10 +1,10 @@
+import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import { SteadyClock } from '../../base/io/steady-clock.js';
-import { CounterBlock, ROUTES } from '../../base/metrics.js';
+import { CounterBlock, MATCH_SECONDS, ROUTES } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
 import { OP } from '../../contract/contract.js';
 import { type HostList, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
-import { RELAY_HEADER_BYTES } from '../../contract/match-replica.js';
 import { RANGE_SETS_FRAME_VERSION } from '../../contract/range-sets.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { INTEREST_TICK_MS } from '../../routes/interest.js';
@@ -13,17 +13,13 @@ import { RoutesService } from '../../routes/service.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { Mesh } from '../../shard/mesh.js';
-import type { PeerFrameHandler } from '../../shard/shard.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
-import { runMatchReplica } from './match-replica-worker.js';
-import { timingLookUps } from './match-timing.js';
 import {
   envOf,
-  idle,
   pinToCpu,
   post,
   randomU32,
@@ -36,19 +32,15 @@ const TICK_MS = 1000;
 const POLL_FRAMES_MAX = 1024;
 /** A limit so high that `drain` reads every frame that is in the ring. */
 const ALL = 0x7fff_ffff;
-/** The primary stalls when a replica has this many bytes to read. */
-const REPLICA_LAG_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
- * Runs a match thread, which finds the subscribers of topics, until it is told to stop. Rejects if an invariant is
- * violated. The match threads must then be restarted, and receive all routes again.
+ * Runs the match thread, which knows all filters of the cluster, until it is told to stop. Rejects if an invariant is
+ * violated. The thread must then be restarted, and receives all routes again.
  */
 export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
   await pinToCpu(input);
-  if (!input.hasWork) return idle(input);
   const scope = new Scope();
   try {
-    if (input.index > 0) return await runMatchReplica(input, scope);
     const linkPort = input.remote && scope.own(await listenForLinks(input.config));
     await new MatchWorker(input, scope, linkPort).stopped;
   } finally {
@@ -56,27 +48,17 @@ export async function runMatchWorker(input: StoreWorkerInput): Promise<void> {
   }
 }
 
-/**
- * The primary match thread.
- *
- * Every source of changes feeds all replicas. If one of them falls far behind, the primary therefore stalls until it has
- * caught up: it reads no ring and no link, and sends no heartbeat. To the other threads and nodes that is like any other
- * stall (routes/interest.ts).
- */
 class MatchWorker {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
   private readonly counters: CounterBlock;
   private readonly mesh: Mesh;
   private readonly storePeers: readonly number[];
-  private readonly replicaPeers: readonly number[];
   private readonly routes: RoutesService;
-  private readonly handle: PeerFrameHandler;
   private readonly links: ThreadLinks | undefined;
   private readonly loop: TurnLoop;
   private hasLaggards = false;
   private isOpen = false;
-  private isStalled = false;
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
 
@@ -91,11 +73,9 @@ class MatchWorker {
       this.fail = reject;
     });
     scope.own(this.port);
-    this.replicaPeers = [...new Set(input.replicaOf.values())];
     // A store is read even while its ring is full, because it may be waiting for this thread in the same way.
-    const callers = new Set([...mqttPeers, ...this.replicaPeers]);
     const mesh: Mesh = new Mesh(part, new AsyncBell(part), this.onFrame, {
-      isHeld: peer => this.isStalled || (mesh.port(peer)?.congested === true && callers.has(peer)),
+      isHeld: peer => mesh.port(peer)?.congested === true && mqttPeers.includes(peer),
       pollFramesMax: POLL_FRAMES_MAX,
     });
     this.mesh = scope.own(mesh);
@@ -108,13 +88,11 @@ class MatchWorker {
       keys: hashKeys(input.hashSeed),
       shardPeers: mqttPeers,
       storePeers: input.storePeers,
-      replicaOf: input.replicaOf,
       callIdSeed: randomU32(),
       groupMembersMax: config.limits.sharedGroupMembersMax,
       send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
       cluster: origin && { env, counters: this.counters, origin, wire: this.links!.deliverer },
     });
-    this.handle = timingLookUps(this.counters, this.routes);
     this.loop = scope.own(new TurnLoop(mesh, this.endTurn));
     if (this.routes.interest !== null) scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
     scope.own(everyTick(TICK_MS, this.guard(this.tick)));
@@ -161,29 +139,19 @@ class MatchWorker {
   }
 
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
-    if (bytes[start] === OP.ROUTES_RELAY) {
-      const inner = start + RELAY_HEADER_BYTES;
-      return this.onFrame(bytes.readUInt16LE(inner - 2), bytes, inner, end);
-    }
     try {
       // A client that has just disconnected may have stored a subscription. Apply that before its live route is
       // removed.
       if (bytes[start] === OP.ROUTES_REMOVE)
         for (const store of this.storePeers) this.mesh.port(store)?.drain(ALL, ALL);
-      this.handle(peer, bytes, start, end);
+      if (bytes[start] !== OP.ROUTES_MATCH) return this.routes.handleFrame(peer, bytes, start, end);
+      const startedMs = performance.now();
+      this.routes.handleFrame(peer, bytes, start, end);
+      this.counters.observe(MATCH_SECONDS, (performance.now() - startedMs) / 1000);
     } catch (error) {
       this.fail(error);
     }
   };
-
-  private checkReplicas(): void {
-    const { mesh, isStalled: wasStalled } = this;
-    this.isStalled = this.replicaPeers.some(peer => {
-      const port = mesh.port(peer);
-      return port?.congested === true && (wasStalled || port.depthBytes > REPLICA_LAG_BYTES_MAX);
-    });
-    if (this.isStalled || wasStalled) this.links?.deliverer.holdIncoming(this.isStalled);
-  }
 
   private readonly endTurn = (): void => {
     try {
@@ -194,15 +162,14 @@ class MatchWorker {
       return;
     }
     this.links?.deliverer.flush();
-    if (this.replicaPeers.length > 0) this.checkReplicas();
-    if (this.routes.isPending && !this.isStalled) this.loop.schedule();
+    if (this.routes.isPending) this.loop.schedule();
     if (this.isOpen || this.routes.interest === null || !this.routes.isReady) return;
     this.isOpen = true;
     post(this.port, { kind: 'open' });
   };
 
   private readonly tickInterest = (): void => {
-    if (!this.isStalled) this.routes.interest!.tick();
+    this.routes.interest!.tick();
     this.loop.schedule();
   };
 

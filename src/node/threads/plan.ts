@@ -5,6 +5,7 @@ import type { CpuShare } from './cpus.js';
 /** The number of threads of each role, and their CPUs. The main thread has mesh index 0. */
 export interface ThreadPlan {
   readonly mqtt: number;
+  /** A node has one match thread at most, because the mqtt threads match topics themselves. */
   readonly match: number;
   /** The configured store threads: one for each group of tenants, and the `further` ones of the default group. */
   readonly apply: number;
@@ -18,8 +19,6 @@ export interface ThreadPlan {
 /** A quarter of the CPUs run stores. More than eight would only make the batches of each smaller. */
 const CPUS_PER_STORE = 4;
 const AUTO_STORES_MAX = 8;
-/** One thread in seven matches, because the look-up is about a seventh of the work for a topic that is not cached. */
-const THREADS_PER_MATCH = 7;
 /** Threads are not pinned on fewer CPUs, because the kernel must then move them out of the way of other work. */
 const PINNING_CPUS_MIN = 4;
 /** An idle thread takes about 42 MB. Twice that leaves half of a memory limit to the clients and their messages. */
@@ -57,11 +56,9 @@ export function planThreads(
   const count = (setting: number | 'auto', automatic: number) => (setting === 'auto' ? automatic : setting);
   const autoStores = Math.min(AUTO_STORES_MAX, Math.max(1, Math.floor(whole / CPUS_PER_STORE)));
   const further = maySpread ? Math.max(0, count(threads.apply, autoStores + stores - 1) - stores) : 0;
+  const match = Number((modules & (MODULE.MQTT | MODULE.INBOX)) !== 0);
   // The CPU of the first store also runs the control plane.
-  const forClients = whole - 1 - further;
-  const forMatching = Math.max(1, Math.floor(count(threads.mqtt, forClients) / THREADS_PER_MATCH));
-  const mqtt = serves ? count(threads.mqtt, Math.max(1, forClients - forMatching)) : 0;
-  const match = serves ? count(threads.match, forMatching) : Number((modules & MODULE.INBOX) !== 0);
+  const mqtt = serves ? count(threads.mqtt, Math.max(1, whole - 1 - further - match)) : 0;
   const apply = isBusy ? Math.max(count(threads.apply, 1), stores + further) : 0;
   const hash = Math.max(1, Math.round(whole / Math.max(1, mqtt)));
   const { pin } = threads;

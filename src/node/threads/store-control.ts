@@ -30,10 +30,8 @@ export interface StoreWorkerInput {
   readonly origin: TimeOrigin;
   /** CPU to bind the thread to; -1 for none. */
   readonly cpu: number;
-  /** Mesh index of the primary match thread; 0 where there is none. */
+  /** Mesh index of the match thread; 0 where there is none. */
   readonly matchPeer: number;
-  /** The mesh index of the match replica that serves each mqtt thread, except those that the primary serves. */
-  readonly replicaOf: ReadonlyMap<number, number>;
   /** The mesh indexes of the first store thread of each group. */
   readonly storePeers: readonly number[];
   /** Set for a store of the default group other than `apply-0`. */
@@ -123,18 +121,11 @@ export async function pinToCpu({ port, cpu }: StoreWorkerInput): Promise<void> {
   if (outcome.kind === 'not-pinned') report(port, 'warn', outcome, 'a thread is not pinned');
 }
 
-/** Runs a thread that has no work. Resolves when the thread is told to stop. */
-export async function idle({
-  port,
-  role,
-  index,
-  config,
-  mqttPeers,
-  storePeers,
-}: StoreWorkerInput): Promise<void> {
-  const working = role === 'match' ? mqttPeers.length : storePeers.length;
-  const fields = { [`threads.${role}`]: config.threads[role] };
-  const words = working === 1 ? `${role} thread has` : `${working} ${role} threads have`;
+/** Runs a store thread that has no work. Resolves when the thread is told to stop. */
+export async function idle({ port, index, config, storePeers }: StoreWorkerInput): Promise<void> {
+  const working = storePeers.length;
+  const fields = { 'threads.apply': config.threads.apply };
+  const words = working === 1 ? 'apply thread has' : `${working} apply threads have`;
   if (index === working) report(port, 'warn', fields, `only the first ${words} work; the others stay idle`);
   await new Promise<void>(resolve => {
     port.on('message', (control: StoreControl) => control.kind === 'stop' && resolve());

@@ -64,8 +64,7 @@ export class Thread {
   get linkedAs(): number | undefined {
     if (this.role === 'mqtt') return this.index;
     if (!this.hasWork) return undefined;
-    if (this.role === 'apply') return SOLE_THREAD.STORE - this.index;
-    return this.index === 0 ? SOLE_THREAD.MATCH : undefined;
+    return this.role === 'apply' ? SOLE_THREAD.STORE - this.index : SOLE_THREAD.MATCH;
   }
 
   /**

@@ -65,7 +65,6 @@ export class NetnsNode implements AdminTarget {
       'admin.port': ADMIN_PORT,
       // The nodes run as few threads as possible, because up to seven of them share the machine.
       'threads.mqtt': 1,
-      'threads.match': 1,
       'threads.apply': 1,
       'threads.pin': 'off',
       'listeners.ws.enabled': false,

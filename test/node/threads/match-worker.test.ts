@@ -19,13 +19,13 @@ import { AsyncBell } from '../../../src/shard/io/async-bell.js';
 import { createMesh, Mesh } from '../../../src/shard/mesh.js';
 import { shardRoute, TENANT } from '../../routes/route-calls.js';
 
-const [MQTT, MATCH, STORE, REPLICA, SERVED] = [0, 1, 2, 3, 4];
+const [MQTT, MATCH, STORE] = [0, 1, 2];
 
 /** The match worker in this thread, and the ends of an mqtt thread and of the store, which a test plays. */
-function start(hasReplica = false) {
-  const memory = createMesh(5, 1 << 16);
+function start() {
+  const memory = createMesh(3, 1 << 16);
   const replies = new Map<number, ByteReader>();
-  const ends = [MQTT, STORE, REPLICA].map(peer => {
+  const ends = [MQTT, STORE].map(peer => {
     const part = memory.part(peer);
     return new Mesh(part, new AsyncBell(part), (_from, bytes, at, end) => {
       const reader = new ByteReader(Buffer.from(bytes.subarray(at, end)));
@@ -38,7 +38,6 @@ function start(hasReplica = false) {
     role: 'match',
     index: 0,
     mqttPeers: [MQTT],
-    replicaOf: new Map(hasReplica ? [[SERVED, REPLICA]] : []),
     hashSeed: 1,
     cpu: -1,
     matchPeer: MATCH,
@@ -72,35 +71,13 @@ function start(hasReplica = false) {
     port1.close();
     for (const end of ends) end.close();
   };
-  return { tell, reply, stop, store: ends[1]!, replica: ends[2]! };
+  return { tell, reply, stop };
 }
 
 let stop = () => Promise.resolve();
 afterEach(() => stop());
 
 describe('the match worker', () => {
-  it('stops reading changes while a replica is far behind, and passes on all of them afterwards', async () => {
-    const { tell, store, replica, ...worker } = start(true);
-    stop = worker.stop;
-    const [frames, frameBytes] = [400, 30_000];
-    const tenant = 't'.repeat(frameBytes);
-    for (let n = 0; n < frames; n++)
-      tell(STORE, OP.ROUTES_STORED, writer => writer.u8(0).text(tenant).u32(0));
-    const turn = async () => {
-      await new Promise(setImmediate);
-      store.flush();
-    };
-    const unread = () => store.port(MATCH)!.depthBytes / frameBytes;
-    while (unread() > frames / 3) await turn();
-    for (let n = 0; n < frames; n++) await turn();
-    expect(unread()).toBeGreaterThan(frames / 4);
-    while (replica.port(MATCH)!.framesIn <= frames) {
-      await turn();
-      replica.poll();
-    }
-    expect(unread()).toBe(0);
-  });
-
   it('applies a stored subscription before it removes the live route', async () => {
     const worker = start();
     const { tell, reply } = worker;

@@ -27,7 +27,7 @@ describe('the number of threads', () => {
     [7, 5, 1, 1],
     [8, 5, 1, 2],
     [16, 11, 1, 4],
-    [64, 48, 8, 8],
+    [64, 55, 1, 8],
   ])('on %i cores is %i for mqtt, %i for matching and %i for stores', (cores, mqtt, match, apply) => {
     expect(plan(cores)).toMatchObject({ mqtt, match, apply, further: apply - 1 });
   });
@@ -69,8 +69,8 @@ describe('the number of threads', () => {
     expect(new Set(cpus(found))).toEqual(new Set([-1]));
   });
 
-  it('is what the settings say, whatever the machine', () => {
-    expect(plan(2, { mqtt: 5, match: 2, apply: 3 })).toMatchObject({ mqtt: 5, match: 2, apply: 3 });
+  it('is what the settings say, whatever the machine, except that one match thread is enough', () => {
+    expect(plan(2, { mqtt: 5, match: 2, apply: 3 })).toMatchObject({ mqtt: 5, match: 1, apply: 3 });
   });
 });
 

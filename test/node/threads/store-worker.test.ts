@@ -56,7 +56,6 @@ function inputOf(
     index: 0,
     mqttPeers: [0],
     matchPeer: MATCH,
-    replicaOf: new Map(),
     storePeers: [APPLY],
     hasWork: true,
     hashSeed: 1,
@@ -284,14 +283,14 @@ describe('store workers', () => {
     const reports: StoreReport[] = [];
     port1.on('message', (report: StoreReport) => reports.push(report));
     const part = createMesh(3).part(MATCH);
-    const run = runMatchWorker(inputOf('match', root, { index: 1, hasWork: false, port: port2, part }));
+    const run = runStoreWorker(inputOf('apply', root, { index: 1, hasWork: false, port: port2, part }));
     port1.postMessage({ kind: 'stop' });
     await run;
     expect(reports).toContainEqual({
       kind: 'log',
       level: 'warn',
-      fields: { 'threads.match': 'auto' },
-      message: 'only the first match thread has work; the others stay idle',
+      fields: { 'threads.apply': 'auto' },
+      message: 'only the first apply thread has work; the others stay idle',
     });
     port1.close();
   });

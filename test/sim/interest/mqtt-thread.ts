@@ -12,7 +12,7 @@ import { Router } from '../../../src/mqtt/routing/router.js';
 import { WillNumbers } from '../../../src/mqtt/session/will.js';
 import type { Tenant } from '../../../src/mqtt/tenant.js';
 import { hashKeys } from '../../../src/topic/hash.js';
-import type { MatchEndpoint } from './match-thread.js';
+import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
 import type { SimThread } from './thread.js';
 
@@ -65,11 +65,11 @@ export class SimMqtt {
   private readonly caller: Caller;
   private readonly router: SimRouter;
   private readonly tenant: Tenant;
-  private match: MatchEndpoint;
+  private match: SimMatch;
   /** Frames from a match thread that this thread does not know yet. */
-  private early: { readonly from: MatchEndpoint; readonly frame: Buffer }[] = [];
+  private early: { readonly from: SimMatch; readonly frame: Buffer }[] = [];
 
-  constructor(node: SimNode, thread: SimThread, peer: number, match: MatchEndpoint) {
+  constructor(node: SimNode, thread: SimThread, peer: number, match: SimMatch) {
     this.node = node;
     this.match = match;
     this.thread = thread;
@@ -100,7 +100,7 @@ export class SimMqtt {
     thread.every(TICK_MS, () => cacheLease.check(thread.nowMs()));
   }
 
-  take(from: MatchEndpoint, frame: Buffer): void {
+  take(from: SimMatch, frame: Buffer): void {
     if (from === this.match) this.onFrame(frame);
     else this.early.push({ from, frame });
   }
@@ -118,7 +118,7 @@ export class SimMqtt {
   }
 
   /** Handles the replacement of the match thread. */
-  matchLost(match: MatchEndpoint): void {
+  matchLost(match: SimMatch): void {
     this.match = match;
     this.router.routesReplaced();
     this.caller.peerLost(ROUTES_PEER);

@@ -1,7 +1,7 @@
 import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/contract/hosts.js';
 import { RANGE_SETS_FRAME_VERSION } from '../../../src/contract/range-sets.js';
 import type { SeededRandom } from '../random.js';
-import { type MatchEndpoint, SimMatch, STORE_PEER } from './match-thread.js';
+import { SimMatch, STORE_PEER } from './match-thread.js';
 import { SimMqtt } from './mqtt-thread.js';
 import { SimStore } from './store-thread.js';
 import { SimThread } from './thread.js';
@@ -17,7 +17,7 @@ const RING_MS = 0.02;
 const RESTART_MS = 200;
 
 /**
- * One incarnation of a node with a main thread, one or two match threads and two mqtt threads and perhaps a store
+ * One incarnation of a node with a main thread, a match thread, two mqtt threads and perhaps a store
  * thread, which pause together or separately.
  */
 export class SimNode {
@@ -58,7 +58,7 @@ export class SimNode {
     for (const peer of this.shardPeers) {
       const mqtt = this.startMqtt(peer);
       this.mqtt.push(mqtt);
-      this.match.endpointOf(peer).attach(mqtt);
+      this.match.attach(mqtt);
     }
   }
 
@@ -68,7 +68,7 @@ export class SimNode {
 
   get threads(): readonly SimThread[] {
     const stores = this.store === undefined ? [] : [this.store];
-    return [this.main, ...[...this.match.endpoints, ...this.mqtt, ...stores].map(({ thread }) => thread)];
+    return [this.main, ...[this.match, ...this.mqtt, ...stores].map(({ thread }) => thread)];
   }
 
   private thread(name: string): SimThread {
@@ -84,8 +84,7 @@ export class SimNode {
       },
       congested: (peer: number) => this.world.congested(this, match, peer),
     };
-    const replica = this.world.hasReplicas ? this.thread('replica') : undefined;
-    const match: SimMatch = new SimMatch(this, thread, wire, replica);
+    const match: SimMatch = new SimMatch(this, thread, wire);
     return match;
   }
 
@@ -95,7 +94,7 @@ export class SimNode {
   }
 
   private startMqtt(peer: number): SimMqtt {
-    const mqtt = new SimMqtt(this, this.thread(`mqtt${peer}`), peer, this.match.endpointOf(peer));
+    const mqtt = new SimMqtt(this, this.thread(`mqtt${peer}`), peer, this.match);
     for (let n = 0; n < this.world.longFilters; n++) {
       const subscribe = () => mqtt.subscribe(`${this.label}/${peer}/${n}/${LONG_LEVEL}`, () => undefined);
       if (n % 2 === 0) subscribe();
@@ -107,15 +106,11 @@ export class SimNode {
   // -- rings -------------------------------------------------------------------------------------------------
 
   /** Delivers a frame to an mqtt thread. Other threads learn of a replaced thread only when they are notified. */
-  toMqtt(from: MatchEndpoint, to: SimMqtt | undefined, frame: Buffer): void {
+  toMqtt(from: SimMatch, to: SimMqtt | undefined, frame: Buffer): void {
     this.world.time.after(RING_MS, () => to?.thread.run('ring', () => to.take(from, frame)));
   }
 
-  betweenMatchThreads(to: MatchEndpoint, from: number, frame: Buffer): void {
-    this.world.time.after(RING_MS, () => to.thread.run('match ring', () => to.onFrame(from, frame)));
-  }
-
-  toMatch(to: MatchEndpoint, from: SimMqtt, frame: Buffer): void {
+  toMatch(to: SimMatch, from: SimMqtt, frame: Buffer): void {
     this.world.time.after(RING_MS, () => to.thread.run('ring', () => to.take(from, frame)));
   }
 
@@ -222,17 +217,16 @@ export class SimNode {
   }
 
   crashMatch(): void {
-    for (const { thread } of this.match.endpoints) thread.isDead = true;
+    this.match.thread.isDead = true;
     this.whenMainRuns(() => {
       this.match = this.startMatch();
       this.beganMs = this.world.time.nowMs;
       this.disturb(0);
+      const { store, match } = this;
       for (const mqtt of this.mqtt) {
-        const match = this.match.endpointOf(mqtt.peer);
         match.attach(mqtt);
         mqtt.thread.run('port', () => mqtt.matchLost(match));
       }
-      const { store, match } = this;
       store?.thread.run('port', () => store.matchReplaced(match));
       this.tellHosts();
       this.world.matchReplaced(this);
@@ -247,11 +241,10 @@ export class SimNode {
       const { match } = this;
       const mqtt = this.startMqtt(former.peer);
       this.mqtt[shard] = mqtt;
-      for (const endpoint of match.endpoints)
-        endpoint.thread.run('port', () => {
-          endpoint.peerLost(former.peer);
-          endpoint.attach(mqtt);
-        });
+      match.thread.run('port', () => {
+        match.peerLost(former.peer);
+        match.attach(mqtt);
+      });
       this.disturb(0);
     });
   }

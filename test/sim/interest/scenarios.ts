@@ -116,7 +116,6 @@ interface InterestScenario {
    * The number of long filters of each mqtt thread. With few, a node sends its whole set before it receives anything.
    */
   readonly longFilters?: number;
-  readonly hasReplicas?: boolean;
   /** If set, the subscriptions are stored ones, and ranges change their leaders or shapes about this often. */
   readonly reshapeMs?: number;
 }
@@ -153,18 +152,6 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
     longFilters: 10,
   },
   {
-    name: 'interest-replicas',
-    about: 'nodes have two match threads, which pause together or independently',
-    faults: [freeze, freezeThread, stagger, stagger, hiccups],
-    hasReplicas: true,
-  },
-  {
-    name: 'interest-replica-restarts',
-    about: 'nodes have two match threads, and threads pause and restart',
-    faults: [freezeThread, join, kill, restartMatch, restartMqtt, restartMqtt],
-    hasReplicas: true,
-  },
-  {
     name: 'interest-chaos',
     about: 'all faults at once',
     faults: [freeze, freezeThread, stagger, hiccups, cut, late, join, kill, restartMatch, restartMqtt],
@@ -185,10 +172,9 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
   },
   {
     name: 'interest-range-chaos',
-    about: 'all faults at once, with stored sessions and two match threads',
+    about: 'all faults at once, with stored sessions',
     faults: [freeze, freezeThread, stagger, cut, late, join, kill, restartMatch, restartMqtt, restartStore],
     longFilters: 2,
-    hasReplicas: true,
     reshapeMs: 600,
   },
 ];
@@ -318,11 +304,11 @@ const AWAY_MS_MAX = 2_000;
 const CALM_MS = 30_000;
 
 export function playInterest(
-  { faults, awayMsMax = AWAY_MS_MAX, longFilters, hasReplicas, reshapeMs }: InterestScenario,
+  { faults, awayMsMax = AWAY_MS_MAX, longFilters, reshapeMs }: InterestScenario,
   { seed, nodes, forMs = FOR_MS }: InterestSettings,
   follow?: (line: string) => void,
 ): Outcome {
-  const world = new InterestWorld(seed, longFilters, hasReplicas, reshapeMs !== undefined);
+  const world = new InterestWorld(seed, longFilters, reshapeMs !== undefined);
   const { time } = world;
   time.trace.follow = follow;
   const { random } = time;

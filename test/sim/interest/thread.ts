@@ -2,7 +2,7 @@ import type { SeededRandom } from '../random.js';
 import type { World } from '../world.js';
 
 /** A source of work. Each source keeps its own order, but a thread reads the sources in any order. */
-export type SourceName = 'ring' | 'match ring' | 'store ring' | 'link' | 'socket' | 'port';
+export type SourceName = 'ring' | 'store ring' | 'link' | 'socket' | 'port';
 
 /**
  * A thread of a simulated node, which pauses alone or with its node. Work waits during a pause. When the thread

@@ -46,8 +46,6 @@ export class InterestWorld {
    * starts with half of them and adds the rest gradually, so that the filters of the topics end up in all parts.
    */
   readonly longFilters: number;
-  /** True if each node has a second match thread. */
-  readonly hasReplicas: boolean;
   /** The ranges of stored sessions, if the nodes have stores. */
   readonly ranges: SimRanges | undefined;
   nodes: SimNode[] = [];
@@ -61,8 +59,7 @@ export class InterestWorld {
   noticeMsMax = GOSSIP_MS_MAX;
   private lastId = 0;
 
-  constructor(seed: number, longFilters = LONG_FILTERS, hasReplicas = false, hasStores = false) {
-    this.hasReplicas = hasReplicas;
+  constructor(seed: number, longFilters = LONG_FILTERS, hasStores = false) {
     this.time = new World(seed);
     this.longFilters = longFilters;
     this.links = new SimLinks(this.time);

@@ -205,13 +205,16 @@ export const SUBSCRIPTIONS = gauge('subscriptions', 'Subscriptions of the sessio
 export const ROUTES = gauge('routes', 'Routes in the subscription index.');
 export const MATCH_CACHE_HITS = counter(
   'match_cache_hits_total',
-  'Topics whose receivers were found in the cache.',
+  'Look-ups of a topic that an mqtt thread answered by itself.',
 );
-export const MATCH_CACHE_MISSES = counter('match_cache_misses_total', 'Topics that had to be matched.');
-export const MATCH_CACHE_ENTRIES = gauge('match_cache_entries', 'Topics whose receivers are cached.');
+export const MATCH_CACHE_MISSES = counter(
+  'match_cache_misses_total',
+  'Topics for which the match thread was asked.',
+);
+export const MATCH_CACHE_ENTRIES = gauge('match_cache_entries', 'Combinations of receivers that are cached.');
 export const MATCH_INVALIDATIONS = counter(
   'match_invalidations_total',
-  'Cached topics dropped because subscriptions changed.',
+  'Topics that were looked up again because subscriptions changed.',
 );
 export const MATCH_SECONDS = histogram('match_seconds', 'Time to match one topic at the index.', 1e-7, 20);
 export const SUBSCRIBE_SECONDS = histogram(

@@ -362,9 +362,9 @@ const limits = z.strictObject({
     65_536,
     16,
     16_777_216,
-    'topics whose receivers are remembered, per mqtt thread',
+    'combinations of receivers that are remembered, per mqtt thread; topics with the same receivers share one',
   ),
-  topicCacheBytesMax: whole(64 * MIB, MIB, 64 * GIB, 'memory for the remembered topics and their receivers'),
+  topicCacheBytesMax: whole(64 * MIB, MIB, 64 * GIB, 'memory for the remembered receivers, per mqtt thread'),
   sharedGroupMembersMax: whole(10_000, 1, 1_000_000, 'members of one shared subscription'),
   authVerificationsMax: whole(2, 1, 64, 'passwords verified at the same time, per mqtt thread'),
   authQueueMax: whole(

@@ -3,8 +3,8 @@
  *
  * A frame is `u8 op, u32 callId, body`. A request with callId 0 wants no reply. A reply repeats the request's callId
  * under the op REPLY. A push is a request in the opposite direction. Frames between two threads arrive in the order in
- * which they were sent, and every ordering guarantee below relies on that. No sequence numbers are needed: an
- * invalidation that is sent before a reply is seen before it, and a mark that is sent after an insertion is durable
+ * which they were sent, and every ordering guarantee below relies on that. No sequence numbers are needed: a
+ * change of routes that is sent before a reply is seen before it, and a mark that is sent after an insertion is durable
  * only if the insertion is.
  *
  * Either a request is answered once, or its sender is told that the peer died (`Call.onLost`). The sender then cannot
@@ -16,10 +16,11 @@
  *
  * | op | from → to | request | reply |
  * | --- | --- | --- | --- |
- * | ROUTES_MATCH | mqtt → match | tenant, topic | u8 STATUS, u32 n, n × Route, u32 h, h × HostRoute |
- * | ROUTES_ADD | mqtt → match | tenant, u32 n, n × Route | u8 STATUS, u32 n, n × u8 result; sent once every shard of every node has dropped the cached topics that the filters match |
+ * | ROUTES_MATCH | mqtt → match | tenant, topic | u8 STATUS, u32 c, c × u32 class, u32 n, n × Route, u32 h, h × HostRoute |
+ * | ROUTES_ADD | mqtt → match | tenant, u32 n, n × Route | u8 STATUS, u32 n, n × u8 result; sent once every shard of every node has the filters in its table |
  * | ROUTES_REMOVE | mqtt → match | tenant, u32 n, n × Route (only its key counts) | u8 STATUS, u32 n, n × u8 result |
- * | ROUTES_INVALIDATE | match → each mqtt | tenant, u32 n, n × filter | u8 STATUS |
+ * | ROUTES_LOAD | mqtt → match | | u8 STATUS, the next part of the table (contract/route-table.ts) |
+ * | ROUTES_CHANGED | match → each mqtt that has sent ROUTES_LOAD | changes of the table | u8 STATUS |
  * | ROUTES_SYNCED | mqtt → match | | |
  * | ROUTES_STORED | inbox → match | u8 STORED_PART, Changes | |
  * | ROUTES_RANGE | inbox ↔ match | see contract/range-sets.ts | |
@@ -39,12 +40,11 @@ export const OP = {
   ROUTES_MATCH: 10,
   ROUTES_ADD: 11,
   ROUTES_REMOVE: 12,
-  ROUTES_INVALIDATE: 13,
+  ROUTES_CHANGED: 13,
   /** An mqtt thread tells the match thread that it has sent all its routes. There is no reply. */
   ROUTES_SYNCED: 14,
   /**
-   * An mqtt thread asks the match thread whether its cached topics are still valid. The reply comes as soon as they
-   * are.
+   * An mqtt thread asks the match thread whether its table is still current. The reply comes as soon as it is.
    */
   ROUTES_CONFIRM: 15,
   /**
@@ -52,6 +52,7 @@ export const OP = {
    * reply.
    */
   ROUTES_STORED: 16,
+  ROUTES_LOAD: 17,
 
   INBOX_ATTACH: 20,
   INBOX_DETACH: 21,

@@ -1,6 +1,5 @@
 import { type ByteReader, type ByteWriter, NO_BYTES } from '../base/bytes.js';
 import type { EncodedSpans } from './spans.js';
-import { readFilters, writeFilters } from './subscription.js';
 
 /**
  * A route says that an mqtt thread has live sessions that subscribe to `filter`. The thread's own index knows the
@@ -10,7 +9,7 @@ import { readFilters, writeFilters } from './subscription.js';
  * fields.
  */
 export interface Route {
-  /** The topic filter, without any `$share/group/` prefix. */
+  /** The topic filter, without any `$share/group/` prefix. In a ROUTES_MATCH reply, only a shared group has one. */
   filter: string;
   /** The name of the shared group, or '' for an ordinary subscription. */
   group: string;
@@ -129,29 +128,29 @@ export function readMatch(reader: ByteReader): MatchRequest {
   return { tenant: reader.text(), topic: reader.text() };
 }
 
-/** Writes the routes of a ROUTES_MATCH reply. They follow the status and precede the hosts. */
-export function writeMatchedRoutes(writer: ByteWriter, routes: readonly Route[]): void {
-  writer.u32(routes.length);
-  for (const route of routes) writeRoute(writer, route);
+/** The reply to ROUTES_MATCH, after its status. */
+export interface Matched {
+  /** The topic's classes in ascending order (routes/classes.ts). */
+  readonly signature: readonly number[];
+  readonly routes: readonly Route[];
+  readonly hosts: readonly HostRoute[];
 }
 
-export function writeMatchedHosts(writer: ByteWriter, hosts: readonly HostRoute[]): void {
+export function writeMatched(writer: ByteWriter, { signature, routes, hosts }: Matched): void {
+  writer.u32(signature.length);
+  for (const number of signature) writer.u32(number);
+  writer.u32(routes.length);
+  for (const route of routes) writeRoute(writer, route);
   writer.u32(hosts.length);
   for (const host of hosts) writeHostRoute(writer, host);
 }
 
-export function readMatchedRoutes(reader: ByteReader): Route[] {
-  const routes: Route[] = [];
-  for (let left = reader.u32(); left > 0; left--) routes.push(readRoute(reader));
-  return routes;
-}
-
-/** Reads the hosts of a ROUTES_MATCH reply. A match thread without a cluster omits them. */
-export function readMatchedHosts(reader: ByteReader): HostRoute[] {
-  const hosts: HostRoute[] = [];
-  for (let left = reader.remaining > 0 ? reader.u32() : 0; left > 0; left--)
-    hosts.push(readHostRoute(reader));
-  return hosts;
+export function readMatched(reader: ByteReader): Matched {
+  return {
+    signature: Array.from({ length: reader.u32() }, () => reader.u32()),
+    routes: Array.from({ length: reader.u32() }, () => readRoute(reader)),
+    hosts: Array.from({ length: reader.u32() }, () => readHostRoute(reader)),
+  };
 }
 
 // -- ROUTES_ADD, ROUTES_REMOVE -------------------------------------------------------------------------------------
@@ -168,19 +167,4 @@ export function readRouteTenant(reader: ByteReader): string {
 
 export function readRouteCount(reader: ByteReader): number {
   return reader.u32();
-}
-
-// -- ROUTES_INVALIDATE -------------------------------------------------------------------------------------------
-
-export interface Invalidation {
-  readonly tenant: string;
-  readonly filters: readonly string[];
-}
-
-export function writeInvalidation(writer: ByteWriter, tenant: string, filters: readonly string[]): void {
-  writeFilters(writer.text(tenant), filters);
-}
-
-export function readInvalidation(reader: ByteReader): Invalidation {
-  return { tenant: reader.text(), filters: readFilters(reader) };
 }

@@ -38,11 +38,11 @@
  * message. When one message fails, the deferred messages behind it fail too, so that they cannot overtake the resent
  * one.
  *
- * **Receivers.** `Topic` caches the match thread's reply (`routed`) and this shard's own subscriptions (`resolved`).
- * ROUTES_INVALIDATE clears `routed`. Replies and invalidations share one ring, so a reply that is older than a change
- * is always followed by that change's invalidation. SUBACK waits for the reply to ROUTES_ADD, which waits until every
- * shard has confirmed the invalidation: a PUBLISH sent after a SUBACK finds the subscription on any shard. An evicted
- * `Topic` receives no invalidations, so it is looked up again for each message.
+ * **Receivers.** A shard finds a topic's receivers by itself, in two tables. `LocalSubscribers` has its own
+ * subscriptions. `RouteCache` has a copy of the match thread's table, and asks that thread only for a combination of
+ * receivers that is new. A `Topic` keeps both results until a table changes, which happens only between two messages.
+ * SUBACK waits for the reply to ROUTES_ADD, which waits until every shard has confirmed the change: a PUBLISH sent after
+ * a SUBACK finds the subscription on any shard.
  *
  * **Persistent sessions** are stored in the inbox. QoS 1 and 2 messages reach them only from there, in the order of
  * their sequence numbers, through `InboxConsumer`. The packet id is derived from the sequence number, so a resent
@@ -62,16 +62,16 @@
  * leaves unacknowledged go to another member, except QoS 2 messages that were already sent [MQTT-4.8.2-5].
  *
  * **Thread failures.** A replaced thread gets fresh rings. Calls to the dead thread end in `onLost`, and replies owed
- * to it are dropped (`Caller.reply` checks the incarnation). When the match thread dies, all routes are resent and all
- * topics are matched again. When a store thread dies, its persistent sessions and the publishers that wait for it are
+ * to it are dropped (`Caller.reply` checks the incarnation). When the match thread dies, all routes are resent and the
+ * table is loaded again. When a store thread dies, its persistent sessions and the publishers that wait for it are
  * disconnected. When another shard dies, its members and routes are removed and open offers move on.
  *
  * **Bounds.** Reading from a client pauses while it has `pendingPublishMax` messages pending, a ring is full, 64
  * control packets are in progress, or it does not read the replies to its own packets. A connection buffers
  * `connectionBufferBytesMax` of output. Above that, QoS 0 messages are dropped and counted, and QoS 1 and 2 messages
  * wait in a queue, within the node's budget (session/queue-budget.ts) or, without one, the limits of one session.
- * Retained messages are fetched page by page as the receiver takes them. The topic cache
- * holds `topicCacheEntriesMax` topics per tenant and `topicCacheBytesMax` bytes for all tenants.
+ * Retained messages are fetched page by page as the receiver takes them. `topicCacheEntriesMax` and
+ * `topicCacheBytesMax` bound the remembered lists of receivers.
  *
  * **Deliberate leniency.** MQTT 3.1 limits client ids to 23 bytes and refuses longer ones with 0x02 (its section 3.1).
  * Here they may have `clientIdBytesMax` in every version, as later versions allow, because refusing such a client gains

@@ -1,17 +1,17 @@
 import type { Addressee } from '../contract/inbox-messages.js';
 import type { EncodedSpans } from '../contract/spans.js';
 import { OPTION } from '../contract/subscription.js';
-import { TopicEntry, TopicTable } from '../topic/cache.js';
-import type { HashKeys } from '../topic/hash.js';
-import { isLocal, isReserved } from '../topic/topic.js';
-import { TopicTrie } from '../topic/trie.js';
-import type { Publisher } from './publish/publisher.js';
+import { type HashKeys, hashBytes } from '../topic/hash.js';
+import { DOLLAR } from '../topic/level-key.js';
+import { isLocal, isReserved, type TopicLimits } from '../topic/topic.js';
 import type { LocalRoute } from './routing/local-routes.js';
+import type { Question } from './routing/route-cache.js';
 import type { LocalGroup, TopicGroup } from './routing/shared-group.js';
-import { NONE, type SharedMatch, type SharedSubscribers, TopicCache } from './routing/topic-cache.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import type { Session } from './session/session.js';
 import type { TenantAccount } from './tenants/account.js';
+
+export const NONE: readonly never[] = [];
 
 /** One filter of a connected session or, if `parts` is set, several of its filters that match the same topic. */
 export class Subscription {
@@ -92,53 +92,79 @@ export class HostTarget {
   }
 }
 
-/** A cached topic with its receivers: the routes that the match thread returned, and this shard's own subscribers. */
-export class Topic extends TopicEntry {
-  readonly tenant: Tenant;
-  readonly name: string;
-  /** True if only the broker itself may publish to the topic. */
-  readonly isReserved: boolean;
-  /** True if the topic's messages stay on this node. */
-  readonly isLocal: boolean;
-  /** True while the match thread's reply is still valid. */
-  routed = false;
-  /** True while a request to the match thread is unanswered. */
-  matching = false;
-  /** The offset and the page of the shard's receive memory at which the topic's name last appeared. */
-  seenAt = 0;
-  seenPage = -1;
-  /** The publishers that wait for the match thread's reply. */
-  waiting: Publisher[] = [];
+/** The receivers of a topic, apart from this shard's ordinary subscriptions. Many topics share one instance. */
+export interface Receivers {
   /** Other shards of this node with live subscribers, as mesh peers. */
-  shards: readonly number[] = NONE;
+  readonly shards: readonly number[];
   /** The other nodes with subscribers. Each node finds its own subscribers. */
-  hosts: readonly HostTarget[] = NONE;
+  readonly hosts: readonly HostTarget[];
   /**
    * The keys of the stored sessions that may subscribe, or null if there are none. QoS 1 and 2 messages go to the
    * ranges of these keys, which find the sessions.
    */
-  spans: EncodedSpans | null = null;
-  groups: readonly TopicGroup[] = NONE;
-  /** Set if `shards`, `hosts` and `groups` are shared with other topics. Otherwise `answerBytes` is their cost. */
-  answer: SharedMatch | null = null;
-  answerBytes = 0;
-  /** True while `localSubscribers` is still valid. */
-  resolved = false;
-  /** This shard's ordinary subscriptions that match, one for each copy to send. */
-  localSubscribers: readonly Subscription[] = NONE;
+  readonly spans: EncodedSpans | null;
+  readonly groups: readonly TopicGroup[];
+}
+
+const NO_RECEIVERS: Receivers = { shards: NONE, hosts: NONE, spans: null, groups: NONE };
+
+/** This shard's ordinary subscriptions that match a topic. Its owner may empty a list that is outdated. */
+export class SubscriberList {
+  subscriptions: readonly Subscription[];
   /** The sessions of this shard that subscribe to the topic and may not read it. */
   deniedReaders = 0;
   /** The denied readers that would not get QoS 1 and 2 from an inbox. */
   deniedLiveReaders = 0;
-  localList: SharedSubscribers | null = null;
-  localBytes = 0;
 
-  constructor(tenant: Tenant, name: string) {
-    super();
+  constructor(subscriptions: readonly Subscription[]) {
+    this.subscriptions = subscriptions;
+  }
+}
+
+export const NOBODY = new SubscriberList(NONE);
+
+/**
+ * A topic name with the receivers that were last found for it. It is in no index, so a name may have several objects,
+ * and no change reaches them. `RouteCache` and `LocalSubscribers` compare their versions before each use instead.
+ */
+export class Topic {
+  readonly tenant: Tenant;
+  /** The topic's own copy of its name, which never changes. */
+  readonly topicBytes: Buffer;
+  /** True if only the broker itself may publish to the topic. */
+  readonly isReserved: boolean;
+  /** True if the topic's messages stay on this node. */
+  readonly isLocal: boolean;
+  private text: string | null = null;
+  /** The limits within which the name was last found valid. */
+  validWithin: TopicLimits | null = null;
+  /** The offset and the page of the shard's receive memory at which the topic's name last appeared. */
+  seenAt = 0;
+  seenPage = -1;
+  receivers = NO_RECEIVERS;
+  routesVersion = -1;
+  /** The last question to the match thread that the topic has waited for. */
+  question: Question | null = null;
+  subscribers = NOBODY;
+  subscribersVersion = -1;
+
+  constructor(tenant: Tenant, topicBytes: Buffer) {
     this.tenant = tenant;
-    this.name = name;
-    this.isReserved = isReserved(name);
-    this.isLocal = isLocal(name);
+    this.topicBytes = topicBytes;
+    this.isReserved = topicBytes[0] === DOLLAR && isReserved(this.name);
+    this.isLocal = this.isReserved && isLocal(this.name);
+  }
+
+  get name(): string {
+    return (this.text ??= this.topicBytes.toString('utf8'));
+  }
+
+  /** Returns whether the range [start, end) of `bytes` is the topic's name. Names tend to differ near their end. */
+  isNamed(bytes: Buffer, start: number, end: number): boolean {
+    const { topicBytes } = this;
+    if (topicBytes.length !== end - start) return false;
+    for (let i = end - start - 1; i >= 0; i--) if (topicBytes[i] !== bytes[start + i]) return false;
+    return true;
   }
 }
 
@@ -146,30 +172,25 @@ export class Topic extends TopicEntry {
 export class Tenant {
   readonly name: string;
   readonly nameBytes: Buffer;
+  /** The keyed hash of the name. */
+  readonly hash: number;
   /** The mesh peers of the store threads that serve this tenant's sessions and hold its retained messages. */
   store = 0;
   retainStore = 0;
   /** The tenant's usage and quotas. Null until a client, the API or a stored will has needed them on this shard. */
   account: TenantAccount | null = null;
-  /** The number of lookups in `topics` at the last search for idle tenants, or -1 if the tenant was in use then. */
-  lookupsWhenIdle = -1;
+  /** True if the last search for idle tenants found the tenant unused, and no topic was looked up since. */
+  isIdle = false;
   /** True once the router has forgotten this object. */
   isReleased = false;
-  readonly topics: TopicTable<Topic>;
-  readonly cache: TopicCache;
-  /** Ordinary subscriptions of this shard's sessions, by filter. */
-  readonly index: TopicTrie<Subscription>;
   /** The routes that this shard has registered with the match thread, by filter or group key. */
   readonly routes = new Map<string, LocalRoute>();
   /** Shared groups with members on this shard. */
   readonly groups = new Map<string, LocalGroup>();
 
-  /** `totalCost` sums the memory of the cached topics of all tenants. */
-  constructor(name: string, keys: HashKeys, topicCacheEntriesMax: number, totalCost: { bytes: number }) {
+  constructor(name: string, keys: HashKeys) {
     this.name = name;
     this.nameBytes = Buffer.from(name, 'utf8');
-    this.topics = new TopicTable(keys, topicCacheEntriesMax);
-    this.cache = new TopicCache(keys, totalCost);
-    this.index = new TopicTrie(keys);
+    this.hash = hashBytes(keys, this.nameBytes, 0, this.nameBytes.length);
   }
 }

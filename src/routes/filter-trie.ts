@@ -1,15 +1,8 @@
+import { assert } from '../base/assert.js';
 import type { Want } from '../contract/interest.js';
 import type { HashKeys } from '../topic/hash.js';
 import { TopicTrie } from '../topic/trie.js';
-
-/** The filters whose receivers may have changed, by tenant. */
-export class ChangedFilters extends Map<string, string[]> {
-  add(tenant: string, filter: string): void {
-    const filters = this.get(tenant);
-    if (filters === undefined) this.set(tenant, [filter]);
-    else filters.push(filter);
-  }
-}
+import { Classes, type ClassTable } from './classes.js';
 
 /** One set's interest in one filter. */
 export interface Entry<S> extends Readonly<Want> {
@@ -23,11 +16,9 @@ export abstract class FilterSet {
   /** All ordinary filters with the same interest and weight share one entry, whose `filter` is empty. */
   readonly ordinary = new Map<number, Entry<this>>();
   isDropped = false;
-  /** True if no cache can hold the entries of this dropped set any more. */
-  isUncached = false;
 
-  /** Returns whether an entry of `other` gives a tenant's topics the same receivers as an equal entry of this set. */
-  abstract isTwinOf(other: this, tenant: string): boolean;
+  /** Names the receiver of the set's topics in a tenant. Sets with the same name are interchangeable. */
+  abstract receiverIn(tenant: string): string;
 }
 
 class TenantFilters<S> {
@@ -45,19 +36,24 @@ class TenantFilters<S> {
 const SWEEP_NODES = 1024;
 
 /**
- * Holds many filter sets in one trie for each tenant, so that matching a topic takes one walk however many sets there
- * are. An ordinary filter costs 80 to 120 bytes in the pages of the trie (test/topic/memory.test.ts).
+ * Holds many filter sets in one trie for each tenant, and keeps the classes of their filters current.
+ * An ordinary filter costs 80 to 120 bytes in the pages of the trie (test/topic/memory.test.ts).
  *
- * A set is dropped at once as far as matches are concerned. Its entries are removed later by `sweep`, in steps, which
- * also reports the filters whose cached topics still name the set.
+ * A class names receivers and not sets, so a set that repeats the ordinary filters of another one changes no class. The
+ * entries of a dropped set are removed by `sweep`, in steps, and the ordinary ones count until then.
  */
 export class FilterTrie<S extends FilterSet> {
   private readonly keys: HashKeys;
   private readonly tenants = new Map<string, TenantFilters<S>>();
   private readonly withGarbage = new Set<string>();
+  private readonly classes: Classes<Entry<S>>;
 
-  constructor(keys: HashKeys) {
+  constructor(keys: HashKeys, table: ClassTable) {
     this.keys = keys;
+    this.classes = new Classes(
+      table,
+      (tenant, { set, wants, weight }) => `${wants} ${weight} ${set.receiverIn(tenant)}`,
+    );
   }
 
   /** The number of entries, including those that await the sweep. */
@@ -67,44 +63,50 @@ export class FilterTrie<S extends FilterSet> {
     return size;
   }
 
-  /** Records a set's current interest in a filter. Returns true if the topics that it matches may have other receivers. */
-  put(set: S, tenant: string, want: Want): boolean {
+  /** Records a set's current interest in a filter. */
+  put(set: S, tenant: string, want: Want): void {
+    assert(!set.isDropped, 'a dropped set gets no more changes');
     let filters = this.tenants.get(tenant);
     if (filters === undefined) {
-      if (want.wants === 0) return false;
+      if (want.wants === 0) return;
       this.tenants.set(tenant, (filters = new TenantFilters(this.keys)));
     }
     const { trie } = filters;
-    const all = trie.get(want.filter);
-    const previous = all.find(entry => entry.set === set && isOfSameGroup(entry, want));
-    if (previous === undefined ? want.wants === 0 : isEqual(previous, want)) return false;
-    if (want.wants !== 0) trie.add(want.filter, entryOf(set, want));
-    if (previous === undefined) {
-      count(set, tenant, 1);
-      return !hasTwin(all, set, tenant, want);
+    const { filter } = want;
+    const before = trie.get(filter);
+    const previous = before.find(entry => entry.set === set && isOfSameGroup(entry, want));
+    if (previous === undefined ? want.wants === 0 : isEqual(previous, want)) return;
+    const after = before.filter(entry => entry !== previous);
+    if (want.wants !== 0) {
+      const entry = entryOf(set, want);
+      trie.add(filter, entry);
+      after.push(entry);
     }
-    trie.remove(want.filter, previous);
-    if (want.wants !== 0) return true;
-    count(set, tenant, -1);
+    if (previous !== undefined) trie.remove(filter, previous);
+    count(set, tenant, after.length - before.length);
     if (trie.sizeFilters === 0) this.tenants.delete(tenant);
-    return !hasTwin(all, set, tenant, previous);
+    if (want.group === '') this.setOrdinary(tenant, filter, before, after);
+    else this.setGroups(tenant, filter, after);
   }
 
-  /** Appends the entries that match a topic to `out`, which must be empty. */
-  match(tenant: string, topic: string, out: Entry<S>[]): void {
-    const filters = this.tenants.get(tenant);
-    if (filters === undefined) return;
-    filters.trie.match(topic, out);
-    if (filters.garbage === 0) return;
-    let kept = 0;
-    for (const entry of out) if (!entry.set.isDropped) out[kept++] = entry;
-    out.length = kept;
+  private setOrdinary(tenant: string, filter: string, before: Entry<S>[], after: Entry<S>[]): void {
+    this.classes.setOrdinary(tenant, filter, before.filter(isOrdinary), after.filter(isOrdinary));
   }
 
-  /** Drops a set. Pass `isUncached` if the caller empties all topic caches. */
-  drop(set: S, isUncached = false): void {
+  private setGroups(tenant: string, filter: string, entries: readonly Entry<S>[]): void {
+    const groups = entries.filter(entry => !isOrdinary(entry));
+    const list = () => groups.filter(entry => !isGarbage(entry));
+    this.classes.setGroups(tenant, filter, groups.length > 0 ? list : null);
+  }
+
+  /** Returns the entries of a signature. An ordinary one may stand for an equal entry of another set. */
+  match(tenant: string, signature: readonly number[]): Entry<S>[] {
+    return this.classes.receiversOf(tenant, signature);
+  }
+
+  drop(set: S): void {
+    assert(!set.isDropped, 'a set is dropped once');
     set.isDropped = true;
-    set.isUncached = isUncached;
     for (const [tenant, size] of set.sizes) {
       this.tenants.get(tenant)!.garbage += size;
       this.withGarbage.add(tenant);
@@ -115,8 +117,8 @@ export class FilterTrie<S extends FilterSet> {
     return this.withGarbage.size > 0;
   }
 
-  /** Removes some entries of dropped sets, and adds the filters whose receivers differ without them to `changed`. */
-  sweep(changed: ChangedFilters): void {
+  /** Removes some entries of dropped sets. */
+  sweep(): void {
     let nodesLeft = SWEEP_NODES;
     for (const tenant of this.withGarbage) {
       const filters = this.tenants.get(tenant)!;
@@ -124,25 +126,30 @@ export class FilterTrie<S extends FilterSet> {
       const found: string[] = [];
       nodesLeft -= trie.nodeCount;
       filters.cursor = trie.listFilters(filters.cursor, SWEEP_NODES, isGarbage, found);
-      for (const filter of found)
-        if (this.removeGarbage(filters, tenant, filter)) changed.add(tenant, filter);
+      for (const filter of found) this.removeGarbage(filters, tenant, filter);
+      assert(
+        filters.garbage >= 0 && filters.garbage <= trie.sizeValues,
+        'the garbage of a tenant is counted',
+      );
       if (filters.garbage === 0) this.withGarbage.delete(tenant);
       if (trie.sizeFilters === 0) this.tenants.delete(tenant);
       if (nodesLeft <= 0) return;
     }
   }
 
-  private removeGarbage(filters: TenantFilters<S>, tenant: string, filter: string): boolean {
-    const all = filters.trie.get(filter);
-    let isChanged = false;
-    for (const entry of all) {
-      if (!entry.set.isDropped) continue;
-      filters.trie.remove(filter, entry);
-      filters.garbage--;
-      isChanged ||= !entry.set.isUncached && !hasTwin(all, entry.set, tenant, entry);
-    }
-    return isChanged;
+  private removeGarbage(filters: TenantFilters<S>, tenant: string, filter: string): void {
+    const before = filters.trie.get(filter);
+    const garbage = before.filter(isGarbage);
+    const after = before.filter(entry => !isGarbage(entry));
+    for (const entry of garbage) filters.trie.remove(filter, entry);
+    filters.garbage -= garbage.length;
+    if (garbage.some(isOrdinary)) this.setOrdinary(tenant, filter, before, after);
+    if (!garbage.every(isOrdinary)) this.setGroups(tenant, filter, after);
   }
+}
+
+function isOrdinary({ group }: Readonly<Want>): boolean {
+  return group === '';
 }
 
 function isGarbage({ set }: Entry<FilterSet>): boolean {
@@ -151,6 +158,7 @@ function isGarbage({ set }: Entry<FilterSet>): boolean {
 
 function count({ sizes }: FilterSet, tenant: string, by: number): void {
   const size = (sizes.get(tenant) ?? 0) + by;
+  assert(size >= 0, 'a set loses only entries that it has');
   if (size === 0) sizes.delete(tenant);
   else sizes.set(tenant, size);
 }
@@ -170,17 +178,4 @@ function isOfSameGroup(one: Readonly<Want>, other: Readonly<Want>): boolean {
 
 function isEqual(one: Readonly<Want>, other: Readonly<Want>): boolean {
   return one.wants === other.wants && one.weight === other.weight && isOfSameGroup(one, other);
-}
-
-/** Returns whether another set among the entries of one filter yields the same receivers as `want` does in `set`. */
-function hasTwin<S extends FilterSet>(
-  all: readonly Entry<S>[],
-  set: S,
-  tenant: string,
-  want: Readonly<Want>,
-): boolean {
-  return all.some(
-    other =>
-      other.set !== set && !other.set.isDropped && isEqual(other, want) && set.isTwinOf(other.set, tenant),
-  );
 }

@@ -2,6 +2,7 @@ import type { RemoteHost } from '../contract/hosts.js';
 import type { Want } from '../contract/interest.js';
 import type { HostRoute } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
+import type { ClassTable } from './classes.js';
 import { type Entry, FilterSet, FilterTrie } from './filter-trie.js';
 
 type Host = Pick<RemoteHost, 'number' | 'name'>;
@@ -14,22 +15,27 @@ class HostSet extends FilterSet {
     this.owner = owner;
   }
 
-  isTwinOf(other: this): boolean {
-    return this.owner === other.owner;
+  receiverIn(): string {
+    return this.owner.id;
   }
 }
 
 /** The filter set of another node. While the node resends its set, both the previous and the new one are matched. */
 export class AnnouncedFilters {
   readonly host: Host;
+  /** Differs from that of all earlier objects, also if a node is listed again. */
+  readonly id: string;
+  /** True once the node has left. */
+  isClosed = false;
   private readonly trie: FilterTrie<HostSet>;
   private current = new HostSet(this);
   next: HostSet | null = null;
   /** The union of the node's interests in the topic that is being matched. It is 0 between two matches. */
   matchedWants = 0;
 
-  constructor(trie: FilterTrie<HostSet>, host: Host) {
+  constructor(trie: FilterTrie<HostSet>, host: Host, id: string) {
     this.trie = trie;
+    this.id = id;
     this.host = host;
   }
 
@@ -57,15 +63,16 @@ export class AnnouncedFilters {
     this.next = null;
   }
 
-  /** Drops both sets, because the node has left. The caller empties all topic caches. */
+  /** Drops both sets, because the node has left. The caller has the mqtt threads forget their answers. */
   close(): void {
-    if (this.next !== null) this.trie.drop(this.next, true);
-    this.trie.drop(this.current, true);
+    this.isClosed = true;
+    this.abandon();
+    this.trie.drop(this.current);
   }
 
-  /** Applies one announced filter. Returns true if the topics that it matches may have other receivers now. */
-  put(tenant: string, want: Want): boolean {
-    return this.trie.put(this.next ?? this.current, tenant, want);
+  /** Applies one announced filter. */
+  put(tenant: string, want: Want): void {
+    this.trie.put(this.next ?? this.current, tenant, want);
   }
 }
 
@@ -73,16 +80,17 @@ export class AnnouncedFilters {
 export class HostFilters {
   readonly trie: FilterTrie<HostSet>;
   private readonly hosts = new Map<number, AnnouncedFilters>();
-  private readonly matched: Entry<HostSet>[] = [];
+  private lastId = 0;
 
-  constructor(keys: HashKeys) {
-    this.trie = new FilterTrie(keys);
+  constructor(keys: HashKeys, table: ClassTable) {
+    this.trie = new FilterTrie(keys, table);
   }
 
   /** Returns the filters of a node, which are empty if it is new. */
   of(host: Host): AnnouncedFilters {
     let filters = this.hosts.get(host.number);
-    if (filters === undefined) this.hosts.set(host.number, (filters = new AnnouncedFilters(this.trie, host)));
+    if (filters === undefined)
+      this.hosts.set(host.number, (filters = new AnnouncedFilters(this.trie, host, `${++this.lastId}`)));
     return filters;
   }
 
@@ -91,25 +99,19 @@ export class HostFilters {
     this.hosts.delete(number);
   }
 
-  /**
-   * Appends the nodes that want a topic to `out`, and returns the union of their interests in its ordinary
-   * subscriptions. Equal receivers come in the same order, so that topics can share them (mqtt/routing/topic-cache.ts).
-   */
-  match(tenant: string, topic: string, out: HostRoute[]): number {
-    const { matched } = this;
-    this.trie.match(tenant, topic, matched);
-    if (matched.length === 0) return 0;
+  /** Appends the nodes of a signature to `out`, and returns the union of their interests in ordinary subscriptions. */
+  match(tenant: string, signature: readonly number[], out: HostRoute[]): number {
     const owners: AnnouncedFilters[] = [];
     let groups: Map<string, HostRoute> | undefined;
-    for (const entry of matched) {
+    for (const entry of this.trie.match(tenant, signature)) {
       const { owner } = entry.set;
+      if (owner.isClosed) continue;
       if (entry.group !== '') addGroup((groups ??= new Map()), entry);
       else if (owner.matchedWants === 0) owners.push(owner);
       if (entry.group === '') owner.matchedWants |= entry.wants;
     }
-    matched.length = 0;
     let all = 0;
-    for (const owner of owners.sort(byNumber)) {
+    for (const owner of owners) {
       const { host, matchedWants: wants } = owner;
       out.push({
         host: host.number,
@@ -123,13 +125,9 @@ export class HostFilters {
       all |= wants;
       owner.matchedWants = 0;
     }
-    if (groups !== undefined) for (const key of [...groups.keys()].sort()) out.push(groups.get(key)!);
+    if (groups !== undefined) for (const route of groups.values()) out.push(route);
     return all;
   }
-}
-
-function byNumber(one: AnnouncedFilters, other: AnnouncedFilters): number {
-  return one.host.number - other.host.number;
 }
 
 /** Adds a node's interest in a shared group. A set that is being received overrides the previous one. */

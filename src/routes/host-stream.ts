@@ -13,7 +13,7 @@ export interface InterestWire {
 export const PART_BYTES = 32 * 1024;
 const PARTS_MAX = 8;
 
-/** A frame from another node whose changes are in the index, but may not have reached all topic caches yet. */
+/** A frame from another node whose changes are in the index, but may not have reached all mqtt threads yet. */
 interface Arrival {
   /** The last announcement of that node that is in effect with this frame, or 0 while its filter set is incomplete. */
   readonly seq: number;

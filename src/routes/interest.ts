@@ -13,7 +13,6 @@ import {
   writeHello,
 } from '../contract/interest.js';
 import { RANGE_SETS_FRAME_VERSION } from '../contract/range-sets.js';
-import { ChangedFilters } from './filter-trie.js';
 import type { HostFilters } from './host-filters.js';
 import { commonVersion, HostStream, type InterestWire, type Laggard, PART_BYTES } from './host-stream.js';
 import type { Origin } from './origin.js';
@@ -35,10 +34,10 @@ import { RangeSender } from './range-sender.js';
  * | --- | --- | --- |
  * | HELLO | first, to a new host or a replaced match thread; every second to an active host whose set is missing | A second HELLO means that the sender has lost our set, which is then resent. |
  * | SET | in parts of 32 KiB, with 8 in flight | The previous incarnation's set stays in use until the last part arrives. |
- * | CHANGE | once per turn, the same to all | It enters the index at once, and the mqtt threads drop the topics that it matches. |
+ * | CHANGE | once per turn, the same to all | It enters the index at once, and the mqtt threads are sent the changed classes. |
  * | RANGE | for the ranges of sessions that the node leads (range-sender.ts) | It enters the index like a CHANGE. |
  * | ASK | when the thread is open, after each SET | The host sends its whole range sets. |
- * | SEEN | when all mqtt threads have dropped the topics | It confirms each SET, CHANGE and RANGE, in order. |
+ * | SEEN | when all mqtt threads have applied those | It confirms each SET, CHANGE and RANGE, in order. |
  * | BEAT, BEAT_ACK | every 250 ms, and at once after a stall | A BEAT is acknowledged once its sender has been sent all changes. |
  *
  * A SUBACK is sent when every listed host has confirmed the announcement with SEEN, or at once if all had seen the
@@ -403,13 +402,10 @@ export class Interest {
     this.send(stream);
   }
 
-  /** Applies a host's changes to the index, and replies SEEN when the caches have dropped all affected topics. */
+  /** Applies a host's changes to the index, and replies SEEN when the mqtt threads have them. */
   private apply(stream: HostStream, reader: ByteReader, seq: number, part: number): void {
-    const changed = new ChangedFilters();
-    readChanges(reader, (tenant, want) => {
-      if (stream.filters.put(tenant, want)) changed.add(tenant, want.filter);
-    });
-    this.caches.drop(changed, this.confirmation(stream, seq, part));
+    readChanges(reader, (tenant, want) => stream.filters.put(tenant, want));
+    this.caches.whenApplied(this.confirmation(stream, seq, part));
   }
 
   /** Notes the arrival of a frame, and returns the function to call when it has reached all caches. */
@@ -523,11 +519,8 @@ export class Interest {
 
 /** The mqtt threads of this node. */
 export interface InterestCaches {
-  /**
-   * Makes the threads drop the cached topics that match the filters, given by tenant. Calls `done` when all have, in
-   * order.
-   */
-  drop(changed: ReadonlyMap<string, readonly string[]>, done: () => void): void;
+  /** Calls `done` when all threads have applied the changes of the index so far. */
+  whenApplied(done: () => void): void;
   /** Reports that parked queries may be answered now. */
   onCurrent(): void;
 }
@@ -536,7 +529,7 @@ export interface InterestCaches {
 export interface RangeIndex {
   /** False on a node without clients. */
   readonly needsRanges: boolean;
-  /** Applies a host's RangePart. Calls `done` when no topic cache contradicts the index any more. */
+  /** Applies a host's RangePart. Calls `done` when the mqtt threads have it. */
   takeRange(host: number, part: ByteReader, done: () => void): void;
   /** Records that the range sets which a host has sent so far get no more changes. */
   endRanges(host: number): void;

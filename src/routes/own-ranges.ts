@@ -18,7 +18,7 @@ export interface OwnRangesOptions {
   readonly send: FrameSender;
   /** Applies a RangePart to this node's index. */
   readonly apply: (part: ByteReader) => void;
-  /** Calls `done` when the topic caches of this node have dropped everything that `apply` has changed. */
+  /** Calls `done` when the mqtt threads of this node have everything that `apply` has changed. */
   readonly whenClean: (done: () => void) => void;
 }
 

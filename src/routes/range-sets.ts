@@ -3,7 +3,7 @@ import { PLACE, readChanges } from '../contract/interest.js';
 import { isSameSet, PLACE_ENDED, type RangeSetId, readRangeSetId } from '../contract/range-sets.js';
 import { compareKeys, prefixEnd, rawText, SERVICE } from '../kv/keys.js';
 import { type Boundary, intersection, overlap, wholeService } from '../kv/kv.js';
-import { type ChangedFilters, FilterSet, type FilterTrie } from './filter-trie.js';
+import { FilterSet, type FilterTrie } from './filter-trie.js';
 
 export const ALL_SESSIONS = wholeService(SERVICE.SESSIONS);
 
@@ -16,14 +16,21 @@ const ATTEMPTS_MAX = 32;
 /** Filters of the sessions between two keys. */
 export class StoredSet extends FilterSet {
   readonly boundary: Boundary;
+  /** The last result of `receiverIn`, because changes come tenant by tenant. */
+  private last: { readonly tenant: string; readonly receiver: string } | undefined;
 
   constructor(boundary: Boundary) {
     super();
     this.boundary = boundary;
   }
 
-  isTwinOf(_other: StoredSet, _tenant: string): boolean {
-    return false;
+  /** Names the tenant's keys in the set, so that neither a new leader nor a split among other tenants changes a class. */
+  receiverIn(tenant: string): string {
+    if (this.last?.tenant !== tenant) {
+      const { start, end } = intersection(this.boundary, keysOf(tenant));
+      this.last = { tenant, receiver: [start, end].map(key => Buffer.from(key).toString('hex')).join('-') };
+    }
+    return this.last.receiver;
   }
 }
 
@@ -38,13 +45,6 @@ class RangeSet extends StoredSet {
     super(id.boundary);
     this.id = id;
     this.source = source;
-  }
-
-  override isTwinOf(other: StoredSet, tenant: string): boolean {
-    if (!(other instanceof RangeSet)) return false;
-    const keys = keysOf(tenant);
-    const [own, others] = [intersection(this.boundary, keys), intersection(other.boundary, keys)];
-    return compareKeys(own.start, others.start) === 0 && compareKeys(own.end, others.end) === 0;
   }
 }
 
@@ -105,14 +105,12 @@ export class RangeSets {
   }
 
   /** Applies a RangePart, and returns its PLACE. */
-  take(source: number, part: ByteReader, changed: ChangedFilters): number {
+  take(source: number, part: ByteReader): number {
     const id = readRangeSetId(part);
     const place = part.u8();
     const space = this.spaceOf(id.genesis);
     const set = setOf(space, id, source);
-    readChanges(part, (tenant, want) => {
-      if (this.trie.put(set, tenant, want)) changed.add(tenant, want.filter);
-    });
+    readChanges(part, (tenant, want) => this.trie.put(set, tenant, want));
     if ((place & PLACE.FIRST) !== 0) set.hasFirstPart = true;
     if ((place & PLACE_ENDED) !== 0) set.source = ENDED;
     if ((place & PLACE.LAST) !== 0 && set.hasFirstPart) this.complete(space, set);

@@ -1,45 +1,49 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { WANTS } from '../contract/interest.js';
-import { type HostRoute, readMatch, writeMatchedHosts } from '../contract/routes.js';
+import { type HostRoute, readMatch, writeMatched } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isLocal, isReserved } from '../topic/topic.js';
-import type { ChangedFilters } from './filter-trie.js';
+import { ClassTable } from './classes.js';
 import { HostFilters } from './host-filters.js';
 import type { Origin } from './origin.js';
 import { Routes } from './routes.js';
 import { StoredSubscriptions } from './stored.js';
 
 export interface IndexOptions {
+  /** The hash keys of the node. The mqtt threads must have the same. */
   readonly keys: HashKeys;
   readonly groupMembersMax: number;
-  /** Mesh index of each mqtt shard, by shard number. */
-  readonly shardPeers: readonly number[];
   /** The mesh peers of the store threads that report the filters of stored sessions (stored.ts). */
   readonly storePeers: readonly number[];
 }
 
 /** The filters that a topic is matched against. */
 export class RouteIndex {
+  readonly table: ClassTable;
   readonly routes: Routes;
   readonly stored: StoredSubscriptions;
   readonly hosts: HostFilters;
-  private readonly matched: HostRoute[] = [];
 
   constructor({ keys, groupMembersMax, storePeers }: IndexOptions, origin: Origin | null) {
-    this.routes = new Routes(keys, groupMembersMax, origin);
-    this.stored = new StoredSubscriptions(keys, storePeers);
-    this.hosts = new HostFilters(keys);
+    this.table = new ClassTable(keys);
+    this.routes = new Routes(keys, this.table, groupMembersMax, origin);
+    this.stored = new StoredSubscriptions(keys, this.table, storePeers);
+    this.hosts = new HostFilters(keys, this.table);
   }
 
-  /** Reads a ROUTES_MATCH, and writes the receivers of its topic. */
+  /**
+   * Reads a ROUTES_MATCH, and writes the signature and the receivers of its topic. They hold for all topics of the tenant
+   * that have this signature and are equally reserved and local.
+   */
   match(request: ByteReader, reply: ByteWriter): void {
-    const { matched } = this;
     const { tenant, topic } = readMatch(request);
-    let wants = this.routes.match(tenant, topic, reply);
-    if (!isLocal(topic)) wants |= this.hosts.match(tenant, topic, matched);
-    if (!isReserved(topic)) this.stored.match(tenant, topic, (wants & WANTS.STORED) !== 0, matched);
-    writeMatchedHosts(reply, matched);
-    matched.length = 0;
+    const signature = this.table.signatureOf(tenant, topic);
+    const routes = this.routes.match(tenant, signature);
+    const hosts: HostRoute[] = [];
+    let wants = routes.reduce((all, route) => all | route.wants, 0);
+    if (!isLocal(topic)) wants |= this.hosts.match(tenant, signature, hosts);
+    if (!isReserved(topic)) this.stored.match(tenant, signature, (wants & WANTS.STORED) !== 0, hosts);
+    writeMatched(reply, { signature, routes, hosts });
   }
 
   /** True while `sweep` has work. */
@@ -47,9 +51,9 @@ export class RouteIndex {
     return this.hosts.trie.hasGarbage || this.stored.trie.hasGarbage;
   }
 
-  /** Removes some entries of dropped filter sets, and adds the filters that caches must forget to `changed`. */
-  sweep(changed: ChangedFilters): void {
-    this.hosts.trie.sweep(changed);
-    this.stored.trie.sweep(changed);
+  /** Removes some entries of dropped filter sets. */
+  sweep(): void {
+    this.hosts.trie.sweep();
+    this.stored.trie.sweep();
   }
 }

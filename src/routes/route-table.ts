@@ -1,10 +1,14 @@
+import { assert } from '../base/assert.js';
 import { ROUTE_RESULT, type Route } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { TopicTrie } from '../topic/trie.js';
+import type { Classes } from './classes.js';
 import type { FilterState } from './origin.js';
 
-/** Holds the routes of one tenant, and finds them by topic or by key. */
+/** Holds the routes of one tenant, and keeps the classes of its filters current. */
 export class RouteTable {
+  private readonly tenant: string;
+  private readonly classes: Classes<Route>;
   private readonly trie: TopicTrie<FilterRoutes>;
   size = 0;
   /** The filter of the last `add` or `remove` that changed something. */
@@ -12,31 +16,39 @@ export class RouteTable {
   /** The member count of the route that the last `add` replaced or `remove` removed, or -1 if there was none. */
   previousMembers = -1;
 
-  constructor(keys: HashKeys) {
+  constructor(tenant: string, keys: HashKeys, classes: Classes<Route>) {
+    this.tenant = tenant;
+    this.classes = classes;
     this.trie = new TopicTrie(keys);
   }
 
-  /** Adds a route or replaces its options. */
-  add(route: Route, groupMembersMax: number): AddOutcome {
+  /** Adds a route or replaces its options. Returns a ROUTE_RESULT. */
+  add(route: Route, groupMembersMax: number): number {
     let at = this.trie.get(route.filter)[0];
     const previous = at?.find(route);
     this.previousMembers = previous?.members ?? -1;
     if (route.group !== '' && at !== undefined) {
       const members = at.members(route) - (previous?.members ?? 0) + route.members;
-      if (members > groupMembersMax) return { result: ROUTE_RESULT.GROUP_FULL, changed: false };
+      if (members > groupMembersMax) return ROUTE_RESULT.GROUP_FULL;
     }
-    if (previous !== undefined) {
-      this.touched = at!;
-      const same = previous.wants === route.wants && previous.members === route.members;
-      if (same) return UNCHANGED;
-      at!.replace(previous, route);
-      return CHANGED;
-    }
-    this.size++;
-    if (at !== undefined) at.add(route);
-    else this.trie.add(route.filter, (at = new FilterRoutes(route)));
+    if (at === undefined) this.trie.add(route.filter, (at = new FilterRoutes()));
     this.touched = at;
-    return CHANGED;
+    if (previous?.wants === route.wants && previous.members === route.members) return ROUTE_RESULT.OK;
+    const before = ordinaryBeside(route, at);
+    if (previous !== undefined) at.replace(previous, route);
+    else {
+      at.add(route);
+      this.size++;
+    }
+    this.reclassify(route, at, before);
+    return ROUTE_RESULT.OK;
+  }
+
+  /** Gives a filter its new class after a change of `route`. */
+  private reclassify(route: Route, at: FilterRoutes, before: readonly Route[]): void {
+    const { tenant, classes } = this;
+    if (route.group === '') classes.setOrdinary(tenant, route.filter, before, ordinaryBeside(route, at));
+    else classes.setGroups(tenant, route.filter, at.groupRoutes > 0 ? () => at.list().filter(isGroup) : null);
   }
 
   /**
@@ -44,8 +56,12 @@ export class RouteTable {
    */
   remove(route: Route, keepsFilter = false): boolean {
     const at = this.trie.get(route.filter)[0];
-    this.previousMembers = at?.find(route)?.members ?? -1;
-    if (!at?.remove(route)) return false;
+    const previous = at?.find(route);
+    this.previousMembers = previous?.members ?? -1;
+    if (at === undefined || previous === undefined) return false;
+    const before = ordinaryBeside(route, at);
+    at.remove(previous);
+    this.reclassify(route, at, before);
     this.touched = at;
     this.size--;
     if (at.isEmpty && !keepsFilter) this.trie.remove(route.filter, at);
@@ -70,39 +86,31 @@ export class RouteTable {
     return this.trie.entries();
   }
 
-  /** Appends all routes whose filter matches. */
-  match(topic: string, out: Route[]): void {
-    MATCHED.length = 0;
-    this.trie.match(topic, MATCHED);
-    for (const routes of MATCHED) routes.emit(out);
-    MATCHED.length = 0;
-  }
-
   /** Returns all routes for which `wanted` returns true. */
   select(wanted: (route: Route) => boolean): Route[] {
     const out: Route[] = [];
-    for (const [, routes] of this.trie.entries()) {
-      const all: Route[] = [];
-      routes.emit(all);
-      for (const route of all) if (wanted(route)) out.push(route);
-    }
+    for (const [, routes] of this.trie.entries())
+      for (const route of routes.list()) if (wanted(route)) out.push(route);
     return out;
   }
 }
 
-export interface AddOutcome {
-  readonly result: number;
-  /** True if the receivers of some topic have changed. */
-  readonly changed: boolean;
+function isGroup({ group }: Route): boolean {
+  return group !== '';
 }
 
-const CHANGED: AddOutcome = { result: ROUTE_RESULT.OK, changed: true };
-const UNCHANGED: AddOutcome = { result: ROUTE_RESULT.OK, changed: false };
-const MATCHED: FilterRoutes[] = [];
+/** Returns copies of a filter's ordinary routes that do not name it, or nothing if `changed` is not ordinary. */
+function ordinaryBeside(changed: Route, at: FilterRoutes): Route[] {
+  const copies: Route[] = [];
+  if (isGroup(changed)) return copies;
+  for (const { group, shard, wants } of at.list())
+    if (group === '') copies.push({ filter: '', group, ordered: false, shard, wants, members: 0 });
+  return copies;
+}
 
 /** The routes of one filter. Most filters have a single route, so the map is created only for a second one. */
 class FilterRoutes implements FilterState {
-  private one: Route | null;
+  private one: Route | null = null;
   private many: Map<string, Route> | null = null;
   /**
    * The member count of each group, so that checking its limit needs no scan. It exists only for filters with several
@@ -111,10 +119,8 @@ class FilterRoutes implements FilterState {
   private groups: Map<string, number> | null = null;
   wants = 0;
   announced = 0;
-
-  constructor(first: Route) {
-    this.one = first;
-  }
+  /** The number of routes that belong to shared groups. */
+  groupRoutes = 0;
 
   get size(): number {
     return this.one !== null ? 1 : (this.many?.size ?? 0);
@@ -143,11 +149,13 @@ class FilterRoutes implements FilterState {
     if (route.group === '' || this.groups === null) return;
     const group = groupOf(route);
     const left = (this.groups.get(group) ?? 0) + by;
+    assert(left >= 0, 'no more members leave a group than have joined it');
     if (left > 0) this.groups.set(group, left);
     else this.groups.delete(group);
   }
 
   add(route: Route): void {
+    if (isGroup(route)) this.groupRoutes++;
     if (this.many === null) {
       if (this.one === null) {
         this.one = route;
@@ -166,28 +174,21 @@ class FilterRoutes implements FilterState {
     previous.members = by.members;
   }
 
-  remove(route: Route): boolean {
-    if (this.many === null) {
-      if (this.one === null || !sameKey(this.one, route)) return false;
-      this.one = null;
-      return true;
-    }
-    const key = keyOf(route);
-    const previous = this.many.get(key);
-    if (previous === undefined) return false;
-    this.many.delete(key);
-    this.count(previous, -previous.members);
-    if (this.many.size === 1) {
-      for (const last of this.many.values()) this.one = last;
-      this.many = null;
-      this.groups = null;
-    }
-    return true;
+  /** Removes a route that `find` has returned. */
+  remove(route: Route): void {
+    if (isGroup(route)) this.groupRoutes--;
+    this.one = null;
+    if (this.many === null) return;
+    this.many.delete(keyOf(route));
+    this.count(route, -route.members);
+    if (this.many.size > 1) return;
+    for (const last of this.many.values()) this.one = last;
+    this.many = null;
+    this.groups = null;
   }
 
-  emit(out: Route[]): void {
-    if (this.one !== null) out.push(this.one);
-    else if (this.many !== null) for (const route of this.many.values()) out.push(route);
+  list(): Route[] {
+    return this.one !== null ? [this.one] : [...(this.many?.values() ?? [])];
   }
 }
 

@@ -3,14 +3,15 @@ import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import type { HostList } from '../contract/hosts.js';
 import { FrameBatch, type FrameSender } from '../kv/coprocessor/frame-batch.js';
-import { CacheRounds } from './cache-rounds.js';
-import { ChangedFilters } from './filter-trie.js';
 import { Interest, type InterestCaches, type InterestOptions, type RangeIndex } from './interest.js';
 import { OwnRanges } from './own-ranges.js';
 import { OWN_NODE } from './range-sets.js';
 import { type IndexOptions, RouteIndex } from './route-index.js';
+import { TableFeed } from './table-feed.js';
 
 export interface RoutesOptions extends IndexOptions {
+  /** The mesh index of each mqtt thread, by shard number. */
+  readonly shardPeers: readonly number[];
   readonly send: FrameSender;
   /**
    * A random unsigned 32-bit start for call ids, so that replies to this thread's previous incarnation match no round.
@@ -36,10 +37,9 @@ interface Query {
 /**
  * Handles the frames that this node's threads send to the match thread.
  *
- * It enforces the SUBACK barrier. Every mqtt shard is sent the filters that changed in a turn, and the other nodes are
- * sent the new ones (interest.ts). The replies go out when all shards have confirmed that their caches are clean and
- * the other nodes have applied the filters. A shard that made all requests of a turn is not waited for, because the
- * invalidation precedes the reply on its port.
+ * It enforces the SUBACK barrier. The mqtt threads are sent the classes that changed in a turn, and the other nodes are
+ * sent the new filters (interest.ts). The replies go out when all of them have confirmed. A thread that made all
+ * requests of a turn is not waited for, because the changes precede the reply on its port.
  *
  * Queries for the receivers of a topic are parked while this thread's knowledge may be stale: at its start, and after a
  * stall.
@@ -53,10 +53,9 @@ export class RoutesService implements InterestCaches, RangeIndex {
   readonly needsRanges: boolean;
   private isOpen = false;
   private openSeconds = 0;
-  private changes = new ChangedFilters();
   /** The change requests of the current turn, or null if there are none. */
   private adds: Adds | null = null;
-  private readonly caches: CacheRounds;
+  private readonly feed: TableFeed;
   /** The mqtt threads that have reported all their routes. */
   private readonly syncedShards = new Set<number>();
   private parked: Query[] = [];
@@ -68,7 +67,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
     const { shardPeers, send, callIdSeed, cluster } = options;
     this.options = options;
     this.index = new RouteIndex(options, cluster?.origin ?? null);
-    this.caches = new CacheRounds(shardPeers, send, callIdSeed);
+    this.feed = new TableFeed(this.index.table, send, callIdSeed);
     const index = this.index.hosts;
     this.needsRanges = shardPeers.length > 0;
     this.interest =
@@ -76,8 +75,8 @@ export class RoutesService implements InterestCaches, RangeIndex {
     this.ownRanges = new OwnRanges({
       interest: this.interest,
       send,
-      apply: part => this.takeRange(OWN_NODE, part, () => undefined),
-      whenClean: done => this.caches.afterAll(done),
+      apply: part => this.applyRange(OWN_NODE, part),
+      whenClean: done => this.feed.confirm(done),
     });
     if (cluster === undefined) this.onCurrent();
     else if (shardPeers.length === 0) this.interest!.onRoutesSynced();
@@ -100,8 +99,9 @@ export class RoutesService implements InterestCaches, RangeIndex {
     const callId = body.u32();
     switch (op) {
       case OP.REPLY:
-        this.caches.answered(peer, callId);
-        return;
+        return this.feed.answered(peer, callId);
+      case OP.ROUTES_LOAD:
+        return this.feed.load(peer, callId);
       case OP.ROUTES_MATCH:
       case OP.ROUTES_CONFIRM:
         return this.ask(peer, op, callId, body);
@@ -131,6 +131,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
   }
 
   private answer(peer: number, op: number, callId: number, body: ByteReader): void {
+    this.feed.flush();
     const reply = this.out.begin(peer, OP.REPLY, callId).u8(STATUS.OK);
     if (op === OP.ROUTES_MATCH) this.index.match(body, reply);
     this.out.end();
@@ -145,10 +146,10 @@ export class RoutesService implements InterestCaches, RangeIndex {
     this.out.sendAll(this.options.send);
   }
 
-  /** Invalidates the cached topics that match the filters. Until this thread has answered a query, no cache has any. */
-  drop(changed: ReadonlyMap<string, readonly string[]>, done: () => void): void {
+  /** No thread routes a message before this one has answered a query, so none is waited for until then. */
+  whenApplied(done: () => void): void {
     if (this.interest?.isOpen === false) done();
-    else this.caches.invalidate(changed, -1, done);
+    else this.feed.confirm(done);
   }
 
   // -- Changes -------------------------------------------------------------------------------------------------
@@ -156,36 +157,29 @@ export class RoutesService implements InterestCaches, RangeIndex {
   private change(peer: number, isAdding: boolean, callId: number, body: ByteReader): void {
     const origin = this.options.cluster?.origin;
     if (origin !== undefined) origin.requiredSeq = 0;
-    const tenant = this.index.routes.change(isAdding, body, this.outcome.reset());
-    this.noteChanges(tenant, this.index.routes.changed);
+    this.index.routes.change(isAdding, body, this.outcome.reset());
     if (callId === 0) return;
     this.adds ??= new Adds(this.options.cluster?.env.clock.monotonicMs() ?? 0);
     const reply = this.outcome.copy();
     this.adds.requests.push({ peer, callId, reply, requiredSeq: isAdding ? (origin?.requiredSeq ?? 0) : 0 });
   }
 
-  private noteChanges(tenant: string, filters: readonly string[]): void {
-    for (const filter of filters) this.changes.add(tenant, filter);
-  }
-
   /** Applies a store's report. A subscriber waits for its filters through its own thread's route change. */
   private onStored(store: number, body: ByteReader): void {
-    if (!this.needsRanges) return;
-    const changed = new ChangedFilters();
-    if (this.index.stored.takeReport(store, body, changed)) this.caches.invalidateAll();
-    else for (const [tenant, filters] of changed) this.noteChanges(tenant, filters);
+    if (this.needsRanges && this.index.stored.takeReport(store, body)) this.feed.forgetAnswers();
   }
 
   takeRange(source: number, part: ByteReader, done: () => void): void {
-    if (!this.needsRanges) return done();
-    const changed = new ChangedFilters();
-    if (this.index.stored.takeRange(source, part, changed)) this.caches.invalidateAll();
-    // A filter that changes nothing may still be on its way to the caches for the set of an earlier leader.
-    this.drop(changed, () => this.caches.afterAll(done));
+    this.applyRange(source, part);
+    this.whenApplied(done);
+  }
+
+  private applyRange(source: number, part: ByteReader): void {
+    if (this.needsRanges && this.index.stored.takeRange(source, part)) this.feed.forgetAnswers();
   }
 
   endRanges(host: number): void {
-    if (this.index.stored.endRanges(host)) this.caches.invalidateAll();
+    if (this.index.stored.endRanges(host)) this.feed.forgetAnswers();
   }
 
   /** Records that an mqtt thread has reported all its routes, or has died. */
@@ -199,20 +193,18 @@ export class RoutesService implements InterestCaches, RangeIndex {
     return this.index.hasGarbage;
   }
 
-  /** Ends a turn: announces its changes to other nodes, and invalidates the local caches. */
+  /** Ends a turn: announces its changes to other nodes, and sends them to the mqtt threads. */
   endTurn(): void {
     this.ownRanges.endTurn();
-    const { adds, changes, index } = this;
-    if (index.hasGarbage) index.sweep(changes);
-    if (adds === null && changes.size === 0) return;
-    this.changes = new ChangedFilters();
+    const { adds, index } = this;
+    if (index.hasGarbage) index.sweep();
     this.adds = null;
-    if (adds === null) this.caches.invalidate(changes, -1, null);
-    else this.caches.invalidate(changes, adds.onlyRequester, () => this.settle(adds));
+    if (adds === null) this.feed.flush();
+    else this.feed.confirm(() => this.settle(adds), adds.onlyRequester);
   }
 
   /**
-   * Runs when the local caches are clean. Replies to each request now or when the other nodes have applied its filters.
+   * Runs when this node's threads have the changes. Replies to each request now or when the other nodes have applied its filters.
    */
   private settle(adds: Adds): void {
     const { interest, out } = this;
@@ -240,14 +232,14 @@ export class RoutesService implements InterestCaches, RangeIndex {
   }
 
   /**
-   * Sets the list of other nodes. If one has left, all caches are dropped so that no shared group still includes it.
+   * Sets the list of other nodes. If one has left, all answers are forgotten so that none still names it.
    */
   hosts(list: HostList): void {
     const { interest } = this;
     if (interest === null) return;
     const before = [...interest.streams.keys()];
     interest.hosts(list);
-    if (before.some(peer => !interest.streams.has(peer))) this.caches.invalidateAll();
+    if (before.some(peer => !interest.streams.has(peer))) this.feed.forgetAnswers();
   }
 
   /** Runs periodic work. The caller invokes it about once a second. */
@@ -260,7 +252,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
   /** Marks the report of a lost store as incomplete until its replacement has reported again. */
   private reportLost(store: number): void {
     if (!this.index.stored.lost(store)) return;
-    this.caches.invalidateAll();
+    this.feed.forgetAnswers();
   }
 
   /** Handles the death of another thread. */
@@ -274,9 +266,9 @@ export class RoutesService implements InterestCaches, RangeIndex {
   /** Removes the routes of an mqtt thread that died, before its replacement reports any. */
   private shardLost(peer: number): void {
     const shard = this.options.shardPeers.indexOf(peer);
-    this.caches.peerLost(peer);
+    this.feed.peerLost(peer);
     this.parked = this.parked.filter(query => query.peer !== peer);
-    for (const [tenant, filters] of this.index.routes.purge(shard)) this.noteChanges(tenant, filters);
+    this.index.routes.purge(shard);
     this.onShardSynced(peer);
   }
 }
@@ -289,7 +281,7 @@ interface Add {
   readonly requiredSeq: number;
 }
 
-/** The change requests of one turn, which all wait for the same cache invalidation. */
+/** The change requests of one turn, which all wait for the same round. */
 class Adds {
   /** The monotonic time of the first request in milliseconds, or 0 without a cluster. */
   readonly sinceMs: number;

@@ -3,7 +3,8 @@ import { readChanges } from '../contract/interest.js';
 import { PLACEMENT_FILTER } from '../contract/placement.js';
 import { type HostRoute, STORED_PART } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
-import { ChangedFilters, type Entry, FilterTrie } from './filter-trie.js';
+import type { ClassTable } from './classes.js';
+import { FilterTrie } from './filter-trie.js';
 import { ALL_SESSIONS, RangeSets, StoredSet } from './range-sets.js';
 import { addStoredRoutes } from './topic-spans.js';
 
@@ -39,17 +40,16 @@ const EVERYWHERE = [ALL_SESSIONS];
  * WANTS.STORED is ignored: a subscription is either older than the version, and thus in every complete set, or it has
  * passed the barrier of its range's leader.
  *
- * The methods that return a boolean tell whether any topic may have other receivers now.
+ * The methods that return a boolean tell whether topics may have other receivers now although their classes are the same.
  */
 export class StoredSubscriptions {
   readonly trie: FilterTrie<StoredSet>;
   private readonly ranges: RangeSets;
   private readonly reports: ReadonlyMap<number, Report>;
-  private readonly matched: Entry<StoredSet>[] = [];
 
   /** `stores` are the mesh peers of the store threads that report. */
-  constructor(keys: HashKeys, stores: readonly number[]) {
-    this.trie = new FilterTrie(keys);
+  constructor(keys: HashKeys, table: ClassTable, stores: readonly number[]) {
+    this.trie = new FilterTrie(keys, table);
     this.ranges = new RangeSets(this.trie);
     this.reports = new Map(stores.map(peer => [peer, new Report()]));
   }
@@ -62,7 +62,7 @@ export class StoredSubscriptions {
   // -- Reports -------------------------------------------------------------------------------------------------
 
   /** Applies ROUTES_STORED. */
-  takeReport(store: number, body: ByteReader, changed = new ChangedFilters()): boolean {
+  takeReport(store: number, body: ByteReader): boolean {
     const report = this.reports.get(store);
     if (report === undefined) return false;
     const part = body.u8();
@@ -75,10 +75,10 @@ export class StoredSubscriptions {
       if (want.filter === PLACEMENT_FILTER) {
         report.serves.set(tenant, want.wants !== 0);
         isMoved = true;
-      } else if (this.trie.put(filters, tenant, want)) changed.add(tenant, want.filter);
+      } else this.trie.put(filters, tenant, want);
     });
     if ((part & STORED_PART.COMPLETE) === 0 || report.isComplete) return isFirst || isMoved;
-    if (report.previous !== undefined) this.trie.drop(report.previous, true);
+    if (report.previous !== undefined) this.trie.drop(report.previous);
     report.previous = undefined;
     report.isComplete = true;
     return true;
@@ -86,7 +86,7 @@ export class StoredSubscriptions {
 
   private beginReport(report: Report): void {
     if (report.previous === undefined) report.previous = report.filters;
-    else if (report.filters !== undefined) this.trie.drop(report.filters, true);
+    else if (report.filters !== undefined) this.trie.drop(report.filters);
     report.filters = undefined;
     report.isComplete = false;
     report.genesis = 0;
@@ -115,7 +115,7 @@ export class StoredSubscriptions {
     for (const report of this.reports.values()) {
       geneses.push(report.genesis);
       if (report.genesis === 0 || !this.ranges.isKnown(report.genesis)) continue;
-      for (const set of [report.filters, report.previous]) if (set !== undefined) this.trie.drop(set, true);
+      for (const set of [report.filters, report.previous]) if (set !== undefined) this.trie.drop(set);
       report.filters = report.previous = undefined;
     }
     if (!geneses.includes(0)) this.ranges.retain(geneses);
@@ -124,9 +124,9 @@ export class StoredSubscriptions {
   // -- Range sets ----------------------------------------------------------------------------------------------
 
   /** Applies a RangePart from `source`, which is a host number or OWN_NODE. */
-  takeRange(source: number, part: ByteReader, changed = new ChangedFilters()): boolean {
+  takeRange(source: number, part: ByteReader): boolean {
     const { unknown } = this.ranges;
-    if (this.ranges.take(source, part, changed) !== 0) this.dropObsolete();
+    if (this.ranges.take(source, part) !== 0) this.dropObsolete();
     return this.ranges.unknown !== unknown;
   }
 
@@ -140,14 +140,11 @@ export class StoredSubscriptions {
 
   // -- Matching ------------------------------------------------------------------------------------------------
 
-  /** Appends the stored receivers of a topic to `out`. `hasStoredRoute` is true if a live route says WANTS.STORED. */
-  match(tenant: string, topic: string, hasStoredRoute: boolean, out: HostRoute[]): void {
-    const { matched } = this;
+  /** Appends the stored receivers of a signature to `out`. `hasStoredRoute` is true if a live route says WANTS.STORED. */
+  match(tenant: string, signature: readonly number[], hasStoredRoute: boolean, out: HostRoute[]): void {
     const unknown = this.mayLack(tenant, hasStoredRoute) ? EVERYWHERE : this.ranges.unknown;
-    this.trie.match(tenant, topic, matched);
-    if (matched.length + unknown.length === 0) return;
-    addStoredRoutes(tenant, matched, unknown, out);
-    matched.length = 0;
+    const matched = this.trie.match(tenant, signature);
+    if (matched.length + unknown.length > 0) addStoredRoutes(tenant, matched, unknown, out);
   }
 
   /**

@@ -26,25 +26,29 @@ export function addStoredRoutes(
 ): void {
   if (isWholeTenant(tenant, matched, unknown)) return void out.push(routeOf(ORDINARY, undefined));
   const keys = keysOf(tenant);
-  const weights = new Map<Boundary, number>();
+  const spans = unknown
+    .filter(boundary => overlap(boundary, keys))
+    .map(boundary => spanOf(boundary, keys, 1));
+  const ordinary = new Map<string, Span>();
   const groups = new Map<string, Matched[]>();
-  for (const boundary of unknown) if (overlap(boundary, keys)) weights.set(boundary, 1);
   for (const entry of matched) {
     const { set, group, ordered, filter } = entry;
-    if (group === '') weights.set(set.boundary, (weights.get(set.boundary) ?? 0) + weightOf(entry));
-    else {
+    if (group === '') {
+      const receiver = set.receiverIn(tenant);
+      ordinary.set(
+        receiver,
+        spanOf(set.boundary, keys, (ordinary.get(receiver)?.weight ?? 0) + weightOf(entry)),
+      );
+    } else {
       const key = `${ordered}\0${group}\0${filter}`;
       groups.set(key, [...(groups.get(key) ?? []), entry]);
     }
   }
-  if (weights.size > 0) {
-    const spans = [...weights].map(([boundary, weight]) => spanOf(boundary, keys, weight));
-    out.push(routeOf(ORDINARY, encode(joined(spans), keys, NOTABLE_WEIGHT)));
-  }
-  for (const key of [...groups.keys()].sort()) {
-    const entries = groups.get(key)!;
-    const spans = entries.map(entry => spanOf(entry.set.boundary, keys, weightOf(entry)));
-    out.push(routeOf(entries[0]!, encode(distinct(spans), keys, Number.POSITIVE_INFINITY)));
+  spans.push(...ordinary.values());
+  if (spans.length > 0) out.push(routeOf(ORDINARY, encode(joined(spans), keys, NOTABLE_WEIGHT)));
+  for (const entries of groups.values()) {
+    const members = entries.map(entry => spanOf(entry.set.boundary, keys, weightOf(entry)));
+    out.push(routeOf(entries[0]!, encode(distinct(members), keys, Number.POSITIVE_INFINITY)));
   }
 }
 

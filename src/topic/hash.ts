@@ -1,5 +1,5 @@
 /**
- * A keyed hash over bytes, the only one of this component: multilinear hashing (sum of secret key × byte, modulo
+ * A keyed hash over bytes: multilinear hashing (sum of secret key × byte, modulo
  * 2^32). For keys that an attacker does not know, two different byte strings without a zero byte collide with
  * probability 2^-25 (Dietzfelbinger 1996; the top 25 bits of the sum are strongly universal for 8-bit
  * characters), so nobody can prepare topics that flood one bucket. Its products do not depend on each other, which
@@ -42,7 +42,7 @@ export function hashBytes(keys: HashKeys, bytes: Uint8Array, start: number, end:
   return (hash + hashBlock(keys, bytes, blockStart, end)) | 0;
 }
 
-/** Four bytes a round into two sums that do not wait for each other (perf/micro/topic-cache.bench.ts). */
+/** Four bytes a round into two sums that do not wait for each other. */
 function hashBlock(keys: HashKeys, bytes: Uint8Array, start: number, end: number): number {
   let even = 0;
   let odd = 0;

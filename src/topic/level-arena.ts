@@ -68,10 +68,6 @@ export class LevelArena {
     return true;
   }
 
-  firstByte(unit: number): number {
-    return this.pageOf(unit)[offsetOf(unit)]!;
-  }
-
   text(unit: number, length: number): string {
     const from = offsetOf(unit);
     return this.pageOf(unit).toString('utf8', from, from + length);

@@ -20,14 +20,8 @@ export const STRIDE_SHIFT = 3;
 const HAS_PLUS = 1 << 30;
 const LENGTH_MASK = 0xff_ffff;
 
-/** Words of a node's links, kept only for trees whose children must be listed. */
-const FIRST = 0;
-const SIBLING = 1;
-const PREVIOUS = 2;
-const LINKS_SHIFT = 2;
-
 const NODES_MIN = 8;
-const NODES_MAX = 1 << 26;
+export const NODES_MAX = 1 << 26;
 
 /**
  * A tree of topic levels in typed arrays: no object per node, so a million filters cost the garbage collector
@@ -40,9 +34,7 @@ const NODES_MAX = 1 << 26;
  */
 export class LevelTree {
   readonly keys: HashKeys;
-  readonly linked: boolean;
   nodes = new PagedInts(NODES_MIN << STRIDE_SHIFT);
-  private links = new PagedInts(NODES_MIN << LINKS_SHIFT);
   private heads = new PagedInts(NODES_MIN);
   /** Buckets in use; those below `bucketCount - bucketBase` have been split in this round. */
   private bucketCount = NODES_MIN;
@@ -53,15 +45,12 @@ export class LevelTree {
   private freeNode = 0;
   private readonly arena = new LevelArena();
 
-  /** @param linked whether children are to be listed (`firstChild`, `nextSibling`), for 16 bytes a node more. */
-  constructor(keys: HashKeys, linked: boolean) {
+  constructor(keys: HashKeys) {
     this.keys = keys;
-    this.linked = linked;
   }
 
   clear(): void {
     this.nodes = new PagedInts(NODES_MIN << STRIDE_SHIFT);
-    this.links = new PagedInts(NODES_MIN << LINKS_SHIFT);
     this.heads = new PagedInts(NODES_MIN);
     this.bucketCount = NODES_MIN;
     this.bucketBase = NODES_MIN;
@@ -123,7 +112,6 @@ export class LevelTree {
     heads.set(bucket, id);
     this.countChild(parent, 1);
     if (key.is(PLUS)) this.flagPlus(parent, true);
-    if (this.linked) this.link(parent, id);
     if (this.nodeCount > this.bucketCount) this.splitBucket();
     return id;
   }
@@ -137,7 +125,6 @@ export class LevelTree {
       if (page[at + VALUE] !== 0 || page[at + VALUE_BELOW] !== 0 || page[at + CHILDREN] !== 0) return;
       const parent = page[at + PARENT]!;
       this.unchain(id);
-      if (this.linked) this.unlink(parent, id);
       const length = page[at + LENGTH]! & LENGTH_MASK;
       if (length > SHORT_BYTES) this.arena.release(page[at + WORD1]!, length);
       this.countChild(parent, -1);
@@ -160,24 +147,8 @@ export class LevelTree {
     this.nodes.set(at, has ? word | HAS_PLUS : word & ~HAS_PLUS);
   }
 
-  /** First child of `id`, or 0. Linked trees only; the order is that of insertion, newest first. */
-  firstChild(id: number): number {
-    return this.links.get((id << LINKS_SHIFT) + FIRST);
-  }
-
-  nextSibling(id: number): number {
-    return this.links.get((id << LINKS_SHIFT) + SIBLING);
-  }
-
   parentOf(id: number): number {
     return this.nodes.get((id << STRIDE_SHIFT) + PARENT);
-  }
-
-  /** First byte of the level of `id`, 0 if the level is empty. */
-  firstByte(id: number): number {
-    const at = id << STRIDE_SHIFT;
-    if ((this.nodes.get(at + LENGTH) & LENGTH_MASK) <= SHORT_BYTES) return this.nodes.get(at + WORD0) & 0xff;
-    return this.arena.firstByte(this.nodes.get(at + WORD1));
   }
 
   /** The levels from the root to `id`, joined. */
@@ -212,7 +183,6 @@ export class LevelTree {
     const id = this.nodeEnd++;
     assert(id < NODES_MAX, 'a level tree holds at most 2^26 nodes');
     if (id << STRIDE_SHIFT >= this.nodes.length) this.nodes.grow();
-    if (this.linked && id << LINKS_SHIFT >= this.links.length) this.links.grow();
     return id;
   }
 
@@ -259,26 +229,6 @@ export class LevelTree {
       before = next;
     }
     assert(false, 'a node is in the bucket of its level');
-  }
-
-  private link(parent: number, id: number): void {
-    const { links } = this;
-    const first = this.firstChild(parent);
-    const at = id << LINKS_SHIFT;
-    links.set(at + FIRST, 0);
-    links.set(at + SIBLING, first);
-    links.set(at + PREVIOUS, 0);
-    if (first !== 0) links.set((first << LINKS_SHIFT) + PREVIOUS, id);
-    links.set((parent << LINKS_SHIFT) + FIRST, id);
-  }
-
-  private unlink(parent: number, id: number): void {
-    const { links } = this;
-    const next = this.nextSibling(id);
-    const previous = links.get((id << LINKS_SHIFT) + PREVIOUS);
-    if (previous === 0) links.set((parent << LINKS_SHIFT) + FIRST, next);
-    else links.set((previous << LINKS_SHIFT) + SIBLING, next);
-    if (next !== 0) links.set((next << LINKS_SHIFT) + PREVIOUS, previous);
   }
 }
 

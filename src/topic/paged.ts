@@ -82,6 +82,11 @@ export class HeldValues<T> {
     return this.pages[index >> HELD_SHIFT]![index & HELD_MASK] as T;
   }
 
+  /** Stores another value under a positive number. */
+  set(index: number, value: T): void {
+    this.pages[index >> HELD_SHIFT]![index & HELD_MASK] = value;
+  }
+
   /** Replaces the value stored under `index`. Returns the new value's number, which may differ. */
   replace(index: number, value: T): number {
     this.release(index);

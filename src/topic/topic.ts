@@ -6,21 +6,23 @@ import { DOLLAR, PLUS, POUND, SEPARATOR } from './level-key.js';
  *
  * A topic name is what is published to; a topic filter is what is subscribed to, and may hold wildcards. Both are
  * cut into levels by `/`; levels may be empty (`a//b` has three, `/` has two). This component knows nothing of
- * sessions, tenants or packets: one structure serves one tenant, its owner keeps tenants apart.
+ * sessions or packets. A trie serves one tenant, and a table serves all of them.
  *
  * | file | abstraction |
  * | --- | --- |
  * | topic.ts | what is a valid name or filter; shared subscriptions; `matches`, the oracle of all the rest |
  * | trie.ts | `TopicTrie`: filters in; a topic yields the values of the filters that match it |
- * | name-index.ts | `NameIndex`: names in; a filter yields the values of the names that it matches |
- * | cache.ts | `TopicTable`: bounded map from topic bytes to an entry, with a `NameIndex` for invalidation |
- * | level-tree.ts | the tree under both: nodes in typed arrays, one hash table for all children |
+ * | filter-table.ts | `FilterTable`: the same by fingerprints, in a fraction of the memory and time, with changes for its copies |
+ * | fingerprint.ts, fingerprint-slots.ts | the shape and the fingerprint of a filter; the hash table under `FilterTable` |
+ * | value-list.ts | the result of a look-up in the table |
+ * | level-tree.ts | the tree under the trie: nodes in typed arrays, one hash table for all children |
  * | paged.ts, level-arena.ts | growing arrays of numbers, values and bytes that never copy themselves whole |
  * | level-key.ts, hash.ts | a level as numbers; the keyed hash |
  *
  * ## Invariants
  *
- * - `TopicTrie.match`, `NameIndex.collect` and `matches` agree on every valid filter and topic (property tests).
+ * - `TopicTrie.match`, `matchesBytes` and `matches` agree on every valid filter and topic (property tests).
+ * - `FilterTable.match` yields at least their values, and more only if two fingerprints of 64 bits are equal.
  * - Matching holds no state between calls and calls nobody, so scratch memory is shared by all structures of a thread.
  * - A structure that has become empty has given its memory back; otherwise memory shrinks only by reuse.
  * - Nothing here recurses, and each loop is bounded by the bytes of the topic or by the size of the structure.
@@ -32,8 +34,7 @@ import { DOLLAR, PLUS, POUND, SEPARATOR } from './level-key.js';
  * The garbage collector visits every object of a trie in every full collection of every shard. Here a node is 32
  * bytes that it never looks at: 50 to 90 bytes for a short filter, all told (test/topic/memory.test.ts holds the bound).
  * Measured with a million filters of four levels, a quarter with `+`, on one core of a shared 2-core machine, Node
- * 20.20: 2.5 µs a match that yields 10 values, slowest single `add` 2.8 ms (140 ms before the arrays were in pages),
- * cached find 56 ns (perf/micro/trie.bench.ts, topic-cache.bench.ts).
+ * 20.20: 2.5 µs a match that yields 10 values, slowest single `add` 2.8 ms (perf/micro/trie.bench.ts).
  *
  * ## Hash flooding
  *
@@ -124,12 +125,26 @@ export function topicNameFault(
   limits: TopicLimits,
 ): TopicFault {
   if (start >= end) return TOPIC_FAULT.empty;
+  if (isSimpleName(bytes, start, end, limits)) return TOPIC_FAULT.none;
   if (!isValidMqttUtf8(bytes, start, end)) return TOPIC_FAULT.illFormed;
   for (let at = start; at < end; at++) {
     const code = bytes[at];
     if (code === PLUS || code === POUND) return TOPIC_FAULT.wildcard;
   }
   return limitFault(bytes, start, end, limits);
+}
+
+/** Accepts in one pass the usual name, which is ASCII and too short to have a level that is too long. */
+function isSimpleName(bytes: Uint8Array, start: number, end: number, limits: TopicLimits): boolean {
+  if (end - start > limits.levelBytesMax || end - start > limits.topicBytesMax) return false;
+  let levels = 1;
+  for (let at = start; at < end; at++) {
+    const code = bytes[at]!;
+    if (code > SEPARATOR && code < 0x80) continue;
+    if (code === SEPARATOR) levels++;
+    else if (code === 0 || code >= 0x80 || code === PLUS || code === POUND) return false;
+  }
+  return levels <= limits.levelsMax && end - start <= PROTOCOL_BYTES_MAX;
 }
 
 /** Checks a plain topic filter (no share prefix) in UTF-8 at `bytes[start, end)`; allocates nothing. */
@@ -240,6 +255,38 @@ export function matches(filter: string, topic: string): boolean {
     if (i >= levels.length || (wanted[i] !== '+' && wanted[i] !== levels[i])) return false;
   }
   return wanted.length === levels.length;
+}
+
+/** Like {@link matches}, for a topic in UTF-8. It allocates nothing. */
+export function matchesBytes(filter: string, topic: Uint8Array): boolean {
+  const end = topic.length;
+  let at = 0;
+  for (let i = 0; i < filter.length; i++) {
+    const code = filter.charCodeAt(i);
+    if (code === PLUS || code === POUND) {
+      if (i === 0 && topic[0] === DOLLAR) return false;
+      if (code === POUND) return true;
+      while (at < end && topic[at] !== SEPARATOR) at++;
+    } else if (at === end) return code === SEPARATOR && filter.charCodeAt(i + 1) === POUND;
+    else if (code < 0x80) {
+      if (topic[at++] !== code) return false;
+    } else {
+      const point = filter.codePointAt(i)!;
+      if (point > 0xffff) i++;
+      at = skipCodePoint(topic, at, point);
+      if (at < 0) return false;
+    }
+  }
+  return at === end;
+}
+
+/** Returns the position after a code point beyond ASCII, or -1 if the valid UTF-8 at `start` is another one. */
+function skipCodePoint(bytes: Uint8Array, start: number, point: number): number {
+  const more = point < 0x800 ? 1 : point < 0x1_0000 ? 2 : 3;
+  if (bytes[start] !== (((0xff80 >> more) & 0xff) | (point >> (6 * more)))) return -1;
+  for (let i = 1; i <= more; i++)
+    if (bytes[start + i] !== (0x80 | ((point >> (6 * (more - i))) & 0x3f))) return -1;
+  return start + more + 1;
 }
 
 /** Returns whether some topic matches both of two valid plain filters. */

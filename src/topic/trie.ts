@@ -1,6 +1,6 @@
 import type { HashKeys } from './hash.js';
 import { DOLLAR, LevelKey, PLUS, POUND, TextScratch } from './level-key.js';
-import { LevelTree, STRIDE_SHIFT, VALUE, VALUE_BELOW } from './level-tree.js';
+import { LevelTree, NODES_MAX, STRIDE_SHIFT, VALUE, VALUE_BELOW } from './level-tree.js';
 import { HeldValues } from './paged.js';
 
 /**
@@ -21,7 +21,7 @@ export class TopicTrie<V> {
   sizeValues = 0;
 
   constructor(keys: HashKeys) {
-    this.tree = new LevelTree(keys, false);
+    this.tree = new LevelTree(keys);
   }
 
   /** Nodes of the tree, its root counted: what the memory of the trie grows with. */
@@ -97,14 +97,18 @@ export class TopicTrie<V> {
     this.matchBytes(TEXT.bytes, 0, length, out);
   }
 
-  /** As `match`, for a topic in UTF-8 at `bytes[start, end)`. Returns the number of filters that match. */
-  matchBytes(bytes: Uint8Array, start: number, end: number, out: V[]): number {
+  /**
+   * As `match`, for a topic in UTF-8 at `bytes[start, end)`. Returns the number of filters that match, or -1 if the walk
+   * was given up because it reaches more than `nodesMax` nodes.
+   */
+  matchBytes(bytes: Uint8Array, start: number, end: number, out: V[], nodesMax = NODES_MAX): number {
     const { tree } = this;
     const { nodes, keys } = tree;
     PLUS_KEY.read(keys, PLUS_BYTES, 0, 1);
     let from = FRONTIERS.near;
     let count = 1;
     let filters = 0;
+    let nodesLeft = nodesMax;
     from[0] = 0;
     // [MQTT-4.7.2-1]: a filter that starts with a wildcard does not match a topic that starts with $.
     let wild = bytes[start] !== DOLLAR || start === end;
@@ -126,6 +130,8 @@ export class TopicTrie<V> {
       wild = true;
       from = to;
       count = next;
+      nodesLeft -= count;
+      if (nodesLeft < 0) return -1;
       if (stop === end || count === 0) break;
       at = stop + 1;
     }

@@ -5,6 +5,7 @@ import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { StoreStatuses } from '../../src/kv/balance/store-statuses.js';
 import { SERVICE, TENANT_SERVICES } from '../../src/kv/keys.js';
+import { ClassTable } from '../../src/routes/classes.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { TransferHandler } from '../../src/store/transfer/handler.js';
 import { hashKeys } from '../../src/topic/hash.js';
@@ -198,14 +199,15 @@ describe('a tenant that is moved', () => {
   it('matches every topic on a node that knows of its departure but not of its arrival', async () => {
     const cluster = new Cluster();
     const stores = [cluster.old.store, cluster.young.store];
-    const known = new StoredSubscriptions(hashKeys(7), [0, 1]);
+    const table = new ClassTable(hashKeys(7));
+    const known = new StoredSubscriptions(hashKeys(7), table, [0, 1]);
     const hear = (at: number) => {
       for (const { body } of stores[at]!.take(OP.ROUTES_STORED)) known.takeReport(at, new ByteReader(body));
     };
     const stored = () =>
       ['t', 'other'].filter(topic => {
         const routes: never[] = [];
-        known.match(TENANT, topic, false, routes);
+        known.match(TENANT, table.signatureOf(TENANT, topic), false, routes);
         return routes.length > 0;
       });
     subscribe(stores[0]!, attach(stores[0]!, { clientId: 'c' }).attachment, to('t'));

@@ -44,7 +44,7 @@ import { SessionDict } from '../../src/session-dict/session-dict.js';
 import { StoreRanges } from '../../src/store/store.js';
 import { StoredUsage } from '../../src/store/stored-usage.js';
 import { UsageExchange } from '../../src/tenants/exchange.js';
-import { hashKeys } from '../../src/topic/hash.js';
+import { type HashKeys, hashKeys } from '../../src/topic/hash.js';
 import { InlineMesh } from '../shard/inline-mesh.js';
 import { FakePeer } from './fake-peer.js';
 import { type ConnectOptions, TestClient } from './test-client.js';
@@ -61,6 +61,8 @@ const NO_NODES = { peers: () => [], ask: () => undefined, answer: () => undefine
 
 export interface BrokerOptions {
   readonly shards?: number;
+  /** The hash keys of the mqtt threads and the match thread. */
+  readonly keys?: HashKeys;
   readonly limits?: Partial<Limits> & {
     retainedMessagesMax?: number;
     sharedGroupMembersMax?: number;
@@ -241,7 +243,7 @@ export class Broker {
       remote: shard === 0 ? this.options.remote : undefined,
       stored: this.options.remote ? undefined : new StoredClients(this.stored, hashKeys(HASH_SEED)),
       counters: new CounterBlock(),
-      keys: hashKeys(HASH_SEED),
+      keys: this.options.keys ?? hashKeys(HASH_SEED),
       authenticator: this.options.authenticator ?? acceptAll,
       authorizer: this.options.authorizer ?? permitAll,
       observer: this.options.observer ?? null,
@@ -268,7 +270,7 @@ export class Broker {
 
   private openRoutes(): RoutesService {
     return new RoutesService({
-      keys: hashKeys(HASH_SEED),
+      keys: this.options.keys ?? hashKeys(HASH_SEED),
       groupMembersMax: this.limits.sharedGroupMembersMax,
       shardPeers: this.mqttPeers,
       storePeers: [this.storePeer],

@@ -209,6 +209,7 @@ describe('when the store has no quorum', () => {
       open();
       const persistent = broker.connect(KEEP);
       persistent.subscribe(['t', 'new'], { qos: 1 });
+      broker.connect().subscribe('new'); // The receivers of the two topics differ.
       const publisher = broker.connect({ expiry: 100 });
       publisher.publish('t', 'known', { qos: 1 });
       const inbox = vi.spyOn(broker.store.inbox, 'handle').mockReturnValueOnce();

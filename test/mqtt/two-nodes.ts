@@ -1,6 +1,8 @@
 import { expect } from 'vitest';
 import { callerPeer, FRAME_VERSION, HOST_PEER } from '../../src/contract/hosts.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
+import type { Receivers } from '../../src/mqtt/tenant.js';
+import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { Broker, type BrokerOptions } from './harness.js';
 
 /** Node b for the threads of a, and the thread of a that calls b. */
@@ -39,6 +41,25 @@ export class Way implements Remote {
   stuckTicks = () => this.stuck;
   hold = (peer: number) => void this.held.add(peer);
   release = (peer: number) => void this.held.delete(peer);
+}
+
+/** Returns the receivers that a broker's first thread knows for a topic to which it has routed a message. */
+export function receiversOf({ shards }: Broker, name: string): Receivers {
+  const { router } = shards[0]!;
+  const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from(name), 0, name.length);
+  expect(router.cache.isRouted(topic)).toBe(true);
+  return topic.receivers;
+}
+
+/** Makes a broker's first thread find these receivers for a topic from now on, as if its match thread had named them. */
+export function setReceivers({ shards }: Broker, name: string, receivers: Partial<Receivers>): void {
+  const { cache } = shards[0]!.router;
+  const isRouted = cache.isRouted.bind(cache);
+  cache.isRouted = topic => {
+    if (!isRouted(topic)) return false;
+    if (topic.name === name) topic.receivers = { ...topic.receivers, ...receivers };
+    return true;
+  };
 }
 
 /** Two nodes with a link between their first threads. */

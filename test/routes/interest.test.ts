@@ -6,11 +6,11 @@ import { WANTS } from '../../src/contract/interest.js';
 import {
   type HostRoute,
   type Route,
-  readMatchedHosts,
-  readMatchedRoutes,
+  readMatched,
   writeMatch,
   writeRouteChange,
 } from '../../src/contract/routes.js';
+import { ClassTable } from '../../src/routes/classes.js';
 import { Interest } from '../../src/routes/interest.js';
 import { Origin } from '../../src/routes/origin.js';
 import { RouteIndex } from '../../src/routes/route-index.js';
@@ -23,12 +23,9 @@ const SEEN_FOR_GOOD_MS = 10_000;
 
 let nowMs = 0;
 
-/** The match thread of one node, with its routes; its mqtt threads drop topics at once, or when `clean` is called. */
+/** The match thread of one node, with its routes; its mqtt threads apply changes at once, or when `clean` is called. */
 class Machine {
-  readonly index = new RouteIndex(
-    { keys: KEYS, groupMembersMax: 1000, shardPeers: [], storePeers: [] },
-    null,
-  );
+  readonly index = new RouteIndex({ keys: KEYS, groupMembersMax: 1000, storePeers: [] }, null);
   readonly id: number;
   readonly origin: Origin;
   readonly routes: Routes;
@@ -38,12 +35,11 @@ class Machine {
   isFull = false;
   /** Null: at once. */
   unclean: (() => void)[] | null = null;
-  dropped: string[] = [];
 
   constructor(id: number) {
     this.id = id;
     this.origin = new Origin(id);
-    this.routes = new Routes(KEYS, 1000, this.origin);
+    this.routes = new Routes(KEYS, new ClassTable(KEYS), 1000, this.origin);
     const clock = { wallMs: () => 0, monotonicMs: () => nowMs };
     this.interest = new Interest({
       env: { clock, random: { u32: () => 1 }, log: NO_LOG },
@@ -57,8 +53,7 @@ class Machine {
         congested: () => this.isFull,
       },
       caches: {
-        drop: (changed, done) => {
-          this.dropped.push(...[...changed.values()].flat());
+        whenApplied: done => {
           if (this.unclean === null) done();
           else this.unclean.push(done);
         },
@@ -101,10 +96,9 @@ class Machine {
   match(topic: string): HostRoute[] {
     const [request, reply] = [new ByteWriter(), new ByteWriter()];
     writeMatch(request, TENANT, topic);
+    while (this.index.hasGarbage) this.index.sweep();
     this.index.match(new ByteReader(request.copy()), reply);
-    const reader = new ByteReader(reply.copy());
-    readMatchedRoutes(reader);
-    return readMatchedHosts(reader);
+    return [...readMatched(new ByteReader(reply.copy())).hosts];
   }
 
   hosts = (topic: string) => this.match(topic).map(({ host, wants }) => [host, wants]);
@@ -169,7 +163,7 @@ describe('filters of other nodes', () => {
     join();
     a.add(shardRoute('t', 0), shardRoute('t', 1), shardRoute('t', 3));
     carry(a, b);
-    b.dropped = [];
+    const changes = b.index.table.changes.writer.reset();
     a.add(shardRoute('t', 2), shardRoute('t', 4));
     a.remove(
       shardRoute('t', 0),
@@ -181,13 +175,13 @@ describe('filters of other nodes', () => {
     for (let second = 0; second < 29; second++) a.origin.second();
     a.interest.flush();
     carry(a, b);
-    expect(b.dropped).toEqual([]);
+    expect(changes.length).toBe(0);
     expect(b.hosts('t')).toHaveLength(1);
     a.origin.second();
     a.interest.flush();
     carry(a, b);
     expect(b.hosts('t')).toEqual([]);
-    expect(b.dropped).toEqual(['t']);
+    expect(changes.length).toBeGreaterThan(0);
     expect(a.routes.size).toBe(0);
   });
 

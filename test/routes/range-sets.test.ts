@@ -12,7 +12,7 @@ import { InboxKeys } from '../../src/inbox/state/keys.js';
 import { Subscribers } from '../../src/inbox/state/subscribers.js';
 import { Origin } from '../../src/routes/origin.js';
 import { ALL_SESSIONS, keysOf } from '../../src/routes/range-sets.js';
-import { filtersOf, KEYS, MatchThread, STORE_PEER, shardRoute, TENANT } from './route-calls.js';
+import { KEYS, MatchThread, STORE_PEER, shardRoute, TENANT } from './route-calls.js';
 
 const GENESIS = 5;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
@@ -34,7 +34,8 @@ class Node {
   isLinkFull = false;
   readonly subscribers = new Subscribers(TENANT, KEYS, new Want(), () => undefined);
   isConfirming = true;
-  invalidated: string[] = [];
+  /** True once the mqtt threads were told to forget their answers. */
+  hasForgotten = false;
   readonly announcer = new RangeAnnouncer({
     send: ({ bytes, length }) => this.thread.service.handleFrame(STORE_PEER, bytes, 0, length),
     congested: () => false,
@@ -89,9 +90,8 @@ class Node {
       thread.service.endTurn();
       const frames = thread.take(OP.ROUTES_RANGE);
       for (const { body } of frames) announcer.handle(new ByteReader(body));
-      const asked = thread.answerInvalidations();
-      for (const frame of asked.filter(({ peer }) => peer === 1))
-        this.invalidated.push(...(filtersOf(frame).length === 0 ? ['everything'] : filtersOf(frame)));
+      const asked = thread.confirmChanges();
+      this.hasForgotten ||= asked.some(({ forgets }) => forgets);
       hasWork = frames.length + asked.length > 0 || announcer.isPending || thread.service.isPending;
     }
   }
@@ -186,13 +186,15 @@ describe('a new range set', () => {
     node.subscribe('x', ['x']);
   });
 
-  it('of a new leader invalidates only the topics whose spans change', () => {
+  it('of a new leader changes only the signatures of the topics whose spans change', () => {
     node.lead();
     node.subscribe('x', ['x'], -1);
     node.subscribe('new', ['x']);
-    node.invalidated = [];
+    const signatures = () => ['a', 'new', 'x'].map(topic => node.thread.signatureAt(1, topic));
+    const [kept] = signatures();
+    node.hasForgotten = false;
     node.lead(range('-', 1, 2));
-    expect(node.invalidated).toEqual(['new', 'x']);
+    expect([node.hasForgotten, signatures()]).toEqual([false, [kept, kept, []]]);
     expect(node.thread.service.index.stored.trie.size).toBe(2);
   });
 
@@ -217,26 +219,24 @@ describe('a new range set', () => {
     node.lead(range('-', 1, 1, GENESIS + 1));
     expect(node.spans('a')).toBe('whole tenant');
     node.nameKeySpace(GENESIS + 1);
+    node.settle();
     expect(node.spans('a')).toBeUndefined();
   });
 });
 
 describe('a barrier', () => {
-  it.each([[['t']], [undefined]])(
-    'for the filters %j ends when all caches have dropped their topics',
-    filters => {
-      const { thread, announcer } = node;
-      node.nameKeySpace();
-      node.lead(range('-'));
-      node.subscribers.add('c', { filter: 't', options: 1, subscriptionId: 0 });
-      announcer.changed({ tenant: TENANT, clientId: 'c' }, 't', 1);
-      announcer.whenSeen(range('-'), TENANT, filters, () => undefined);
-      thread.service.endTurn();
-      expect(thread.take(OP.ROUTES_RANGE)).toEqual([]);
-      expect(thread.answerInvalidations().map(filtersOf)).toEqual([['t'], ['t']]);
-      expect(thread.take(OP.ROUTES_RANGE).map(({ body }) => body[0])).toEqual([RANGE_EVENT.SEEN]);
-    },
-  );
+  it.each([[['t']], [undefined]])('for the filters %j ends when all mqtt threads have them', filters => {
+    const { thread, announcer } = node;
+    node.nameKeySpace();
+    node.lead(range('-'));
+    node.subscribers.add('c', { filter: 't', options: 1, subscriptionId: 0 });
+    announcer.changed({ tenant: TENANT, clientId: 'c' }, 't', 1);
+    announcer.whenSeen(range('-'), TENANT, filters, () => undefined);
+    thread.service.endTurn();
+    expect(thread.take(OP.ROUTES_RANGE)).toEqual([]);
+    expect(thread.confirmChanges().map(({ peer }) => thread.signatureAt(peer, 't').length)).toEqual([1, 1]);
+    expect(thread.take(OP.ROUTES_RANGE).map(({ body }) => body[0])).toEqual([RANGE_EVENT.SEEN]);
+  });
 });
 
 describe('a filter of another node', () => {

@@ -2,17 +2,18 @@ import { expect } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { ChangesWriter, WANTS, Want } from '../../src/contract/interest.js';
+import { readTableChanges } from '../../src/contract/route-table.js';
 import {
-  type HostRoute,
+  type Matched,
   type Route,
-  readInvalidation,
-  readMatchedHosts,
-  readMatchedRoutes,
+  readMatched,
   writeMatch,
   writeRouteChange,
 } from '../../src/contract/routes.js';
 import { type RoutesCluster, RoutesService } from '../../src/routes/service.js';
+import { FilterTable } from '../../src/topic/filter-table.js';
 import { hashKeys } from '../../src/topic/hash.js';
+import { ValueList } from '../../src/topic/value-list.js';
 
 export const TENANT = 'acme';
 export const KEYS = hashKeys(7);
@@ -28,12 +29,8 @@ export interface Sent {
   readonly op: number;
   readonly callId: number;
   readonly body: Buffer;
-}
-
-/** The receivers that the match thread reports for a topic. */
-export interface Matched {
-  readonly routes: Route[];
-  readonly hosts: HostRoute[];
+  /** True for a ROUTES_CHANGED that makes the thread forget its answers. */
+  readonly forgets: boolean;
 }
 
 /** The match thread of a node; a test plays its mqtt threads and its store. */
@@ -41,13 +38,18 @@ export class MatchThread {
   readonly sent: Sent[] = [];
   readonly absentPeers = new Set<number>();
   readonly service: RoutesService;
+  /** The table of each mqtt thread, with all changes that the thread was sent. */
+  private readonly tables = new Map<number, FilterTable>();
   private callId = 0;
 
   constructor(shardPeers: readonly number[] = [1, 2], groupMembersMax = 1000, cluster?: RoutesCluster) {
     const send = (peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
       const reader = new ByteReader(Buffer.from(bytes.subarray(start, end)));
       const [op, callId] = [reader.u8(), reader.u32()];
-      this.sent.push({ peer, op, callId, body: Buffer.from(reader.raw(reader.remaining)) });
+      const body = Buffer.from(reader.raw(reader.remaining));
+      const forgets =
+        op === OP.ROUTES_CHANGED && readTableChanges(new ByteReader(body), this.tables.get(peer)!);
+      this.sent.push({ peer, op, callId, body, forgets });
       return !this.absentPeers.has(peer);
     };
     this.service = new RoutesService({
@@ -59,6 +61,28 @@ export class MatchThread {
       callIdSeed: 0,
       cluster,
     });
+    for (const peer of shardPeers) this.load(peer);
+  }
+
+  /** Lets an mqtt thread load the table. Returns the number of its requests. */
+  load(peer: number): number {
+    const table = FilterTable.toLoad(KEYS);
+    this.tables.set(peer, table);
+    let requests = 0;
+    for (; !table.isLoaded; requests++) {
+      const reply = this.reply(this.ask(peer, OP.ROUTES_LOAD, () => undefined))!;
+      expect(reply.u8()).toBe(STATUS.OK);
+      readTableChanges(reply, table);
+    }
+    return requests;
+  }
+
+  /** Returns the signature that an mqtt thread finds for a topic. */
+  signatureAt(peer: number, topic: string): number[] {
+    const found = new ValueList();
+    this.tables.get(peer)!.matchText(TENANT, topic, found);
+    found.sort();
+    return found.toArray();
   }
 
   private hand(peer: number, op: number, callId: number, fill: (writer: ByteWriter) => void): void {
@@ -73,7 +97,7 @@ export class MatchThread {
     return this.callId;
   }
 
-  /** An mqtt thread has dropped the topics that it was told of. */
+  /** An mqtt thread confirms the changes that it was sent. */
   answer(peer: number, callId: number): void {
     this.hand(peer, OP.REPLY, callId, writer => writer.u8(STATUS.OK));
   }
@@ -90,8 +114,8 @@ export class MatchThread {
     return taken;
   }
 
-  answerInvalidations(): Sent[] {
-    const asked = this.take(OP.ROUTES_INVALIDATE);
+  confirmChanges(): Sent[] {
+    const asked = this.take(OP.ROUTES_CHANGED);
     for (const { peer, callId } of asked) if (callId !== 0) this.answer(peer, callId);
     return asked;
   }
@@ -103,7 +127,7 @@ export class MatchThread {
   private change(op: number, routes: readonly Route[]): number[] {
     const callId = this.ask(1, op, writer => writeRouteChange(writer, TENANT, routes));
     this.service.endTurn();
-    this.answerInvalidations();
+    this.confirmChanges();
     const reply = this.reply(callId)!;
     expect(reply.u8()).toBe(STATUS.OK);
     const results = Array.from({ length: reply.u32() }, () => reply.u8());
@@ -117,7 +141,7 @@ export class MatchThread {
   match(topic: string, tenant = TENANT): Matched {
     const reply = this.reply(this.ask(1, OP.ROUTES_MATCH, writer => writeMatch(writer, tenant, topic)))!;
     expect(reply.u8()).toBe(STATUS.OK);
-    return { routes: readMatchedRoutes(reply), hosts: readMatchedHosts(reply) };
+    return readMatched(reply);
   }
 
   /** The store says what is stored, in one turn; `part`: bits of STORED_PART. */
@@ -130,10 +154,4 @@ export class MatchThread {
     });
     this.service.endTurn();
   }
-}
-
-export function filtersOf({ body }: Sent): readonly string[] {
-  const { tenant, filters } = readInvalidation(new ByteReader(body));
-  expect(tenant).toBe(filters.length === 0 ? '' : TENANT);
-  return filters;
 }

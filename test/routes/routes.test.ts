@@ -3,10 +3,10 @@ import { describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { WANTS } from '../../src/contract/interest.js';
 import { ROUTE_RESULT, writeRouteChange } from '../../src/contract/routes.js';
+import { Classes, ClassTable } from '../../src/routes/classes.js';
 import { RouteTable } from '../../src/routes/route-table.js';
-import { hashKeys } from '../../src/topic/hash.js';
 import { cases } from '../seed.js';
-import { filtersOf, MatchThread, shardRoute, TENANT } from './route-calls.js';
+import { KEYS, MatchThread, shardRoute, TENANT } from './route-calls.js';
 
 /** The rules of MQTT 5 section 4.7, level by level. */
 function matches(filter: string, topic: string): boolean {
@@ -23,11 +23,11 @@ function matches(filter: string, topic: string): boolean {
 
 describe('routes', () => {
   it('take a shared group at a filter that has none left, and is still announced to other nodes', () => {
-    const table = new RouteTable(hashKeys(1));
+    const table = new RouteTable(TENANT, KEYS, new Classes(new ClassTable(KEYS), () => ''));
     const route = shardRoute('a', 0, { group: 'g', members: 1 });
     table.add(route, 1);
     table.remove(route, true);
-    expect(table.add(route, 1)).toEqual({ result: ROUTE_RESULT.OK, changed: true });
+    expect(table.add(route, 1)).toBe(ROUTE_RESULT.OK);
   });
 
   it('are added, replaced, matched and removed', () => {
@@ -37,7 +37,7 @@ describe('routes', () => {
     expect(thread.match('a/x', 'other').routes).toEqual([]);
     const wants = WANTS.LIVE | WANTS.QUEUED;
     expect(thread.add(shardRoute('a/#', 1, { wants }))).toEqual([0]);
-    expect(thread.match('a').routes).toEqual([shardRoute('a/#', 1, { wants })]);
+    expect(thread.match('a').routes).toEqual([shardRoute('', 1, { wants })]);
     expect(thread.remove(shardRoute('a/#', 1), shardRoute('a/#', 1), shardRoute('x', 0))).toEqual([
       ROUTE_RESULT.OK,
       ROUTE_RESULT.NONE,
@@ -100,9 +100,10 @@ describe('routes', () => {
           }
         }
         for (const name of topics) {
-          const due = [...model].filter(key => matches(key.slice(0, key.lastIndexOf(' ')), name)).sort();
-          const found = thread.match(name).routes.map(({ filter: wanted, shard }) => `${wanted} ${shard}`);
-          expect(found.sort()).toEqual(due);
+          const due = [...model].filter(key => matches(key.slice(0, -2), name));
+          const { routes, signature } = thread.match(name);
+          expect(routes.map(({ shard }) => `${shard}`).sort()).toEqual(due.map(key => key.slice(-1)).sort());
+          expect(thread.signatureAt(2, name)).toEqual(signature);
         }
       }),
       { numRuns: cases(100) },
@@ -110,18 +111,18 @@ describe('routes', () => {
   });
 });
 
-describe('invalidation', () => {
-  it('an add is answered only when every other mqtt thread has dropped its cached topics', () => {
+describe('a change of the table', () => {
+  it('is confirmed by every other mqtt thread before an add is answered', () => {
     const thread = new MatchThread([1, 2, 3]);
     const callId = thread.askToAdd(1, shardRoute('a/+', 0), shardRoute('b', 0));
     thread.service.endTurn();
-    const asked = thread.take(OP.ROUTES_INVALIDATE);
+    const asked = thread.take(OP.ROUTES_CHANGED);
     expect(asked.map(({ peer, callId: id }) => [peer, id !== 0])).toEqual([
       [1, false],
       [2, true],
       [3, true],
     ]);
-    expect(filtersOf(asked[0]!)).toEqual(['a/+', 'b']);
+    expect(['a/x', 'b', 'c'].map(topic => thread.signatureAt(3, topic))).toEqual([[1], [1], []]);
     expect(thread.reply(callId)).toBeUndefined();
     thread.answer(2, asked[1]!.callId);
     expect(thread.reply(callId)).toBeUndefined();
@@ -133,7 +134,7 @@ describe('invalidation', () => {
     const thread = new MatchThread([1]);
     thread.askToAdd(1, shardRoute('a', 0));
     thread.service.endTurn();
-    expect(thread.sent.map(({ op }) => op)).toEqual([OP.ROUTES_INVALIDATE, OP.REPLY]);
+    expect(thread.sent.map(({ op }) => op)).toEqual([OP.ROUTES_CHANGED, OP.REPLY]);
   });
 
   it('is one frame a thread and turn, and all are waited for when several asked', () => {
@@ -141,10 +142,10 @@ describe('invalidation', () => {
     const first = thread.askToAdd(1, shardRoute('a', 0));
     const second = thread.askToAdd(2, shardRoute('b', 1));
     thread.service.endTurn();
-    const asked = thread.take(OP.ROUTES_INVALIDATE);
-    expect(asked.map(frame => [frame.peer, frame.callId !== 0, filtersOf(frame)])).toEqual([
-      [1, true, ['a', 'b']],
-      [2, true, ['a', 'b']],
+    const asked = thread.take(OP.ROUTES_CHANGED);
+    expect(asked.map(frame => [frame.peer, frame.callId !== 0])).toEqual([
+      [1, true],
+      [2, true],
     ]);
     thread.answer(1, asked[0]!.callId);
     expect(thread.reply(first)).toBeUndefined();
@@ -162,9 +163,36 @@ describe('invalidation', () => {
     thread.service.peerLost(2);
     expect(thread.reply(callId)).toBeDefined();
     thread.service.endTurn();
-    expect(thread.match('a').routes).toEqual([shardRoute('a', 0)]);
-    const told = thread.answerInvalidations().filter(({ peer }) => peer === 1);
-    expect(told.flatMap(filtersOf)).toContain('a');
+    expect(thread.match('a').routes).toEqual([shardRoute('', 0)]);
+    expect(thread.signatureAt(1, 'a')).toEqual(thread.signatureAt(1, 'b'));
+  });
+
+  it('comes before an answer that depends on it', () => {
+    const thread = new MatchThread();
+    thread.askToAdd(2, shardRoute('a', 1));
+    const { signature } = thread.match('a');
+    expect([signature, thread.signatureAt(1, 'a')]).toEqual([[1], [1]]);
+  });
+
+  it('that was sent ahead of an answer is still confirmed before the add is answered', () => {
+    const thread = new MatchThread();
+    const callId = thread.askToAdd(2, shardRoute('a', 1));
+    thread.match('a');
+    thread.service.endTurn();
+    expect(thread.reply(callId)).toBeUndefined();
+    thread.confirmChanges();
+    expect(thread.reply(callId)).toBeDefined();
+  });
+
+  it('is not sent to a new thread, which loads a large table in parts instead', () => {
+    const thread = new MatchThread();
+    thread.service.peerLost(2);
+    const callId = thread.askToAdd(1, ...Array.from({ length: 20_000 }, (_, n) => shardRoute(`d/${n}`, 0)));
+    thread.service.endTurn();
+    expect(thread.reply(callId)).toBeDefined();
+    expect(thread.take(OP.ROUTES_CHANGED).map(({ peer }) => peer)).toEqual([1]);
+    expect(thread.load(2)).toBeGreaterThan(1);
+    expect(['d/0', 'd/19999', 'd/20000'].map(topic => thread.signatureAt(2, topic))).toEqual([[1], [1], []]);
   });
 
   it('does not wait for a thread that is not there', () => {
@@ -179,14 +207,15 @@ describe('invalidation', () => {
     const thread = new MatchThread();
     thread.add(shardRoute('a', 0));
     thread.add(shardRoute('a', 0));
-    expect(thread.take(OP.ROUTES_INVALIDATE)).toEqual([]);
+    expect(thread.take(OP.ROUTES_CHANGED)).toEqual([]);
     const callId = thread.ask(1, OP.ROUTES_REMOVE, writer =>
       writeRouteChange(writer, TENANT, [shardRoute('a', 0)]),
     );
     thread.service.endTurn();
-    expect(thread.take(OP.ROUTES_INVALIDATE).map(filtersOf)).toEqual([['a'], ['a']]);
+    expect(thread.confirmChanges().map(({ peer }) => peer)).toEqual([1, 2]);
+    expect(thread.signatureAt(2, 'a')).toEqual([]);
     expect(callId).toBeGreaterThan(0);
     thread.remove(shardRoute('a', 0));
-    expect(thread.take(OP.ROUTES_INVALIDATE)).toEqual([]);
+    expect(thread.take(OP.ROUTES_CHANGED)).toEqual([]);
   });
 });

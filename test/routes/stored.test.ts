@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { WANTS } from '../../src/contract/interest.js';
 import { STORE_HOST, STORED_PART } from '../../src/contract/routes.js';
-import { filtersOf, MatchThread, STORE_PEER, shardRoute } from './route-calls.js';
+import { MatchThread, STORE_PEER, shardRoute } from './route-calls.js';
 
 const { FIRST, COMPLETE } = STORED_PART;
 
@@ -17,32 +17,34 @@ const isStored = (topic: string) =>
     return group === '' && wants === WANTS.STORED;
   });
 
-const invalidated = () =>
+/** Returns for each frame to the first mqtt thread whether it makes the thread forget its answers. */
+const told = () =>
   thread
-    .answerInvalidations()
+    .confirmChanges()
     .filter(({ peer }) => peer === 1)
-    .map(filtersOf);
+    .map(({ forgets }) => forgets);
 
 describe('the filters of stored sessions', () => {
   it('match every topic until the store has reported all of them', () => {
     expect([isStored('a/x'), isStored('other'), isStored('$SYS/x')]).toEqual([true, true, false]);
     thread.store(FIRST, { filter: 'a/+' });
     expect([isStored('a/x'), isStored('other')]).toEqual([true, true]);
-    invalidated();
+    told();
     thread.store(COMPLETE);
-    expect(invalidated(), 'all topics are asked for anew').toEqual([[]]);
+    expect(told(), 'all topics are asked for anew').toEqual([true]);
     expect([isStored('a/x'), isStored('other')]).toEqual([true, false]);
     expect(thread.match('a/x', 'another tenant').hosts).toEqual([]);
   });
 
-  it('invalidate the cached topics when they change', () => {
+  it('reach the tables of the mqtt threads when they change', () => {
     thread.store(FIRST | COMPLETE, { filter: 'a' });
-    invalidated();
+    told();
     thread.store(0, { filter: 'b' }, { filter: 'a', wants: 0 });
-    expect(invalidated()).toEqual([['b', 'a']]);
+    expect(told()).toEqual([false]);
+    expect([thread.signatureAt(1, 'a'), thread.signatureAt(1, 'b')]).toEqual([[], [1]]);
     expect([isStored('a'), isStored('b')]).toEqual([false, true]);
     thread.store(0, { filter: 'b' });
-    expect(invalidated(), 'known before').toEqual([]);
+    expect(told(), 'known before').toEqual([]);
   });
 
   it('include shared groups', () => {
@@ -65,9 +67,9 @@ describe('the filters of stored sessions', () => {
   it('match every topic again after the store died, until its replacement has reported', () => {
     thread.store(FIRST | COMPLETE, { filter: 'a' });
     thread.add(shardRoute('t', 0));
-    invalidated();
+    told();
     thread.service.peerLost(STORE_PEER);
-    expect(invalidated()).toEqual([[]]);
+    expect(told()).toEqual([true]);
     expect([isStored('a'), isStored('other')]).toEqual([true, true]);
     expect(thread.match('t').routes).toHaveLength(1);
     thread.store(FIRST, { filter: 'b' });
@@ -78,14 +80,14 @@ describe('the filters of stored sessions', () => {
 
   it('are in effect before a SUBACK that follows them', () => {
     thread.store(FIRST | COMPLETE);
-    invalidated();
+    told();
     thread.store(0, { filter: 'a' });
     const callId = thread.askToAdd(1, shardRoute('b', 0));
     thread.service.endTurn();
-    const told = thread.take(OP.ROUTES_INVALIDATE).filter(({ peer }) => peer === 2);
-    expect(told.map(filtersOf)).toEqual([['a'], ['b']]);
+    const frames = thread.take(OP.ROUTES_CHANGED).filter(({ peer }) => peer === 2);
+    expect(thread.signatureAt(2, 'a')).toHaveLength(1);
     expect(thread.reply(callId)).toBeUndefined();
-    thread.answer(2, told[1]!.callId);
+    thread.answer(2, frames[1]!.callId);
     expect(thread.reply(callId)).toBeDefined();
   });
 });

@@ -1,8 +1,8 @@
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, test } from 'vitest';
+import { FilterTable } from '../../src/topic/filter-table.js';
 import { hashKeys } from '../../src/topic/hash.js';
-import { NameIndex } from '../../src/topic/name-index.js';
 import { TopicTrie } from '../../src/topic/trie.js';
 
 setFlagsFromString('--expose-gc');
@@ -77,15 +77,16 @@ test('small tries are small: a tenant with ten filters', () => {
   expect(bytes).toBeLessThan(4000);
 });
 
-test('a cached name costs at most 150 bytes in the index, its text included', () => {
-  const [bytes, index] = bytesEach(COUNT, () => {
-    const names = new NameIndex<number>(keys);
-    for (let i = 0; i < COUNT; i++) {
-      const name = Buffer.from(`sensors/${i}/temp`);
-      names.set(name, 0, name.length, i);
-    }
-    return names;
+test('a filter of any length costs at most 35 bytes in a table, which gives them back', () => {
+  const filterOf = (i: number) => `devices/${String(i).padStart(36, '0')}/+`;
+  const table = new FilterTable(keys);
+  const [added] = bytesEach(COUNT, () => {
+    for (let i = 1; i <= COUNT; i++) table.add('', filterOf(i), i);
   });
-  expect(index.size).toBe(COUNT);
-  expect(bytes).toBeLessThan(150);
+  const [removed] = bytesEach(COUNT, () => {
+    for (let i = 1; i <= COUNT; i++) table.remove('', filterOf(i), i);
+  });
+  expect(table.isEmpty).toBe(true);
+  expect(added).toBeLessThan(35);
+  expect(added + removed).toBeLessThan(8);
 });

@@ -1,20 +1,20 @@
-import type { Subscription, Topic } from '../tenant.js';
+import { SubscriberList, type Subscription, type Topic } from '../tenant.js';
 
 /**
- * Returns the subscriptions that may deliver a topic which they match. It notes in the topic how many sessions miss its
+ * Returns the subscriptions that may deliver a topic which they match. The list says how many sessions miss its
  * messages, so that counting them costs one addition per message or burst.
  */
-export function withoutDeniedReaders(topic: Topic, matched: readonly Subscription[]): Subscription[] {
+export function withoutDeniedReaders(topic: Topic, matched: readonly Subscription[]): SubscriberList {
   const readable = matched.filter(one => one.session.readAcl?.allows(one, topic.name) !== false);
-  topic.deniedReaders = topic.deniedLiveReaders = 0;
-  if (readable.length === matched.length) return readable;
+  const list = new SubscriberList(readable);
+  if (readable.length === matched.length) return list;
   const denied = new Set(matched.map(({ session }) => session));
   for (const { session } of readable) denied.delete(session);
   for (const session of denied) session.shard.monitor?.readDenied(session, topic.topicBytes);
-  topic.deniedReaders = denied.size;
+  list.deniedReaders = denied.size;
   // A message that passes through an inbox is counted when it leaves the queue.
   for (const { session, qos } of matched)
     if (qos > 0 && session.inboxConsumer !== null) denied.delete(session);
-  topic.deniedLiveReaders = denied.size;
-  return readable;
+  list.deniedLiveReaders = denied.size;
+  return list;
 }

@@ -1,5 +1,4 @@
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
-import type { Topic } from '../tenant.js';
 
 /** The most topics whose decisions one session caches. */
 const DECISIONS_MAX = 1024;
@@ -7,7 +6,7 @@ const DECISIONS_MAX = 1024;
 const VARIANTS = 6;
 
 interface Permit {
-  readonly topic: Topic;
+  readonly topic: string;
   readonly variant: number;
   readonly untilMs: number;
 }
@@ -19,17 +18,17 @@ export class PublishAcl {
   /**
    * Maps a topic to a bit mask: the low bits mark the variants that were decided, the high bits those that are allowed.
    */
-  private known = new Map<Topic, number>();
-  private lastTopic: Topic | null = null;
+  private known = new Map<string, number>();
+  private lastTopic: string | null = null;
   private lastVariant = 0;
   /** The topics that `Authorizer.decide` has allowed for a while. Null until it has allowed the first. */
-  private decided: Map<Topic, Permit> | null = null;
+  private decided: Map<string, Permit> | null = null;
   private lastPermit: Permit | null = null;
 
   mayPublish(
     authorizer: Authorizer,
     identity: Identity,
-    topic: Topic,
+    topic: string,
     qos: number,
     retain: boolean,
   ): boolean {
@@ -39,7 +38,7 @@ export class PublishAcl {
     let bits = this.known.get(topic) ?? 0;
     if ((bits & variant) === 0) {
       bits |= variant;
-      if (authorizer.mayPublish(identity, topic.name, qos, retain)) bits |= variant << VARIANTS;
+      if (authorizer.mayPublish(identity, topic, qos, retain)) bits |= variant << VARIANTS;
       if (this.known.size >= DECISIONS_MAX) this.known = new Map();
       this.known.set(topic, bits);
     }
@@ -50,7 +49,7 @@ export class PublishAcl {
   }
 
   /** Returns whether an earlier answer of `Authorizer.decide` still allows this message. */
-  isDecided(authorizer: Authorizer, topic: Topic, qos: number, retain: boolean, nowMs: number): boolean {
+  isDecided(authorizer: Authorizer, topic: string, qos: number, retain: boolean, nowMs: number): boolean {
     this.follow(authorizer);
     const permit = this.lastPermit?.topic === topic ? this.lastPermit : this.decided?.get(topic);
     if (permit === undefined) return false;
@@ -59,7 +58,7 @@ export class PublishAcl {
   }
 
   /** Keeps the answer with which `Authorizer.decide` has just allowed a message, if the authorizer says for how long. */
-  keepDecision(authorizer: Authorizer, topic: Topic, qos: number, retain: boolean): boolean {
+  keepDecision(authorizer: Authorizer, topic: string, qos: number, retain: boolean): boolean {
     const untilMs = authorizer.decidedUntilMs?.() ?? 0;
     if (untilMs === 0) return false;
     if (this.decided === null || this.decided.size >= DECISIONS_MAX) this.decided = new Map();

@@ -75,7 +75,7 @@ export function restrict(session: Session, { filter, group, qos }: Subscription,
   const readAcl = (session.readAcl ??= new ReadAcl(session));
   if (group === null) {
     readAcl.setExtent(filter, isWhole ? 'all' : isDecided ? 'some' : 'none');
-    return session.router.invalidateLocals(tenant, filter);
+    return session.router.subscribers.recheck(tenant, filter);
   }
   shard.clientLog.denied(connection, tenant.name, 'subscribe', filter, () =>
     authorizer.explain?.(identity, group.filter, 'subscribe', qos),

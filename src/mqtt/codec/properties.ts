@@ -209,7 +209,7 @@ function readFlag(reader: FieldReader): boolean {
   return value === 1;
 }
 
-/** A topic name that is not empty and has no wildcards; topics of PUBLISH are checked by the topic cache instead. */
+/** A topic name that is not empty and has no wildcards; topics of PUBLISH are checked by `PublishedTopics` instead. */
 export function readTopicName(reader: FieldReader, utf8Clause: string, wildcardClause: string): string {
   const topic = reader.string(utf8Clause);
   if (reader.violation !== null) return '';

@@ -9,7 +9,7 @@ import { PROPERTY } from './properties.js';
  * somebody holds `buffer`.
  *
  * Checked before anybody sees it: lengths, QoS, DUP, packet id, all properties with their UTF-8, topic alias not 0,
- * a topic or an alias present. Not checked here: the topic's bytes (UTF-8, wildcards), which the topic cache does at
+ * a topic or an alias present. Not checked here: the topic's bytes (UTF-8, wildcards), which `PublishedTopics` does at
  * first sight; the alias against the maximum; the payload against its format.
  */
 export class PublishView {

@@ -32,7 +32,6 @@ import { REASON } from '../codec/packet.js';
 import { AWAITING } from '../session/inflight-out.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
-import type { Subscription as LiveSubscription } from '../tenant.js';
 import { filterResult } from './session-changes.js';
 
 const DENIED = 'the authorizer denies it';
@@ -117,8 +116,7 @@ export class ConnectionReader {
     if (first?.tenant.name !== name) return [];
     const { tenant } = first;
     if (tenant.groups.size > CANDIDATES_MAX) return undefined;
-    const found: LiveSubscription[] = [];
-    tenant.index.match(topic, found);
+    const found = this.shard.router.subscribers.matching(name, topic);
     for (const group of tenant.groups.values()) {
       if (!matches(group.filter, topic)) continue;
       if (found.length + group.size > CANDIDATES_MAX) return undefined;

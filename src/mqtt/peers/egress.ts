@@ -110,7 +110,7 @@ export class Egress {
 
   /** Sends a message to all nodes that want its topic, and counts the awaited replies in `waits`. */
   forward(publication: Publication, source: Source): void {
-    const { hosts } = publication.topic!;
+    const { hosts } = publication.topic!.receivers;
     publication.receivers += hosts.length;
     let isWritten = false;
     for (const target of hosts) {
@@ -332,7 +332,7 @@ function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
 
 /** Returns the time of a message's arrival if a session may get another copy of it, stored or retained, and otherwise 0. */
 function stampOf({ qos, retain, topic, publishedAtMs }: Publication, offer: Offer | null): number {
-  return offer === null && (retain || (qos > 0 && topic!.spans !== null)) ? publishedAtMs : 0;
+  return offer === null && (retain || (qos > 0 && topic!.receivers.spans !== null)) ? publishedAtMs : 0;
 }
 
 /** Awaits another node's reply that its connected sessions have the messages of one frame. */

@@ -4,7 +4,6 @@ import { OP, STATUS } from '../../contract/contract.js';
 import { MODULE } from '../../contract/hosts.js';
 import { PushReader } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { readInvalidation } from '../../contract/routes.js';
 import { KICK } from '../../contract/session-dict.js';
 import { readPublishTenant } from '../../contract/shard.js';
 import { isOf } from '../../contract/store-proxy.js';
@@ -59,8 +58,8 @@ export class FrameDispatcher {
         return this.shard.endTurn();
       case OP.INBOX_MESSAGES:
         return this.onMessages(peer, callId, reader);
-      case OP.ROUTES_INVALIDATE:
-        return this.onInvalidate(peer, callId, reader);
+      case OP.ROUTES_CHANGED:
+        return this.router.cache.onChanged(callId, reader);
       case OP.SHARD_SHARED:
         return this.router.shared.onOffer(peer, callId, reader);
       case OP.DICT_KICK:
@@ -91,16 +90,6 @@ export class FrameDispatcher {
       "the store sent this connection another client's messages; they stay queued, and the connection is closed",
     );
     session.onStoreLost();
-  }
-
-  private onInvalidate(peer: number, callId: number, reader: ByteReader): void {
-    const { tenant: name, filters } = readInvalidation(reader);
-    const tenant = this.router.findTenant(name);
-    if (filters.length === 0) this.router.invalidateAll();
-    else if (tenant !== undefined) for (const filter of filters) this.router.invalidate(tenant, filter);
-    if (callId === 0) return;
-    this.caller.beginReply(callId, STATUS.OK);
-    this.caller.send(peer);
   }
 
   private onKick(peer: number, callId: number, reader: ByteReader): void {

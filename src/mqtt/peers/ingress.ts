@@ -205,7 +205,9 @@ export class Ingress {
         extendBurst(
           publication,
           end + shift,
-          view.qos === 0 ? PENDING_MAX : burstCapacity(publication, end - start),
+          view.qos === 0
+            ? PENDING_MAX
+            : burstCapacity(publication, this.router.subscribers.of(topic).subscriptions, end - start),
         );
         next = publication.passEnd - shift;
       }

@@ -3,7 +3,7 @@ import { viewOf } from '../../base/word-copy.js';
 import { HostPublish } from '../../contract/remote.js';
 import { sameWords } from '../connection/receive-memory.js';
 import { AWAITING, type InflightOut } from '../session/inflight-out.js';
-import type { Topic } from '../tenant.js';
+import type { Receivers, Subscription } from '../tenant.js';
 import { Publication } from './publication.js';
 
 /**
@@ -24,15 +24,13 @@ const PLAIN_PUBLISH = 0x30;
  * Returns whether a topic's receivers can take bursts. Shared groups cannot, because they choose a member per message.
  * At QoS 1 this node may have one subscriber at most, on this shard, because the burst will carry its packet ids.
  */
-export function allowsBursts(topic: Topic, qos: number): boolean {
-  if (topic.groups.length > 0 || qos === 2) return false;
-  return (
-    qos === 0 ||
-    (topic.localSubscribers.length <= 1 &&
-      topic.shards.length === 0 &&
-      topic.resolved &&
-      topic.spans === null)
-  );
+export function allowsBursts(
+  { shards, spans, groups }: Receivers,
+  subscribers: readonly Subscription[],
+  qos: number,
+): boolean {
+  if (groups.length > 0 || qos === 2) return false;
+  return qos === 0 || (subscribers.length <= 1 && shards.length === 0 && spans === null);
 }
 
 /** Returns whether a message can begin a burst: it has no RETAIN, DUP or properties, and can be passed on unchanged. */

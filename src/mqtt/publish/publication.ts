@@ -142,7 +142,7 @@ export class Publication {
    * can take it later, because then nothing refers to the bytes after it is finished.
    */
   holdIn(memory: ReceiveMemory): void {
-    if (this.dispatched && this.waits > 0 && this.topic?.groups.length === 0)
+    if (this.dispatched && this.waits > 0 && this.topic?.receivers.groups.length === 0)
       this.loan = memory.lend(this.buffer);
     else memory.keep();
   }

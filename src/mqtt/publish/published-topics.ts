@@ -6,8 +6,8 @@ import type { Tenant, Topic } from '../tenant.js';
 import { BY_LIMIT, topicViolation } from './publish-checks.js';
 
 /**
- * Finds the `Topic` for each PUBLISH of one client: by its alias, by comparison with the previous topic, or in the
- * tenant's table.
+ * Finds the `Topic` for each PUBLISH of one client: by its alias, by comparison with the previous topic, or from the
+ * router.
  */
 export class PublishedTopics {
   /** True if the last topic was refused by the configured limits rather than by the protocol. */
@@ -28,16 +28,12 @@ export class PublishedTopics {
     const { buffer, topicStart, topicEnd, topicAlias } = view;
     if (topicStart === topicEnd) {
       const known = this.incomingAliases?.[topicAlias];
-      if (known !== undefined) return this.alive(known);
+      if (known !== undefined) return known;
       this.connection.fail(REASON.protocolError, 'MQTT-3.3.2-7', 'the topic alias is not set');
       return null;
     }
     let topic = this.lastTopic;
-    if (
-      topic === null ||
-      topic.slot < 0 ||
-      !isNameOf(topic, this.connection.memory, buffer, topicStart, topicEnd)
-    ) {
+    if (topic === null || !isNameOf(topic, this.connection.memory, buffer, topicStart, topicEnd)) {
       topic = this.lookUp(buffer, topicStart, topicEnd);
       if (topic === null) return null;
       this.lastTopic = topic;
@@ -59,19 +55,20 @@ export class PublishedTopics {
     this.lastTopic = null;
   }
 
-  /** Returns the topic's current cache entry, which is a new one if `topic` was evicted. */
-  private alive(topic: Topic): Topic {
-    if (topic.slot >= 0) return topic;
-    return this.connection.shard.router.topicOf(this.tenant, topic.topicBytes, 0, topic.topicBytes.length);
+  /** Drops all topics. Those of an ended session would keep other ended sessions in memory, and they further ones. */
+  clear(): void {
+    this.lastTopic = this.incomingAliases = null;
   }
 
   private lookUp(buffer: Buffer, start: number, end: number): Topic | null {
     const { shard, policy } = this.connection;
-    const found = this.tenant.topics.find(buffer, start, end);
-    // A cached topic is known to be within the node's limits only.
-    if (found !== undefined && policy.topicLimits === shard.topicLimits) return found;
+    const topic = shard.router.topicOf(this.tenant, buffer, start, end);
+    if (topic.validWithin === policy.topicLimits) return topic;
     const violation = topicViolation(buffer, start, end, policy.topicLimits);
-    if (violation === null) return found ?? shard.router.topicOf(this.tenant, buffer, start, end);
+    if (violation === null) {
+      topic.validWithin = policy.topicLimits;
+      return topic;
+    }
     this.beyondLimits = violation.clause === BY_LIMIT;
     if (!this.beyondLimits) this.connection.fail(violation.reasonCode, violation.clause, violation.why);
     return null;
@@ -89,18 +86,10 @@ function isNameOf(topic: Topic, memory: ReceiveMemory, buffer: Buffer, start: nu
   if (topic.topicBytes.length !== length) return false;
   const isHere = buffer === memory.bytes && length >= 4;
   if (isHere && topic.seenPage === memory.page) return sameWords(memory.words, topic.seenAt, start, length);
-  if (!sameBytes(topic.topicBytes, buffer, start, end)) return false;
+  if (!topic.isNamed(buffer, start, end)) return false;
   if (isHere) {
     topic.seenPage = memory.page;
     topic.seenAt = start;
   }
-  return true;
-}
-
-/** Returns whether the range [start, end) of `bytes` equals `copy`. */
-function sameBytes(copy: Buffer, bytes: Buffer, start: number, end: number): boolean {
-  const length = end - start;
-  if (copy.length !== length) return false;
-  for (let i = 0; i < length; i++) if (copy[i] !== bytes[start + i]) return false;
   return true;
 }

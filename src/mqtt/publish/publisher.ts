@@ -62,6 +62,8 @@ export abstract class Publisher implements Source {
   private queue: Publication[] = [];
   private head = 0;
   private next = 0;
+  /** The receivers of the queued messages before this position have been looked up or asked for. */
+  private asked = 0;
   private heldCount = 0;
   private heldBytes = 0;
   private advancing = false;
@@ -93,12 +95,16 @@ export abstract class Publisher implements Source {
   /** Whether `submit` would dispatch a message to the topic before it returns. */
   dispatchesAtOnce(topic: Topic): boolean {
     const isFree = this.next === this.queue.length && this.stepsUnderWay === 0 && !this.advancing;
-    return isFree && topic.routed && this.router.cacheLease.isCurrent;
+    return isFree && this.isRoutable(topic);
+  }
+
+  private isRoutable(topic: Topic): boolean {
+    return this.router.cache.isRouted(topic) && this.router.cacheLease.isCurrent;
   }
 
   /** Takes a message whose topic is set. Returns false if it is already finished, so that the object may be reused. */
   submit(publication: Publication): boolean {
-    if (this.head === this.queue.length && publication.topic!.routed && this.router.cacheLease.isCurrent) {
+    if (this.head === this.queue.length && this.isRoutable(publication.topic!)) {
       this.dispatch(publication);
       if (isFinished(publication)) {
         this.acknowledge(publication);
@@ -184,8 +190,8 @@ export abstract class Publisher implements Source {
         continue;
       }
       if (this.stepsUnderWay > 0) break;
-      if (!topic.routed) {
-        this.router.match(topic, this);
+      if (!this.router.cache.isRouted(topic)) {
+        this.awaitReceivers(topic);
         break;
       }
       if (!this.router.cacheLease.isCurrent) {
@@ -197,6 +203,16 @@ export abstract class Publisher implements Source {
     }
     this.advancing = false;
     this.finish();
+  }
+
+  /** Waits for the receivers of the next message, and asks for those of all later ones meanwhile. */
+  private awaitReceivers(next: Topic): void {
+    const { cache } = this.router;
+    cache.ask(next).waiting.add(this);
+    for (this.asked = Math.max(this.asked, this.next + 1); this.asked < this.queue.length; this.asked++) {
+      const { topic } = this.queue[this.asked]!;
+      if (topic !== null && !cache.isRouted(topic)) cache.ask(topic);
+    }
   }
 
   settle(publication: Publication): void {
@@ -258,10 +274,11 @@ export abstract class Publisher implements Source {
     }
     if (this.head === before) return;
     if (this.head === queue.length) {
-      queue.length = this.head = this.next = 0;
+      queue.length = this.head = this.next = this.asked = 0;
     } else if (this.head > 256 && this.head * 2 > queue.length) {
       queue.splice(0, this.head);
       this.next -= this.head;
+      this.asked -= this.head;
       this.head = 0;
     }
     this.onPendingDecreased();

@@ -1,18 +1,18 @@
 import { OP } from '../../contract/contract.js';
 import { type Call, type Caller, callback } from '../peers/caller.js';
 
-/** A publisher that waits for the lease, because its cached topics may be stale. */
-export interface LeaseWaiter {
+/** A publisher that waits for the lease, or for the receivers of a topic. */
+export interface Waiter {
   advance(): void;
 }
 
 /**
- * A lease on this shard's topic cache. Other nodes stop waiting for a node that has been silent for 1.5 s. A
- * subscription there can therefore be in effect before its invalidation has arrived here, if the match thread or this
+ * A lease on this shard's `RouteCache`. Other nodes stop waiting for a node that has been silent for 1.5 s. A
+ * subscription there can therefore be in effect before its change has arrived here, if the match thread or this
  * thread has stalled.
  *
  * The shard asks the match thread for a renewal four times a second, and the cache is valid for half a second after
- * each reply, because earlier invalidations arrive before the reply. A match thread that has stalled replies only when
+ * each reply, because earlier changes arrive before the reply. A match thread that has stalled replies only when
  * it has heard from all other nodes (routes/interest.ts). A reply to a request from before a stall of this thread is
  * ignored, because it may be as old as the stall.
  *
@@ -31,7 +31,7 @@ export class CacheLease {
   private validUntilMs = Number.NEGATIVE_INFINITY;
   private requestedMs = Number.NEGATIVE_INFINITY;
   private pendingRenewals = 0;
-  private waiters: LeaseWaiter[] = [];
+  private waiters: Waiter[] = [];
 
   constructor(caller: Caller, routesPeer: number) {
     this.caller = caller;
@@ -62,7 +62,7 @@ export class CacheLease {
   }
 
   /** Calls the waiter's `advance` when the lease is valid again. */
-  hold(waiters: LeaseWaiter): void {
+  hold(waiters: Waiter): void {
     if (!this.waiters.includes(waiters)) this.waiters.push(waiters);
   }
 

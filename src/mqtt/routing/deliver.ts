@@ -5,6 +5,9 @@ import type { Source } from '../publish/publisher.js';
 import { deliverOrQueue, deliverQos0, sendBurst } from '../session/publish-out.js';
 import { merge, type Subscription } from '../tenant.js';
 
+/** Comparing all pairs of this many subscriptions is faster than a map. */
+const FEW_MAX = 16;
+
 /** Hands a message to the sessions of this shard that subscribe to its topic. */
 export function deliver(
   publication: Publication,
@@ -66,7 +69,7 @@ export function deliverBurst(
  * Subscriptions that get their own copies stay separate [MQTT-3.3.4-5], next to the session's other copies.
  */
 export function onePerCopy(matched: readonly Subscription[]): readonly Subscription[] {
-  if (matched.length < 2) return matched;
+  if (matched.length <= FEW_MAX && !hasSessionTwice(matched)) return matched;
   const bySession = new Map<object, Subscription[]>();
   for (const subscription of matched) {
     const parts = bySession.get(subscription.session);
@@ -74,6 +77,12 @@ export function onePerCopy(matched: readonly Subscription[]): readonly Subscript
     else parts.push(subscription);
   }
   return bySession.size === matched.length ? matched : [...bySession.values()].flatMap(copiesOf);
+}
+
+function hasSessionTwice(subscriptions: readonly Subscription[]): boolean {
+  for (let i = 1; i < subscriptions.length; i++)
+    for (let j = 0; j < i; j++) if (subscriptions[i]!.session === subscriptions[j]!.session) return true;
+  return false;
 }
 
 function copiesOf(subscriptions: readonly Subscription[]): Subscription[] {

@@ -184,6 +184,7 @@ interface Destination {
 export class TopicGroup {
   readonly key: string;
   readonly keyBytes: Buffer;
+  readonly filter: string;
   readonly ordered: boolean;
   /** The keys of the group's persistent members, online or not, or null if it has none. */
   spans: EncodedSpans | null = null;
@@ -206,8 +207,9 @@ export class TopicGroup {
    * `turn` chooses the first destination. If it were the same for all topics, their first messages would all go to one
    * destination.
    */
-  constructor(key: string, ordered: boolean, turn: number) {
+  constructor(key: string, filter: string, ordered: boolean, turn: number) {
     this.key = key;
+    this.filter = filter;
     this.keyBytes = Buffer.from(key, 'utf8');
     this.ordered = ordered;
     this.turn = turn;

@@ -80,6 +80,7 @@ function removeSession(session: Session): void {
   const { shard, tenant, inboxConsumer } = session;
   session.ended = true;
   shard.sessions.remove(session);
+  session.published?.clear();
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   for (const { publication, group } of takeRedeliveries(session))
     shard.broker.reroute(tenant, publication, group);

@@ -48,8 +48,7 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
   if (shard.observer !== null) notifyPublished(session, view, topic);
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
-  if (view.packetEnd < view.burstLimit && mayBurst && !isTraced && allowsBursts(topic, view.qos))
-    beginBurst(session, publication, view);
+  if (view.packetEnd < view.burstLimit && mayBurst && !isTraced) beginBurst(session, publication, view);
   if (view.qos === 2 && session.inboxConsumer !== null)
     publication.markAttachment = session.inboxConsumer.attachment;
   if (session.submit(publication)) shard.replaceReusable();
@@ -62,10 +61,13 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
  * Extends a publication into a burst, within the client's limits. No burst is formed if a plugin must see each message.
  */
 function beginBurst(session: Session, publication: Publication, view: PublishView): void {
-  const { observer, counters } = session.shard;
+  const { observer, counters, router } = session.shard;
   const { throttle, policy } = session.connection;
   const { limits } = policy;
-  if (observer !== null || !session.dispatchesAtOnce(publication.topic!)) return;
+  const topic = publication.topic!;
+  if (observer !== null || !session.dispatchesAtOnce(topic)) return;
+  const subscribers = router.subscribers.of(topic).subscriptions;
+  if (!allowsBursts(topic.receivers, subscribers, view.qos)) return;
   const inbound = view.qos > 0 ? session.inflightIn : null;
   const { packetStart, packetEnd } = view;
   let capacity = Math.min(
@@ -73,10 +75,9 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
     limits.inflightInboundMax - (inbound?.open ?? 0),
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
-  const { localSubscribers } = publication.topic!;
-  if (view.qos > 0 && localSubscribers.length > 0) {
-    if (localSubscribers[0]!.session === session) return;
-    capacity = Math.min(capacity, burstCapacity(publication, view.burstLimit - packetStart) - 1);
+  if (view.qos > 0 && subscribers.length > 0) {
+    if (subscribers[0]!.session === session) return;
+    capacity = Math.min(capacity, burstCapacity(publication, subscribers, view.burstLimit - packetStart) - 1);
   }
   takeBurst(publication, view, capacity, counters);
   if (throttle !== null) throttle.received(publication.count - 1, view.packetEnd - packetEnd);
@@ -97,10 +98,11 @@ export function decidePublish(session: Session, view: PublishView): void {
   const { qos } = view;
   const retain = view.retain === 1;
   const acl = (session.publishAcl ??= new PublishAcl());
-  if (acl.isDecided(authorizer, topic, qos, retain, connection.lastReceivedMs))
+  if (acl.isDecided(authorizer, topic.name, qos, retain, connection.lastReceivedMs))
     return receivePublish(session, view, true);
   const answer = decide(connection, identity, 'publish', topic.name, qos, retain);
-  if (answer === true) return receivePublish(session, view, acl.keepDecision(authorizer, topic, qos, retain));
+  if (answer === true)
+    return receivePublish(session, view, acl.keepDecision(authorizer, topic.name, qos, retain));
   awaitDecision(session, view, topic, answer);
 }
 
@@ -175,7 +177,7 @@ function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean
   return session.publishAcl.mayPublish(
     session.connection.access.authorizer,
     session.identity,
-    topic,
+    topic.name,
     qos,
     retain,
   );

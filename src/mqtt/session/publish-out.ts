@@ -61,10 +61,13 @@ export function deliverOrQueue(
  * Returns how many QoS 1 messages may form a burst that begins with `first`, within `inputBytes`. The topic must have a
  * single subscriber on this node, whose packet ids the burst will carry.
  */
-export function burstCapacity(first: Publication, inputBytes: number): number {
-  const { localSubscribers, shards, resolved } = first.topic!;
-  if (first.qos !== 1 || !resolved || localSubscribers.length !== 1 || shards.length > 0) return 0;
-  const { session, qos, ids } = localSubscribers[0]!;
+export function burstCapacity(
+  first: Publication,
+  subscribers: readonly Subscription[],
+  inputBytes: number,
+): number {
+  if (first.qos !== 1 || subscribers.length !== 1 || first.topic!.receivers.shards.length > 0) return 0;
+  const { session, qos, ids } = subscribers[0]!;
   const bytes = Math.min(inputBytes, BURST_BYTES_MAX);
   const isPlain = qos > 0 && ids === null && session.inboxConsumer === null && session.queuedCount === 0;
   if (!isPlain || !session.connection.acceptsBurst(first, bytes)) return 0;

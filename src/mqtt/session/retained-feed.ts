@@ -105,12 +105,12 @@ export class RetainedFeed implements Source {
   /** The latest live message with RETAIN that the session received, by topic. */
   private readonly seen = new Map<string, LiveMessage>();
   private readonly message = new Message();
-  /** A placeholder for every retained topic. Caching each of them would evict the topics that clients publish to. */
+  /** A placeholder for every retained topic, whose receivers are not needed. */
   private readonly topic: Topic;
 
   constructor(session: Session) {
     this.session = session;
-    this.topic = new Topic(session.tenant, '');
+    this.topic = new Topic(session.tenant, NO_BYTES);
     const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
   }

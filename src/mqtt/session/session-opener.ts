@@ -23,7 +23,7 @@ import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
-import { NONE } from '../routing/topic-cache.js';
+import { NONE } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
 import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
 import { InboxConsumer } from './inbox-consumer.js';

@@ -62,7 +62,8 @@ export class Session extends Publisher {
   sendQueue: SendQueue | null = null;
   /** The client's unfinished QoS 1 and 2 messages. Null until it publishes the first. */
   inflightIn: InflightIn | null = null;
-  private published: PublishedTopics | null = null;
+  /** Null until the client publishes. */
+  published: PublishedTopics | null = null;
   publishAcl: PublishAcl | null = null;
   /** True while a PUBLISH that `Authorizer.decide` has refused is being handled. */
   isRefused = false;

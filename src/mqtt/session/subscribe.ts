@@ -318,7 +318,7 @@ export function attach(
 ): Subscription {
   const { tenant } = session;
   const old = session.subscriptions.get(text);
-  if (old !== undefined) unlink(session, old, filter.filter);
+  if (old !== undefined) unlink(session, old);
   else countSubscription(session, 1);
   let group: LocalGroup | null = null;
   if (filter.kind === 'shared') {
@@ -329,10 +329,7 @@ export function attach(
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
   if (group !== null) group.add(subscription);
-  else {
-    tenant.index.add(filter.filter, subscription);
-    session.router.invalidateLocals(tenant, filter.filter);
-  }
+  else session.router.subscribers.add(subscription);
   return subscription;
 }
 
@@ -345,7 +342,7 @@ export function detach(session: Session, text: string): boolean {
   session.retainedFeed?.drop(text);
   countSubscription(session, -1);
   const filter = parseFilter(text, shard.topicLimits) as Filter;
-  unlink(session, old, filter.filter);
+  unlink(session, old);
   session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
   return true;
 }
@@ -356,7 +353,7 @@ export function drop(session: Session, text: string): void {
   unsubscribeInInbox(session, [text], () => {});
 }
 
-function unlink(session: Session, subscription: Subscription, filter: string): void {
+function unlink(session: Session, subscription: Subscription): void {
   const { tenant } = session;
   const { group } = subscription;
   session.mayHaveOrphans = true;
@@ -366,8 +363,7 @@ function unlink(session: Session, subscription: Subscription, filter: string): v
     if (group.size === 0) tenant.groups.delete(group.key);
     return;
   }
-  tenant.index.remove(filter, subscription);
-  session.router.invalidateLocals(tenant, filter);
+  session.router.subscribers.remove(subscription);
 }
 
 /** Notes a filter's subscription before it is changed. Only a persistent session's ordinary subscriptions matter. */

@@ -14,9 +14,8 @@ export function findIdleTenants(router: Router, isNeeded: (tenant: Tenant) => bo
   const idle = new Set<Tenant>();
   for (const tenant of router.allTenants) {
     const isUsed = tenant.name === DEFAULT_TENANT || tenant.routes.size > 0 || isNeeded(tenant);
-    const lookups = isUsed ? -1 : tenant.topics.hits + tenant.topics.misses;
-    if (!isUsed && lookups === tenant.lookupsWhenIdle) idle.add(tenant);
-    tenant.lookupsWhenIdle = lookups;
+    if (!isUsed && tenant.isIdle) idle.add(tenant);
+    tenant.isIdle = !isUsed;
   }
   // A message that waits for a store must learn of a move of its tenant.
   if (idle.size > 0)

@@ -264,6 +264,7 @@ export class ShardTenants implements AccountOwner {
   private releaseIdle(nowMs: number, rows: UsageRow[]): void {
     const { router } = this.shard;
     this.idleSearchAtMs = nowMs;
+    router.forgetUnused();
     const idle = findIdleTenants(
       router,
       ({ name, account }) =>

@@ -7,7 +7,7 @@ import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import type { Broker, BrokerOptions } from '../harness.js';
 import type { PublishOptions, TestClient } from '../test-client.js';
-import { B, openPair } from '../two-nodes.js';
+import { B, openPair, setReceivers } from '../two-nodes.js';
 
 const TENANT = DEFAULT_TENANT;
 const QOS_0 = 1;
@@ -21,13 +21,11 @@ function open(wants: number, topics = ['t'], options: { a?: BrokerOptions; b?: B
   const { a, b } = pair;
   opened = [a, b];
   const publisher = a.connect({ clientId: 'publisher' });
+  const hosts = [new HostTarget(B, wants)];
   const announce = () => {
     for (const name of topics) {
       publisher.publish(name, 'before', { qos: 0 });
-      const { router } = a.shards[0]!;
-      const bytes = Buffer.from(name);
-      const topic = router.topicOf(router.tenant(TENANT), bytes, 0, bytes.length);
-      topic.hosts = [new HostTarget(B, wants)];
+      setReceivers(a, name, { hosts });
     }
   };
   announce();
@@ -110,9 +108,6 @@ describe('a message for another node', () => {
 
   it('travels with those that its publisher sent to the same topic right before it, and with no others', () => {
     const { a, b, there, publisher, carry } = open(QOS_0, ['t', 'u']);
-    const { router } = a.shards[0]!;
-    const topicOf = (name: string) => router.topicOf(router.tenant(TENANT), Buffer.from(name), 0, 1);
-    topicOf('u').hosts = topicOf('t').hosts; // one answer for both
     const subscriber = b.connect();
     subscriber.subscribe('+', { qos: 2 });
     const old = a.connect({ version: 4 });
@@ -218,7 +213,7 @@ describe('a message for another node', () => {
     const message = Object.assign(new Message(), { topic: Buffer.from('$SYS/x'), payload: Buffer.from('y') });
     broker.publish(router.tenant(TENANT), Publication.of(message));
     a.pump();
-    router.topicOf(router.tenant(TENANT), Buffer.from('$SYS/x'), 0, 6).hosts = [new HostTarget(B, QUEUED)];
+    setReceivers(a, '$SYS/x', { hosts: [new HostTarget(B, QUEUED)] });
     broker.publish(router.tenant(TENANT), Publication.of(message));
     expect(there.frames).toEqual([]);
   });
@@ -300,8 +295,7 @@ describe('a QoS 2 message between stored sessions that another node has to have,
   it('is not overtaken by the next message, which needs no reply from that node', () => {
     const { a, reader, sender, carry } = openStored();
     publishOnly(sender, 't', 'first', { qos: 2 });
-    const { router } = a.shards[0]!;
-    router.topicOf(router.tenant(TENANT), Buffer.from('t'), 0, 1).hosts = [];
+    setReceivers(a, 't', { hosts: [] });
     publishOnly(sender, 't', 'second', { qos: 2 });
     expect(reader.receive()).toEqual([]);
     carry();

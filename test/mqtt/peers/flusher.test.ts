@@ -4,9 +4,8 @@ import { WANTS } from '../../../src/contract/interest.js';
 import { FLUSH_VERSION } from '../../../src/contract/remote.js';
 import { WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
-import { B, openPair } from '../two-nodes.js';
+import { B, openPair, setReceivers } from '../two-nodes.js';
 
 const WILL = { topic: 't', payload: 'offline', qos: 0, retain: false };
 
@@ -24,9 +23,7 @@ function open(isStored = false) {
   const subscriber = b.connect({ shard: 1 });
   subscriber.subscribe('t');
   a.connect().publish('t', 'for the route');
-  const { router } = a.shards[0];
-  const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('t'), 0, 1);
-  Object.assign(topic, { hosts: [new HostTarget(B, WANTS.LIVE)], spans: isStored ? WHOLE_TENANT : null });
+  setReceivers(a, 't', { hosts: [new HostTarget(B, WANTS.LIVE)], spans: isStored ? WHOLE_TENANT : null });
   return { ...pair, subscriber };
 }
 

@@ -2,10 +2,9 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { WANTS } from '../../../src/contract/interest.js';
 import { NAMES_VERSION, STATUSES_VERSION } from '../../../src/contract/remote.js';
 import { TopicGroup } from '../../../src/mqtt/routing/shared-group.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import type { Broker, BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
-import { B, openPair } from '../two-nodes.js';
+import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
 
 const LIVE = WANTS.LIVE | WANTS.QUEUED;
 
@@ -21,12 +20,11 @@ function open(weight: number, wants: number = LIVE, key = '$share/g/t', options:
   const publisher = pair.a.connect({ clientId: 'publisher' });
   const announce = () => {
     publisher.publish('t', 'before', { qos: 0 });
-    const { router } = pair.a.shards[0]!;
-    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('t'), 0, 1);
-    let group = topic.groups.find(one => one.key === key);
+    const { groups } = receiversOf(pair.a, 't');
+    let group = groups.find(one => one.key === key);
     if (group === undefined) {
-      group = new TopicGroup(key, key.startsWith('$o'), 0);
-      topic.groups = [...topic.groups, group];
+      group = new TopicGroup(key, 't', key.startsWith('$o'), 0);
+      setReceivers(pair.a, 't', { groups: [...groups, group] });
     }
     group.addHost(B, { wants, weight, name: 'b' });
   };
@@ -170,8 +168,10 @@ describe('a shared group with members on another node', () => {
     send(publisher, 5, 1);
     carry();
     expect(live.receive()).toHaveLength(5);
-    // That node says that nobody is left there.
-    a.shards[0]!.router.invalidateAll();
+    // A new match thread knows of nobody on that node.
+    a.kill(a.matchPeer);
+    a.replace(a.matchPeer);
+    a.advance(300);
     send(publisher, 5, 1);
     carry();
     expect(acks(publisher)).toBe(10);

@@ -6,10 +6,9 @@ import { expect, it, vi } from 'vitest';
 import { READ_PAUSES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
-import { B, openPair } from '../two-nodes.js';
+import { B, openPair, setReceivers } from '../two-nodes.js';
 
 /** All have subscribers on node b. On a, `far/a` has none, `job/a` a shared group, and `one/N` and `own` a single one. */
 const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'x', 'own', 'one/0', 'one/1', 'one/2', 'one/3'];
@@ -39,8 +38,7 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}) {
   const { router } = a.shards[0]!;
   for (const name of TOPICS) {
     publisher.publish(name, 'known here');
-    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from(name), 0, name.length);
-    topic.hosts = [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)];
+    setReceivers(a, name, { hosts: [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)] });
     publisher.publish(name, 'known there');
   }
   carry();
@@ -169,10 +167,8 @@ it.each([0, 1].flatMap(shard => KINDS.map(kind => ({ shard, kind }))))(
     const [publisher, subscriber] = [a.connect(), b.connect({ shard, ...kind })];
     subscriber.subscribe('far/a', { qos: 1 });
     b.advance(100);
-    const { router } = a.shards[0]!;
     publisher.publish('far/a', 'known here');
-    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('far/a'), 0, 5);
-    topic.hosts = [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)];
+    setReceivers(a, 'far/a', { hosts: [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)] });
     publisher.sendPublish('far/a', 'known there', { qos: 1, id: 99 });
     a.pump();
     carry();

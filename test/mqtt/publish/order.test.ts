@@ -156,8 +156,9 @@ describe('packets of one connection take effect in the order in which they came 
     client.sendPublish('new', '1', { qos: 1 });
     client.sendSubscribe('t');
     client.cut();
-    const { index, routes } = broker.shards[0]!.router.tenant(DEFAULT_TENANT);
-    expect([index.sizeFilters, routes.size]).toEqual([0, 0]);
+    const { router } = broker.shards[0]!;
+    expect(router.subscribers.matching(DEFAULT_TENANT, 't')).toEqual([]);
+    expect(router.tenant(DEFAULT_TENANT).routes.size).toBe(0);
   });
 
   it('publishes a will behind what its client had published itself', () => {

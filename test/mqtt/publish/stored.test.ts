@@ -4,10 +4,9 @@ import { WANTS } from '../../../src/contract/interest.js';
 import { WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
-import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
-import { B, openPair } from '../two-nodes.js';
+import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
 
 let opened: Broker[] = [];
 afterEach(() => {
@@ -34,11 +33,6 @@ function sleepers(broker: Broker, count: number, filter: string): string[] {
 }
 
 const inserts = ({ asked }: Broker) => asked.get(OP.INBOX_INSERT) ?? 0;
-
-function topicOf(broker: Broker, name: string) {
-  const { router } = broker.shards[0]!;
-  return router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from(name), 0, name.length);
-}
 
 describe('a message for stored sessions', () => {
   it.each([1, 2] as const)(
@@ -111,18 +105,18 @@ describe('a message for stored sessions', () => {
     const broker = open();
     const publisher = broker.connect();
     publisher.publish('t', 'x', { qos: 1 });
-    expect(topicOf(broker, 't').spans).toBeNull();
+    expect(receiversOf(broker, 't').spans).toBeNull();
     broker.kill(broker.storePeer);
     broker.routesService.peerLost(broker.storePeer);
     broker.pump();
     publisher.sendPublish('t', 'y', { qos: 1 });
     broker.pump();
-    expect(topicOf(broker, 't').spans).toBe(WHOLE_TENANT);
+    expect(receiversOf(broker, 't').spans).toBe(WHOLE_TENANT);
     publisher.expectNothing();
     broker.replace(broker.storePeer);
     publisher.take('disconnect', { reasonCode: 0x89 });
     broker.connect().publish('t', 'z', { qos: 1 });
-    expect(topicOf(broker, 't').spans).toBeNull();
+    expect(receiversOf(broker, 't').spans).toBeNull();
   });
 });
 
@@ -145,16 +139,15 @@ describe('among nodes, a message for stored sessions', () => {
     opened = [made.a, made.b];
     const publisher = made.a.connect({ clientId: 'publisher' });
     publisher.publish('t', 'before');
-    const topic = topicOf(made.a, 't');
-    topic.hosts = [new HostTarget(B, wants)];
-    return { ...made, publisher, topic };
+    setReceivers(made.a, 't', { hosts: [new HostTarget(B, wants)] });
+    return { ...made, publisher };
   }
 
   const acknowledged = ({ peer }: TestClient) => peer.packets.filter(({ cmd }) => cmd === 'puback').length;
 
   it('is inserted by the node that it was published at, and by no other', () => {
-    const { a, b, publisher, topic, carry } = pair(WANTS.LIVE | WANTS.QUEUED);
-    topic.spans = WHOLE_TENANT;
+    const { a, b, publisher, carry } = pair(WANTS.LIVE | WANTS.QUEUED);
+    setReceivers(a, 't', { spans: WHOLE_TENANT });
     sleepers(b, 2, 't');
     const live = b.connect();
     live.subscribe('t', { qos: 2 });

@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { WANTS } from '../../../src/contract/interest.js';
-import { readMatchedRoutes, writeMatch } from '../../../src/contract/routes.js';
+import { readMatched, writeMatch } from '../../../src/contract/routes.js';
 import { wantsOf as wantsOfSubscription } from '../../../src/mqtt/routing/local-routes.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
-import { B, openPair } from '../two-nodes.js';
+import { B, openPair, setReceivers } from '../two-nodes.js';
 
 let broker: Broker;
 beforeEach(() => {
@@ -19,7 +19,7 @@ function wantsOf(topic: string): number[] {
   const [question, answer] = [new ByteWriter(), new ByteWriter()];
   writeMatch(question, DEFAULT_TENANT, topic);
   broker.routesService.index.match(new ByteReader(question.copy()), answer);
-  return readMatchedRoutes(new ByteReader(answer.copy())).map(({ wants }) => wants);
+  return readMatched(new ByteReader(answer.copy())).routes.map(({ wants }) => wants);
 }
 
 const { LIVE, QUEUED, ONLINE, STORED } = WANTS;
@@ -68,10 +68,8 @@ describe('a connected persistent session that subscribes at QoS 0', () => {
     const subscriber = b.connect({ clientId: 'lamp', expiry: 100 });
     subscriber.subscribe('t', { qos: 0 });
     const publisher = a.connect();
-    publisher.publish('t', 'fills the topic cache', { qos: 0 });
-    const { router } = a.shards[0]!;
-    const topic = router.topicOf(router.tenant(DEFAULT_TENANT), Buffer.from('t'), 0, 1);
-    topic.hosts = [new HostTarget(B, wantsOfSubscription(true, 0))];
+    publisher.publish('t', 'loads the table', { qos: 0 });
+    setReceivers(a, 't', { hosts: [new HostTarget(B, wantsOfSubscription(true, 0))] });
 
     publisher.publish('t', 'on', { qos });
     carry();

@@ -1,8 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
 import { InflightIn } from '../../../src/mqtt/session/inflight-in.js';
-import { Tenant, Topic } from '../../../src/mqtt/tenant.js';
-import { hashKeys } from '../../../src/topic/hash.js';
 
 describe('messages from a client', () => {
   it('count until PUBACK, PUBCOMP, or a PUBREC that refuses (MQTT 5, 4.9)', () => {
@@ -45,7 +43,6 @@ describe('messages from a client', () => {
 });
 
 describe('cached publish decisions', () => {
-  const tenant = new Tenant('t', hashKeys(1), 16);
   const identity = { tenant: 't', user: 'u', clientId: 'c', attributes: {} };
 
   it('tell QoS and RETAIN apart, and ask once for each', () => {
@@ -59,7 +56,7 @@ describe('cached publish decisions', () => {
       maySubscribe: () => true,
     };
     const publishAcl = new PublishAcl();
-    const topic = new Topic(tenant, 'a');
+    const topic = 'a';
     for (let i = 0; i < 3; i++) {
       expect(publishAcl.mayPublish(authorizer, identity, topic, 0, false)).toBe(true);
       expect(publishAcl.mayPublish(authorizer, identity, topic, 0, true)).toBe(false);
@@ -73,7 +70,7 @@ describe('cached publish decisions', () => {
     let allowed = true;
     const authorizer = { version: 1, mayPublish: () => allowed, maySubscribe: () => true };
     const publishAcl = new PublishAcl();
-    const topic = new Topic(tenant, 'a');
+    const topic = 'a';
     const may = () => publishAcl.mayPublish(authorizer, identity, topic, 0, false);
     expect(may()).toBe(true);
     allowed = false;
@@ -88,8 +85,7 @@ describe('cached publish decisions', () => {
   it('remember a bounded number of topics', () => {
     const authorizer = { version: 1, mayPublish: () => true, maySubscribe: () => true };
     const publishAcl = new PublishAcl();
-    for (let i = 0; i < 5000; i++)
-      publishAcl.mayPublish(authorizer, identity, new Topic(tenant, `${i}`), 0, false);
-    expect((publishAcl as unknown as { known: Map<Topic, number> }).known.size).toBeLessThanOrEqual(1024);
+    for (let i = 0; i < 5000; i++) publishAcl.mayPublish(authorizer, identity, `${i}`, 0, false);
+    expect((publishAcl as unknown as { known: Map<string, number> }).known.size).toBeLessThanOrEqual(1024);
   });
 });

@@ -7,8 +7,7 @@ import { defaultConfig } from '../../../src/config/config.js';
 import { OP } from '../../../src/contract/contract.js';
 import { ChangesWriter, WANTS, Want } from '../../../src/contract/interest.js';
 import {
-  readMatchedHosts,
-  readMatchedRoutes,
+  readMatched,
   STORE_HOST,
   STORED_PART,
   writeMatch,
@@ -104,10 +103,9 @@ describe('the match worker', () => {
       tell(MQTT, OP.ROUTES_REMOVE, writer => writeRouteChange(writer, TENANT, routes));
       const answer = await ask(filter);
       answer.u8();
-      expect(readMatchedRoutes(answer)).toEqual([]);
-      expect(readMatchedHosts(answer)).toEqual([
-        expect.objectContaining({ host: STORE_HOST, wants: WANTS.STORED }),
-      ]);
+      const matched = readMatched(answer);
+      expect(matched.routes).toEqual([]);
+      expect(matched.hosts).toEqual([expect.objectContaining({ host: STORE_HOST, wants: WANTS.STORED })]);
     }
   });
 });

@@ -11,12 +11,7 @@ import { OP, STATUS } from '../../../src/contract/contract.js';
 import { readAttached, writeAttach, writeAttachment } from '../../../src/contract/inbox.js';
 import { Message } from '../../../src/contract/message.js';
 import { readPageCount, writeLookup, writeRetain } from '../../../src/contract/retain.js';
-import {
-  type HostRoute,
-  readMatchedHosts,
-  readMatchedRoutes,
-  STORE_HOST,
-} from '../../../src/contract/routes.js';
+import { type HostRoute, readMatched, STORE_HOST } from '../../../src/contract/routes.js';
 import { writeSubscriptions } from '../../../src/contract/subscription.js';
 import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
 import { decodeStore, storeKey } from '../../../src/kv/balance/status-codec.js';
@@ -189,8 +184,9 @@ describe('store workers', () => {
     const storedFor = async (to: Node, topic: string): Promise<readonly HostRoute[]> => {
       const matched = await to.ask(MATCH, OP.ROUTES_MATCH, writer => writer.text(TENANT).text(topic));
       expect(matched.u8()).toBe(STATUS.OK);
-      expect(readMatchedRoutes(matched)).toEqual([]);
-      return readMatchedHosts(matched);
+      const { routes, hosts } = readMatched(matched);
+      expect(routes).toEqual([]);
+      return hosts;
     };
 
     const node = new Node(join(root, 'a'));

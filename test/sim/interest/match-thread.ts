@@ -7,13 +7,11 @@ import type { InterestWire } from '../../../src/routes/host-stream.js';
 import { INTEREST_TICK_MS } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
 import { RoutesService } from '../../../src/routes/service.js';
-import { hashKeys } from '../../../src/topic/hash.js';
 import type { SimMqtt } from './mqtt-thread.js';
 import type { SimNode } from './node.js';
 import type { SimStore } from './store-thread.js';
 import type { SimThread } from './thread.js';
 
-const KEYS = hashKeys(7);
 const COUNTERS = new CounterBlock();
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 export const STORE_PEER = 99;
@@ -52,7 +50,7 @@ export class SimMatch {
     };
     const origin = new Origin(node.id);
     this.service = new RoutesService({
-      keys: KEYS,
+      keys: node.keys,
       groupMembersMax: 1000,
       shardPeers: node.shardPeers,
       storePeers: [STORE_PEER],

@@ -1,9 +1,8 @@
 import { ByteReader } from '../../../src/base/bytes.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
-import { OP, STATUS } from '../../../src/contract/contract.js';
+import { OP } from '../../../src/contract/contract.js';
 import { HOST_PEER } from '../../../src/contract/hosts.js';
 import { WANTS } from '../../../src/contract/interest.js';
-import { readInvalidation } from '../../../src/contract/routes.js';
 import { Caller } from '../../../src/mqtt/peers/caller.js';
 import type { Links } from '../../../src/mqtt/peers/thread-peers.js';
 import { Publication } from '../../../src/mqtt/publish/publication.js';
@@ -11,7 +10,6 @@ import { Publisher, type Source } from '../../../src/mqtt/publish/publisher.js';
 import { Router } from '../../../src/mqtt/routing/router.js';
 import { WillNumbers } from '../../../src/mqtt/session/will.js';
 import type { Tenant } from '../../../src/mqtt/tenant.js';
-import { hashKeys } from '../../../src/topic/hash.js';
 import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
 import type { SimThread } from './thread.js';
@@ -19,9 +17,19 @@ import type { SimThread } from './thread.js';
 /** The peer number by which an mqtt thread addresses the match thread. */
 export const ROUTES_PEER = 0;
 const TICK_MS = 100;
-const LIMITS = { topicCacheEntriesMax: 10_000, topicCacheBytesMax: 2 ** 26 };
-const KEYS = hashKeys(7);
+const LIMITS = { topicCacheEntriesMax: 64, topicCacheBytesMax: 2 ** 26 };
 const COUNTERS = new CounterBlock();
+
+/**
+ * Returns a filter that matches only this topic among those of a scenario. A number in the second level decides which
+ * later levels are wildcards, so that there are more shapes than a table takes.
+ */
+function filterOf(topic: string): string {
+  const levels = topic.split('/');
+  const pattern = levels[0] === 't' ? Number(levels[1]) : 0;
+  const filter = levels.map((level, at) => (at > 1 && (pattern >> (at - 1)) & 1 ? '+' : level)).join('/');
+  return pattern & 1 ? `${filter}/#` : filter;
+}
 
 /** A message that somebody has published. */
 export interface Published {
@@ -92,7 +100,7 @@ export class SimMqtt {
       places: new Map(),
     };
     const wills = new WillNumbers(node.random.fork('wills'));
-    this.router = new SimRouter(links, this.caller, COUNTERS, KEYS, wills, thread.nowMs, LIMITS);
+    this.router = new SimRouter(links, this.caller, COUNTERS, node.keys, wills, thread.nowMs, LIMITS);
     this.router.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');
     const { cacheLease } = this.router;
@@ -108,13 +116,7 @@ export class SimMqtt {
   private onFrame(frame: Buffer): void {
     if (frame[0] === OP.REPLY) return this.caller.onReply(ROUTES_PEER, frame, 1, frame.length);
     const reader = new ByteReader(frame, 1);
-    const callId = reader.u32();
-    const { filters } = readInvalidation(reader);
-    if (filters.length === 0) this.router.invalidateAll();
-    else for (const filter of filters) this.router.invalidate(this.tenant, filter);
-    if (callId === 0) return;
-    this.caller.beginReply(callId, STATUS.OK);
-    this.caller.send(ROUTES_PEER);
+    this.router.cache.onChanged(reader.u32(), reader);
   }
 
   /** Handles the replacement of the match thread. */
@@ -125,14 +127,15 @@ export class SimMqtt {
     for (const { from, frame } of this.early.splice(0)) if (from === match) this.onFrame(frame);
   }
 
-  subscribe(filter: string, done: () => void): void {
+  /** Subscribes to a filter that matches the topic. */
+  subscribe(topic: string, done: () => void): void {
     const change = this.router.routes.change(this.tenant, done);
-    change.addSubscription(filter, '', false, WANTS.LIVE | WANTS.QUEUED);
+    change.addSubscription(filterOf(topic), '', false, WANTS.LIVE | WANTS.QUEUED);
     change.commit();
   }
 
-  unsubscribe(filter: string): void {
-    this.router.routes.removeSubscription(this.tenant, filter, '', false);
+  unsubscribe(topic: string): void {
+    this.router.routes.removeSubscription(this.tenant, filterOf(topic), '', false);
   }
 
   /** Handles a message that was read from a client's socket. */
@@ -147,10 +150,11 @@ export class SimMqtt {
   }
 
   private dispatched({ topic }: Publication, { published }: SimPublisher): void {
-    const hosts = new Set(topic!.hosts.map(({ peer }) => peer - HOST_PEER));
-    const shards = new Set(topic!.shards.map(peer => peer - 1));
-    if (this.tenant.routes.has(published.topic)) shards.add(this.peer - 1);
-    this.node.world.ranges?.dispatched(this.node, published, topic!.spans);
+    const { receivers } = topic!;
+    const hosts = new Set(receivers.hosts.map(({ peer }) => peer - HOST_PEER));
+    const shards = new Set(receivers.shards.map(peer => peer - 1));
+    if (this.tenant.routes.has(filterOf(published.topic))) shards.add(this.peer - 1);
+    this.node.world.ranges?.dispatched(this.node, published, receivers.spans);
     this.node.world.dispatched(this.node, this, published, hosts, shards);
   }
 }

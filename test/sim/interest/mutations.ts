@@ -16,16 +16,9 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'seen-before-caches',
-    about:
-      'a node confirms a filter before its mqtt threads have dropped the matching topics from their caches',
+    about: 'a node confirms a filter before its mqtt threads have it in their tables',
     scenario: 'interest-threads',
-    edits: [
-      edit(
-        'src/routes/service',
-        'this.caches.invalidate(changed, -1, done);',
-        'this.caches.invalidate(changed, -1, null), done();',
-      ),
-    ],
+    edits: [edit('src/routes/service', 'else this.feed.confirm(done);', 'else done();')],
   },
   {
     name: 'former-set-dropped',
@@ -35,7 +28,7 @@ export const MUTATIONS: readonly Mutation[] = [
       edit(
         'src/routes/host-filters',
         'this.next = new HostSet(this);',
-        'this.trie.drop(this.current, true), (this.current = new HostSet(this)), (this.next = new HostSet(this));',
+        'this.trie.drop(this.current), (this.current = new HostSet(this)), (this.next = new HostSet(this));',
       ),
     ],
   },

@@ -1,5 +1,7 @@
 import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/contract/hosts.js';
 import { RANGE_SETS_FRAME_VERSION } from '../../../src/contract/range-sets.js';
+import { type HashKeys, hashKeys } from '../../../src/topic/hash.js';
+import { weakKeys } from '../../topic/weak-keys.js';
 import type { SeededRandom } from '../random.js';
 import { SimMatch, STORE_PEER } from './match-thread.js';
 import { SimMqtt } from './mqtt-thread.js';
@@ -10,6 +12,8 @@ import type { InterestWorld } from './world.js';
 const SHARDS = 2;
 const LONG_MS = 30_000;
 const LONG_LEVEL = 'x'.repeat(4_000);
+/** A filter with this many levels and a wildcard travels as text, so that a table is loaded in several parts. */
+const DEEP_LEVELS = '/+'.repeat(30);
 const DRIFT = 0.01;
 /** The delay between two threads of a node. */
 const RING_MS = 0.02;
@@ -24,6 +28,7 @@ export class SimNode {
   readonly world: InterestWorld;
   readonly id: number;
   readonly random: SeededRandom;
+  readonly keys: HashKeys;
   readonly shardPeers: readonly number[] = Array.from({ length: SHARDS }, (_, shard) => shard + 1);
   readonly main: SimThread;
   match: SimMatch;
@@ -50,6 +55,7 @@ export class SimNode {
     this.world = world;
     this.id = id;
     this.random = world.time.random.fork(`node ${id}`);
+    this.keys = (world.hasWeakKeys ? weakKeys : hashKeys)(this.random.u32());
     this.disturbedMs = this.beganMs = world.time.nowMs;
     this.clock = { rate: this.random.between(1 - DRIFT, 1 + DRIFT), offsetMs: this.random.between(0, 1e6) };
     this.main = this.thread('main');
@@ -96,7 +102,8 @@ export class SimNode {
   private startMqtt(peer: number): SimMqtt {
     const mqtt = new SimMqtt(this, this.thread(`mqtt${peer}`), peer, this.match);
     for (let n = 0; n < this.world.longFilters; n++) {
-      const subscribe = () => mqtt.subscribe(`${this.label}/${peer}/${n}/${LONG_LEVEL}`, () => undefined);
+      const filter = `${this.label}/${peer}/${n}/${LONG_LEVEL}${n % 6 === 0 ? DEEP_LEVELS : ''}`;
+      const subscribe = () => mqtt.subscribe(filter, () => undefined);
       if (n % 2 === 0) subscribe();
       else this.world.time.after(this.random.between(0, LONG_MS), () => mqtt.thread.run('socket', subscribe));
     }

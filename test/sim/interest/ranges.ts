@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { RangeSetId } from '../../../src/contract/range-sets.js';
-import { readMatchedHosts, readMatchedRoutes, STORE_HOST, writeMatch } from '../../../src/contract/routes.js';
+import { readMatched, STORE_HOST, writeMatch } from '../../../src/contract/routes.js';
 import { type EncodedSpans, readSpans, WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { InboxKeys } from '../../../src/inbox/state/keys.js';
 import { compareKeys, copyOf } from '../../../src/kv/keys.js';
@@ -225,9 +225,7 @@ function lookUp({ match }: SimNode, topic: string): EncodedSpans | null {
   const [request, reply] = [new ByteWriter(), new ByteWriter()];
   writeMatch(request, TENANT, topic);
   match.service.index.match(new ByteReader(request.view()), reply);
-  const reader = new ByteReader(reply.view());
-  readMatchedRoutes(reader);
-  const route = readMatchedHosts(reader).find(({ host }) => host === STORE_HOST);
+  const route = readMatched(new ByteReader(reply.view())).hosts.find(({ host }) => host === STORE_HOST);
   return route === undefined ? null : (route.spans ?? WHOLE_TENANT);
 }
 

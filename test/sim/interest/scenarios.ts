@@ -116,6 +116,7 @@ interface InterestScenario {
    * The number of long filters of each mqtt thread. With few, a node sends its whole set before it receives anything.
    */
   readonly longFilters?: number;
+  readonly hasWeakKeys?: boolean;
   /** If set, the subscriptions are stored ones, and ranges change their leaders or shapes about this often. */
   readonly reshapeMs?: number;
 }
@@ -152,6 +153,12 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
     longFilters: 10,
   },
   {
+    name: 'interest-collisions',
+    about: 'many filters have equal fingerprints, and threads pause and restart',
+    faults: [freezeThread, join, kill, restartMatch, restartMqtt, restartMqtt],
+    hasWeakKeys: true,
+  },
+  {
     name: 'interest-chaos',
     about: 'all faults at once',
     faults: [freeze, freezeThread, stagger, hiccups, cut, late, join, kill, restartMatch, restartMqtt],
@@ -180,7 +187,7 @@ export const INTEREST_SCENARIOS: readonly InterestScenario[] = [
 ];
 
 /**
- * Plays one topic: it enters the caches before it has subscribers, and is then subscribed to, published to,
+ * Plays one topic: it is routed before it has subscribers, and is then subscribed to, published to,
  * unsubscribed and subscribed again.
  */
 class Topic {
@@ -304,11 +311,12 @@ const AWAY_MS_MAX = 2_000;
 const CALM_MS = 30_000;
 
 export function playInterest(
-  { faults, awayMsMax = AWAY_MS_MAX, longFilters, reshapeMs }: InterestScenario,
+  { faults, awayMsMax = AWAY_MS_MAX, longFilters, hasWeakKeys = false, reshapeMs }: InterestScenario,
   { seed, nodes, forMs = FOR_MS }: InterestSettings,
   follow?: (line: string) => void,
 ): Outcome {
   const world = new InterestWorld(seed, longFilters, reshapeMs !== undefined);
+  world.hasWeakKeys = hasWeakKeys;
   const { time } = world;
   time.trace.follow = follow;
   const { random } = time;
@@ -321,7 +329,7 @@ export function playInterest(
     const everyMs = (EVERY_MS * lastsMs) / (forMs + AWAY_MS_MAX);
     const clients = () => {
       if (time.nowMs > lastsMs) return;
-      if (reshapeMs === undefined) new Topic(world, `t/${topics++}`, awayMsMax).begin();
+      if (reshapeMs === undefined) new Topic(world, `t/${topics++}/a/b/c/d/e`, awayMsMax).begin();
       else playStored(world, `t/${topics++}`);
       time.after(random.between(0, 2 * everyMs), clients);
     };

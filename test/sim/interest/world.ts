@@ -57,6 +57,8 @@ export class InterestWorld {
   slowestMs = 0;
   /** The longest time until a node learns of one that has joined. */
   noticeMsMax = GOSSIP_MS_MAX;
+  /** True if new nodes get hash keys under which many filters have equal fingerprints. */
+  hasWeakKeys = false;
   private lastId = 0;
 
   constructor(seed: number, longFilters = LONG_FILTERS, hasStores = false) {

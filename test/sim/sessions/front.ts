@@ -11,6 +11,7 @@ import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import { FakePeer } from '../../mqtt/fake-peer.js';
+import { weakKeys } from '../../topic/weak-keys.js';
 import { fail } from '../underlay/checkers.js';
 import type { Link, Packet } from './link.js';
 import { MatchThread } from './match.js';
@@ -48,7 +49,10 @@ export class Front {
   constructor(at: StoreNode, env: Env, toStore: (from: number, frame: Buffer) => void) {
     this.#at = at;
     this.#toStore = toStore;
-    this.match = new MatchThread(at, env, (peer, frame) =>
+    // On one node in four, many filters have equal fingerprints.
+    const seed = env.random.u32();
+    const keys = (seed % 4 === 0 ? weakKeys : hashKeys)(seed);
+    this.match = new MatchThread(at, env, keys, (peer, frame) =>
       peer === PEER.STORE ? toStore(PEER.MATCH, frame) : this.#answer(PEER.MATCH, frame),
     );
     this.#dict = new SessionDict((_, bytes, start, end) =>
@@ -66,7 +70,7 @@ export class Front {
       limits,
       features,
       counters: new CounterBlock(),
-      keys: hashKeys(env.random.u32()),
+      keys,
       links: {
         node: at.node.label,
         shard: 0,

@@ -3,17 +3,11 @@ import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import { FRAME_VERSION, HOST_PEER, MODULE } from '../../../src/contract/hosts.js';
-import {
-  readMatchedHosts,
-  readMatchedRoutes,
-  STORE_HOST,
-  writeMatchedHosts,
-  writeMatchedRoutes,
-} from '../../../src/contract/routes.js';
+import { readMatched, STORE_HOST, writeMatched } from '../../../src/contract/routes.js';
 import { INTEREST_TICK_MS } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
 import { RoutesService } from '../../../src/routes/service.js';
-import { hashKeys } from '../../../src/topic/hash.js';
+import type { HashKeys } from '../../../src/topic/hash.js';
 import { PEER } from './front.js';
 import type { StoreNode } from './node.js';
 import type { SessionWorld } from './world.js';
@@ -44,7 +38,7 @@ export class MatchThread {
   #isDue = false;
   #isDead = false;
 
-  constructor(at: StoreNode, env: Env, send: (peer: number, frame: Buffer) => void) {
+  constructor(at: StoreNode, env: Env, keys: HashKeys, send: (peer: number, frame: Buffer) => void) {
     const all = started.get(at.world) ?? [];
     started.set(at.world, all);
     this.#at = at;
@@ -60,7 +54,7 @@ export class MatchThread {
       congested: () => false,
     };
     this.#service = new RoutesService({
-      keys: hashKeys(7),
+      keys,
       groupMembersMax: 1000,
       shardPeers: [PEER.MQTT],
       storePeers: [PEER.STORE],
@@ -112,11 +106,8 @@ export class MatchThread {
     if (frame[0] !== OP.REPLY || !this.#matching.delete(frame.readUInt32LE(1))) return frame;
     const reader = new ByteReader(frame, REPLY_HEAD_BYTES);
     const reply = new ByteWriter(frame.length).raw(frame, 0, REPLY_HEAD_BYTES);
-    writeMatchedRoutes(reply, readMatchedRoutes(reader));
-    writeMatchedHosts(
-      reply,
-      readMatchedHosts(reader).filter(({ host }) => host === STORE_HOST),
-    );
+    const matched = readMatched(reader);
+    writeMatched(reply, { ...matched, hosts: matched.hosts.filter(({ host }) => host === STORE_HOST) });
     return reply.copy();
   }
 

@@ -1,0 +1,206 @@
+import { assert } from '../../base/assert.js';
+import type { ByteReader } from '../../base/bytes.js';
+import { OP, STATUS } from '../../contract/contract.js';
+import { readTableChanges } from '../../contract/route-table.js';
+import { readMatched, writeMatch } from '../../contract/routes.js';
+import { FilterTable } from '../../topic/filter-table.js';
+import type { LevelHashes } from '../../topic/fingerprint.js';
+import { type HashKeys, mix } from '../../topic/hash.js';
+import { matchesBytes } from '../../topic/topic.js';
+import { ValueList } from '../../topic/value-list.js';
+import { type Caller, callback } from '../peers/caller.js';
+import type { Links } from '../peers/thread-peers.js';
+import type { Receivers, Topic } from '../tenant.js';
+import { AgingCache } from './aging-cache.js';
+import type { Waiter } from './cache-lease.js';
+import { bytesOf, receiversOf } from './receivers.js';
+import type { TopicGroup } from './shared-group.js';
+
+/** A longer walk over a tenant's unusual filters is left to the match thread, so that it delays no other client. */
+const WALK_NODES_MAX = 256;
+/** Stands for the key of a topic whose signature this thread cannot find. */
+const NO_KEY = -1;
+
+/** The receivers of all topics of one tenant that have the same signature and scope. */
+interface Answer {
+  readonly tenant: string;
+  readonly scope: number;
+  readonly signature: readonly number[];
+  readonly receivers: Receivers;
+  readonly bytes: number;
+}
+
+/** A ROUTES_MATCH. All topics with the same signature wait for one. */
+export class Question {
+  isOpen = true;
+  readonly waiting = new Set<Waiter>();
+}
+
+export interface RouteCacheOptions {
+  readonly links: Links;
+  readonly caller: Caller;
+  readonly keys: HashKeys;
+  readonly hashes: LevelHashes;
+  readonly entriesMax: number;
+  readonly bytesMax: number;
+}
+
+/**
+ * Finds the other threads, the nodes, the stored sessions and the shared groups that receive a topic.
+ *
+ * It has a copy of the match thread's table of classes (routes/classes.ts), in which it finds a topic's signature, and it
+ * remembers the match thread's answer for each signature. A new topic therefore needs no question unless its combination
+ * of receivers is new too. An answer stays true when filters change, because their classes change instead.
+ *
+ * Changes and answers share one ring, so an answer is true for the table as it is when the answer arrives. While the table
+ * is being loaded, each topic is asked for.
+ *
+ * A signature may have a class too many. Threads, nodes and ranges match each message again, but a shared group does not,
+ * so its filter is compared with the topic here.
+ */
+export class RouteCache {
+  /** Changes whenever any topic may have other receivers. */
+  version = 0;
+  /** The numbers of signatures that were known, of questions, and of topics that were looked up again after a change. */
+  hits = 0;
+  misses = 0;
+  repeats = 0;
+  private readonly options: RouteCacheOptions;
+  /** Null until the first question to the present match thread. */
+  private table: FilterTable | null = null;
+  private readonly answers: AgingCache<number, Answer>;
+  private readonly questions = new Map<number, Question>();
+  private readonly signature = new ValueList();
+  private groupsMade = 0;
+
+  constructor(options: RouteCacheOptions) {
+    this.options = options;
+    this.answers = new AgingCache(options.entriesMax, options.bytesMax);
+  }
+
+  /** The number of remembered answers. */
+  get size(): number {
+    return this.answers.size;
+  }
+
+  /** Brings a topic's receivers up to date. Returns false if the match thread must be asked for them. */
+  isRouted(topic: Topic): boolean {
+    return topic.routesVersion === this.version || this.lookUp(topic);
+  }
+
+  private lookUp(topic: Topic): boolean {
+    if (topic.question?.isOpen) return false;
+    const key = this.keyOf(topic);
+    const answer = key === NO_KEY ? undefined : this.answers.get(key);
+    if (answer === undefined || !this.signature.equals(answer.signature)) return false;
+    if (answer.tenant !== topic.tenant.name || answer.scope !== scopeOf(topic)) return false;
+    this.hits++;
+    this.assign(topic, answer.receivers);
+    return true;
+  }
+
+  /** Finds a topic's signature, and returns a hash of everything that its answer depends on. */
+  private keyOf(topic: Topic): number {
+    const { table, signature } = this;
+    if (table === null || !table.isLoaded) return NO_KEY;
+    const { tenant, topicBytes } = topic;
+    if (!table.match(tenant.name, this.options.hashes.of(topicBytes), signature, WALK_NODES_MAX))
+      return NO_KEY;
+    signature.sort();
+    let hash = mix(tenant.hash ^ scopeOf(topic));
+    for (let i = 0; i < signature.count; i++) hash = mix(hash ^ signature.values[i]!);
+    return hash >>> 2;
+  }
+
+  private assign(topic: Topic, receivers: Receivers): void {
+    if (topic.routesVersion >= 0) this.repeats++;
+    topic.routesVersion = this.version;
+    topic.question = null;
+    topic.receivers = receivers.groups.length === 0 ? receivers : withMatchingGroups(receivers, topic);
+  }
+
+  // -- Questions -----------------------------------------------------------------------------------------------
+
+  /** Asks for the receivers of a topic that is not routed, unless a question for them is open already. */
+  ask(topic: Topic): Question {
+    if (topic.question?.isOpen) return topic.question;
+    if (this.table === null) this.load((this.table = FilterTable.toLoad(this.options.keys)));
+    const key = this.keyOf(topic);
+    return (topic.question = this.questions.get(key) ?? this.send(topic, key));
+  }
+
+  private send(topic: Topic, key: number): Question {
+    const { caller, links } = this.options;
+    const question = new Question();
+    if (key !== NO_KEY) this.questions.set(key, question);
+    this.misses++;
+    // The waiters look up their topics again, and ask anew if the answer was lost or is not theirs.
+    const end = (body?: ByteReader) => {
+      question.isOpen = false;
+      if (key !== NO_KEY) this.questions.delete(key);
+      if (body !== undefined) this.onAnswer(topic, body);
+      for (const waiter of question.waiting) waiter.advance();
+      question.waiting.clear();
+    };
+    const call = callback((_, body) => end(body), end);
+    writeMatch(caller.begin(OP.ROUTES_MATCH, call), topic.tenant.name, topic.name);
+    caller.send(links.routesPeer);
+    return question;
+  }
+
+  private onAnswer(topic: Topic, body: ByteReader): void {
+    const matched = readMatched(body);
+    const { signature } = matched;
+    const receivers = receiversOf(matched, this.options.links, () => this.groupsMade++);
+    this.assign(topic, receivers);
+    const key = this.keyOf(topic);
+    if (key === NO_KEY) return;
+    assert(this.signature.equals(signature), "the table is equal to the match thread's");
+    const bytes = bytesOf(receivers) + signature.length * 8;
+    this.answers.set(key, { tenant: topic.tenant.name, scope: scopeOf(topic), signature, receivers, bytes });
+  }
+
+  // -- The table -----------------------------------------------------------------------------------------------
+
+  private load(table: FilterTable): void {
+    const { caller, links } = this.options;
+    const onPart = (_: number, body: ByteReader) => {
+      readTableChanges(body, table);
+      if (!table.isLoaded) this.load(table);
+    };
+    caller.begin(
+      OP.ROUTES_LOAD,
+      callback(onPart, () => undefined),
+    );
+    caller.send(links.routesPeer);
+  }
+
+  /** Handles ROUTES_CHANGED. */
+  onChanged(callId: number, body: ByteReader): void {
+    const { caller, links } = this.options;
+    assert(this.table !== null, 'only a thread that has asked for the table gets its changes');
+    if (body.remaining > 0) this.version++;
+    if (readTableChanges(body, this.table)) this.answers.clear();
+    if (callId === 0) return;
+    caller.beginReply(callId, STATUS.OK);
+    caller.send(links.routesPeer);
+  }
+
+  /** Drops the table and the answers of a match thread that has died. */
+  reset(): void {
+    this.table = null;
+    this.answers.clear();
+    this.version++;
+  }
+}
+
+/** Returns a number for the kinds of receivers that a topic can have at all. */
+function scopeOf({ isReserved, isLocal }: Topic): number {
+  return isLocal ? 2 : isReserved ? 1 : 0;
+}
+
+function withMatchingGroups(receivers: Receivers, { topicBytes }: Topic): Receivers {
+  const isMatch = ({ filter }: TopicGroup) => matchesBytes(filter, topicBytes);
+  const { groups } = receivers;
+  return groups.every(isMatch) ? receivers : { ...receivers, groups: groups.filter(isMatch) };
+}

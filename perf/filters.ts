@@ -3,6 +3,7 @@
  * SUBACK confirms that node B has them. Then B restarts, and receives all filters before it opens its listeners. The
  * memory of B's whole process is compared with that of the same node without subscriptions.
  */
+import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -18,12 +19,29 @@ const FILTERS_OF_CLIENT = 10_000;
 const FILTERS_OF_PACKET = 1_000;
 /** Clients that subscribe at a time. */
 const CLIENTS_AT_ONCE = 8;
-/** The targets for each million filters. */
+/** This many connections reach every mqtt thread of a node. */
+const PUBLISHERS = 200;
+/** The targets for each million filters, on a node with one mqtt thread. */
 const SECONDS_MAX = 10;
-const MEGABYTES_MAX = 100;
+const MEGABYTES_MAX = 160;
+
+/** Sends one message, which makes the connection's mqtt thread load its table of filters. */
+async function publishOnce(port: number): Promise<void> {
+  const socket = connect(port, '127.0.0.1');
+  socket.write(
+    generate({ cmd: 'connect', clientId: '', protocolId: 'MQTT', protocolVersion: 4, clean: true }),
+  );
+  await once(socket, 'data');
+  socket.write(
+    generate({ cmd: 'publish', topic: 'none', payload: '', qos: 1, messageId: 1, dup: false, retain: false }),
+  );
+  await once(socket, 'data');
+  socket.destroy();
+}
 
 /** Returns the resident memory of a process at rest, in MB. */
-async function megabytes({ pid }: ClusterNode): Promise<number> {
+async function megabytes({ pid, port }: ClusterNode): Promise<number> {
+  await Promise.all(Array.from({ length: PUBLISHERS }, () => publishOnce(port)));
   await sleep(SETTLE_MS);
   const [, kib] = /VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))!;
   return (Number(kib) * 1024) / 1e6;

@@ -13,14 +13,6 @@ export interface InterestWire {
 export const PART_BYTES = 32 * 1024;
 const PARTS_MAX = 8;
 
-/** A frame from another node whose changes are in the index, but may not have reached all mqtt threads yet. */
-interface Arrival {
-  /** The last announcement of that node that is in effect with this frame, or 0 while its filter set is incomplete. */
-  readonly seq: number;
-  readonly part: number;
-  isClean: boolean;
-}
-
 /** A host's missing filter set is requested again after this many ticks, which is one second. */
 const LACKING_TICKS = 4;
 
@@ -42,7 +34,8 @@ export class HostStream {
   readonly filters: AnnouncedFilters;
   /** True once the host's whole filter set has arrived. */
   hasFullSet = false;
-  private arrivals: Arrival[] = [];
+  /** Counts the replacements of the host's match thread. */
+  incarnation = 0;
 
   /** The part of our filter set that is still to be sent. It is null before sending starts and after it ends. */
   entries: Iterator<Announced> | null = null;
@@ -99,7 +92,7 @@ export class HostStream {
   reset(): void {
     this.filters.abandon();
     this.hasFullSet = false;
-    this.arrivals = [];
+    this.incarnation++;
     this.hasSentFrame = this.isGreeted = false;
     this.isHolding = false;
     this.seen = -1;
@@ -121,26 +114,6 @@ export class HostStream {
     if (this.hasFullSet || this.filters.isReceivingSet || !this.hasSentFrame) this.lackingTicks = 0;
     else this.lackingTicks++;
     return this.lackingTicks > 0 && this.lackingTicks % LACKING_TICKS === 0;
-  }
-
-  arrived(seq: number, part: number): Arrival {
-    const arrival = { seq, part, isClean: false };
-    this.arrivals.push(arrival);
-    return arrival;
-  }
-
-  /** Removes the leading arrivals for which all caches are clean, and returns their highest numbers, if any. */
-  takeClean(): { readonly seq: number; readonly part: number } | undefined {
-    let [seq, part, count] = [0, 0, 0];
-    for (const arrival of this.arrivals) {
-      if (!arrival.isClean) break;
-      seq = Math.max(seq, arrival.seq);
-      part = Math.max(part, arrival.part);
-      count++;
-    }
-    if (count === 0) return undefined;
-    this.arrivals.splice(0, count);
-    return { seq, part };
   }
 }
 

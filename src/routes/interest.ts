@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
@@ -183,6 +184,7 @@ export class Interest {
 
   /** Starts sending the whole filter set to a host. */
   private sendSet(stream: HostStream): void {
+    assert(this.isSynced, 'a set is sent only when all threads have reported their routes');
     stream.entries = stream.isReceiver ? this.origin.entries() : [].values();
     stream.getsChanges = true;
     stream.isSetSent = false;
@@ -408,14 +410,15 @@ export class Interest {
     this.caches.whenApplied(this.confirmation(stream, seq, part));
   }
 
-  /** Notes the arrival of a frame, and returns the function to call when it has reached all caches. */
+  /**
+   * Returns the function that confirms a frame. `seq` is the host's last announcement that is in effect with it, or 0
+   * while the host's set is incomplete.
+   */
   private confirmation(stream: HostStream, seq: number, part: number): () => void {
-    const arrival = stream.arrived(seq, part);
+    const { incarnation } = stream;
     return () => {
-      arrival.isClean = true;
-      const clean = stream.takeClean();
-      if (clean === undefined) return;
-      beginInterest(this.frame, OP.INTEREST_SEEN).u53(clean.seq).u32(clean.part);
+      if (stream.incarnation !== incarnation) return;
+      beginInterest(this.frame, OP.INTEREST_SEEN).u53(seq).u32(part);
       this.send(stream);
     };
   }
@@ -519,7 +522,7 @@ export class Interest {
 
 /** The mqtt threads of this node. */
 export interface InterestCaches {
-  /** Calls `done` when all threads have applied the changes of the index so far. */
+  /** Calls `done` when all threads have applied the changes of the index so far. Calls end in their order. */
   whenApplied(done: () => void): void;
   /** Reports that parked queries may be answered now. */
   onCurrent(): void;

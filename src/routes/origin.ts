@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import { WANTS, Want } from '../contract/interest.js';
 import type { Route } from '../contract/routes.js';
 
@@ -135,6 +136,7 @@ export class Origin {
 
   /** Schedules a group's announcement: at once for its first and last member, and later for a change of weight. */
   private weigh(group: OwnGroup): void {
+    assert(group.live >= 0, 'no more members leave a group than have joined it');
     if (group.wantsNow !== group.wants) {
       this.changedGroups.add(group);
       if ((group.wantsNow & ~group.wants) !== 0) group.announced = this.seq + 1;

@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { PLACE, readChanges, type Want } from '../contract/interest.js';
 import {
@@ -48,7 +49,7 @@ const TRANSFER_SECONDS_MAX = 60;
  * The match thread's side of the ranges that this node's stores lead. It applies their range sets (range-sets.ts) to
  * this node's index, hands them to `RangeSender`, and runs their barriers.
  *
- * A barrier ends when this node's caches are clean and the other nodes have confirmed the set's last change. While some
+ * A barrier ends when this node's mqtt threads have the filters and the other nodes have confirmed the set's last change. While some
  * node lacks the whole set, the barrier's filters are announced again, so that a SUBACK need not wait for a transfer.
  * Barriers wait while this thread is not open, because it may not know all nodes yet.
  */
@@ -102,6 +103,7 @@ export class OwnRanges {
   }
 
   private begin(store: number, number: number, body: ByteReader): void {
+    assert(!this.sets.has(`${store} ${number}`), 'a store begins a set once');
     const set = new OwnSet(readRangeSetId(body), go => {
       led.verifying.set((this.lastTicket = (this.lastTicket + 1) >>> 0), go);
       this.tell(led, RANGE_EVENT.VERIFY, this.lastTicket);
@@ -220,7 +222,7 @@ export class OwnRanges {
   }
 
   private release({ led, ticket, filters }: Barrier): void {
-    led.set.awaited.delete(filters);
+    assert(led.set.awaited.delete(filters), 'a barrier ends once');
     if (!led.isEnded) this.tell(led, RANGE_EVENT.SEEN, ticket);
   }
 

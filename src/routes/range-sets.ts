@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import { type ByteReader, ByteWriter } from '../base/bytes.js';
 import { PLACE, readChanges } from '../contract/interest.js';
 import { isSameSet, PLACE_ENDED, type RangeSetId, readRangeSetId } from '../contract/range-sets.js';
@@ -119,6 +120,7 @@ export class RangeSets {
   }
 
   private complete(space: KeySpace, set: RangeSet): void {
+    assert(space.sets.includes(set), 'only a set that counts is completed');
     set.isComplete = true;
     if (!space.unknown.some(keys => overlap(keys, set.boundary))) return;
     space.unknown = without(space.unknown, set.boundary);

@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
@@ -184,6 +185,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
 
   /** Records that an mqtt thread has reported all its routes, or has died. */
   private onShardSynced(peer: number): void {
+    assert(this.options.shardPeers.includes(peer), 'only mqtt threads report routes');
     this.syncedShards.add(peer);
     if (this.options.shardPeers.every(shard => this.syncedShards.has(shard))) this.interest?.onRoutesSynced();
   }

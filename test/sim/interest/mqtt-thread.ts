@@ -9,7 +9,7 @@ import { Publication } from '../../../src/mqtt/publish/publication.js';
 import { Publisher, type Source } from '../../../src/mqtt/publish/publisher.js';
 import { Router } from '../../../src/mqtt/routing/router.js';
 import { WillNumbers } from '../../../src/mqtt/session/will.js';
-import type { Tenant } from '../../../src/mqtt/tenant.js';
+import type { Receivers, Tenant } from '../../../src/mqtt/tenant.js';
 import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
 import type { SimThread } from './thread.js';
@@ -147,6 +147,12 @@ export class SimMqtt {
     const publication = new Publication();
     publication.topic = router.topicOf(tenant, bytes, 0, bytes.length);
     new SimPublisher(router, published).submit(publication);
+  }
+
+  /** Returns the receivers that this thread knows for a topic without asking. */
+  knownReceivers(name: string): Receivers | undefined {
+    const topic = this.router.topicOf(this.tenant, Buffer.from(name), 0, name.length);
+    return this.router.cache.isRouted(topic) ? topic.receivers : undefined;
   }
 
   private dispatched({ topic }: Publication, { published }: SimPublisher): void {

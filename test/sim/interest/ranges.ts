@@ -211,6 +211,14 @@ export class SimRanges {
       if (size !== entries) fail(`${node.label} has ${size} entries for ${entries} filters of ranges`);
       for (const [filter, ranges] of [...wanted, ['other', new Set<Range>()] as const]) {
         const spans = lookUp(node, filter);
+        for (const mqtt of node.mqtt) {
+          const known = mqtt.knownReceivers(filter);
+          if (
+            known !== undefined &&
+            CLIENTS.some(one => includes(known.spans, keyOf(one)) !== includes(spans, keyOf(one)))
+          )
+            fail(`${mqtt.thread.label} remembers outdated spans for ${filter.slice(0, 20)}`);
+        }
         const wrong = CLIENTS.find(
           one => includes(spans, keyOf(one)) !== ranges.has(this.rangeOf(keyOf(one))),
         );

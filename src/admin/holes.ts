@@ -35,6 +35,17 @@ export function holeRow(view: ClusterView, hole: Boundary): HoleRow {
   return { ...keysRow(hole), stores: [...stores].sort(), sessions: sessions || null };
 }
 
+/**
+ * Returns the names of the nodes that are down and have sessions which no running node has. After a stop of all nodes,
+ * these names are not known.
+ */
+export function absentHolders(view: ClusterView, bootstrapped: ReadonlySet<number>): string[] {
+  return holesOf(view, bootstrapped, SERVICE.SESSIONS).flatMap(hole => {
+    const { stores } = holeRow(view, hole);
+    return stores.length === 0 ? ['(unknown)'] : stores.map(name => name.slice(name.indexOf('@') + 1));
+  });
+}
+
 /** Says whose data lies in some keys, as in "the sessions of the tenant acme from pump-5 on, and of all later tenants". */
 export function affectedWords({ service, from, to }: Pick<KeysRow, 'service' | 'from' | 'to'>): string {
   if (service === serviceWords(SERVICE.MAP))

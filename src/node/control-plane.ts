@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { mkdirSync } from 'node:fs';
+import { absentHolders } from '../admin/holes.js';
 import type { Env } from '../base/env.js';
 import { PRIVATE_FOLDER } from '../base/io/private-file.js';
 import { SteadyClock } from '../base/io/steady-clock.js';
@@ -144,9 +145,12 @@ export class ControlPlane implements Closable {
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads, further);
     this.tenantMover = scope.own(this.makeTenantMover(mqtt));
     this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
-    const views = () => this.groups.all.map(({ statuses }) => statuses.view());
+    const absent = () =>
+      this.groups.all.flatMap(({ statuses, bootstrappedServices }) =>
+        absentHolders(statuses.view(), bootstrappedServices),
+      );
     this.tickets = scope.own(new TicketSharing(env.clock, mqtt, options.stats.listeners));
-    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost, views);
+    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost, absent);
     this.usage = scope.own(new TenantUsage(env.log, mqtt));
   }
 

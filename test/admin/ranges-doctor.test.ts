@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Finding } from '../../src/admin/finding.js';
+import { absentHolders } from '../../src/admin/holes.js';
 import { type KvPatient, kvFindings } from '../../src/admin/ranges-doctor.js';
 import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
@@ -255,4 +256,12 @@ describe('the findings about the replicated storage', () => {
     });
     expect(examine(pictureOf(3, [WHOLE]), { probes: [{ ...slow, tookMs: 20 }] })).toEqual([]);
   });
+});
+
+it('the nodes that are down count as holders of the sessions that no running node has', () => {
+  const [lower, upper] = [sessions(40, 's', 'sm'), { ...sessions(41, 'sm', 't'), stores: [4] }];
+  const holders = (view: ClusterView) => absentHolders(view, new Set([SERVICE.SESSIONS]));
+  expect(holders(pictureOf(4, [lower, upper], { 3: LOST }))).toEqual([]);
+  expect(holders(pictureOf(4, [lower, upper], { 4: LOST }))).toEqual(['d']);
+  expect(holders(pictureOf(3, [lower]))).toEqual(['(unknown)']);
 });

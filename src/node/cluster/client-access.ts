@@ -1,5 +1,4 @@
 import { serverIdOf } from '../../admin/node-service.js';
-import { rangesReport, serviceWords } from '../../admin/ranges.js';
 import type { Env } from '../../base/env.js';
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import { clusterClients } from '../../clients/cluster-clients.js';
@@ -13,8 +12,6 @@ import {
   timeoutMsOf,
 } from '../../clients/questions.js';
 import type { Config } from '../../config/config.js';
-import type { ClusterView } from '../../kv/balance/cluster-view.js';
-import { SERVICE } from '../../kv/keys.js';
 import { rpcFailure } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
 import type { ThreadQuestions } from '../threads/questions.js';
@@ -38,7 +35,7 @@ export class ClientAccess implements ClusterPart {
     questions: ThreadQuestions,
     threads: () => readonly Thread[],
     lost: () => readonly string[],
-    views: () => readonly ClusterView[],
+    absentHolders: () => readonly string[],
   ) {
     const { limits, features } = config;
     this.config = config;
@@ -65,7 +62,7 @@ export class ClientAccess implements ClusterPart {
       },
       nodes: () => this.nodes(),
       lost,
-      absentHolders: () => views().flatMap(absentHolders),
+      absentHolders,
       askAny: (question, tenant) => this.askAny(question, tenant),
     });
   }
@@ -161,11 +158,4 @@ export class ClientAccess implements ClusterPart {
     const why = result?.detail ?? 'this node is in no cluster';
     throw new ClientsError('unavailable', `no node with the mqtt module has answered: ${why}`);
   }
-}
-
-function absentHolders(view: ClusterView): string[] {
-  return rangesReport(view)
-    .ranges.filter(({ service }) => service === serviceWords(SERVICE.SESSIONS))
-    .filter(({ members }) => !members.some(({ alive }) => alive))
-    .flatMap(({ members }) => members.map(({ name }) => name.slice(name.indexOf('@') + 1)));
 }

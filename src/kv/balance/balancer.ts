@@ -22,9 +22,9 @@ import type { Rules } from './rules.js';
  *
  * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the
  * operators' overrides (rules-entry.ts). store-manager.ts executes commands for one store. order-codec.ts and orders.ts
- * handle an operator's orders, holes.ts and recovery-orders.ts find and replace lost ranges,
- * departure.ts predicts the effect of draining a node, and arrival.ts tells when a node
- * that has started has taken its place. failure-domains.ts keeps the replicas of a range on different nodes and zones.
+ * handle an operator's orders, and holes.ts and recovery-orders.ts find and replace lost ranges. departure.ts predicts
+ * the effect of draining a node, and arrival.ts tells when a node that has started has taken its place.
+ * failure-domains.ts keeps the replicas of a range on different nodes and zones.
  *
  * ## Which store decides
  *
@@ -39,7 +39,7 @@ import type { Rules } from './rules.js';
  * - A log says so. Either the range's leader confirms a committed configuration without the replica, whose id is never
  *   reused, or the log of another range records that it absorbed this one.
  * - The replica is a restored copy from the time when it was the only voter, and the range has a leader elsewhere.
- * - An operator has given the data up, and has recovered or recreated another range over its keys.
+ * - Another range was recovered or recreated over its keys, by an operator's command or after the restore of a majority.
  * - The range is empty. It is pristine, and a range of another genesis overlaps it. If both are pristine, the one with
  *   the lower genesis stays.
  *

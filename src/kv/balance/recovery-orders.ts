@@ -9,8 +9,8 @@ import { holesIn, knownReplicas } from './holes.js';
 import { type OrderAnswer, refused, TENANTS_MAX } from './order-codec.js';
 
 /**
- * Creates an empty range on this store in place of a hole. The store checks that the keys are a hole in
- * its own view too, so it replaces nothing that has returned since the operator looked.
+ * Creates an empty range on this store in place of a hole. The keys must be a hole in the store's own view too, so that
+ * it replaces nothing that has returned since the operator looked.
  *
  * The new range continues the key space of its neighbours. Its epoch is ahead of the lost ranges' by more than a
  * recovery, although their last epochs may be unknown. So gateways move their commands to it, and a lost replica that

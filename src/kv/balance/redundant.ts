@@ -36,7 +36,7 @@ export const redundant: Balancer = {
  */
 const LEADERLESS_MS = 10_000;
 
-/** Returns the leader of a range that an operator has recovered or recreated over the keys of this replica. */
+/** Returns the leader of a range that was recovered or recreated over the keys of this replica. */
 export function replacementOf(view: ClusterView, replica: ReplicaStatus): Leadership | undefined {
   return leadersOf(view).recovered.find(
     leader => leader.replica.range !== replica.range && isRecoveredOver(leader.replica, replica),

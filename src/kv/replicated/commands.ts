@@ -27,8 +27,9 @@ export const COMMAND = {
   /** Unfreezes the source once the target's epoch has moved on. Body: u53 index of the PREPARE_MERGE entry. */
   ROLL_BACK_MERGE: 6,
   /**
-   * Reduces the members to the survivors of a lost quorum, and skips the epochs and replica ids of lost entries. It applies
-   * at any epoch. Body, only in a forced recovery after release 0.3.0: u53 nowMs, and the body of a SPLIT whose child is deleted.
+   * Reduces the members to the survivors of a lost quorum, and skips the epochs and replica ids of lost entries. It
+   * applies at any epoch. Body, only in a forced recovery after release 0.3.0: u53 nowMs, and the body of a SPLIT whose
+   * child is deleted.
    */
   RECOVER: 7,
   /** Deletes a range that was never written to. It has no body. */

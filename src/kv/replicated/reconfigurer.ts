@@ -115,7 +115,10 @@ export class Reconfigurer {
       if (!isOurs) this.recovering.delete(rangeId);
       return false;
     }
-    if (this.recovering.has(rangeId)) this.driveRecovery(replica, state, nowMs);
+    // The target of a merge may be about to absorb the source, whose state must not change unless it is the only replica.
+    const recovery = this.recovering.get(rangeId);
+    if (recovery && (recovery.forced || state.descriptor.merging === undefined))
+      this.driveRecovery(replica, state, nowMs);
     else if (state.descriptor.merging !== undefined)
       this.driveMerge(replica, state.descriptor, state.descriptor.merging, nowMs);
     else this.driveChange(replica, state);

@@ -11,6 +11,7 @@
  * | checker.ts, timeline.ts | the outcomes that the model allows when steps race |
  * | shrink.ts | making a failing program small |
  * | cases.ts | programs that have found faults |
+ * | rights/ | programs of their own, in which rules, users and bans change |
  * | mosquitto.ts, split.ts | two further deployments: mosquitto, and a cluster whose tenant is split |
  */
 import { timingsAt } from '../../src/base/timings.js';

@@ -51,6 +51,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/model-broker', 60, 'mqtt topic routes retain'),
   file('long/model-cluster', 60, 'mqtt routes deliverer inbox retain'),
   file('long/model-independent', 60, 'mqtt store'),
+  file('long/model-rights', 240, 'mqtt plugin records'),
   file('long/model-spread', 60, 'mqtt inbox routes'),
   file('long/monitoring', 60, 'monitor'),
   file('long/mosquitto-access', 60, 'config plugin'),

@@ -1,0 +1,10 @@
+/** A few generated programs in which rights change, on three nodes. */
+import { it } from 'vitest';
+import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
+import { expectRightsPrograms, rightsSettings } from '../model/rights/rights.js';
+import { cases } from '../seed.js';
+
+const hosts = useCluster(rightsSettings(true), PRODUCTION_TIMING);
+
+it('three nodes follow changes of rules, users and bans', () =>
+  expectRightsPrograms({ nodes: hosts.map(({ broker }) => broker), takesWider: true }, 'a few', cases(4)));

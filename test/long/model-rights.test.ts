@@ -1,0 +1,28 @@
+/** Generated programs in which rights change, with both values of `auth.widerSubscriptions`. */
+import { describe, it } from 'vitest';
+import { useBroker } from '../e2e/broker.js';
+import { useCluster } from '../e2e/cluster-host.js';
+import { expectRightsPrograms, rightsSettings } from '../model/rights/rights.js';
+import { cases } from '../seed.js';
+
+describe.for(['refuse', 'filter'])('with widerSubscriptions %s', mode => {
+  const takesWider = mode === 'filter';
+
+  describe('one node', () => {
+    const broker = useBroker({ set: rightsSettings(takesWider) });
+
+    it('follows changes of rules, users and bans', () =>
+      expectRightsPrograms({ nodes: [broker], takesWider }, `one ${mode}`, cases(15)));
+  });
+
+  describe('three nodes', () => {
+    const hosts = useCluster(rightsSettings(takesWider));
+
+    it('follow changes of rules, users and bans', () =>
+      expectRightsPrograms(
+        { nodes: hosts.map(({ broker }) => broker), takesWider },
+        `three ${mode}`,
+        cases(15),
+      ));
+  });
+});

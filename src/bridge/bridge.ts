@@ -3,18 +3,22 @@
  *
  * | file | contents |
  * | --- | --- |
- * | bridge.ts | opens the two connections, subscribes, reconnects with back-off, and reports the state |
+ * | bridge.ts | opens the two connections, subscribes, reconnects, and reports and publishes the state |
+ * | backoff.ts | the waits between attempts, for a target of any kind |
  * | flow.ts | the messages and acknowledgements of one direction |
  * | topic-map.ts | filters and prefixes |
- * | client.ts, packets.ts, packet-splitter.ts | one MQTT connection, as a client |
+ * | suspects.ts | finds a message on which a broker closes the connection |
+ * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
+ * | client.ts, keep-alive.ts, packets.ts, packet-splitter.ts | one MQTT connection, as a client |
  * | io/runner.ts | the bridges of one mqtt thread |
  * | io/local-stream.ts | the connection to the thread's own shard, which needs no socket |
+ * | io/retained-reader.ts | reads this broker's retained messages |
  * | io/batch.ts | joins the packets of a turn into one write |
  * | io/remote-stream.ts, io/secrets.ts | TCP, TLS and WebSocket; the files with passwords and keys |
  *
  * node/bridges.ts chooses the node and the thread that run a bridge, and config/bridges.ts declares its settings.
  *
- * **A bridge stores nothing.** It has a persistent session at each broker, and these are its queues. A message keeps
+ * **A bridge stores no messages.** It has a persistent session at each broker, and these are its queues. A message keeps
  * its packet id, and PUBACK, PUBREC, PUBREL and PUBCOMP are passed through, so the two brokers in effect shake hands
  * with each other. When either connection ends, the bridge closes the other one too and forgets its messages, and both
  * brokers resend what is unacknowledged. A reconnect, a restart and a move to another node are therefore one case.
@@ -22,6 +26,7 @@
  * Invariants
  * - A message is acknowledged to its source only after its target has acknowledged or refused it, or if it can never be
  *   passed on. Every dropped message is counted.
+ * - No message stops a flow, and neither flow waits for the other or for a SUBACK of the other broker.
  * - The local session is opened first and stays open while the other broker is away, so it does not expire.
  * - The local client id is unique in the cluster and its session needs a majority. A node that was replaced, or is cut
  *   off, therefore cannot keep taking the remote session from its successor.
@@ -31,6 +36,7 @@
  *   QoS 0 is dropped.
  */
 import type { Env } from '../base/env.js';
+import { hashText } from '../base/hash.js';
 import { LimitedLog } from '../base/limited-log.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import {
@@ -42,9 +48,21 @@ import {
   shownUrl,
 } from '../contract/bridges.js';
 import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../mqtt/codec/packet.js';
-import { Client, type Stream, type StreamHandler } from './client.js';
+import { Backoff } from './backoff.js';
+import {
+  Client,
+  type ClientHandler,
+  type Loss,
+  NO_ANSWER,
+  type Stream,
+  type StreamHandler,
+} from './client.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
-import { type Connack, type ConnectRequest, type Message, reasonText, SEND_RETAINED } from './packets.js';
+import { type ConnectRequest, encodePublish, type Message, ownMessage, PACKET_BYTES_MAX } from './packets.js';
+import type { ReadRetained } from './retained-scan.js';
+import { RetainedSync } from './retained-sync.js';
+import { Suspects } from './suspects.js';
+import { recordTopicOf } from './sync-record.js';
 import { type Direction, TopicMap } from './topic-map.js';
 
 export interface BridgeOptions {
@@ -57,18 +75,30 @@ export interface BridgeOptions {
   openRemote(url: string, handler: StreamHandler): Stream;
   /** Returns the filters of the connected local session. */
   localFilters(): readonly string[];
+  /** Returns whether messages wait in the local session's queue behind those that the bridge has received. */
+  isBacklogged(): boolean;
+  readonly readRetained: ReadRetained;
   onStateChanged(): void;
 }
 
-/** The back-off begins anew after a connection that has lasted this long. */
-const STABLE_MS = 10_000;
 const LOCAL_RETRY_MS = 1_000;
+/** The bridge counts as connected when its subscriptions are answered, or else after this time. */
+const SUBACK_MS_MAX = 5_000;
 /** A packet that is cut off this far above the limit is still too large when it has lost its whole topic. */
 const TOPIC_BYTES_MAX = 65_600;
-const PACKET_BYTES_MAX = 268_435_460;
 /** mosquitto silently drops the QoS 2 messages of an MQTT 3.1.1 client above this number in flight, by default. */
 const QOS2_INFLIGHT_MAX_V4 = 20;
 const PROBLEM_LENGTH_MAX = 300;
+/** The reason codes with which a broker may refuse the bridge flag, by version of MQTT. */
+const FLAG_REFUSALS: Readonly<Record<BridgeSettings['version'], readonly number[]>> = {
+  '3.1.1': [REASON.unsupportedProtocolVersion],
+  '5': [REASON.malformedPacket, REASON.protocolError, REASON.implementationSpecificError],
+};
+const WILL_REFUSALS: readonly number[] = [
+  REASON.topicNameInvalid,
+  REASON.retainNotSupported,
+  REASON.qosNotSupported,
+];
 
 /** A connection, with the flow of the messages that arrive on it. */
 interface End {
@@ -79,40 +109,56 @@ interface End {
 export class Bridge {
   private readonly options: BridgeOptions;
   private readonly settings: BridgeSettings;
+  private readonly clientId: string;
+  /** The topic of the bridge's state, if it publishes that. */
+  private readonly stateTopic: string | undefined;
   private readonly contexts: Readonly<Record<Direction, FlowContext>>;
-  private readonly dropLog: LimitedLog;
+  private readonly retained: RetainedSync;
+  private readonly backoff: Backoff;
+  private readonly dropLogs = new Map<BridgeDrop, LimitedLog>();
   private local: End | undefined;
   private remote: End | undefined;
   private isLocalReady = false;
   private localDueMs = 0;
-  private remoteDueMs = 0;
-  private failures = 0;
+  private subackDueMs = Number.POSITIVE_INFINITY;
   private urlIndex = 0;
   private state: BridgeState = 'starting';
   private sinceMs: number;
-  private connectedAtMs = 0;
   private connects = 0;
   private problem: string | undefined;
   private localRefusals: readonly string[] = [];
   private usesBridgeFlag: boolean;
-  /** True if the remote session is known to have all subscriptions. */
-  private isRemoteSubscribed = false;
-  /** The outgoing filters whose retained messages the other broker may lack. */
-  private readonly unsynced = new Set<string>();
+  /** The state that was last published at this broker. */
+  private publishedState: '0' | '1' | undefined;
 
   constructor(options: BridgeOptions) {
-    const { settings, env } = options;
+    const { settings, env, name } = options;
     this.options = options;
     this.settings = settings;
+    this.clientId = settings.clientId ?? options.defaultClientId;
+    if (settings.notifications !== 'off')
+      this.stateTopic = settings.notificationTopic ?? `$SYS/broker/connection/${this.clientId}/state`;
     this.sinceMs = env.clock.wallMs();
-    this.dropLog = new LimitedLog(
-      (fields, message) => env.log.warn(fields, message),
-      1,
-      () => env.clock.monotonicMs(),
-    );
-    this.contexts = { in: this.contextOf('in'), out: this.contextOf('out') };
-    // The flag only affects subscriptions, and some brokers refuse it.
-    this.usesBridgeFlag = settings.bridgeFlag && this.contexts.in.topics.subscriptions.length > 0;
+    this.backoff = new Backoff(settings, env);
+    const incoming = new TopicMap(settings.topics, 'in', this.stateTopic);
+    const outgoing = new TopicMap(settings.topics, 'out', this.stateTopic);
+    this.retained = new RetainedSync({
+      clock: env.clock,
+      outgoing,
+      incomingFilters: incoming.targetFilters,
+      topicsHash: hashText(JSON.stringify(settings.topics.filter(({ direction }) => direction !== 'in')), 0),
+      recordTopic: recordTopicOf(name),
+      read: options.readRetained,
+      publish: message => this.publishLocally(message),
+      isBacklogged: options.isBacklogged,
+    });
+    this.contexts = { in: this.contextOf('in', incoming), out: this.contextOf('out', outgoing) };
+    // Some brokers refuse the flag. It affects only subscriptions in MQTT 3.1.1, and only acknowledgements in MQTT 5.
+    const isFlagNeeded =
+      settings.version === '5'
+        ? outgoing.subscriptions.some(({ qos }) => qos > 0)
+        : incoming.subscriptions.length > 0;
+    this.usesBridgeFlag = settings.bridgeFlag && isFlagNeeded;
   }
 
   get status(): BridgeStatus {
@@ -125,90 +171,144 @@ export class Bridge {
   /** Opens the connections that are due, and checks the time-outs. Call it ten times a second. */
   tick(): void {
     this.local?.client.tick();
+    if (this.local?.client.isRequestOverdue) this.onLocalLost({ why: NO_ANSWER });
     this.remote?.client.tick();
-    if (this.local === undefined && this.nowMs >= this.localDueMs) this.connectLocal();
-    if (this.isLocalReady && this.remote === undefined && this.nowMs >= this.remoteDueMs)
-      this.connectRemote();
+    if (this.remote?.flow.isStarted) this.watchRemote(this.remote);
+    this.local?.flow.tick();
+    this.remote?.flow.tick();
+    this.throttleRemote();
+    if (this.isLocalReady) this.retained.tick();
+    this.connectIfDue();
   }
 
   /** Closes both connections. The next `tick` would open them again. */
   disconnect(): void {
-    this.remote?.client.close();
-    this.local?.client.close();
+    this.remote?.flow.close();
+    this.local?.flow.close();
+    this.retained.onClosed();
+    this.publishState('0');
+    this.remote?.client.close(true);
+    this.local?.client.close(false);
     this.local = this.remote = undefined;
     this.isLocalReady = false;
+    this.subackDueMs = Number.POSITIVE_INFINITY;
   }
 
   private get nowMs(): number {
     return this.options.env.clock.monotonicMs();
   }
 
+  private connectIfDue(): void {
+    if (this.local === undefined && this.nowMs >= this.localDueMs) this.connectLocal();
+    if (this.isLocalReady && this.remote === undefined && this.backoff.isDue) this.connectRemote();
+  }
+
+  /** Opens a connection. `other` returns the other end, whose flow has this connection as its target. */
+  private open(
+    openStream: (handler: StreamHandler) => Stream,
+    request: ConnectRequest,
+    context: FlowContext,
+    other: () => End | undefined,
+    events: Pick<ClientHandler, 'onLost'> & {
+      onConnected(end: End): void;
+      onMessage(flow: Flow, message: Message): void;
+    },
+  ): End {
+    const asTarget = (handle: (flow: Flow) => void) => {
+      const flow = other()?.flow;
+      if (flow?.isStarted) handle(flow);
+      this.throttleRemote();
+    };
+    const handler: ClientHandler = {
+      onConnected: connack => {
+        end.flow.onSourceConnected(connack);
+        events.onConnected(end);
+      },
+      onMessage: message => events.onMessage(end.flow, message),
+      onMalformed: (message, why) => end.flow.drop('malformed', message, why),
+      onAck: (type, packetId, reasonCode) => {
+        if (type === PUBREL) end.flow.onRelease(packetId);
+        else asTarget(flow => flow.onAck(type, packetId, reasonCode));
+      },
+      onPingresp: () => asTarget(flow => flow.onPingresp()),
+      onDrain: () => asTarget(flow => flow.pump()),
+      onLost: events.onLost,
+    };
+    const client = new Client(openStream, request, handler, this.options.env.clock);
+    const end: End = { client, flow: new Flow(context, client) };
+    return end;
+  }
+
   // -- the local connection --------------------------------------------------------------------------------------
 
   private connectLocal(): void {
-    const { name, env, openLocal } = this.options;
     const request: ConnectRequest = {
       version: 5,
       isBridge: true,
-      clientId: BRIDGE_ID_PREFIX + name,
+      clientId: BRIDGE_ID_PREFIX + this.options.name,
       cleanStart: false,
       keepAliveSeconds: 0,
       sessionExpirySeconds: SESSION_EXPIRY_NEVER,
       receiveMax: this.settings.inflightMax,
       packetBytesMax: PACKET_BYTES_MAX,
+      willTopic: this.stateTopic,
     };
-    const handler = {
-      onConnected: (connack: Connack) => {
-        flow.onSourceConnected(connack);
-        this.subscribeLocal(client);
-      },
-      onMessage: (message: Message) => this.onLocalMessage(flow, message),
-      onAck: (type: number, packetId: number, reasonCode: number) => {
-        if (type === PUBREL) return flow.onRelease(packetId);
-        this.remote?.flow.onAck(type, packetId, reasonCode);
-        this.throttleRemote();
-      },
-      onDrain: () => {
-        this.remote?.flow.pump();
-        this.throttleRemote();
-      },
-      onLost: (why: string) => this.onLocalLost(why),
-    };
-    const client: Client = new Client(openLocal, request, handler, env.clock);
-    const flow: Flow = new Flow(this.contexts.out, client);
-    this.local = { client, flow };
+    this.local = this.open(this.options.openLocal, request, this.contexts.out, () => this.remote, {
+      onConnected: end => this.subscribeLocal(end),
+      onMessage: (flow, message) => this.onLocalMessage(flow, message),
+      onLost: loss => this.onLocalLost(loss),
+    });
   }
 
-  /** Makes the session's subscriptions those of the settings. Retained messages wait for the other broker. */
-  private subscribeLocal(client: Client): void {
+  /** Makes the session's subscriptions those of the settings. */
+  private subscribeLocal({ client }: End): void {
     const { subscriptions } = this.contexts.out.topics;
-    const present = this.options.localFilters();
-    for (const { filter } of subscriptions) if (!present.includes(filter)) this.unsynced.add(filter);
-    const obsolete = present.filter(filter => !subscriptions.some(one => one.filter === filter));
-    client.unsubscribe(obsolete, () =>
-      client.subscribe(subscriptions, SEND_RETAINED.NEVER, refusals => {
+    const obsolete = this.options
+      .localFilters()
+      .filter(filter => !subscriptions.some(one => one.filter === filter));
+    let lastId = 0;
+    const nextId = () => ++lastId;
+    this.publishState('0');
+    client.unsubscribe(obsolete, nextId, () =>
+      client.subscribe(subscriptions, nextId, refusals => {
         this.localRefusals = refusals.map(refusal => `at this broker, ${refusal}`);
         this.isLocalReady = true;
         if (this.state === 'starting') this.setState('connecting', undefined);
-        this.tick();
+        if (this.remote === undefined) this.connectIfDue();
+        else this.start();
       }),
     );
   }
 
   private onLocalMessage(flow: Flow, message: Message): void {
-    const { out } = this.contexts;
-    const isOffline = this.remote?.client.connack === undefined;
-    if (message.qos > 0 || !(isOffline || flow.isFull)) return flow.onMessage(message);
-    out.onDropped(isOffline ? 'offline' : 'congested', message.topic);
-    if (message.retain === 1) this.markUnsynced();
+    const mayWait = message.qos > 0 && this.settings.queueWhileDisconnected;
+    const isOffline = !flow.isStarted && !mayWait;
+    const isDropped = isOffline || (message.qos === 0 && flow.isFull);
+    if (message.retain === 1) this.retained.onLocalMessage(message, isDropped);
+    if (isDropped) flow.drop(isOffline ? 'offline' : 'congested', message);
+    else flow.onMessage(message);
   }
 
-  private markUnsynced(): void {
-    for (const { filter } of this.contexts.out.topics.subscriptions) this.unsynced.add(filter);
+  /** Publishes a message of the bridge's own at this broker, past the incoming flow. Returns whether that was possible. */
+  private publishLocally(message: Message): boolean {
+    const client = this.local?.client;
+    if (!client?.isOpen) return false;
+    const { qosMax, retainAvailable, packetBytesMax } = client.connack!;
+    const packetId = this.remote?.flow.freeId() ?? 0xffff;
+    const fitted = {
+      ...message,
+      qos: Math.min(message.qos, qosMax),
+      retain: Number(retainAvailable),
+      packetId,
+    };
+    const packet = encodePublish(5, fitted, packetBytesMax);
+    if (packet !== undefined) client.send(packet);
+    return packet !== undefined;
   }
 
-  private onLocalLost(why: string): void {
-    if (this.remote !== undefined) this.backOff();
+  private onLocalLost(loss: Loss): void {
+    const why = this.explain(loss, this.remote?.flow);
+    if (this.remote !== undefined) this.backoff.onFailed();
     this.disconnect();
     this.localDueMs = this.nowMs + LOCAL_RETRY_MS;
     this.setState('disconnected', `the local session has no connection: ${why}`);
@@ -217,74 +317,78 @@ export class Bridge {
   // -- the remote connection -------------------------------------------------------------------------------------
 
   private connectRemote(): void {
-    const { env, openRemote, defaultClientId } = this.options;
-    const { packetBytesMax } = this.local!.client.connack!;
     const { settings } = this;
     const { cleanStart, keepAliveSeconds, username, password } = settings;
     const request: ConnectRequest = {
       version: settings.version === '5' ? 5 : 4,
-      isBridge: settings.version === '5' || this.usesBridgeFlag,
-      clientId: settings.clientId ?? defaultClientId,
+      isBridge: this.usesBridgeFlag,
+      clientId: this.clientId,
       cleanStart,
       keepAliveSeconds,
       sessionExpirySeconds: cleanStart ? 0 : settings.sessionExpirySeconds,
       receiveMax: settings.inflightMax,
-      packetBytesMax: Math.min(packetBytesMax + TOPIC_BYTES_MAX, PACKET_BYTES_MAX),
+      packetBytesMax: Math.min(
+        this.local!.client.connack!.packetBytesMax + TOPIC_BYTES_MAX,
+        PACKET_BYTES_MAX,
+      ),
+      willTopic: settings.notifications === 'both' ? this.stateTopic : undefined,
       username,
       password,
     };
-    const handler = {
-      onConnected: (connack: Connack) => {
-        flow.onSourceConnected(connack);
-        this.subscribeRemote(client, connack);
-      },
-      onMessage: (message: Message) => {
+    const openStream = (handler: StreamHandler) =>
+      this.options.openRemote(settings.url[this.urlIndex]!, handler);
+    this.remote = this.open(openStream, request, this.contexts.in, () => this.local, {
+      onConnected: () => this.onRemoteConnected(),
+      onMessage: (flow, message) => {
+        if (message.qos > 0) this.retained.replay.onInput();
         flow.onMessage(message);
         this.throttleRemote();
       },
-      onAck: (type: number, packetId: number, reasonCode: number) => {
-        if (type === PUBREL) flow.onRelease(packetId);
-        else this.local!.flow.onAck(type, packetId, reasonCode);
-      },
-      onDrain: () => this.local!.flow.pump(),
-      onLost: (why: string, reasonCode?: number) => this.onRemoteLost(why, reasonCode),
-    };
-    const url = settings.url[this.urlIndex]!;
-    const client: Client = new Client(events => openRemote(url, events), request, handler, env.clock);
-    const flow: Flow = new Flow(this.contexts.in, client);
-    this.remote = { client, flow };
-  }
-
-  /**
-   * The incoming flow starts before the remote SUBSCRIBE, because its SUBACK may come behind the whole backlog. Each
-   * flow starts only when its target has no request open, so that no packet id is used twice.
-   */
-  private subscribeRemote(client: Client, connack: Connack): void {
-    const { local, remote, contexts, unsynced } = this;
-    if (!connack.sessionPresent) {
-      this.isRemoteSubscribed = false;
-      this.markUnsynced();
-    }
-    const stale = contexts.out.topics.subscriptions.filter(({ filter }) => unsynced.has(filter));
-    local!.client.subscribe(stale, SEND_RETAINED.ALWAYS, () => {
-      remote!.flow.start({ ...local!.client.connack!, client: local!.client });
-      this.throttleRemote();
-      // In MQTT 3.1.1 every SUBSCRIBE brings the retained messages again.
-      const wanted = this.isRemoteSubscribed ? [] : contexts.in.topics.subscriptions;
-      const retained = local!.client.connack!.sessionPresent ? SEND_RETAINED.IF_NEW : SEND_RETAINED.ALWAYS;
-      client.subscribe(wanted, retained, refusals => {
-        this.isRemoteSubscribed = refusals.length === 0;
-        unsynced.clear();
-        this.connects++;
-        this.connectedAtMs = this.nowMs;
-        local!.flow.start(this.remoteTarget(client, connack));
-        this.setState('connected', [...this.localRefusals, ...refusals].join('; ') || undefined);
-      });
+      onLost: loss => this.onRemoteLost(loss),
     });
   }
 
-  private remoteTarget(client: Client, connack: Connack): Target {
+  private onRemoteConnected(): void {
+    const { client, flow } = this.local!;
+    if (this.settings.queueDropPolicy === 'newest' || flow.waitingBytes === 0) return this.start();
+    // The queue may have dropped the messages that the bridge holds, so the bridge fetches them anew.
+    this.retained.onClosed();
+    client.close(false);
+    this.isLocalReady = false;
+    this.connectLocal();
+  }
+
+  /**
+   * Starts both flows. A new session subscribes first, so that it misses no response to an outgoing message. An old one
+   * subscribes last, so that the replay already has the outgoing values.
+   */
+  private start(): void {
+    const [local, remote] = [this.local!, this.remote!];
+    const { sessionPresent } = remote.client.connack!;
+    const address = hashText(`${this.status.url} ${this.clientId}`, 0);
+    const subscribe = () =>
+      remote.client.subscribe(this.contexts.in.topics.subscriptions, local.flow.freeId, refusals => {
+        this.retained.replay.onSubscribed();
+        this.setConnected(refusals);
+      });
+    this.retained.onConnected({ out: local.flow, in: remote.flow, address, sessionPresent, subscribe });
+    this.subackDueMs = this.nowMs + SUBACK_MS_MAX;
+    if (!sessionPresent) subscribe();
+    local.flow.start(this.remoteTarget(remote.client));
+    remote.flow.start(this.localTarget(local.client));
+    if (sessionPresent) subscribe();
+  }
+
+  private localTarget(client: Client): Target {
+    const connack = client.connack!;
+    // The bridge's state needs a place among the unacknowledged messages too.
+    const receiveMax = Math.max(1, connack.receiveMax - (this.stateTopic === undefined ? 0 : 1));
+    return { ...connack, client, receiveMax };
+  }
+
+  private remoteTarget(client: Client): Target {
     const { inflightMax, packetBytesMax } = this.settings;
+    const connack = client.connack!;
     const isCapped =
       client.version === 4 && this.contexts.out.topics.subscriptions.some(({ qos }) => qos === 2);
     return {
@@ -295,41 +399,72 @@ export class Bridge {
     };
   }
 
+  private watchRemote({ client, flow }: End): void {
+    if (client.isReceiving || flow.waitingBytes > 0) this.retained.replay.onInput();
+    if (this.nowMs >= this.subackDueMs) this.setConnected([]);
+    if (!client.isRequestOverdue) return;
+    client.repeatRequests();
+    this.retained.replay.onSubscribed();
+    this.setConnected(['its subscriptions are not answered']);
+  }
+
   private throttleRemote(): void {
     this.remote?.client.setPaused(this.remote.flow.isFull);
   }
 
-  private onRemoteLost(why: string, reasonCode: number | undefined): void {
-    const { client } = this.remote!;
-    const isUnsupported = reasonCode === REASON.unsupportedProtocolVersion;
-    const hasSentFlag = client.version === 4 && this.usesBridgeFlag;
-    this.remote = undefined;
-    if (isUnsupported && hasSentFlag) {
+  private onRemoteLost(loss: Loss): void {
+    const { settings, options } = this;
+    const wasAccepted = this.remote!.client.connack !== undefined;
+    const why = this.explain(loss, this.local?.flow);
+    if (wasAccepted) this.disconnect();
+    else this.remote = undefined;
+    if (this.usesBridgeFlag && FLAG_REFUSALS[settings.version].includes(loss.refusal ?? 0)) {
       this.usesBridgeFlag = false;
-      const fields = { bridge: this.options.name };
-      return this.options.env.log.warn(
+      const fields = { bridge: options.name, why };
+      return options.env.log.warn(
         fields,
-        'the other broker refuses the bridge flag, so it may echo messages',
+        'the other broker may refuse the bridge flag, so the bridge does without it',
       );
     }
-    this.backOff();
-    const hint = isUnsupported && client.version === 5 ? '; set version: 3.1.1' : '';
-    this.setState('disconnected', why + hint);
-    if (client.connack === undefined) this.urlIndex = (this.urlIndex + 1) % this.settings.url.length;
-    else this.disconnect();
-    this.tick();
+    this.backoff.onFailed();
+    this.setState('disconnected', why + this.remedyFor(loss));
+    if (!wasAccepted) this.urlIndex = (this.urlIndex + 1) % settings.url.length;
+    this.connectIfDue();
   }
 
-  /** Doubles the wait with each failure. A random part keeps many bridges from returning at once. */
-  private backOff(): void {
-    const { reconnectMinMs, reconnectMaxMs } = this.settings;
-    if (this.state === 'connected' && this.nowMs - this.connectedAtMs >= STABLE_MS) this.failures = 0;
-    const longestMs = Math.min(reconnectMaxMs, reconnectMinMs * 2 ** ++this.failures);
-    const share = 0.5 + this.options.env.random.u32() / 2 ** 33;
-    this.remoteDueMs = this.nowMs + Math.max(reconnectMinMs, longestMs * share);
+  /** Tells a flow that its target is lost, and returns the reason in words. */
+  private explain(loss: Loss, flow: Flow | undefined): string {
+    const suspect = flow?.onTargetLost(loss);
+    if (suspect === undefined) return loss.why;
+    // The next trial should come soon, because all other messages wait for it.
+    this.backoff.reset();
+    return `${loss.why}, after a message to ${suspect.topic.toString('utf8', 0, PROBLEM_LENGTH_MAX)}`;
+  }
+
+  private remedyFor({ refusal = 0 }: Loss): string {
+    const { version, notifications } = this.settings;
+    if (refusal === REASON.unsupportedProtocolVersion && version === '5') return '; set version: 3.1.1';
+    return notifications === 'both' && WILL_REFUSALS.includes(refusal) ? '; try notifications: local' : '';
   }
 
   // -- reports ---------------------------------------------------------------------------------------------------
+
+  private setConnected(problems: readonly string[]): void {
+    if (this.subackDueMs !== Number.POSITIVE_INFINITY) {
+      this.subackDueMs = Number.POSITIVE_INFINITY;
+      this.connects++;
+      this.backoff.onConnected();
+      this.publishState('1');
+      if (this.settings.notifications === 'both')
+        this.local!.flow.onMessage(ownMessage(this.stateTopic!, '1', 1));
+    }
+    this.setState('connected', [...this.localRefusals, ...problems].join('; ') || undefined);
+  }
+
+  private publishState(state: '0' | '1'): void {
+    if (this.stateTopic === undefined || state === this.publishedState) return;
+    if (this.publishLocally(ownMessage(this.stateTopic, state, 1))) this.publishedState = state;
+  }
 
   private setState(state: BridgeState, why: string | undefined): void {
     const { name, env, onStateChanged } = this.options;
@@ -344,20 +479,45 @@ export class Bridge {
     onStateChanged();
   }
 
-  private contextOf(direction: Direction): FlowContext {
+  private contextOf(direction: Direction, topics: TopicMap): FlowContext {
+    const { clock } = this.options.env;
     const counts = noFlowCounts();
-    const onDropped = (reason: BridgeDrop, topic: Buffer, reasonCode?: number) => {
+    const onDropped = (reason: BridgeDrop, topic: Buffer, detail?: string) => {
       counts.dropped[reason]++;
-      if (reason === 'offline') return;
+      if (reason === 'offline' || reason === 'superseded') return;
       const fields = () => ({
         bridge: this.options.name,
         direction,
         topic: topic.toString('utf8', 0, PROBLEM_LENGTH_MAX),
-        reason: reasonCode === undefined ? reason : reasonText(reasonCode),
+        reason: detail ?? reason,
       });
-      this.dropLog.write(fields, 'a bridge drops a message');
+      this.dropLogOf(reason).write(fields, 'a bridge drops a message');
     };
-    const topics = new TopicMap(this.settings.topics, direction);
-    return { topics, counts, unreleased: new Set(), orphans: new Set(), onDropped };
+    const retained = this.retained[direction];
+    const suspects = new Suspects(clock);
+    return {
+      clock,
+      topics,
+      counts,
+      suspects,
+      retained,
+      unreleased: new Set(),
+      orphans: new Set(),
+      onDropped,
+    };
+  }
+
+  /** Each reason has a limit of its own, so that a frequent one hides no other. */
+  private dropLogOf(reason: BridgeDrop): LimitedLog {
+    const { log, clock } = this.options.env;
+    const found =
+      this.dropLogs.get(reason) ??
+      new LimitedLog(
+        (fields, message) => log.warn(fields, message),
+        1,
+        () => clock.monotonicMs(),
+      );
+    this.dropLogs.set(reason, found);
+    return found;
   }
 }

@@ -7,15 +7,18 @@ import {
   PUBACK,
   PUBCOMP,
   PUBLISH,
+  REASON,
   SUBACK,
   UNSUBACK,
 } from '../mqtt/codec/packet.js';
 import { PublishView } from '../mqtt/codec/publish-view.js';
+import { KeepAlive } from './keep-alive.js';
 import { PacketSplitter } from './packet-splitter.js';
 import {
   type Connack,
   type ConnectRequest,
   DISCONNECT_PACKET,
+  DISCONNECT_WITH_WILL_PACKET,
   decodeConnack,
   decodeDisconnect,
   decodeReasonCodes,
@@ -49,28 +52,59 @@ export interface StreamHandler {
   onClose(why: string): void;
 }
 
+export interface Loss {
+  readonly why: string;
+  /** The reason code of a CONNACK that refused the client. */
+  readonly refusal?: number;
+  /** True if the broker ended the connection, and named no reason that is unrelated to the messages it got. */
+  readonly mayBeAboutMessage?: boolean;
+}
+
 export interface ClientHandler {
   onConnected(connack: Connack): void;
   onMessage(message: Message): void;
+  /** Receives a PUBLISH that breaks the protocol. Only its topic, QoS and packet id are meaningful. */
+  onMalformed(message: Message, why: string): void;
   /** Receives a PUBACK, PUBREC, PUBREL or PUBCOMP. */
   onAck(type: number, packetId: number, reasonCode: number): void;
+  onPingresp(): void;
   onDrain(): void;
-  /** Called once, unless `close` came first. `reasonCode` is that of a CONNACK which refused the client. */
-  onLost(why: string, reasonCode?: number): void;
+  /** Called once, unless `close` came first. */
+  onLost(loss: Loss): void;
 }
 
 /** A broker has this long to answer a CONNECT or SUBSCRIBE. It exceeds a cluster's wait for a majority. */
 const ANSWER_MS_MAX = 20_000;
+export const NO_ANSWER = `no answer came within ${ANSWER_MS_MAX / 1_000} s`;
 /** AWS IoT Core takes no more filters in one SUBSCRIBE. */
 const FILTERS_PER_PACKET = 8;
-/** Requests are made one at a time and while no message is in flight, so one packet id serves them all. */
-const REQUEST_ID = 0xffff;
-const NOT_MQTT = 'the answer is not valid MQTT; check the scheme and the port of the url';
+const NOT_MQTT: Loss = { why: 'the answer is not valid MQTT; check the scheme and the port of the url' };
+/** The reason codes of a DISCONNECT that a PUBLISH can cause by its content. */
+const MESSAGE_FAULTS: ReadonlySet<number> = new Set([
+  REASON.success,
+  REASON.unspecifiedError,
+  REASON.malformedPacket,
+  REASON.protocolError,
+  REASON.implementationSpecificError,
+  REASON.notAuthorized,
+  REASON.topicNameInvalid,
+  REASON.packetTooLarge,
+  REASON.payloadFormatInvalid,
+  REASON.retainNotSupported,
+  REASON.qosNotSupported,
+]);
+
+/** A SUBSCRIBE or UNSUBSCRIBE that is not answered yet. */
+interface Request {
+  readonly packet: Buffer;
+  onAnswer(reasonCodes: Buffer): void;
+}
 
 /** One MQTT connection as a client: the handshake, subscriptions and keep-alive. It keeps no state of messages. */
 export class Client implements StreamHandler {
   readonly version: Version;
   readonly stream: Stream;
+  readonly keepAlive: KeepAlive;
   /** Undefined until the broker has accepted the connection. */
   connack: Connack | undefined;
   private readonly request: ConnectRequest;
@@ -78,12 +112,10 @@ export class Client implements StreamHandler {
   private readonly clock: Clock;
   private readonly splitter: PacketSplitter;
   private readonly view = new PublishView();
-  private onAnswer: ((reasonCodes: Buffer) => void) | undefined;
+  private readonly requests = new Map<number, Request>();
   private isClosed = false;
   private isPaused = false;
   private answerDueMs: number;
-  private pingedAtMs = 0;
-  private isPingAnswered = true;
 
   constructor(
     open: (handler: StreamHandler) => Stream,
@@ -96,78 +128,126 @@ export class Client implements StreamHandler {
     this.handler = handler;
     this.clock = clock;
     this.answerDueMs = clock.monotonicMs() + ANSWER_MS_MAX;
+    this.keepAlive = new KeepAlive(clock, () => this.send(PINGREQ_PACKET));
     this.splitter = new PacketSplitter(request.packetBytesMax, this.onPacket);
     this.stream = open(this);
+  }
+
+  get isOpen(): boolean {
+    return this.connack !== undefined && !this.isClosed;
+  }
+
+  /** True if a request is unanswered, and no message that its answer could wait behind has come for a long time. */
+  get isRequestOverdue(): boolean {
+    return this.requests.size > 0 && this.clock.monotonicMs() > this.answerDueMs;
+  }
+
+  /** True while a part of a packet has arrived. */
+  get isReceiving(): boolean {
+    return this.splitter.isWithinPacket;
+  }
+
+  hasRequest(packetId: number): boolean {
+    return this.requests.has(packetId);
   }
 
   send(packet: Buffer): void {
     if (!this.isClosed) this.stream.write(packet);
   }
 
+  publish(packet: Buffer, qos: number): void {
+    this.send(packet);
+    this.keepAlive.onPublished(packet.length, qos);
+  }
+
   setPaused(isPaused: boolean): void {
     if (isPaused === this.isPaused || this.isClosed) return;
     this.isPaused = isPaused;
-    this.isPingAnswered = true;
+    this.keepAlive.onInput();
     this.stream.setPaused(isPaused);
   }
 
-  /** Calls `done` with a description of each refused subscription, unless the connection ends first. */
+  /**
+   * Calls `done` with a description of each refused subscription, unless the connection ends first. All packets leave at
+   * once, because a SUBACK may wait behind the retained messages of earlier filters.
+   */
   subscribe(
     subscriptions: readonly Subscription[],
-    retainHandling: number,
+    freeId: () => number,
     done: (refusals: readonly string[]) => void,
   ): void {
-    const part = subscriptions.slice(0, FILTERS_PER_PACKET);
-    if (part.length === 0) return done([]);
-    this.ask(encodeSubscribe(this.version, REQUEST_ID, part, retainHandling), codes => {
-      if (codes.length !== part.length) return this.fail(NOT_MQTT);
-      const refusals = part.flatMap(({ filter }, at) =>
-        codes[at]! < 0x80 ? [] : [`the subscription to ${filter} is refused: ${reasonText(codes[at]!)}`],
-      );
-      this.subscribe(subscriptions.slice(part.length), retainHandling, more => done([...refusals, ...more]));
-    });
+    const refusals: string[] = [];
+    const encode = (packetId: number, part: readonly Subscription[]) =>
+      encodeSubscribe(this.version, packetId, part);
+    const onAnswer = (part: readonly Subscription[], codes: Buffer) => {
+      for (const [at, { filter }] of part.entries()) {
+        const code = codes[at] ?? REASON.unspecifiedError;
+        if (code >= 0x80) refusals.push(`the subscription to ${filter} is refused: ${reasonText(code)}`);
+      }
+    };
+    this.ask(subscriptions, freeId, encode, onAnswer, () => done(refusals));
   }
 
-  unsubscribe(filters: readonly string[], done: () => void): void {
-    const part = filters.slice(0, FILTERS_PER_PACKET);
-    if (part.length === 0) return done();
-    this.ask(encodeUnsubscribe(this.version, REQUEST_ID, part), () =>
-      this.unsubscribe(filters.slice(part.length), done),
-    );
+  unsubscribe(filters: readonly string[], freeId: () => number, done: () => void): void {
+    const encode = (packetId: number, part: readonly string[]) =>
+      encodeUnsubscribe(this.version, packetId, part);
+    this.ask(filters, freeId, encode, () => undefined, done);
   }
 
-  private ask(packet: Buffer, onAnswer: (reasonCodes: Buffer) => void): void {
-    this.onAnswer = onAnswer;
+  private ask<T>(
+    items: readonly T[],
+    freeId: () => number,
+    encode: (packetId: number, part: readonly T[]) => Buffer,
+    onAnswer: (part: readonly T[], reasonCodes: Buffer) => void,
+    done: () => void,
+  ): void {
+    let left = Math.ceil(items.length / FILTERS_PER_PACKET);
+    if (left === 0) return done();
     this.answerDueMs = this.clock.monotonicMs() + ANSWER_MS_MAX;
-    this.send(packet);
+    for (let at = 0; at < items.length; at += FILTERS_PER_PACKET) {
+      const part = items.slice(at, at + FILTERS_PER_PACKET);
+      const packetId = freeId();
+      const packet = encode(packetId, part);
+      const onCodes = (codes: Buffer) => {
+        onAnswer(part, codes);
+        if (--left === 0) done();
+      };
+      this.requests.set(packetId, { packet, onAnswer: onCodes });
+      this.send(packet);
+    }
+  }
+
+  repeatRequests(): void {
+    this.answerDueMs = this.clock.monotonicMs() + ANSWER_MS_MAX;
+    for (const { packet } of this.requests.values()) this.send(packet);
   }
 
   /** Checks the time-outs, and sends PINGREQ when it is due. */
   tick(): void {
-    const nowMs = this.clock.monotonicMs();
-    if (nowMs > this.answerDueMs) return this.fail(`no answer came within ${ANSWER_MS_MAX / 1_000} s`);
-    if (this.connack === undefined) return;
-    const seconds = this.connack.keepAliveSeconds || this.request.keepAliveSeconds;
-    if (seconds === 0 || nowMs - this.pingedAtMs < seconds * 1_000) return;
-    // Any input counts as an answer, because PINGRESP may wait behind many messages.
-    if (!this.isPingAnswered && !this.isPaused) return this.fail(`the broker was silent for ${seconds} s`);
-    this.isPingAnswered = false;
-    this.pingedAtMs = nowMs;
-    this.send(PINGREQ_PACKET);
+    const { keepAlive } = this;
+    if (this.connack === undefined && this.clock.monotonicMs() > this.answerDueMs)
+      this.fail({ why: NO_ANSWER });
+    else if (keepAlive.isSilent && !this.isPaused)
+      this.fail({ why: `the broker was silent for ${keepAlive.intervalMs / 1_000} s` });
+    else keepAlive.tick();
   }
 
-  close(): void {
+  /** The broker publishes the will, if there is one and `keepsWill` is true. */
+  close(keepsWill: boolean): void {
     if (this.isClosed) return;
-    if (this.connack !== undefined) this.send(DISCONNECT_PACKET);
+    if (this.connack !== undefined) {
+      if (this.request.willTopic === undefined || !keepsWill) this.send(DISCONNECT_PACKET);
+      else if (this.version === 5) this.send(DISCONNECT_WITH_WILL_PACKET);
+    }
     this.isClosed = true;
     this.stream.end();
   }
 
-  private fail(why: string, reasonCode?: number): void {
+  private fail(loss: Loss): void {
     if (this.isClosed) return;
     this.isClosed = true;
     this.stream.end();
-    this.handler.onLost(why, reasonCode);
+    this.handler.onLost(loss);
   }
 
   // -- the stream's events ---------------------------------------------------------------------------------------
@@ -178,7 +258,7 @@ export class Client implements StreamHandler {
 
   onData(bytes: Buffer): void {
     if (this.isClosed) return;
-    this.isPingAnswered = true;
+    this.keepAlive.onInput();
     if (!this.splitter.push(bytes)) this.fail(NOT_MQTT);
   }
 
@@ -187,7 +267,7 @@ export class Client implements StreamHandler {
   }
 
   onClose(why: string): void {
-    this.fail(why);
+    this.fail({ why, mayBeAboutMessage: true });
   }
 
   private readonly onPacket = (bytes: Buffer, start: number, bodyStart: number, end: number): void => {
@@ -200,40 +280,59 @@ export class Client implements StreamHandler {
       return this.handler.onAck(type, bytes.readUInt16BE(bodyStart), reasonCode);
     }
     const body = bytes.subarray(bodyStart, end);
-    const { onAnswer } = this;
     if (type === CONNACK) this.onConnack(decodeConnack(body));
-    else if (type === DISCONNECT) this.fail(`the broker disconnected: ${decodeDisconnect(body)}`);
-    else if ((type === SUBACK || type === UNSUBACK) && onAnswer !== undefined) {
-      this.onAnswer = undefined;
-      this.answerDueMs = Number.POSITIVE_INFINITY;
-      onAnswer(decodeReasonCodes(this.version, body));
-    } else if (type !== PINGRESP) this.fail(NOT_MQTT);
+    else if (type === DISCONNECT) {
+      const { reasonCode, reason } = decodeDisconnect(body);
+      const why = `the broker disconnected: ${reasonText(reasonCode, reason)}`;
+      this.fail({ why, mayBeAboutMessage: MESSAGE_FAULTS.has(reasonCode) });
+    } else if ((type === SUBACK || type === UNSUBACK) && body.length >= 2) {
+      // A request that was repeated can be answered twice.
+      const request = this.requests.get(body.readUInt16BE(0));
+      this.requests.delete(body.readUInt16BE(0));
+      request?.onAnswer(decodeReasonCodes(this.version, body));
+    } else if (type === PINGRESP) {
+      this.keepAlive.onPingresp();
+      this.handler.onPingresp();
+    } else this.fail(NOT_MQTT);
   };
 
   private onConnack(connack: Connack | undefined): void {
     if (connack === undefined) return this.fail(NOT_MQTT);
     const { reasonCode, reason } = connack;
     if (reasonCode !== 0)
-      return this.fail(`the connection is refused: ${reasonText(reasonCode, reason)}`, reasonCode);
+      return this.fail({
+        why: `the connection is refused: ${reasonText(reasonCode, reason)}`,
+        refusal: reasonCode,
+      });
     this.connack = connack;
-    this.answerDueMs = Number.POSITIVE_INFINITY;
-    this.pingedAtMs = this.clock.monotonicMs();
+    this.keepAlive.start(1_000 * (connack.keepAliveSeconds || this.request.keepAliveSeconds));
     this.handler.onConnected(connack);
   }
 
   private onPublish(bytes: Buffer, start: number, bodyStart: number, end: number): void {
-    const { view, version } = this;
+    const { view, version, clock } = this;
+    if (this.requests.size > 0) this.answerDueMs = clock.monotonicMs() + ANSWER_MS_MAX;
+    // A packet that ends early leaves these fields as they are.
+    view.packetId = view.topicStart = view.topicEnd = 0;
     const violation = view.read(version, bytes, start, bodyStart, end);
-    if (violation !== null || view.qos > 2) return this.fail(NOT_MQTT);
-    if (view.topicAlias !== 0) return this.fail('the broker uses a topic alias, which was not offered');
-    this.handler.onMessage({
-      topic: bytes.subarray(view.topicStart, view.topicEnd),
+    const hasProperties = version === 5 && violation === null;
+    const expirySeconds = hasProperties ? view.messageExpirySeconds : -1;
+    const message: Message = {
+      topic: bytes.subarray(view.topicStart, Math.min(view.topicEnd, end)),
       qos: view.qos,
       dup: view.dup,
       retain: view.retain,
       packetId: view.packetId,
-      properties: version === 5 ? bytes.subarray(view.propertiesStart, view.propertiesEnd) : NO_BYTES,
+      properties: hasProperties
+        ? view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd)
+        : NO_BYTES,
       payload: bytes.subarray(view.payloadStart, end),
-    });
+      expirySeconds,
+      receivedAtMs: expirySeconds < 0 ? 0 : clock.monotonicMs(),
+    };
+    if (view.qos > 2) this.handler.onMalformed({ ...message, packetId: 0 }, 'the QoS is 3');
+    else if (violation !== null) this.handler.onMalformed(message, violation.why);
+    else if (message.topic.length === 0) this.handler.onMalformed(message, 'a topic alias was not offered');
+    else this.handler.onMessage(message);
   }
 }

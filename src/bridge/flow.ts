@@ -1,19 +1,37 @@
+import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import type { BridgeDrop, FlowCounts } from '../contract/bridges.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL } from '../mqtt/codec/packet.js';
-import type { Client } from './client.js';
-import { type Connack, encodeAck, encodePublish, type Message } from './packets.js';
-import type { TopicMap } from './topic-map.js';
+import type { Client, Loss } from './client.js';
+import { type Connack, encodeAck, encodePublish, type Message, reasonText } from './packets.js';
+import type { Suspects } from './suspects.js';
+import { type Mapping, OWN_TOPIC, type TopicMap } from './topic-map.js';
+
+/** `outdated` passes a message on without its retain flag, and `wait` holds the flow until the next `pump`. */
+export type Verdict = 'pass' | 'outdated' | 'drop' | 'wait';
+
+/** Follows the messages of one direction that have the retain flag (retained-sync.ts). */
+export interface RetainedWatcher {
+  /** True if QoS 0 messages should be confirmed at once, and not only by the pings that are sent anyway. */
+  readonly isImpatient: boolean;
+  /** Decides about a message that is next in the flow. */
+  judge(message: Message, mapping: Mapping): Verdict;
+  /** Called for each message that was judged `pass`, when the flow is done with it or the connection has ended. */
+  onSettled(message: Message, mapping: Mapping, isConfirmed: boolean): void;
+}
 
 /** The parts of one direction that outlive its connections. */
 export interface FlowContext {
+  readonly clock: Clock;
   readonly topics: TopicMap;
   readonly counts: FlowCounts;
+  readonly suspects: Suspects;
+  readonly retained: RetainedWatcher;
   /** The packet ids of the QoS 2 messages that were passed on and are not completed. */
   readonly unreleased: Set<number>;
-  /** The ids among them whose session the source has lost. The target would take a new message with one for a repetition. */
+  /** The ids that the target may hold and the source will not release. The target would take a new message with one for a repetition. */
   readonly orphans: Set<number>;
-  onDropped(reason: BridgeDrop, topic: Buffer, reasonCode?: number): void;
+  onDropped(reason: BridgeDrop, topic: Buffer, detail?: string): void;
 }
 
 /** The broker that receives a flow's messages, with its limits. */
@@ -22,18 +40,32 @@ export interface Target
   readonly client: Client;
 }
 
+/** A message that the target has not confirmed yet. */
+interface Sent {
+  readonly message: Message;
+  /** Set if the flow's RetainedWatcher follows the message. */
+  readonly watched: Mapping | undefined;
+  /** The number of pings before the message. At QoS 0, the answer to the next one confirms it. */
+  readonly pings: number;
+}
+
 /** A flow is full when its waiting messages have this many bytes, each counted with the overhead of its objects. */
 const WAITING_BYTES_MAX = 16 * 1024 * 1024;
 const MESSAGE_BYTES = 512;
 /** No message is written to a stream that has this many bytes pending. */
 const PENDING_BYTES_MAX = 1024 * 1024;
+/** The flow pings when unconfirmed QoS 0 messages have this many bytes, and stops at `WAITING_BYTES_MAX`. */
+const UNCONFIRMED_BYTES_PER_PING = 1024 * 1024;
+const PACKET_IDS = 0xffff;
+/** The search for a free packet id begins at this many places in turn. */
+const OWN_IDS = 1_024;
 
 const costOf = ({ topic, properties, payload }: Message) =>
   MESSAGE_BYTES + topic.length + properties.length + payload.length;
 
 /**
  * One direction of a bridge, for the lifetime of one pair of connections. A message keeps its packet id, and each step
- * of its acknowledgement is passed between the two brokers (bridge.ts).
+ * of its acknowledgement is passed between the two brokers (bridge.ts). The bridge's own messages get a free id.
  */
 export class Flow {
   private readonly context: FlowContext;
@@ -41,13 +73,18 @@ export class Flow {
   /** Undefined until both connections are ready. */
   private target: Target | undefined;
   private readonly waiting = new Fifo<Message>();
-  private waitingBytes = 0;
-  /** The messages that the target has not finished, by packet id. An id whose PUBREL was passed on has null. */
-  private readonly inflight = new Map<number, Message | null>();
+  waitingBytes = 0;
+  /** The messages that the target has not finished, by packet id. An id has null from the target's PUBREC on. */
+  private readonly inflight = new Map<number, Sent | null>();
+  /** The QoS 0 messages whose arrival matters, because they are retained or on trial. */
+  private readonly unconfirmed = new Fifo<Sent>();
+  private unconfirmedBytes = 0;
   /** The ids whose PUBREL came before the start. */
   private readonly earlyReleases = new Set<number>();
   /** The ids of QoS 2 messages that the target does not hold, so that the flow completes them itself. */
   private readonly completedHere = new Set<number>();
+  private lastSourceId = 0;
+  private ownIds = 0;
 
   constructor(context: FlowContext, source: Client) {
     this.context = context;
@@ -58,20 +95,41 @@ export class Flow {
     return this.waitingBytes > WAITING_BYTES_MAX;
   }
 
+  get isStarted(): boolean {
+    return this.target !== undefined;
+  }
+
   onSourceConnected({ sessionPresent }: Connack): void {
     const { unreleased, orphans } = this.context;
     if (!sessionPresent) for (const packetId of unreleased) orphans.add(packetId);
   }
 
   start(target: Target): void {
+    const { orphans, suspects } = this.context;
     this.target = target;
-    for (const packetId of this.context.orphans) target.client.send(encodeAck(PUBREL, packetId));
+    suspects.onConnected(target.client.keepAlive);
+    if (target.qosMax < 2) orphans.clear();
+    for (const packetId of orphans) target.client.send(encodeAck(PUBREL, packetId));
     for (const packetId of this.earlyReleases) this.onRelease(packetId);
     this.earlyReleases.clear();
     this.pump();
   }
 
+  /** Returns a packet id that is not in use at the target, and that the source's ids will not reach soon. */
+  readonly freeId = (): number => {
+    const { inflight, context, target } = this;
+    let packetId = this.lastSourceId + (PACKET_IDS >> 1) + (this.ownIds++ % OWN_IDS);
+    for (let left = PACKET_IDS; left > 0; left--) {
+      packetId = (packetId % PACKET_IDS) + 1;
+      const isUsed =
+        inflight.has(packetId) || context.unreleased.has(packetId) || context.orphans.has(packetId);
+      if (!isUsed && !target?.client.hasRequest(packetId)) break;
+    }
+    return packetId;
+  };
+
   onMessage(message: Message): void {
+    if (message.packetId !== 0) this.lastSourceId = message.packetId;
     this.waiting.push(message);
     this.waitingBytes += costOf(message);
     this.pump();
@@ -80,9 +138,9 @@ export class Flow {
   /** Handles the source's PUBREL. It does not wait behind messages, because it frees a place for them. */
   onRelease(packetId: number): void {
     const { target } = this;
-    if (target === undefined) this.earlyReleases.add(packetId);
-    else if (this.completedHere.delete(packetId) || target.qosMax < 2)
+    if (this.completedHere.delete(packetId) || (target !== undefined && target.qosMax < 2))
       this.source.send(encodeAck(PUBCOMP, packetId));
+    else if (target === undefined) this.earlyReleases.add(packetId);
     else {
       this.inflight.set(packetId, null);
       target.client.send(encodeAck(PUBREL, packetId));
@@ -92,66 +150,180 @@ export class Flow {
   /** Handles the target's PUBACK, PUBREC or PUBCOMP. */
   onAck(type: number, packetId: number, reasonCode: number): void {
     const { context, source, inflight } = this;
-    const message = inflight.get(packetId);
+    const sent = inflight.get(packetId);
     if (type === PUBCOMP) {
       context.unreleased.delete(packetId);
-      if (!context.orphans.delete(packetId) && message === null) {
+      if (!context.orphans.delete(packetId) && sent === null) {
         inflight.delete(packetId);
         source.send(encodeAck(PUBCOMP, packetId));
       }
-    } else if (message) {
+    } else if (sent) {
+      const { message } = sent;
       // A refused message must not be sent again [MQTT-4.4.0-2].
       const isRefused = reasonCode >= 0x80;
-      if (isRefused) context.onDropped('refused', message.topic, reasonCode);
-      else context.counts.forwarded++;
-      if (type === PUBREC && !isRefused) source.send(encodeAck(PUBREC, packetId));
-      else {
+      if (isRefused) context.onDropped('refused', message.topic, reasonText(reasonCode));
+      else this.count(message);
+      if (type === PUBREC && !isRefused) {
+        inflight.set(packetId, null);
+        source.send(encodeAck(PUBREC, packetId));
+      } else {
         inflight.delete(packetId);
         context.unreleased.delete(packetId);
         this.finish(message);
       }
+      this.confirm(sent);
     }
     this.pump();
   }
 
+  /** Handles the target's PINGRESP, which confirms the QoS 0 messages before its ping. */
+  onPingresp(): void {
+    const { unconfirmed, target } = this;
+    while (unconfirmed.length > 0 && unconfirmed.at(0)!.pings < target!.client.keepAlive.answered) {
+      const sent = unconfirmed.shift()!;
+      this.unconfirmedBytes -= costOf(sent.message);
+      this.confirm(sent);
+    }
+    this.pump();
+  }
+
+  tick(): void {
+    if (this.target === undefined) return;
+    this.context.suspects.tick();
+    this.pump();
+    if (this.unconfirmed.length > 0 && this.context.retained.isImpatient) this.pingUnlessPinged();
+  }
+
+  /** Notes that the target's connection is lost. Returns the message that has failed a trial thereby, if any. */
+  onTargetLost({ mayBeAboutMessage = false }: Loss): Message | undefined {
+    const unconfirmed = this.allSent().map(({ message }) => message);
+    return this.context.suspects.onLost(mayBeAboutMessage && this.isStarted, unconfirmed);
+  }
+
+  /** Ends the flow. The source sends the QoS 1 and 2 messages again, and the waiting QoS 0 messages are lost. */
+  close(): void {
+    const { context } = this;
+    for (const { message, watched } of this.allSent())
+      if (watched !== undefined) context.retained.onSettled(message, watched, false);
+    for (const { qos, origin, topic } of this.waiting.takeAll())
+      if (qos === 0 && origin === undefined) context.onDropped('offline', topic);
+  }
+
   /** Passes waiting messages on, in order, while the target has room for them. */
   pump(): void {
-    const { target, waiting } = this;
-    if (target === undefined || this.context.orphans.size > 0) return;
+    const { target, waiting, inflight, context } = this;
+    if (target === undefined) return;
     for (let message = waiting.at(0); message !== undefined; message = waiting.at(0)) {
+      if (context.orphans.size > 0 || context.suspects.isInTrial) return;
       if (target.client.stream.pendingBytes > PENDING_BYTES_MAX) return;
-      if (message.qos > 0 && this.inflight.size >= target.receiveMax) return;
+      if (this.unconfirmedBytes > WAITING_BYTES_MAX) return this.pingUnlessPinged();
+      if (message.qos > 0 && inflight.size >= target.receiveMax) return;
+      const other = message.packetId === 0 ? undefined : inflight.get(message.packetId);
+      if (other?.message.origin !== undefined) return;
+      // Some brokers of MQTT 3.1.1 repeat a message within a connection.
+      if (other === undefined && !this.handle(message, target)) return;
       waiting.shift();
       this.waitingBytes -= costOf(message);
-      // Some brokers of MQTT 3.1.1 repeat a message within a connection.
-      if (message.qos === 0 || !this.inflight.has(message.packetId)) this.forward(message, target);
     }
   }
 
-  private forward(message: Message, target: Target): void {
-    const { context } = this;
-    const mapping = context.topics.map(message.topic);
-    if (mapping === null) return this.drop('unmapped', message);
-    const qos = Math.min(message.qos, target.qosMax);
-    const retain = mapping.keepsRetain && target.retainAvailable ? message.retain : 0;
-    const mapped = { ...message, topic: mapping.topic, qos, retain };
-    const packet = encodePublish(target.client.version, mapped, target.packetBytesMax);
-    if (packet === undefined) return this.drop('too_large', message);
-    target.client.send(packet);
-    if (qos === 2) context.unreleased.add(message.packetId);
-    if (qos > 0) return void this.inflight.set(message.packetId, message);
-    context.counts.forwarded++;
+  /** Counts a message and acknowledges it to the source, without passing it on. */
+  drop(reason: BridgeDrop, message: Message, detail?: string): void {
+    const { context, target } = this;
+    context.onDropped(reason, message.topic, detail);
     this.finish(message);
+    // An earlier connection may have brought the message to the target, unless the target closes on it.
+    const { qos, dup, packetId } = message;
+    if (qos < 2 || dup === 0 || packetId === 0) return;
+    if (reason === 'poison' || (target?.qosMax ?? 2) < 2) return void context.unreleased.delete(packetId);
+    context.orphans.add(packetId);
+    target?.client.send(encodeAck(PUBREL, packetId));
   }
 
-  private drop(reason: BridgeDrop, message: Message): void {
-    this.context.onDropped(reason, message.topic);
+  /** Sends or drops the next message. Returns false if it has to wait. */
+  private handle(message: Message, target: Target): boolean {
+    const { topics, suspects, retained } = this.context;
+    const isState = message.origin === 'state';
+    const mapping = isState ? { ...OWN_TOPIC, topic: message.topic } : topics.map(message.topic);
+    if (mapping === OWN_TOPIC) this.finish(message);
+    else if (mapping === null) this.drop('unmapped', message);
+    else if (suspects.mustWait(message, this.hasUnanswered)) return false;
+    else {
+      const verdict = message.retain === 1 && !isState ? retained.judge(message, mapping) : undefined;
+      if (verdict === 'wait') return false;
+      if (verdict !== 'drop') this.forward(message, mapping, verdict, target);
+      else if (message.origin === undefined) this.drop('superseded', message);
+    }
+    return true;
+  }
+
+  private readonly hasUnanswered = (): boolean => [...this.inflight.values()].some(sent => sent !== null);
+
+  private forward(message: Message, mapping: Mapping, verdict: Verdict | undefined, target: Target): void {
+    const watched = verdict === 'pass' ? mapping : undefined;
+    const sent: Sent = { message, watched, pings: target.client.keepAlive.sent };
+    const used = verdict === 'outdated' ? { ...mapping, keepsRetain: false } : mapping;
+    const obstacle = this.context.suspects.isPoison(message) ? 'poison' : this.send(sent, used, target);
+    if (obstacle === undefined) return;
+    this.drop(obstacle, message);
+    if (watched !== undefined) this.context.retained.onSettled(message, watched, true);
+  }
+
+  /** Writes a message to the target. Returns the reason if that is not possible. */
+  private send(sent: Sent, mapping: Mapping, target: Target): BridgeDrop | undefined {
+    const { context } = this;
+    const { message } = sent;
+    const { client } = target;
+    let { expirySeconds } = message;
+    if (expirySeconds >= 0) {
+      expirySeconds -= Math.floor((context.clock.monotonicMs() - message.receivedAtMs) / 1_000);
+      if (expirySeconds <= 0) return 'expired';
+    }
+    const qos = Math.min(message.qos, target.qosMax);
+    const retain = mapping.keepsRetain && target.retainAvailable ? message.retain : 0;
+    const packetId = qos > 0 && message.origin !== undefined ? this.freeId() : message.packetId;
+    const mapped = { ...message, topic: mapping.topic, qos, retain, packetId, expirySeconds };
+    const packet = encodePublish(client.version, mapped, target.packetBytesMax);
+    if (packet === undefined) return 'too_large';
+    client.publish(packet, qos);
+    context.suspects.onSent(message);
+    if (qos === 2) context.unreleased.add(packetId);
+    if (qos > 0) return void this.inflight.set(packetId, sent);
+    this.count(message);
     this.finish(message);
+    const { isInTrial } = context.suspects;
+    if (message.retain === 0 && !isInTrial) return undefined;
+    this.unconfirmed.push(sent);
+    this.unconfirmedBytes += costOf(message);
+    if (isInTrial) client.keepAlive.ping();
+    else if (this.unconfirmedBytes > UNCONFIRMED_BYTES_PER_PING) this.pingUnlessPinged();
+    return undefined;
+  }
+
+  private pingUnlessPinged(): void {
+    const { keepAlive } = this.target!.client;
+    if (keepAlive.answered === keepAlive.sent) keepAlive.ping();
+  }
+
+  private confirm({ message, watched }: Sent): void {
+    this.context.suspects.onConfirmed(message);
+    if (watched !== undefined) this.context.retained.onSettled(message, watched, true);
+  }
+
+  private allSent(): Sent[] {
+    const { unconfirmed, inflight } = this;
+    const atQos0 = Array.from({ length: unconfirmed.length }, (_, at) => unconfirmed.at(at)!);
+    return [...atQos0, ...inflight.values()].filter(sent => sent !== null);
+  }
+
+  private count({ origin }: Message): void {
+    if (origin !== 'state') this.context.counts.forwarded++;
   }
 
   /** Acknowledges a message to the source, when the target has nothing more to do with it. */
   private finish({ qos, packetId }: Message): void {
+    if (packetId === 0) return;
     if (qos === 2) this.completedHere.add(packetId);
-    if (qos > 0) this.source.send(encodeAck(qos === 1 ? PUBACK : PUBREC, packetId));
+    this.source.send(encodeAck(qos === 1 ? PUBACK : PUBREC, packetId));
   }
 }

@@ -21,6 +21,10 @@ export class PacketSplitter {
     this.onPacket = onPacket;
   }
 
+  get isWithinPacket(): boolean {
+    return this.partBytes + this.skippedBytes > 0;
+  }
+
   /** Returns false if the stream is not MQTT. The chunk must not change afterwards. */
   push(chunk: Buffer): boolean {
     const skipped = Math.min(this.skippedBytes, chunk.length);

@@ -13,6 +13,7 @@ import {
   UNSUBSCRIBE,
 } from '../mqtt/codec/packet.js';
 import { PROPERTY } from '../mqtt/codec/properties.js';
+import { hashBytes, hashKeys } from '../topic/hash.js';
 
 export type Version = 4 | 5;
 
@@ -26,6 +27,8 @@ export interface ConnectRequest {
   readonly sessionExpirySeconds: number;
   readonly receiveMax: number;
   readonly packetBytesMax: number;
+  /** The topic of a retained will with the payload `0`. */
+  readonly willTopic?: string | undefined;
   readonly username?: string | undefined;
   readonly password?: string | undefined;
 }
@@ -33,6 +36,8 @@ export interface ConnectRequest {
 export interface Subscription {
   readonly filter: string;
   readonly qos: number;
+  /** One of `SEND_RETAINED`. MQTT 3.1.1 always sends them. */
+  readonly retainHandling: number;
 }
 
 /** The Retain Handling of a subscription (MQTT 5, 3.8.3.1). */
@@ -43,10 +48,39 @@ export interface Message {
   readonly qos: number;
   readonly dup: number;
   readonly retain: number;
+  /** This is 0 if no broker waits for an acknowledgement. */
   readonly packetId: number;
-  /** The encoded properties, without their length. */
+  /** The encoded properties, without their length and without the expiry. */
   readonly properties: Buffer;
   readonly payload: Buffer;
+  /** The seconds that the message had left when it was received, or -1 if it never expires. */
+  readonly expirySeconds: number;
+  /** The monotonic time of that moment. It may be 0 for a message that never expires. */
+  readonly receivedAtMs: number;
+  /** Set for the bridge's own messages: a retained message that it has read from the store, or one about its state. */
+  readonly origin?: 'store' | 'state';
+}
+
+/** Returns a retained message that the bridge itself publishes. */
+export function ownMessage(topic: string, payload: string, qos: number): Message {
+  return {
+    topic: Buffer.from(topic),
+    qos,
+    dup: 0,
+    retain: 1,
+    packetId: 0,
+    properties: NO_BYTES,
+    payload: Buffer.from(payload),
+    expirySeconds: -1,
+    receivedAtMs: 0,
+    origin: 'state',
+  };
+}
+
+const HASH_KEYS = hashKeys(1);
+
+export function hashOfPayload({ payload }: Pick<Message, 'payload'>): number {
+  return hashBytes(HASH_KEYS, payload, 0, payload.length);
 }
 
 /** The limits that a server states in CONNACK. */
@@ -71,6 +105,8 @@ const U16_PROPERTIES = [SERVER_KEEP_ALIVE, PROPERTY.receiveMax, PROPERTY.topicAl
 const U32_PROPERTIES: readonly number[] = [PROPERTY.sessionExpiry, PROPERTY.packetBytesMax];
 
 const BRIDGE_FLAG = 0x80;
+/** The CONNECT flags of a retained will at QoS 1. */
+const RETAINED_WILL = 0x2c;
 const NO_LOCAL = 0x04;
 const RETAIN_AS_PUBLISHED = 0x08;
 
@@ -86,6 +122,8 @@ const RETURN_CODES = [
 
 export const PINGREQ_PACKET = Buffer.of(PINGREQ << 4, 0);
 export const DISCONNECT_PACKET = Buffer.of(DISCONNECT << 4, 0);
+export const DISCONNECT_WITH_WILL_PACKET = Buffer.of(DISCONNECT << 4, 1, REASON.disconnectWithWill);
+export const PACKET_BYTES_MAX = 268_435_460;
 
 const u16 = (value: number) => [value >>> 8, value & 0xff];
 const u32 = (value: number) => [...u16(value >>> 16), ...u16(value & 0xffff)];
@@ -105,34 +143,43 @@ function packet(header: number, ...fields: readonly (readonly number[])[]): Buff
   return Buffer.from([header, ...varint(body.length), ...body]);
 }
 
+/** A property is left out if it has the protocol's default. */
 export function encodeConnect(request: ConnectRequest): Buffer {
-  const { version, isBridge, username, password } = request;
+  const { version, isBridge, willTopic, username, password } = request;
+  const { sessionExpirySeconds, receiveMax, packetBytesMax } = request;
   const level = version === 4 && isBridge ? BRIDGE_FLAG | version : version;
   const flags =
-    (username === undefined ? 0 : 0x80) | (password === undefined ? 0 : 0x40) | (request.cleanStart ? 2 : 0);
+    (username === undefined ? 0 : 0x80) |
+    (password === undefined ? 0 : 0x40) |
+    (willTopic === undefined ? 0 : RETAINED_WILL) |
+    (request.cleanStart ? 2 : 0);
   const properties = [
-    [PROPERTY.sessionExpiry, ...u32(request.sessionExpirySeconds)],
-    [PROPERTY.receiveMax, ...u16(request.receiveMax)],
-    [PROPERTY.packetBytesMax, ...u32(request.packetBytesMax)],
+    sessionExpirySeconds > 0 ? [PROPERTY.sessionExpiry, ...u32(sessionExpirySeconds)] : [],
+    receiveMax < 0xffff ? [PROPERTY.receiveMax, ...u16(receiveMax)] : [],
+    packetBytesMax < PACKET_BYTES_MAX ? [PROPERTY.packetBytesMax, ...u32(packetBytesMax)] : [],
     isBridge ? [PROPERTY.userProperty, ...text(BRIDGE_PROPERTY), ...text('1')] : [],
   ].flat();
   return packet(
     CONNECT << 4,
     [...text('MQTT'), level, flags, ...u16(request.keepAliveSeconds)],
     version === 5 ? [...varint(properties.length), ...properties] : [],
-    ...[request.clientId, username, password].map(field => (field === undefined ? [] : text(field))),
+    text(request.clientId),
+    willTopic === undefined ? [] : [...(version === 5 ? [0] : []), ...text(willTopic), ...text('0')],
+    ...[username, password].map(field => (field === undefined ? [] : text(field))),
   );
 }
 
-/** In MQTT 5 the subscriptions have No Local and Retain As Published. */
+/** In MQTT 5 the subscriptions have Retain As Published, and No Local unless they are shared [MQTT-3.8.3-4]. */
 export function encodeSubscribe(
   version: Version,
   packetId: number,
   subscriptions: readonly Subscription[],
-  retainHandling: number,
 ): Buffer {
-  const options = version === 5 ? NO_LOCAL | RETAIN_AS_PUBLISHED | (retainHandling << 4) : 0;
-  const filters = subscriptions.map(({ filter, qos }) => [...text(filter), options | qos]);
+  const filters = subscriptions.map(({ filter, qos, retainHandling }) => {
+    const options =
+      (filter.startsWith('$share/') ? 0 : NO_LOCAL) | RETAIN_AS_PUBLISHED | (retainHandling << 4);
+    return [...text(filter), version === 5 ? options | qos : qos];
+  });
   return packet((SUBSCRIBE << 4) | 2, u16(packetId), version === 5 ? [0] : [], ...filters);
 }
 
@@ -159,8 +206,9 @@ function writeVarint(bytes: Buffer, start: number, value: number): number {
 
 /** Returns undefined if the packet would be longer than `bytesMax`. MQTT 3.1.1 leaves the properties out. */
 export function encodePublish(version: Version, message: Message, bytesMax: number): Buffer | undefined {
-  const { topic, qos, properties, payload } = message;
-  const propertyBytes = version === 5 ? varintBytes(properties.length) + properties.length : 0;
+  const { topic, qos, properties, payload, expirySeconds } = message;
+  const blockBytes = properties.length + (expirySeconds < 0 ? 0 : 5);
+  const propertyBytes = version === 5 ? varintBytes(blockBytes) + blockBytes : 0;
   const bodyBytes = 2 + topic.length + (qos > 0 ? 2 : 0) + propertyBytes + payload.length;
   const packetBytes = 1 + varintBytes(bodyBytes) + bodyBytes;
   if (packetBytes > bytesMax) return undefined;
@@ -170,7 +218,9 @@ export function encodePublish(version: Version, message: Message, bytesMax: numb
   at += topic.copy(bytes, at);
   if (qos > 0) at = bytes.writeUInt16BE(message.packetId, at);
   if (version === 5) {
-    at = writeVarint(bytes, at, properties.length);
+    at = writeVarint(bytes, at, blockBytes);
+    if (expirySeconds >= 0)
+      at = bytes.writeUInt32BE(expirySeconds, bytes.writeUInt8(PROPERTY.messageExpiry, at));
     at += properties.copy(bytes, at);
   }
   payload.copy(bytes, at);
@@ -226,11 +276,10 @@ export function decodeReasonCodes(version: Version, body: Buffer): Buffer {
   return reader.violation === null ? body.subarray(reader.at) : NO_BYTES;
 }
 
-/** Returns the reason of a server's DISCONNECT in words. */
-export function decodeDisconnect(body: Buffer): string {
+export function decodeDisconnect(body: Buffer): Pick<Connack, 'reasonCode' | 'reason'> {
   const reader = new FieldReader(body, 0, body.length);
   const reasonCode = reader.more ? reader.u8() : 0;
-  return reasonText(reasonCode, readProperties(reader).reason);
+  return { reasonCode, reason: readProperties(reader).reason };
 }
 
 const REASON_LENGTH_MAX = 120;

@@ -1,6 +1,9 @@
+import { NO_BYTES } from '../base/bytes.js';
+import { isValidMqttUtf8 } from '../base/utf8.js';
+import { splitShare } from '../config/bridge-filter.js';
 import type { BridgeTopic } from '../config/bridges.js';
 import { checkTopicName, matches, PROTOCOL_TOPIC_LIMITS } from '../topic/topic.js';
-import type { Subscription } from './packets.js';
+import { SEND_RETAINED, type Subscription } from './packets.js';
 
 export type Direction = 'in' | 'out';
 
@@ -8,9 +11,20 @@ export type Direction = 'in' | 'out';
 export interface Mapping {
   readonly topic: Buffer;
   readonly keepsRetain: boolean;
+  /** The highest QoS of the subscriptions that match the topic. */
+  readonly qos: number;
+  /** The topic's name at this broker. */
+  readonly localTopic: string;
 }
 
-interface Rule extends Subscription {
+/** The mapping of the topic on which the bridge publishes its state. That topic is never passed on. */
+export const OWN_TOPIC: Mapping = { topic: NO_BYTES, keepsRetain: true, qos: 0, localTopic: '' };
+
+interface Rule {
+  /** The filter at the sending broker, and the `$share/GROUP/` before it. */
+  readonly filter: string;
+  readonly share: string;
+  readonly qos: number;
   readonly from: string;
   readonly to: string;
   readonly keepsRetain: boolean;
@@ -24,20 +38,40 @@ const ENTRY_BYTES = 200;
 export class TopicMap {
   /** The subscriptions at the sending broker, with each filter once. */
   readonly subscriptions: readonly Subscription[];
+  private readonly direction: Direction;
+  private readonly stateTopic: string | undefined;
   private readonly rules: readonly Rule[];
   private readonly cache = new Map<string, Mapping | null>();
   private cacheBytes = 0;
 
-  constructor(topics: readonly BridgeTopic[], direction: Direction) {
+  constructor(topics: readonly BridgeTopic[], direction: Direction, stateTopic?: string) {
+    this.direction = direction;
+    this.stateTopic = stateTopic;
     this.rules = topics
       .filter(topic => topic.direction === direction || topic.direction === 'both')
-      .map(({ filter, qos, localPrefix, remotePrefix, retain }) => {
+      .map(({ filter: whole, qos, localPrefix, remotePrefix, retain }) => {
         const [from, to] = direction === 'out' ? [localPrefix, remotePrefix] : [remotePrefix, localPrefix];
-        return { filter: from + filter, qos, from, to, keepsRetain: retain };
-      });
-    this.subscriptions = this.rules.filter(
-      (rule, at, rules) => rules.findIndex(({ filter }) => filter === rule.filter) === at,
-    );
+        const [share, filter] = splitShare(whole);
+        return { filter: from + filter, share, qos, from, to, keepsRetain: retain };
+      })
+      .filter(
+        (rule, at, rules) =>
+          rules.findIndex(one => one.share + one.filter === rule.share + rule.filter) === at,
+      );
+    this.subscriptions = this.rules.map(({ share, filter, qos, keepsRetain }) => {
+      // The bridge reads this broker's retained messages itself. Those that lose their flag would look new each time.
+      const incoming = keepsRetain ? SEND_RETAINED.ALWAYS : SEND_RETAINED.IF_NEW;
+      return {
+        filter: share + filter,
+        qos,
+        retainHandling: direction === 'in' ? incoming : SEND_RETAINED.NEVER,
+      };
+    });
+  }
+
+  /** The filters that match the topics at the receiving broker. */
+  get targetFilters(): string[] {
+    return this.rules.map(({ filter, from, to }) => to + filter.slice(from.length));
   }
 
   /** Returns null if no rule matches, or if the result would be no valid topic. */
@@ -45,22 +79,26 @@ export class TopicMap {
     const key = topic.toString('latin1');
     let mapping = this.cache.get(key);
     if (mapping !== undefined) return mapping;
-    mapping = this.find(topic.toString());
+    mapping = isValidMqttUtf8(topic, 0, topic.length) ? this.find(topic.toString()) : null;
     if (this.cacheBytes > CACHE_BYTES_MAX) {
       this.cache.clear();
       this.cacheBytes = 0;
     }
-    this.cacheBytes += 2 * key.length + ENTRY_BYTES;
+    this.cacheBytes += 3 * key.length + ENTRY_BYTES;
     this.cache.set(key, mapping);
     return mapping;
   }
 
   private find(topic: string): Mapping | null {
     // The filter `prefix/#` also matches the topic `prefix`, which lacks the whole prefix.
-    const rule = this.rules.find(({ filter, from }) => topic.startsWith(from) && matches(filter, topic));
+    const rules = this.rules.filter(({ filter }) => matches(filter, topic));
+    const rule = rules.find(({ from }) => topic.startsWith(from));
     if (rule === undefined) return null;
     const mapped = rule.to + topic.slice(rule.from.length);
     if (checkTopicName(mapped, PROTOCOL_TOPIC_LIMITS).kind === 'invalid') return null;
-    return { topic: Buffer.from(mapped), keepsRetain: rule.keepsRetain };
+    const localTopic = this.direction === 'out' ? topic : mapped;
+    if (localTopic === this.stateTopic) return OWN_TOPIC;
+    const qos = Math.max(...rules.map(({ qos }) => qos));
+    return { topic: Buffer.from(mapped), keepsRetain: rule.keepsRetain, qos, localTopic };
   }
 }

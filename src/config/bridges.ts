@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
+import { splitShare } from './bridge-filter.js';
 
 /** Declares the keys inside `bridges`. docs/bridges.md explains them. */
 
@@ -39,11 +40,16 @@ const topic = z
   })
   .refine(
     ({ filter, localPrefix, remotePrefix }) =>
-      isFilter(localPrefix + filter) && isFilter(remotePrefix + filter),
-    'needs a filter that is valid behind both prefixes and is not shared; a prefix usually ends with /',
+      [localPrefix, remotePrefix].every(prefix => isFilter(prefix + splitShare(filter)[1])),
+    'needs a filter that is valid behind both prefixes; a prefix usually ends with /',
   )
   .refine(
-    ({ filter, localPrefix, direction }) => direction === 'out' || !isReserved(localPrefix + filter),
+    ({ filter, direction }) => direction === 'in' || splitShare(filter)[0] === '',
+    'needs a filter that is not shared, unless its direction is in',
+  )
+  .refine(
+    ({ filter, localPrefix, direction }) =>
+      direction === 'out' || !isReserved(localPrefix + splitShare(filter)[1]),
     'needs a localPrefix, because nobody may publish to these $SYS topics',
   );
 
@@ -66,6 +72,7 @@ const keys = z.strictObject({
   password: optional('password at the other broker'),
   passwordFile: optional('file holding that password'),
   caFile: optional("authorities of the other broker's certificate, PEM; by default those of Node.js"),
+  caDir: optional('folder with further authorities under hashed names, such as /etc/ssl/certs'),
   certFile: optional('client certificate, PEM'),
   keyFile: optional('private key, PEM'),
   passphraseFile: optional('file holding the passphrase of the private key'),
@@ -74,8 +81,23 @@ const keys = z.strictObject({
   cleanStart: z.boolean().default(false).describe('keep no session at the other broker'),
   sessionExpirySeconds: whole(604_800, 1, 0xffff_ffff).describe('expiry of that session (MQTT 5)'),
   keepAliveSeconds: whole(30, 1, 65_535).describe('interval of pings'),
-  bridgeFlag: z.boolean().default(true).describe("ask for no echoes by mosquitto's flag (MQTT 3.1.1)"),
+  bridgeFlag: z.boolean().default(true).describe('tell the other broker that this client is a bridge'),
+  notifications: z
+    .enum(['off', 'local', 'both'])
+    .default('off')
+    .describe('the brokers at which the bridge publishes 1 while it is connected, and otherwise 0'),
+  notificationTopic: text
+    .refine(
+      value => checkTopicName(value, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid' && !isReserved(value),
+      'must be a topic without wildcards to which clients may publish',
+    )
+    .optional()
+    .describe('topic of that state; by default $SYS/broker/connection/CLIENT_ID/state'),
   inflightMax: whole(100, 1, 65_535).describe('unacknowledged messages in each direction'),
+  queueWhileDisconnected: z
+    .boolean()
+    .default(true)
+    .describe('keep outgoing messages while the other broker is away'),
   queueMessagesMax: whole(1_000_000, 1, 10_000_000).describe('outgoing messages that may wait'),
   queueBytesMax: whole(2 ** 30, 1024, 2 ** 36).describe('bytes of outgoing messages that may wait'),
   queueDropPolicy: z
@@ -98,12 +120,17 @@ const bridge = keys
     'needs a username for its password in MQTT 3.1.1',
   )
   .refine(
+    ({ notifications, notificationTopic, clientId = '' }) =>
+      notifications === 'off' || notificationTopic !== undefined || !/[+#]/.test(clientId),
+    'needs a notificationTopic, because its clientId cannot be part of a topic',
+  )
+  .refine(
     ({ certFile, keyFile }) => (certFile === undefined) === (keyFile === undefined),
     'needs both certFile and keyFile, or neither',
   )
   .refine(
-    ({ url, caFile, certFile, serverName, alpn }) =>
-      (caFile ?? certFile ?? serverName ?? alpn) === undefined ||
+    ({ url, caFile, caDir, certFile, serverName, alpn }) =>
+      (caFile ?? caDir ?? certFile ?? serverName ?? alpn) === undefined ||
       [url].flat().every(one => /^(mqtts|wss):/.test(one)),
     'has keys for TLS, so its url must begin with mqtts:// or wss://',
   );

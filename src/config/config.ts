@@ -24,7 +24,7 @@ import { type Given, readAssignments, readEnvironment, readValues, readYaml } fr
  * | --- | --- |
  * | schema.ts | every key with its type, default and meaning; the only place where a key is added |
  * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
- * | bridges.ts | the keys of a bridge |
+ * | bridges.ts, bridge-filter.ts | the keys of a bridge |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
  * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
@@ -220,7 +220,7 @@ function textFault(key: string, text: string): string | undefined {
 
 /** Returns whether the key names a file or directory. */
 function isPath(key: string): boolean {
-  return /(File|\.dataDir|\.plugin)$/.test(key);
+  return /(File|\.dataDir|\.caDir|\.plugin)$/.test(key);
 }
 
 /** Strips quotes and expands `~`, which no shell does for a YAML file, `--set key=` or the environment. */

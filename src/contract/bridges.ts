@@ -13,7 +13,17 @@ export const BRIDGE_PROPERTY = 'shoalmq-bridge';
 export const BRIDGE_STATES = ['connected', 'starting', 'connecting', 'disconnected', 'unassigned'] as const;
 export type BridgeState = (typeof BRIDGE_STATES)[number];
 
-export const BRIDGE_DROPS = ['offline', 'congested', 'too_large', 'unmapped', 'refused'] as const;
+export const BRIDGE_DROPS = [
+  'offline',
+  'congested',
+  'too_large',
+  'unmapped',
+  'refused',
+  'expired',
+  'malformed',
+  'poison',
+  'superseded',
+] as const;
 export type BridgeDrop = (typeof BRIDGE_DROPS)[number];
 
 /** The messages of one direction, since the bridge started on its present node. */
@@ -59,7 +69,8 @@ export interface BridgesReport {
 }
 
 export function noFlowCounts(): FlowCounts {
-  return { forwarded: 0, dropped: { offline: 0, congested: 0, too_large: 0, unmapped: 0, refused: 0 } };
+  const dropped = Object.fromEntries(BRIDGE_DROPS.map(reason => [reason, 0]));
+  return { forwarded: 0, dropped: dropped as FlowCounts['dropped'] };
 }
 
 export function droppedOf({ dropped }: FlowCounts): number {

@@ -1,4 +1,4 @@
-import { generate, type Packet, parser } from 'mqtt-packet';
+import { generate, type IConnectPacket, type Packet, parser } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { Bridge } from '../../src/bridge/bridge.js';
 import type { Stream, StreamHandler } from '../../src/bridge/client.js';
@@ -62,9 +62,9 @@ class Side implements Stream {
 
   /** Answers the open requests, and returns them. */
   grant(code = 1): Packet[] {
-    const [request] = this.packets;
-    if (request?.cmd !== 'subscribe' && request?.cmd !== 'unsubscribe') return [];
-    this.packets.shift();
+    const request = this.packets.find(packet => packet.cmd === 'subscribe' || packet.cmd === 'unsubscribe');
+    if (request === undefined) return [];
+    this.packets.splice(this.packets.indexOf(request), 1);
     const granted = request.cmd === 'subscribe' ? request.subscriptions.map(() => code) : [0];
     this.send({
       cmd: request.cmd === 'subscribe' ? 'suback' : 'unsuback',
@@ -99,6 +99,8 @@ class Rig {
       openLocal: handler => (this.local = new Side(handler, 5)),
       openRemote: (url, handler) => (this.remote = new Side(handler, settings.version === '5' ? 5 : 4, url)),
       localFilters: () => this.filters,
+      isBacklogged: () => false,
+      readRetained: ignore,
       onStateChanged: ignore,
     });
     this.bridge.tick();
@@ -111,7 +113,7 @@ class Rig {
 
   openRemote(connack: object = {}) {
     this.remote.accept(connack);
-    return [...this.local.grant(), ...this.remote.grant()];
+    return this.remote.grant();
   }
 
   open(connack: object = {}) {
@@ -270,24 +272,85 @@ describe('a bridge', () => {
       { subscriptions: [{ topic: 'a/#', nl: true, rap: true, rh: 2 }] },
     ]);
     rig.remote.accept();
-    rig.local.grant();
     rig.remote.grant(0x87);
     expect(rig.bridge.status.problem).toBe('the subscription to b/# is refused: not authorized (0x87)');
   });
 
-  it('sends its retained messages again only if the other broker may lack some', () => {
-    const rig = new Rig().open();
-    const resync = { subscriptions: [{ topic: 'a/#', rh: 0 }] };
-    expect(rig.reconnect()).toEqual([]);
-    expect(rig.reconnect({ sessionPresent: false })).toMatchObject([
-      resync,
-      { subscriptions: [{ topic: 'b/#' }] },
+  it('subscribes at every connect, and to a shared filter without No Local', () => {
+    const shared = { filter: '$share/g/x', direction: 'in', localPrefix: 'l/', remotePrefix: 'r/' };
+    const rig = new Rig({ topics: [BOTH, shared] }).open();
+    const subscriptions = [
+      { topic: 'b/#', nl: true, rh: 0 },
+      { topic: '$share/g/r/x', nl: false },
+    ];
+    expect(rig.reconnect()).toMatchObject([{ subscriptions }]);
+    rig.remote.publish(1, 1, { topic: 'r/x' });
+    expect(rig.local.take()).toMatchObject([{ topic: 'l/x' }]);
+  });
+
+  it('acknowledges and skips an incoming message that breaks the protocol', () => {
+    const { local, remote, bridge } = new Rig().open();
+    remote.publish(1, 1, { topic: 'b/x', properties: { responseTopic: 'replies/#' } });
+    remote.publish(2, 2, { topic: '', properties: { topicAlias: 1 } });
+    remote.send({ cmd: 'pubrel', messageId: 2 });
+    remote.handler.onData(Buffer.of(0x32, 3, 0, 9, 0x62));
+    remote.handler.onData(Buffer.of(0x32, 8, 0, 3, 0x62, 0x2f, 0xff, 0, 3, 0));
+    remote.publish(4, 1, { topic: 'b/x' });
+    expect([remote.heard(), local.heard()]).toEqual([
+      ['puback 1', 'pubrec 2', 'pubcomp 2', 'puback 3'],
+      ['publish 4'],
     ]);
-    rig.remote.handler.onClose('cut');
+    expect(bridge.status.in.dropped).toMatchObject({ malformed: 3, unmapped: 1 });
+  });
+
+  it('ages the messages that it holds, and releases the id of an expired one that the other broker may have', () => {
+    const rig = new Rig();
     rig.openLocal();
-    rig.local.publish(0, 0, { retain: true });
-    rig.awaitAttempt();
-    expect(rig.openRemote()).toMatchObject([resync]);
+    rig.local.publish(1, 1, { properties: { messageExpiryInterval: 8 } });
+    rig.local.publish(2, 1, { properties: { messageExpiryInterval: 9 } });
+    rig.local.publish(3, 2, { dup: true, properties: { messageExpiryInterval: 0 } });
+    rig.nowMs += 8_500;
+    rig.openRemote();
+    expect(rig.remote.take()).toMatchObject([
+      { messageId: 2, properties: { messageExpiryInterval: 1 } },
+      { cmd: 'pubrel', messageId: 3 },
+    ]);
+    expect([rig.local.heard(), rig.bridge.status.out.dropped.expired]).toEqual([['puback 1', 'pubrec 3'], 2]);
+  });
+
+  it('names its user property only where it is needed and accepted', () => {
+    const connectOf = (rig: Rig, connack = {}) => rig.remote.accept(connack) as IConnectPacket;
+    const rigs = [{ bridgeFlag: false }, { topics: [{ filter: 'a', direction: 'in' }] }, {}].map(
+      given => new Rig(given),
+    );
+    for (const rig of rigs) rig.openLocal();
+    const sent = rigs.map(rig => connectOf(rig, { reasonCode: 0x83 }).properties?.userProperties);
+    expect(sent).toEqual([undefined, undefined, { 'shoalmq-bridge': '1' }]);
+    rigs[2]!.awaitAttempt();
+    expect(connectOf(rigs[2]!).properties).not.toHaveProperty('userProperties');
+  });
+
+  it('blames no message for a disconnect that has another reason', () => {
+    const rig = new Rig({ keepAliveSeconds: 600 }).open();
+    for (let left = 8; left > 0; left--) {
+      rig.local.publish(1, 1);
+      expect(rig.remote.heard()).toEqual(['publish 1']);
+      rig.remote.send({ cmd: 'disconnect', reasonCode: 0x89 });
+      rig.openLocal();
+      rig.awaitAttempt();
+      rig.openRemote();
+    }
+  });
+
+  it('does not send the messages that its queue may have dropped as the oldest', () => {
+    const rig = new Rig({ queueDropPolicy: 'oldest' });
+    rig.openLocal();
+    rig.local.publish(1, 1);
+    rig.remote.accept();
+    rig.openLocal();
+    rig.local.publish(7, 1);
+    rig.remote.grant();
+    expect(rig.remote.heard()).toEqual(['publish 7']);
   });
 });
 

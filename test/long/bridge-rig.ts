@@ -15,11 +15,11 @@ import { findProgram } from '../requirements.js';
 export class Mosquitto implements Target {
   readonly host = '127.0.0.1';
   readonly ports: Partial<Record<Transport, number>> = {};
-  private readonly directory = mkdtempSync(join(tmpdir(), 'shoalmq-bridge-'));
+  readonly directory = mkdtempSync(join(tmpdir(), 'shoalmq-bridge-'));
   private running: RunningCommand | undefined;
 
   /** With `certificates` it listens on all four transports, and TLS needs a client certificate. */
-  async start(certificates?: Certificates): Promise<void> {
+  async start(certificates?: Certificates, bridges: readonly string[] = []): Promise<void> {
     const lines = [`user ${userInfo().username}`, 'allow_anonymous true', 'max_queued_messages 0'];
     lines.push('persistence true', `persistence_location ${this.directory}/`, 'set_tcp_nodelay true');
     for (const transport of certificates ? (['tcp', 'tls', 'ws', 'wss'] as const) : (['tcp'] as const)) {
@@ -31,19 +31,23 @@ export class Mosquitto implements Target {
       lines.push(`certfile ${certFile}`, `keyfile ${keyFile}`, `cafile ${caFile}`);
       if (transport === 'tls') lines.push('require_certificate true');
     }
-    writeFileSync(join(this.directory, 'm.conf'), `${lines.join('\n')}\n`);
+    writeFileSync(join(this.directory, 'm.conf'), `${[...lines, ...bridges].join('\n')}\n`);
     await this.launch();
   }
 
-  private async launch(): Promise<void> {
+  async launch(): Promise<void> {
     this.running = new RunningCommand(findProgram('mosquitto')!, ['-c', 'm.conf'], this.directory);
     await this.running.waitFor(/version \S+ running/, 'stderr');
   }
 
   /** mosquitto saves its sessions only when it stops in order. */
-  async restart(): Promise<void> {
+  async stop(): Promise<void> {
     this.running!.child.kill('SIGTERM');
     await this.running!.outcome();
+  }
+
+  async restart(): Promise<void> {
+    await this.stop();
     await this.launch();
   }
 

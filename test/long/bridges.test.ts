@@ -1,6 +1,6 @@
 /** Plays every combination of a bridge's options against a ShoalMQ and a mosquitto, and checks who may do what. */
 
-import { readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import tls from 'node:tls';
 import { chromium } from 'playwright-core';
@@ -14,7 +14,7 @@ import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/rotation.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
-import { bridgesCommand, bridgesOf, expectConnected, Mosquitto } from './bridge-rig.js';
+import { bridgesCommand, bridgesOf, expectConnected, Mosquitto, Relay } from './bridge-rig.js';
 
 const SCHEMES = { tcp: 'mqtt', tls: 'mqtts', ws: 'ws', wss: 'wss' } as const;
 const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
@@ -199,6 +199,88 @@ describe('a bridge', () => {
     );
   });
 
+  it('sends the newest messages that its queue holds, and counts the others once', async () => {
+    const relay = new Relay();
+    await relay.open(far.ports.tcp!);
+    relay.cut();
+    const url = `mqtt://127.0.0.1:${relay.port}`;
+    const oldest = [{ filter: 'oldest' }];
+    const near = await start({
+      up: { url, topics: oldest, queueMessagesMax: 30, queueDropPolicy: 'oldest' },
+    });
+    const [writer, reader] = [await connect(near), await connect(far)];
+    await reader.subscribe('oldest', { qos: 1 });
+    const texts = Array.from({ length: 50 }, (_, at) => `${at}`);
+    for (const text of texts) await writer.publish('oldest', text, { qos: 1 });
+    relay.heal();
+    expect(await reader.receiveTexts(30).finally(() => relay.close())).toEqual(texts.slice(20));
+    expect(await bridgesOf(near)).toMatchObject([{ backlog: { dropped: 20 } }]);
+  });
+
+  it('stays connected to a broker that limits its rate, and loses no QoS 0 message there', async () => {
+    const cloud = await start({});
+    await new ApiClient(cloud).send('PUT /api/v1/tenants/default', {
+      quotas: { messagesInPerSecondMax: 50 },
+    });
+    const near = await start({
+      up: { url: `mqtt://127.0.0.1:${cloud.ports.tcp}`, topics, keepAliveSeconds: 3 },
+    });
+    await expectConnected(near, 1);
+    const [writer, reader] = [await connect(near), await connect(cloud)];
+    await reader.subscribe('plant7/#');
+    const texts = Array.from({ length: 600 }, (_, at) => `${at}`.padStart(40));
+    for (const text of texts) writer.post('site/rate', text);
+    expect(await reader.receiveTexts(texts.length)).toEqual(texts);
+    expect(await bridgesOf(near)).toMatchObject([{ connects: 1 }]);
+  });
+
+  it.skipIf(lacksProgram('mosquitto'))(
+    'skips a message on which mosquitto disconnects',
+    async ({ onTestFinished }) => {
+      const mosquitto = new Mosquitto();
+      onTestFinished(() => mosquitto.remove());
+      await mosquitto.start(undefined, ['max_packet_size 4096']);
+      const url = `mqtt://127.0.0.1:${mosquitto.ports.tcp}`;
+      const near = await start({ up: { url, topics, version: '3.1.1', reconnectMinMs: 100 } });
+      const [writer, reader] = [await connect(near), await connect(mosquitto)];
+      await reader.subscribe('plant7/site/later', { qos: 1 });
+      await writer.publish('site/large', Buffer.alloc(5_000), { qos: 1, retain: true });
+      await writer.publish('site/later', 'passed', { qos: 1 });
+      await reader.receive({ payload: 'passed' });
+      await eventually(async () => expect(await near.metric('shoalmq_bridge_drops_total', /poison/)).toBe(1));
+      expect(near.log()).toMatch(/"topic":"site\/large","reason":"poison"/);
+    },
+  );
+
+  it('publishes its state at both brokers, also when its node stops or is killed', async () => {
+    const url = `mqtt://127.0.0.1:${far.ports.tcp}`;
+    const near = await start({ up: { url, topics, clientId: 'edge7', notifications: 'both' } });
+    const watch = async (broker: Broker) => {
+      await expectConnected(near, 1);
+      const client = await connect(broker);
+      await client.subscribe('$SYS/broker/connection/edge7/state', { qos: 1 });
+      for (let text = '0'; text !== '1'; ) [text] = await client.receiveTexts(1);
+      return client;
+    };
+    const there = await watch(far);
+    await near.stop();
+    await near.launch();
+    await watch(near);
+    expect(await there.receiveTexts(2)).toEqual(['0', '1']);
+    await near.kill9();
+    expect(await there.receiveTexts(1)).toEqual(['0']);
+    await near.launch();
+  });
+
+  it('trusts the authorities of a folder', async () => {
+    const caDir = fileOf('authorities');
+    mkdirSync(caDir);
+    symlinkSync(fileOf('ca.pem'), join(caDir, '0123abcd.0'));
+    symlinkSync(fileOf('removed.pem'), join(caDir, '4567abcd.0'));
+    const url = `mqtts://127.0.0.1:${far.ports.tls}`;
+    await expectConnected(await start({ up: { url, topics, ...identity(), caFile: undefined, caDir } }), 1);
+  });
+
   it('sends the retained messages of both sides when it first connects', async () => {
     const near = await start({});
     await (await connect(near)).publish('site/up', 'u', { qos: 1, retain: true });
@@ -251,10 +333,9 @@ describe('a bridge', () => {
       cloud: { url: `mqtt://127.0.0.1:${cloud.ports.tcp}`, topics },
       away: { url: `mqtt://127.0.0.1:${await freePort()}`, topics },
     });
-    await eventually(async () => {
-      const { items } = (await new ApiClient(near).send('GET /api/v1/receivers?topic=site/shown')).body;
-      expect(items).toHaveLength(2);
-    });
+    await eventually(async () =>
+      expect(await bridgesOf(near)).toMatchObject([{ state: 'disconnected' }, { state: 'connected' }]),
+    );
     await (await connect(near)).publish('site/shown', '', { qos: 1 });
     const args = [
       '--disable-gpu',

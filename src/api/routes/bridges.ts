@@ -5,7 +5,7 @@ import { BRIDGE_DROPS, BRIDGE_STATES } from '../../contract/bridges.js';
 import { type Route, route } from '../api.js';
 
 const flow = z
-  .object({ forwarded: z.number(), dropped: z.record(z.enum(BRIDGE_DROPS), z.number()) })
+  .object({ forwarded: z.number(), dropped: z.partialRecord(z.enum(BRIDGE_DROPS), z.number()) })
   .describe('The messages since the bridge started on its present node.');
 
 const bridge = z.object({

@@ -56,7 +56,8 @@ export function openLocalStream(accept: Accept, bridge: LocalBridge, handler: St
       toBridge.flushSoon();
     },
     end() {
-      toBroker.flushSoon();
+      // A node that stops may close the connection before the next turn.
+      if (!toBroker.isHeld) toBroker.flush();
       setImmediate(close);
     },
   };

@@ -1,8 +1,14 @@
 import { isIP, connect as openTcp, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { type ConnectionOptions, connect as openTls } from 'node:tls';
+import {
+  type ConnectionOptions,
+  checkServerIdentity,
+  connect as openTls,
+  type PeerCertificate,
+} from 'node:tls';
 import type { BridgeSettings } from '../../config/bridges.js';
 import type { Stream, StreamHandler } from '../client.js';
+import { PACKET_BYTES_MAX } from '../packets.js';
 import { Batch } from './batch.js';
 import { readSecrets } from './secrets.js';
 
@@ -16,7 +22,6 @@ export interface RemoteOptions {
   readonly name: string;
   readonly settings: BridgeSettings;
   readonly url: string;
-  readonly packetBytesMax: number;
 }
 
 /** A connection to the other broker. The files are read for each connection, so renewed secrets need no reload. */
@@ -56,7 +61,7 @@ export class RemoteStream implements Stream {
     socket.once('close', () => clearTimeout(timer));
   }
 
-  private async open({ name, settings, url: text, packetBytesMax }: RemoteOptions): Promise<void> {
+  private async open({ name, settings, url: text }: RemoteOptions): Promise<void> {
     const url = new URL(text);
     const { password, tls } = await readSecrets(name, settings);
     const ws = url.protocol.startsWith('ws') ? await import('ws') : undefined;
@@ -69,7 +74,8 @@ export class RemoteStream implements Stream {
       const webSocket = new ws.WebSocket(url, 'mqtt', {
         createConnection: () => socket,
         perMessageDeflate: false,
-        maxPayload: packetBytesMax + WEB_SOCKET_BYTES_EXTRA,
+        // A lower limit would end the connection at a message that the bridge could otherwise skip.
+        maxPayload: PACKET_BYTES_MAX + WEB_SOCKET_BYTES_EXTRA,
       });
       this.duplex = ws.createWebSocketStream(webSocket.once('open', onOpen)).on('error', this.onError);
     }
@@ -88,13 +94,20 @@ function openSocket(url: URL, { serverName, alpn }: BridgeSettings, tls: Connect
   const host = url.hostname.replace(/^\[|\]$/g, '');
   const port = Number(url.port || PORTS[url.protocol]);
   if (url.protocol === 'mqtt:' || url.protocol === 'ws:') return openTcp({ host, port });
-  // An address must not be sent as a server name (RFC 6066, section 3).
-  const servername = serverName ?? (isIP(host) === 0 ? host : undefined);
+  const name = serverName ?? host;
   return openTls({
     ...tls,
     host,
     port,
-    ...(servername !== undefined && { servername }),
+    // An address must not be sent as a server name (RFC 6066, section 3).
+    ...(isIP(name) === 0 && { servername: name }),
     ...(alpn !== undefined && { ALPNProtocols: [alpn] }),
+    checkServerIdentity: (_, certificate) => checkName(name, certificate),
   });
+}
+
+/** A certificate without alternative names may have an address as its common name, as mosquitto allows. */
+function checkName(name: string, certificate: PeerCertificate): Error | undefined {
+  if (certificate.subjectaltname === undefined && certificate.subject?.CN === name) return undefined;
+  return checkServerIdentity(name, certificate);
 }

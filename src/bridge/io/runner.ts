@@ -9,6 +9,7 @@ import { acceptAll, permitAll } from '../../plugin/plugin.js';
 import { Bridge } from '../bridge.js';
 import { openLocalStream } from './local-stream.js';
 import { RemoteStream } from './remote-stream.js';
+import { retainedReader } from './retained-reader.js';
 
 const TICK_MS = 100;
 const TICKS_PER_REPORT = 10;
@@ -74,9 +75,10 @@ export class BridgeRunner {
       defaultClientId: `${origin}.${name}`,
       env,
       openLocal: handler => openLocalStream(this.accept, settings, handler),
-      openRemote: (url, handler) =>
-        new RemoteStream({ name, settings, url, packetBytesMax: shard.limits.packetBytesMax }, handler),
+      openRemote: (url, handler) => new RemoteStream({ name, settings, url }, handler),
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],
+      isBacklogged: () => session()?.inboxConsumer?.nextToSend !== undefined,
+      readRetained: retainedReader(shard, tenant),
       onStateChanged: this.report,
     });
   }

@@ -1,4 +1,6 @@
 import { X509Certificate } from 'node:crypto';
+import { readdir } from 'node:fs/promises';
+import { join } from 'node:path';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { ShoalError } from '../../base/errors.js';
 import { readPem, readSecret } from '../../base/io/written-file.js';
@@ -12,7 +14,7 @@ export interface Secrets {
 /** MQTT has no longer password. */
 const PASSWORD_BYTES_MAX = 65_535;
 
-type FileKey = Extract<keyof BridgeSettings, `${string}File`>;
+type FileKey = Extract<keyof BridgeSettings, `${string}File` | 'caDir'>;
 
 async function readLine(file: string): Promise<string> {
   return (await readSecret(file, PASSWORD_BYTES_MAX)).split('\n', 1)[0]!;
@@ -25,6 +27,17 @@ async function readAuthorities(file: string): Promise<Buffer> {
   return pem;
 }
 
+/** Reads the certificates that OpenSSL would find in a folder, which are those with a hash as their name. */
+async function readAuthorityFolder(folder: string): Promise<Buffer[]> {
+  const names = (await readdir(folder)).filter(name => /^[\da-f]{8}\.\d+$/.test(name));
+  // A system's folder often has links to certificates that were removed.
+  const found = await Promise.all(names.map(name => readPem(join(folder, name)).catch(() => undefined)));
+  const pems = found.filter(pem => pem !== undefined);
+  if (pems.length === 0)
+    throw new Error('it has no certificate under a hashed name; run "openssl rehash" on it');
+  return pems;
+}
+
 /** Reads the files of a bridge. Throws a ShoalError that names the key of a file which cannot be used. */
 export async function readSecrets(name: string, settings: BridgeSettings): Promise<Secrets> {
   const read = async <T>(key: FileKey, reader: (file: string) => Promise<T>) => {
@@ -35,9 +48,13 @@ export async function readSecrets(name: string, settings: BridgeSettings): Promi
       throw new ShoalError('SHOAL_CONFIG_INVALID', message, { cause });
     });
   };
+  const authorities = [
+    await read('caFile', readAuthorities),
+    await read('caDir', readAuthorityFolder),
+  ].flatMap(found => found ?? []);
   const tls: SecureContextOptions = {
     minVersion: 'TLSv1.2',
-    ca: await read('caFile', readAuthorities),
+    ca: authorities.length > 0 ? authorities : undefined,
     cert: await read('certFile', readPem),
     key: await read('keyFile', readPem),
     passphrase: await read('passphraseFile', readLine),

@@ -1,0 +1,144 @@
+import type { Clock } from '../base/env.js';
+import { type KeepAlive, transferMs } from './keep-alive.js';
+import { hashOfPayload, type Message } from './packets.js';
+
+/** A message is sent alone once it was unconfirmed at the end of this many connections. */
+const LOSSES_BEFORE_TRIAL = 2;
+/** A message is skipped after this many failed trials in a row. */
+const TRIALS = 3;
+const QUIET_MS_MIN = 1_000;
+/** A message can be the cause of a close that comes at most this long after it has reached the broker. */
+const CLOSE_MS_MAX = 2_000;
+/** The closes that one message causes come after delays that differ by at most this time and this share. */
+const JITTER_MS = 500;
+const JITTER_SHARE = 0.2;
+/** A message that is unanswered for this long has not ended the connection, and no trial waits for it any more. */
+const ANSWER_MS_MAX = 20_000;
+/** All suspects are forgotten after this time without a trial, because the broker may take an equal message by then. */
+const MEMORY_MS = 60_000;
+const SUSPECTS_MAX = 100_000;
+
+interface Suspect {
+  losses: number;
+  failedTrials: number;
+  /** The time between the message and the close in the last failed trial. */
+  delayMs: number;
+}
+
+/**
+ * Finds a message on which the receiving broker closes the connection, and tells it from an outage.
+ *
+ * A message that was in flight at the end of two connections is a suspect, and gets trials: the connection stays idle for
+ * a while, and then carries this message alone. A trial fails if the broker closes the connection soon afterwards. The
+ * idle time doubles, and is at least twice the delay of the last close, so that a link which breaks by itself also
+ * breaks while it is idle. That, or a close after a different delay, starts the trials anew.
+ *
+ * Messages are known by their content, because a retained message comes back with another packet id.
+ */
+export class Suspects {
+  private readonly clock: Clock;
+  private readonly suspects = new Map<string, Suspect>();
+  private keepAlive: KeepAlive | undefined;
+  private connectedAtMs = 0;
+  private lastTrialAtMs = 0;
+  /** The ping that confirms all output before the next trial. */
+  private pause: { readonly ping: number; readonly atMs: number } | undefined;
+  private trial: { readonly message: Message; readonly suspect: Suspect; readonly atMs: number } | undefined;
+
+  constructor(clock: Clock) {
+    this.clock = clock;
+  }
+
+  /** No other message may be sent while this is true. */
+  get isInTrial(): boolean {
+    return this.trial !== undefined;
+  }
+
+  onConnected(keepAlive: KeepAlive): void {
+    this.keepAlive = keepAlive;
+    this.connectedAtMs = this.lastTrialAtMs = this.clock.monotonicMs();
+    this.pause = this.trial = undefined;
+  }
+
+  isPoison(message: Message): boolean {
+    return this.find(message)?.failedTrials === TRIALS;
+  }
+
+  /** Returns whether a message needs a trial for which the connection has not been idle long enough. */
+  mustWait(message: Message, hasUnanswered: () => boolean): boolean {
+    const suspect = this.dueForTrial(message);
+    if (suspect === undefined) return false;
+    const keepAlive = this.keepAlive!;
+    const nowMs = (this.lastTrialAtMs = this.clock.monotonicMs());
+    if (this.pause === undefined) {
+      keepAlive.ping();
+      this.pause = { ping: keepAlive.sent, atMs: nowMs };
+    }
+    const isIdle = keepAlive.answered >= this.pause.ping && !hasUnanswered();
+    const quietMs = Math.max(QUIET_MS_MIN * 2 ** suspect.failedTrials, 2 * suspect.delayMs);
+    return nowMs - this.connectedAtMs < quietMs || (!isIdle && nowMs - this.pause.atMs <= ANSWER_MS_MAX);
+  }
+
+  onSent(message: Message): void {
+    const suspect = this.dueForTrial(message);
+    this.pause = undefined;
+    if (suspect !== undefined) this.trial = { message, suspect, atMs: this.clock.monotonicMs() };
+  }
+
+  onConfirmed(message: Message): void {
+    if (this.suspects.size > 0) this.suspects.delete(keyOf(message));
+    if (this.trial?.message === message) this.trial = undefined;
+  }
+
+  tick(): void {
+    const { trial } = this;
+    const nowMs = this.clock.monotonicMs();
+    if (trial === undefined) {
+      if (nowMs - this.lastTrialAtMs > MEMORY_MS) this.suspects.clear();
+    } else if (nowMs - trial.atMs > ANSWER_MS_MAX + transferMs(trial.message.payload.length))
+      this.onConfirmed(trial.message);
+  }
+
+  /** Notes the end of a connection. Returns the message that has failed its trial thereby, if any. */
+  onLost(mayBeAboutMessage: boolean, unconfirmed: readonly Message[]): Message | undefined {
+    const { trial, suspects } = this;
+    this.trial = undefined;
+    if (mayBeAboutMessage && trial !== undefined) {
+      const { message, suspect } = trial;
+      const delayMs = this.clock.monotonicMs() - trial.atMs;
+      const isAlike = Math.abs(delayMs - suspect.delayMs) <= JITTER_MS + JITTER_SHARE * delayMs;
+      if (
+        delayMs <= CLOSE_MS_MAX + transferMs(message.payload.length) &&
+        (isAlike || suspect.failedTrials === 0)
+      ) {
+        suspect.failedTrials++;
+        suspect.delayMs = delayMs;
+        return message;
+      }
+    }
+    for (const suspect of suspects.values())
+      if (suspect.failedTrials < TRIALS) suspect.failedTrials = suspect.delayMs = 0;
+    if (!mayBeAboutMessage) return undefined;
+    for (const key of new Set(unconfirmed.map(keyOf))) {
+      const suspect = suspects.get(key);
+      if (suspect !== undefined) suspect.losses++;
+      else if (suspects.size < SUSPECTS_MAX) suspects.set(key, { losses: 1, failedTrials: 0, delayMs: 0 });
+    }
+    return undefined;
+  }
+
+  private dueForTrial(message: Message): Suspect | undefined {
+    const suspect = this.find(message);
+    if (suspect === undefined || suspect.losses < LOSSES_BEFORE_TRIAL) return undefined;
+    return suspect.failedTrials < TRIALS ? suspect : undefined;
+  }
+
+  private find(message: Message): Suspect | undefined {
+    return this.suspects.size === 0 ? undefined : this.suspects.get(keyOf(message));
+  }
+}
+
+function keyOf(message: Message): string {
+  const { topic, qos, retain, properties } = message;
+  return `${qos} ${retain} ${properties.length} ${hashOfPayload(message)} ${topic.toString('latin1')}`;
+}

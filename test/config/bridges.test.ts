@@ -26,6 +26,8 @@ describe('the settings of a bridge', () => {
     [{ topics: [{ filter: '$share/g/a' }] }, 'is not shared'],
     [{ topics: [{ filter: '$SYS/#', direction: 'in' }] }, 'needs a localPrefix'],
     [{ topics: [{ filter: '#', qos: 3 }] }, 'bridges.b.topics[0].qos'],
+    [{ notificationTopic: 'a/#' }, 'bridges.b.notificationTopic'],
+    [{ notifications: 'both', clientId: 'a#' }, 'needs a notificationTopic'],
     [{ topics: undefined }, 'bridges.b.topics is missing'],
     [{ pasword: 'hunter2' }, 'pasword'],
   ])('are refused with a reason and without secrets: %j', (more, reason) => {
@@ -48,6 +50,9 @@ describe("mosquitto's bridges", () => {
       url: ['mqtt://far:1883'],
       version: '3.1.1',
       clientId: `${hostname()}.Up`,
+      keepAliveSeconds: 60,
+      notifications: 'both',
+      queueWhileDisconnected: true,
       topics: [{ filter: '#', direction: 'out', qos: 0, localPrefix: '', remotePrefix: '' }],
     });
   });
@@ -79,8 +84,43 @@ describe("mosquitto's bridges", () => {
   });
 
   it.each([
+    ['cleansession true', { cleanStart: true, queueWhileDisconnected: false }],
+    ['cleansession true; local_cleansession false', { cleanStart: true, queueWhileDisconnected: true }],
+    ['bridge_capath /certs', { url: ['mqtts://far:1883'], caDir: '/certs' }],
+    ['notifications false', { notifications: 'off' }],
+    [
+      'notification_topic a/b; notifications_local_only true',
+      { notifications: 'local', notificationTopic: 'a/b' },
+    ],
+  ])('take %s', (lines, settings) => {
+    expect(read(`topic #; ${lines}`)).toMatchObject({ bridge: settings, problems: [] });
+  });
+
+  it.each([
+    ['topic $share/g/x in 1', [{ filter: '$share/g/x', direction: 'in' }]],
+    ['topic x in 1 l/ $share/g/', [{ filter: '$share/g/x', localPrefix: '', remotePrefix: '' }]],
+    ['topic a/b out 1; topic a/# out 1 "" r/', [{ filter: 'a/#' }, { filter: 'a/b' }]],
+    [
+      'topic a both 0; topic a out 2',
+      [
+        { direction: 'out', qos: 2 },
+        { direction: 'in', qos: 0 },
+        { direction: 'out', qos: 2 },
+      ],
+    ],
+  ])('map the topics of %s as mosquitto does', (lines, topics) => {
+    expect(read(lines)).toMatchObject({ bridge: { topics }, problems: [] });
+  });
+
+  it.each([
+    ['topic a/# out 0; topic a/b out 1', 'give the two lines one QoS'],
+    ['topic #; bridge_insecure true', 'set serverName'],
+  ])('are translated with a problem and its remedy: %s', (lines, remedy) => {
+    expect(read(lines)).toMatchObject({ bridge: {}, problems: [expect.stringContaining(remedy)] });
+  });
+
+  it.each([
     'bridge_psk 00',
-    'bridge_capath /certs',
     'bridge_require_ocsp true',
     'bridge_tls_version tlsv1.3',
     'bridge_bind_address 10.0.0.1',
@@ -90,7 +130,10 @@ describe("mosquitto's bridges", () => {
     'topic a sideways',
   ])('are left out with %s', line => {
     const { bridge, problems } = read(`topic #; ${line}`);
-    expect([bridge, problems]).toEqual([undefined, [expect.stringContaining('the bridge Up is left out')]]);
+    expect([bridge, problems]).toEqual([
+      undefined,
+      [expect.stringMatching(/the bridge Up is left out.* import again/)],
+    ]);
   });
 
   it('are left out if the rest of the file is in doubt', () => {

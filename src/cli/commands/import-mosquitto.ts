@@ -74,7 +74,7 @@ async function importConf(main: ConfFile, { output, force, dataDir }: MosquittoO
   const settings = new Map([['node.dataDir', dataDir], ...result.settings]);
   // A service manager starts the broker in another directory.
   for (const [key, path] of settings)
-    if (/(File|\.dataDir)$/.test(key)) settings.set(key, resolve(withHome(String(path))));
+    if (/(File|\.dataDir|\.caDir)$/.test(key)) settings.set(key, resolve(withHome(String(path))));
   await attempt(problems, `${output} cannot start as it is`, () => checkStart(settings, result));
   const { dynamicSecurity } = result;
   if (dynamicSecurity !== undefined)

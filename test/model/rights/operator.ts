@@ -8,6 +8,7 @@ import { type ChangeUser, FIRST_RULES, type SetRules, USERS } from './program.js
 
 const PASSWORD = 'secret';
 const LISTS = ['users', 'access-rules', 'bans'];
+const HARMLESS: Readonly<Record<string, number>> = { POST: 409, DELETE: 404 };
 export const BACKEND = 'backend';
 
 export class Operator {
@@ -78,14 +79,14 @@ export class Operator {
       );
   }
 
-  /** A deletion may find nothing, because every list of steps is a program. */
+  /** A ban may exist already and a deletion may find nothing, because every list of steps is a program. */
   private async send(node: number, request: string, body?: object): Promise<unknown> {
     const [method, path] = request.split(' ');
     const answer = await new ApiClient(this.nodes[node]!).send(
       `${method} /api/v1/${path}?tenant=${this.tenant}`,
       body,
     );
-    if (answer.status >= 300 && !(method === 'DELETE' && answer.status === 404))
+    if (answer.status >= 300 && answer.status !== HARMLESS[method!])
       throw new Error(`${request}: ${answer.status} ${JSON.stringify(answer.body)}`);
     return answer.body;
   }

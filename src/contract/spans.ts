@@ -2,7 +2,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
  * A span is an interval of one tenant's session keys in which stored sessions may want a topic. The match thread finds
- * the spans of a topic (routes/stored.ts), a cached topic keeps them in encoded form, and INBOX_INSERT names them, so
+ * the spans of a topic (routes/stored.ts), an mqtt thread keeps them in encoded form, and INBOX_INSERT names them, so
  * that the message goes only to the ranges that overlap them. Spans are keys and name no range, so they stay true when
  * ranges split or merge. They may include too much, because a range matches the message again.
  *

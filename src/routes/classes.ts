@@ -118,15 +118,12 @@ export class Classes<R> {
   private keyOf(tenant: string, receivers: readonly R[]): string {
     if (receivers.length === 0) return '';
     if (receivers.length === 1) return `${tenant}\0${this.describe(tenant, receivers[0]!)}`;
-    return `${tenant}\0${[...this.distinct(tenant, receivers).keys()].sort().join('\0')}`;
-  }
-
-  private distinct(tenant: string, receivers: readonly R[]): Map<string, R> {
-    return new Map(receivers.map(receiver => [this.describe(tenant, receiver), receiver]));
+    const names = receivers.map(receiver => this.describe(tenant, receiver)).sort();
+    return `${tenant}\0${names.filter((name, at) => name !== names[at + 1]).join('\0')}`;
   }
 
   private createOrdinary(tenant: string, key: string, receivers: readonly R[]): ReceiverClass<R> {
-    const distinct = [...this.distinct(tenant, receivers).values()];
+    const distinct = [...new Map(receivers.map(one => [this.describe(tenant, one), one])).values()];
     return this.create(this.ordinary, tenant, key, () => distinct);
   }
 

@@ -7,6 +7,8 @@ import { Classes, type ClassTable } from './classes.js';
 /** One set's interest in one filter. */
 export interface Entry<S> extends Readonly<Want> {
   readonly set: S;
+  /** The last result of `describe`, because changes come tenant by tenant. */
+  described?: { readonly tenant: string; readonly text: string };
 }
 
 /** The filters that one announcer has sent from one point on. A `FilterTrie` holds them together with those of others. */
@@ -50,10 +52,7 @@ export class FilterTrie<S extends FilterSet> {
 
   constructor(keys: HashKeys, table: ClassTable) {
     this.keys = keys;
-    this.classes = new Classes(
-      table,
-      (tenant, { set, wants, weight }) => `${wants} ${weight} ${set.receiverIn(tenant)}`,
-    );
+    this.classes = new Classes<Entry<S>>(table, describe);
   }
 
   /** The number of entries, including those that await the sweep. */
@@ -146,6 +145,12 @@ export class FilterTrie<S extends FilterSet> {
     if (garbage.some(isOrdinary)) this.setOrdinary(tenant, filter, before, after);
     if (!garbage.every(isOrdinary)) this.setGroups(tenant, filter, after);
   }
+}
+
+function describe(tenant: string, entry: Entry<FilterSet>): string {
+  if (entry.described?.tenant !== tenant)
+    entry.described = { tenant, text: [entry.set.receiverIn(tenant), entry.wants, entry.weight].join(' ') };
+  return entry.described.text;
 }
 
 function isOrdinary({ group }: Readonly<Want>): boolean {

@@ -17,8 +17,6 @@ const ATTEMPTS_MAX = 32;
 /** Filters of the sessions between two keys. */
 export class StoredSet extends FilterSet {
   readonly boundary: Boundary;
-  /** The last result of `receiverIn`, because changes come tenant by tenant. */
-  private last: { readonly tenant: string; readonly receiver: string } | undefined;
 
   constructor(boundary: Boundary) {
     super();
@@ -27,11 +25,8 @@ export class StoredSet extends FilterSet {
 
   /** Names the tenant's keys in the set, so that neither a new leader nor a split among other tenants changes a class. */
   receiverIn(tenant: string): string {
-    if (this.last?.tenant !== tenant) {
-      const { start, end } = intersection(this.boundary, keysOf(tenant));
-      this.last = { tenant, receiver: [start, end].map(key => Buffer.from(key).toString('hex')).join('-') };
-    }
-    return this.last.receiver;
+    const { start, end } = intersection(this.boundary, keysOf(tenant));
+    return [start, end].map(key => Buffer.from(key).toString('hex')).join('-');
   }
 }
 

@@ -205,9 +205,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
     else this.feed.confirm(() => this.settle(adds), adds.onlyRequester);
   }
 
-  /**
-   * Runs when this node's threads have the changes. Replies to each request now or when the other nodes have applied its filters.
-   */
+  /** Runs when this node's threads have the changes. Replies to each request once the other nodes have its filters. */
   private settle(adds: Adds): void {
     const { interest, out } = this;
     const { send } = this.options;
@@ -233,9 +231,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
     counters.observe(SUBSCRIBE_SECONDS, (env.clock.monotonicMs() - sinceMs) / 1000);
   }
 
-  /**
-   * Sets the list of other nodes. If one has left, all answers are forgotten so that none still names it.
-   */
+  /** Sets the list of other nodes. If one has left, all answers are forgotten so that none still names it. */
   hosts(list: HostList): void {
     const { interest } = this;
     if (interest === null) return;
@@ -253,8 +249,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
 
   /** Marks the report of a lost store as incomplete until its replacement has reported again. */
   private reportLost(store: number): void {
-    if (!this.index.stored.lost(store)) return;
-    this.feed.forgetAnswers();
+    if (this.index.stored.lost(store)) this.feed.forgetAnswers();
   }
 
   /** Handles the death of another thread. */

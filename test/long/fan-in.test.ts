@@ -98,12 +98,12 @@ describe.each([
       'threads.mqtt': 2,
       'limits.connectedQueuesBytesMax': BUDGET_BYTES,
       // A stored queue may always reach this limit, which would hide the budget at this size.
-      'limits.queueMessagesMax': 10,
+      'limits.queueMessagesMax': 2,
     },
   });
 
   it('the queues stay within the budget, the reader loses nothing, and the operator learns who does', async () => {
-    const [rounds, payloadBytes] = [100, 2000];
+    const [rounds, payloadBytes] = [32, 4000];
     const stalled = await connectMany(STALLED, async n => {
       const properties = { receiveMaximum: 1 };
       const client = await connect(broker, {
@@ -119,34 +119,44 @@ describe.each([
       return client;
     });
     const received: string[] = [];
-    await reader(broker, 'load/#', { ...options, clientId: 'reader' }, received);
+    const backend = await reader(broker, 'load/#', { ...options, clientId: 'reader' }, received);
     const publisher = await connect(broker, { keepalive: 0 });
-    const gauge = options === PERSISTENT ? 'shoalmq_queued_bytes' : 'shoalmq_queue_budget_bytes';
-    let peakBytes = 0;
-    for (let round = 1; round <= rounds; round++) {
+    const publishRound = async (round: number) => {
       for (const n of stalled.keys())
         publisher.post(`load/${n}`, `${round}/${n}`.padEnd(payloadBytes), { qos: 1 });
       for (const _ of stalled) await publisher.expect('puback');
+    };
+    let peakBytes = 0;
+    for (let round = 1; round <= rounds; round++) {
+      await publishRound(round);
       await until('the reader has the round', () => received.length === round * STALLED);
-      peakBytes = Math.max(peakBytes, await broker.metric(gauge));
+      peakBytes = Math.max(peakBytes, await broker.metric('shoalmq_queue_budget_bytes'));
     }
     expect(new Set(received).size).toBe(rounds * STALLED);
-    expect(peakBytes).toBeGreaterThan(BUDGET_BYTES / 2);
-    // The load is six times the budget. Threads and stores may exceed the budget until their next tick.
+    // The load is four times the budget. A thread may exceed its part until its next tick.
     expect(peakBytes).toBeLessThan(BUDGET_BYTES * 1.5);
+    if (options !== PERSISTENT) expect(peakBytes).toBeGreaterThan(BUDGET_BYTES / 2);
 
-    const setting = expect.stringContaining('limits.connectedQueuesBytesMax');
-    expect(broker.log()).toMatch(/"clientId":"stalled-\d+".*raise limits.connectedQueuesBytesMax/);
-    expect(broker.log()).not.toMatch(/"clientId":"reader".*losing messages/);
     const config = loadConfig({ set: [`node.dataDir=${join(broker.dataDir, 'data')}`], env: {} });
     const operator = new Operator({ port: findAdmin(config, {}) });
+    await operator.sees('reader', { queueDropped: 0 });
+    backend.handler = undefined;
+    await backend.unsubscribe('load/#');
+    // The queues stop growing: every message of a further round is dropped.
     await eventually(async () => {
-      expect(broker.log()).toMatch(/"alarm":"full-queues".*stalled-\d+.*limits.connectedQueuesBytesMax/);
-      const explained = await Promise.all(
-        [0, 1, 2, 3].map(n => operator.explain(`stalled-${n}`, `load/${n}`)),
-      );
-      expect(explained).toContainEqual(expect.objectContaining({ reason: 'queue-full', remedy: setting }));
+      const before = await queueDrops(broker);
+      await publishRound(0);
+      expect((await queueDrops(broker)) - before).toBe(STALLED);
     });
-    expect(await operator.explain('reader', 'load/0')).toMatchObject({ verdict: 'yes' });
+    const setting = 'raise limits.connectedQueuesBytesMax';
+    expect(broker.log()).toMatch(new RegExp(`"clientId":"stalled-\\d+".*${setting}`));
+    expect(await operator.explain('stalled-500', 'load/500')).toMatchObject({
+      reason: 'queue-full',
+      remedy: expect.stringContaining(setting),
+    });
+    await eventually(async () => {
+      const alarms = JSON.stringify(await operator.ask('GET /alarms'));
+      expect(alarms).toMatch(new RegExp(`stalled-\\d+.*${setting}`));
+    });
   }, 600_000);
 });

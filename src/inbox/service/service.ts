@@ -38,7 +38,7 @@ import type { Session } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
 import { AttachmentNumbers } from './attachment-numbers.js';
 import { Attachments, type Connection } from './attachments.js';
-import { allowanceOf } from './backlog-budget.js';
+import { BacklogBudget, cautiousAllowance } from './backlog-budget.js';
 import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
 import { Claims } from './claims.js';
 import { Dispatcher } from './dispatcher.js';
@@ -133,6 +133,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   readonly prelude: Buffer;
   private limits: InboxLimits;
   private allowance: Allowance;
+  private readonly backlogBudget = new BacklogBudget();
   /** The delayed refusals of INSERT requests for tenants that have moved out. */
   private readonly refused = new BoundedWait<DelayedRefusal>(
     ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
@@ -185,20 +186,24 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });
     this.limits = limits;
-    this.allowance = allowanceOf(limits, undefined);
+    this.allowance = cautiousAllowance(limits);
     this.prelude = limitsCommand(limits, this.allowance);
   }
 
   /** Changes the limits for later proposals. The command has a fixed size, and the proposal queues share its buffer. */
   setLimits(limits: InboxLimits): void {
     this.limits = limits;
-    this.allowance = allowanceOf(limits, undefined);
+    this.allowance = cautiousAllowance(limits);
     this.prelude.set(limitsCommand(limits, this.allowance));
   }
 
   private updateAllowance(): void {
-    const local = allowanceOf(this.limits, this.memory.backlogged);
-    const now = this.proposer.directory.isAllLocal ? local : allowanceOf(this.limits, undefined);
+    const local = this.backlogBudget.allowanceFor(
+      this.limits,
+      this.memory.backlogged,
+      this.options.monotonicMs(),
+    );
+    const now = this.proposer.directory.isAllLocal ? local : cautiousAllowance(this.limits);
     const { readingBytes, stalledBytes } = this.allowance;
     if (now.readingBytes === readingBytes && now.stalledBytes === stalledBytes) return;
     this.allowance = now;

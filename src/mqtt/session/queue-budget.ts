@@ -22,7 +22,7 @@ const STALLED_LAG = 2 ** 32;
 /** Lagging queues may use this share of the budget. */
 const LAGGING_SHARE = 3 / 4;
 /** Room is made for this share of the budget at once, so that the queues are not ranked for every message. */
-const RECLAIMED_SHARE = 1 / 16;
+const RECLAIMED_SHARE = 1 / 64;
 /** The memory of a `QueuedMessage` and of its slot in the queue. */
 const ENTRY_BYTES = 80;
 /** The memory of a `Publication` that `costBytes` leaves out. Counting it there would tighten `queueBytesMax`. */
@@ -71,9 +71,10 @@ export class QueueBudget {
 
   /** Returns whether a queue may take a message. Queues that lag more may lose messages to make room for it. */
   admit(queue: SendQueue, publication: Publication): boolean {
-    const bytesMax = this.bytesMax();
     // The message may lose its other holders below, so it is counted in full.
     const bytes = ENTRY_BYTES + COPY_BYTES + publication.costBytes;
+    if (this.usedBytes + bytes <= this.equalShare * LAGGING_SHARE) return true;
+    const bytesMax = this.bytesMax();
     const lag = this.lagOf(queue);
     if (lag >= LAGGING_TICKS) return this.usedBytes + bytes <= bytesMax * LAGGING_SHARE;
     if (this.usedBytes + bytes > bytesMax && bytes <= bytesMax)
@@ -100,9 +101,12 @@ export class QueueBudget {
 
   /** Returns the bytes that this thread may use now. */
   private bytesMax(): number {
-    const { shared } = this;
-    const total = this.limits.connectedQueuesBytesMax;
-    return Math.max(total / shared.threads, total - shared.exchangeQueued(this.usedBytes));
+    const othersBytes = this.shared.exchangeQueued(this.usedBytes);
+    return Math.max(this.equalShare, this.limits.connectedQueuesBytesMax - othersBytes);
+  }
+
+  private get equalShare(): number {
+    return this.limits.connectedQueuesBytesMax / this.shared.threads;
   }
 
   private lagOf(queue: SendQueue): number {

@@ -1,6 +1,6 @@
 /** The queues of attached sessions beyond the queue limits, on which all replicas must agree. */
 import { expect, it } from 'vitest';
-import { allowanceOf } from '../../../src/inbox/service/backlog-budget.js';
+import { BacklogBudget, cautiousAllowance, GRACE_MS } from '../../../src/inbox/service/backlog-budget.js';
 import { Session } from '../../../src/inbox/state/session.js';
 import { BACKLOG_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
@@ -24,11 +24,25 @@ it.each([
     10_000,
     0,
   ],
-  ['readers hold all of the budget', [holding(9000), holding(1000)], 5000, 0],
+  ['readers have long held more than the budget', [holding(9000), holding(2000)], 5000, 0],
   ['the session that was behind has detached', [holding(20_000, { attachment: 0 })], 10_000, 5000],
-  ['the totals are unknown', undefined, 100, 0],
 ])('the allowance when %s', (_, sessions, readingBytes, stalledBytes) => {
-  expect(allowanceOf(LIMITS, sessions && new Set(sessions))).toEqual({ readingBytes, stalledBytes });
+  expect(new BacklogBudget().allowanceFor(LIMITS, new Set(sessions), GRACE_MS)).toEqual({
+    readingBytes,
+    stalledBytes,
+  });
+});
+
+it('readers keep the budget until stalled sessions can be told from them', () => {
+  const budget = new BacklogBudget();
+  budget.allowanceFor(LIMITS, new Set(), 50_000);
+  const over = new Set([holding(9000), holding(2000)]);
+  const at = (ms: number) => budget.allowanceFor(LIMITS, over, 50_000 + ms).readingBytes;
+  expect([at(GRACE_MS - 1), at(GRACE_MS)]).toEqual([10_000, 5000]);
+});
+
+it('a gateway that does not know the totals allows only the bytes of one queue', () => {
+  expect(cautiousAllowance(LIMITS)).toEqual({ readingBytes: 100, stalledBytes: 0 });
 });
 
 it.each([

@@ -47,6 +47,10 @@ const UNSCALED = {
   /** A new leader publishes no wills for this long, because its predecessor may still be publishing them. */
   newLeaderPauseMs: 1_500,
 
+  // Shared groups.
+  /** A member that has been away for this long gives its group's messages to the connected members. */
+  memberAwayMs: 10_000,
+
   // Maintenance.
   /** A drain is complete when the node has had few enough clients for this long. */
   drainSettleMs: 5_000,

@@ -67,6 +67,9 @@ export const OP = {
   INBOX_MESSAGES: 30,
   /** The inbox asks any mqtt thread to publish a will. The reply comes once the will has been published. */
   INBOX_WILL: 31,
+  /** The inbox asks any mqtt thread to give messages to a shared group, or whether the group has a connected member. */
+  INBOX_RETURNED: 32,
+  INBOX_HAS_MEMBER: 33,
 
   RETAIN_SET: 40,
   RETAIN_LOOKUP: 42,

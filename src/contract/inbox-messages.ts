@@ -1,4 +1,4 @@
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, type ByteWriter } from '../base/bytes.js';
 import { hashText } from '../base/hash.js';
 import { readUtf8 } from '../base/short-text.js';
 import { INSERT_RESULT } from './inbox.js';
@@ -10,8 +10,12 @@ import { Message, MessageHead, readMessage, writeMessage } from './message.js';
  * allocation: only addressees become objects, readers are reused, and names are decoded on demand.
  *
  * A queue entry is a Target without its client id, followed by the Message. A push carries the same bytes, so the inbox
- * copies them without decoding them.
+ * copies them without decoding them. The exception is a returnable entry: it has the key of its shared group in front of
+ * the Message, and a push omits the key.
  */
+
+/** The flags of a queue entry. */
+const ENTRY = { RETAIN: 1, SHARED: 2, RETURNABLE: 4 } as const;
 
 // -- INBOX_INSERT ----------------------------------------------------------------------------------------------
 
@@ -91,20 +95,21 @@ export function readTarget(reader: ByteReader) {
   return { clientId, group: '', draw: 0, qos, retain, ids };
 }
 
-/** Writes the fields that precede the Message in a queue entry. */
+/** Writes the fields that precede the Message in a queue entry. A `group` makes the entry returnable. */
 export function writeTargetPart(
   writer: ByteWriter,
   qos: number,
   retain: boolean,
   ids: readonly number[],
   isShared = false,
+  group = '',
 ): ByteWriter {
   writer
     .u8(qos)
-    .u8((retain ? 1 : 0) | (isShared ? 2 : 0))
+    .u8((retain ? ENTRY.RETAIN : 0) | (isShared ? ENTRY.SHARED : 0) | (group === '' ? 0 : ENTRY.RETURNABLE))
     .u8(ids.length);
   for (let i = 0; i < ids.length; i++) writer.u32(ids[i]!);
-  return writer;
+  return group === '' ? writer : writer.text(group);
 }
 
 /** Reads INBOX_INSERT requests in place. One instance is reused for frame after frame. */
@@ -261,9 +266,23 @@ function textAt(reader: ByteReader, at: number): string {
 
 /** Skips the fields that precede the Message in a queue entry. */
 export function skipTarget(reader: ByteReader): void {
-  reader.position += 2;
+  if (skipToGroup(reader)) skipText(reader);
+}
+
+/** Skips the start of a queue entry, and returns true if the key of a group follows. */
+function skipToGroup(reader: ByteReader): boolean {
+  reader.position++;
+  const flags = reader.u8();
   const ids = reader.u8();
   reader.position += ids * 4;
+  return (flags & ENTRY.RETURNABLE) !== 0;
+}
+
+const ENTRY_READER = new ByteReader();
+
+/** Returns the key of a returnable queue entry's shared group, or '' for any other entry. */
+export function groupOfEntry(entry: Uint8Array): string {
+  return skipToGroup(ENTRY_READER.over(entry)) ? ENTRY_READER.text() : '';
 }
 
 // -- INBOX_MESSAGES --------------------------------------------------------------------------------------------
@@ -292,9 +311,21 @@ export function countPushed({ bytes }: ByteWriter, at: number): void {
   bytes.writeUInt32LE(bytes.readUInt32LE(at) + 1, at);
 }
 
-/** Writes the sequence number of a pushed message. The caller appends the queue entry. */
-export function writeQueuedSeq(writer: ByteWriter, seq: number): ByteWriter {
-  return writer.u53(seq);
+/** Writes a pushed message, given the bytes of its queue entry. */
+export function writeQueued(
+  writer: ByteWriter,
+  seq: number,
+  bytes: Uint8Array,
+  start = 0,
+  end = bytes.length,
+): void {
+  writer.u53(seq);
+  if ((bytes[start + 1]! & ENTRY.RETURNABLE) === 0) return void writer.raw(bytes, start, end);
+  const reader = ENTRY_READER.over(bytes, start, end);
+  skipToGroup(reader);
+  writer.raw(bytes, start, reader.position);
+  skipText(reader);
+  writer.raw(bytes, reader.position, end);
 }
 
 /** Reads INBOX_MESSAGES frames and their messages. One instance is reused for all of them. */
@@ -306,6 +337,8 @@ export class PushReader {
   retain = 0;
   /** True if the session gets the message as a member of a shared group. */
   isShared = false;
+  /** True if INBOX_ACKED can return the message to that group. */
+  isReturnable = false;
   /** The subscription identifiers, in a new array for each message, or null if there are none. */
   ids: number[] | null = null;
   readonly message = new Message();
@@ -320,8 +353,9 @@ export class PushReader {
     this.seq = reader.u53();
     this.qos = reader.u8();
     const flags = reader.u8();
-    this.retain = flags & 1;
-    this.isShared = (flags & 2) !== 0;
+    this.retain = flags & ENTRY.RETAIN;
+    this.isShared = (flags & ENTRY.SHARED) !== 0;
+    this.isReturnable = (flags & ENTRY.RETURNABLE) !== 0;
     const ids = reader.u8();
     this.ids = null;
     for (let i = 0; i < ids; i++) (this.ids ??= []).push(reader.u32());
@@ -351,7 +385,11 @@ export class PullReader {
 // -- INBOX_ACKED, INBOX_RECEIVED, INBOX_RELEASED --------------------------------------------------------------
 
 export function writeSeqs(writer: ByteWriter, attachment: number, seqs: readonly number[]): void {
-  writer.u53(attachment).u32(seqs.length);
+  writeSeqList(writer.u53(attachment), seqs);
+}
+
+export function writeSeqList(writer: ByteWriter, seqs: readonly number[]): void {
+  writer.u32(seqs.length);
   for (const seq of seqs) writer.u53(seq);
 }
 

@@ -69,9 +69,10 @@
  * - A push with n = 0 means that the connection has lost its session.
  *
  * INBOX_ACKED
- *   request (no reply): u53 attachment, u32 n, n × u53 seq
+ *   request (no reply): u53 attachment, u32 n, n × u53 seq, [u32 r, r × u53 seq]
  * - It removes finished messages: after PUBACK or PUBCOMP, or when the owner drops them as expired or too large.
  *   Nothing waits for the removal to be durable.
+ * - The second list returns returnable messages to their shared groups, from which the client has unsubscribed.
  *
  * INBOX_RECEIVED
  *   request: u53 attachment, u32 n, n × u53 seq
@@ -87,13 +88,21 @@
  *   push: tenant, Message, [WillOrigin (contract/will.ts)]
  * - The mqtt thread replies once it has published the will, or has dropped it because its client has lost the right.
  *
+ * INBOX_RETURNED
+ *   push: tenant, text key of a shared group, any number of (u53 number as in contract/will.ts, Message)
+ * - The mqtt thread replies OK once each message has reached a member of the group, or has been counted as dropped.
+ *
+ * INBOX_HAS_MEMBER
+ *   push: tenant, text key of a shared group
+ * - The mqtt thread replies OK if a member is connected to any node, and otherwise GONE.
+ *
  * | type | layout |
  * | --- | --- |
  * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest), u53 messages, u53 bytes |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
  * | Will | u32 delaySeconds, Message, [WillOrigin] |
- * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery; bit 1, in queue entries only: for a shared group), u8 s, s × u32 subscription id |
- * | Queued | u53 seq, u8 effective QoS, u8 flags (bit 0: RETAIN), u8 s, s × u32 subscription id, Message |
+ * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
+ * | Queued | u53 seq, u8 effective QoS, u8 flags (bit 0: RETAIN; bit 1: for a shared group; bit 2: returnable), u8 s, s × u32 subscription id, Message |
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type Message, writeMessage } from './message.js';

@@ -12,6 +12,13 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  */
 export const WILL_NUMBER_MIN = 2 ** 52;
 
+/** A message that a member has returned to its shared group travels with a number like a will's, from a lower interval. */
+export const RETURNED_NUMBER_MIN = WILL_NUMBER_MIN / 2;
+
+export function isReturnedNumber(number: number): boolean {
+  return number >= RETURNED_NUMBER_MIN && number < WILL_NUMBER_MIN;
+}
+
 /**
  * Appends a will number at the end of a request, where older releases ignore it. Other messages pass 0, which is
  * omitted.

@@ -28,7 +28,7 @@ import { Insertion } from './state/insertion.js';
 import { KIND } from './state/keys.js';
 import { type LifecycleListener, SessionLifecycle } from './state/lifecycle.js';
 import { PublisherDedup } from './state/publisher-dedup.js';
-import { Queue, type QueuedSink } from './state/queue.js';
+import { Queue, type QueueListener } from './state/queue.js';
 import { hintsOf } from './state/range-hints.js';
 import { RangeMeta } from './state/range-meta.js';
 import { rekey } from './state/rekey.js';
@@ -47,6 +47,8 @@ import { RangeTally } from './state/tallies.js';
  * | state/range-meta.ts | a range's boundary, version and counter |
  * | state/session.ts | the record of one session |
  * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
+ * | state/garbage.ts | deleting the entries of ended sessions |
+ * | state/group-messages.ts, service/group-returns.ts | giving a member's messages to the rest of its shared group |
  * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
  * | state/tallies.ts | the totals of each range and tenant |
  * | state/session-loader.ts | reading and forgetting the sessions of ranges that arrive and leave |
@@ -81,6 +83,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/backlog-budget.ts | how far the queues of connected sessions may exceed the queue limits |
  * | service/gauges.ts | the metrics of stored sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
+ * | service/thread-calls.ts | the store's requests to mqtt threads |
  *
  * Invariants
  * - A message is one command per range for up to a thousand matching sessions; each replica finds the sessions when it
@@ -131,7 +134,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.placements = this.meta.placements;
     this.publishers = new PublisherDedup(sessions, this.meta);
     this.lifecycle = new SessionLifecycle(sessions, this.meta, this.publishers, applyListener);
-    this.queue = new Queue(sessions, this.meta, this.publishers, applyListener.queued);
+    this.queue = new Queue(sessions, this.meta, this.publishers, applyListener);
     this.insertion = new Insertion(sessions, this.meta, this.publishers, this.queue);
     this.importProgress = new ImportProgress(SERVICE.SESSIONS, rangeId);
     this.importer = new SessionImporter(sessions, this.meta, this.lifecycle, this.queue, this.importProgress);
@@ -178,7 +181,7 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.WILL_DONE:
         return lifecycle.willDone(input, writer);
       case INBOX_COMMAND.COLLECT:
-        return lifecycle.collectMore(input, writer);
+        return lifecycle.garbage.collect(input, writer);
       case INBOX_COMMAND.PLACE:
         return lifecycle.applyPlacement(input, writer);
       case INBOX_COMMAND.ADD:
@@ -201,6 +204,10 @@ export class InboxCoprocessor implements Coprocessor {
         return void output.u53(this.meta.nextNumber(input.u32()));
       case INBOX_COMMAND.ATTACH_AS:
         return lifecycle.attach(input, writer, output, input.u53());
+      case INBOX_COMMAND.RETURN:
+        return queue.returnAway(input, writer);
+      case INBOX_COMMAND.RETURN_DONE:
+        return this.sessions.groupMessages.done(input, writer);
       case INBOX_COMMAND.REKEY:
         return rekey(this.sessions, this.meta, input.text(), writer);
       default:
@@ -331,8 +338,7 @@ export class InboxCoprocessor implements Coprocessor {
 }
 
 /** Receives the events that occur on a node while its replicas apply inbox commands. */
-export interface ApplyListener extends LifecycleListener {
-  readonly queued: QueuedSink;
+export interface ApplyListener extends LifecycleListener, QueueListener {
   /**
    * Reports that a range was reloaded from storage. Derived state must be dropped, and all filters are announced again.
    */

@@ -17,8 +17,8 @@ export interface StoreWireOptions {
   readonly onFrame: (frame: Uint8Array) => void;
   readonly writeBarrier: () => WriteBarrier;
   readonly storeProxy: () => StoreProxy;
-  /** Receives an INBOX_WILL request from a store whose node has no mqtt threads. */
-  readonly onWill: (peer: number, callId: number, body: ByteReader) => void;
+  /** Receives a request for an mqtt thread from a store whose node has none. */
+  readonly onThreadCall: (peer: number, op: number, callId: number, body: ByteReader) => void;
   /** Receives the reply to a request that this store sent to another store. */
   readonly onReply: (peer: number, bytes: Uint8Array, start: number, end: number) => void;
 }
@@ -88,7 +88,8 @@ export class StoreWire implements WriteBarrierWire {
     const op = reader.u8();
     const callId = reader.u32();
     if (StoreProxy.owns(op)) this.options.storeProxy().receive(peer, op, reader);
-    else if (op === OP.INBOX_WILL) this.options.onWill(peer, callId, reader);
+    else if (op >= OP.INBOX_WILL && op <= OP.INBOX_HAS_MEMBER)
+      this.options.onThreadCall(peer, op, callId, reader);
     else if (op === OP.REPLY) this.options.onReply(peer, bytes, start, end);
     else if (op === OP.STORE_FRAME) this.options.onFrame(Buffer.from(reader.raw(reader.remaining)));
     else if (op === OP.STORE_BARRIER) this.options.writeBarrier().asked(peer, reader.u32());

@@ -326,7 +326,7 @@ export class StoreRanges {
     const body = this.reader.over(bytes, start, end);
     const op = body.u8();
     const callId = body.u32();
-    if (op === OP.REPLY) return this.inbox.answered(peer, callId, body);
+    if (op === OP.REPLY) return this.inbox.threads.answered(peer, callId, body.u8());
     if (op === OP.ROUTES_RANGE) return this.inbox.rangeFilters.handle(body);
     this.requests++;
     if (this.inbox.owns(op)) this.inbox.handle(peer, op, callId, body);

@@ -42,6 +42,21 @@ export const CASES: Readonly<Record<string, Program>> = {
       { client: 'a', do: 'subscribe', filter: 'a/+', qos: 1, afterMs: 3 },
     ],
   ],
+  "a group's stored messages outlive the session of the member that had them": [
+    [
+      { client: 'a', do: 'connect', session: 'persistent' },
+      { client: 'a', do: 'subscribe', filter: 'a/+', group: 'g', qos: 1 },
+      { client: 'a', do: 'leave' },
+      { client: 'c', do: 'connect', session: 'persistent' },
+      { client: 'c', do: 'subscribe', filter: 'a/+', group: 'g', qos: 2 },
+      { client: 'c', do: 'leave' },
+    ],
+    [{ client: 'b', do: 'publish', topic: 'a/x', qos: 1, count: 16, pace: 'burst' }],
+    [
+      { client: 'a', do: 'connect', session: 'restarted' },
+      { client: 'c', do: 'connect', node: 1, session: 'persistent' },
+    ],
+  ],
   'a retained message does not overtake its live copy for an overlapping filter': [
     [
       { client: 'a', do: 'connect', node: 2, version: 3, session: 'persistent' },

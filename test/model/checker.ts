@@ -31,7 +31,16 @@ import {
 import { Timeline } from './timeline.js';
 
 export interface Violation {
-  readonly rule: 'answer' | 'unknown' | 'missing' | 'surplus' | 'shared' | 'retained' | 'order' | 'protocol';
+  readonly rule:
+    | 'answer'
+    | 'unknown'
+    | 'missing'
+    | 'surplus'
+    | 'shared'
+    | 'returned'
+    | 'retained'
+    | 'order'
+    | 'protocol';
   readonly text: string;
 }
 
@@ -86,7 +95,10 @@ class Checker {
           text: `${client} received "${payload}" on ${topic}, which was not published`,
         };
     const judged = sent.filter(({ payload, round }) => payload !== '' && !slowRounds.has(round));
-    for (const message of judged) yield* this.checkCopies(message);
+    for (const message of judged) {
+      yield* this.checkCopies(message);
+      if (this.profile.returnsToGroups) yield* this.checkReturned(message);
+    }
     for (const timeline of this.timelines) {
       yield* this.checkAnswers(timeline);
       yield* this.checkLastRetained(timeline);
@@ -204,20 +216,23 @@ class Checker {
   /** Returns the copies that a client gets for each set of groups that may have chosen it. */
   private sharedOutcomes(timeline: Timeline, message: Sent): { groups: Chosen; due: Due[] }[] {
     const options = new Map<string, { groups: Chosen; due: Due[] }[]>();
-    const isRerouted = message.qos > 0 && this.timelines.some(each => this.endsAsMember(each, message));
+    const isRerouted = message.qos > 0 && this.timelines.some(each => this.leavesAsMember(each, message));
     const during = timeline.statesDuring(message);
-    // No marker follows a message that is handed on from a session that has ended, so it may meet any later state.
+    // No marker follows a message that is handed on from a member that has left, so it may meet any later state.
     const states = isRerouted ? [...timeline.states.keys()].slice(during[0]) : during;
     for (const state of states)
       for (const subscription of sharedOf(timeline, state, message)) {
         const key = keyOf(subscription);
         const copy = liveCopy([subscription], message);
-        const mayLose = timeline.mayLose(state, message.round, copy.qos);
+        const mayLose = timeline.mayLose(state, message.round, copy.qos) || this.staysAway(timeline, state);
         const isOptional = mayLose || timeline.unsubscribes(key, state, message.round);
         if (!options.has(key)) options.set(key, [{ groups: [], due: [] }]);
         options.get(key)!.push({ groups: [key], due: [{ ...copy, isOptional }] });
-        // A member may receive a QoS 1 message and end before it acknowledges, and then another member gets it too.
-        if (mayLose && copy.qos === 1) options.get(key)!.push({ groups: [], due: [{ ...copy, isOptional }] });
+        // A member may receive a QoS 1 message and leave before it acknowledges. Then the group gets it again, perhaps
+        // through a later session of the same client.
+        if (!mayLose || copy.qos !== 1) continue;
+        const earlier = options.get(`${key} before`) ?? [{ groups: [], due: [] }];
+        options.set(`${key} before`, [...earlier, { groups: [], due: [{ ...copy, isOptional }] }]);
       }
     return product([...options.values()].map(distinct)).map(way => ({
       groups: way.flatMap(({ groups }) => groups),
@@ -225,12 +240,45 @@ class Checker {
     }));
   }
 
-  private endsAsMember(timeline: Timeline, message: Sent): boolean {
+  private leavesAsMember(timeline: Timeline, message: Sent): boolean {
     return timeline
       .statesDuring(message)
-      .some(
-        state => sharedOf(timeline, state, message).length > 0 && timeline.mayLose(state, message.round, 1),
+      .some(state =>
+        sharedOf(timeline, state, message).some(
+          subscription =>
+            timeline.mayLose(state, message.round, 1) ||
+            timeline.unsubscribes(keyOf(subscription), state, message.round) ||
+            this.staysAway(timeline, state),
+        ),
       );
+  }
+
+  private staysAway({ states }: Timeline, state: number): boolean {
+    return this.history.isLong && states.slice(state).some(({ isOnline }) => !isOnline);
+  }
+
+  /**
+   * Checks that a QoS 1 message reaches each group that has one member from then to the end, whichever others leave.
+   * A member that subscribes at QoS 0 may lose it.
+   */
+  private *checkReturned(message: Sent): Iterable<Violation> {
+    if (message.qos !== 1 || !message.isCertain) return;
+    const later = this.timelines.map(timeline => {
+      const states = [...timeline.states.keys()].slice(timeline.statesDuring(message)[0]);
+      return { timeline, byState: states.map(state => sharedOf(timeline, state, message)) };
+    });
+    for (const key of new Set(later.flatMap(({ byState }) => byState[0]!.map(keyOf)))) {
+      const isOwn = (subscription: Subscription) => keyOf(subscription) === key;
+      const members = later.filter(({ byState }) => byState.flat().some(isOwn));
+      const isKept = members.some(({ byState }) => byState.every(all => all.some(isOwn)));
+      const mayLose = members.some(({ byState }) => byState.flat().some(one => isOwn(one) && one.qos === 0));
+      if (
+        isKept &&
+        !mayLose &&
+        members.every(({ timeline }) => this.copiesOf(timeline, message).length === 0)
+      )
+        yield { rule: 'returned', text: `${describeSent(message)} was lost with a member of ${key}` };
+    }
   }
 
   /** Returns the groups that must choose a member for a message, because one client was a member throughout. */

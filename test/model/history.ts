@@ -45,6 +45,8 @@ export class History {
   readonly received: Received[] = [];
   /** The rounds that took so long that a node may have stopped waiting for another (docs/guarantees.md). */
   readonly slowRounds = new Set<number>();
+  /** True if the run took so long that a member may have been away for longer than its group waits. */
+  isLong = false;
   round = 0;
   private now = 0;
 

@@ -26,7 +26,7 @@ import { type Deployment, type Result, runProgram } from './runner.js';
 import type { Profile } from './server.js';
 import { shrink } from './shrink.js';
 
-const SHOALMQ: Profile = { mergesOverlaps: true };
+const SHOALMQ: Profile = { mergesOverlaps: true, returnsToGroups: true };
 /** The departures from the standard are those of mosquitto 2.0.11. */
 export const MOSQUITTO: Profile = {
   mergesOverlaps: false,

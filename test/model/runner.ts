@@ -1,6 +1,8 @@
 /** Runs a program against a deployment, and has the model judge what the clients saw. */
+import { TIMINGS } from '../../src/base/timings.js';
 import { sleep, unique } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
+import { until } from '../e2e/deadline.js';
 import { check, type Violation } from './checker.js';
 import { ProgramClient, ProtocolError, type Run } from './client.js';
 import { History } from './history.js';
@@ -58,13 +60,27 @@ class Runner {
   }
 
   async play(program: Program): Promise<void> {
+    const startMs = performance.now();
     for (const round of program) await this.playRound(round);
     // A last round empties the queues of the sessions that are offline.
     const offline = this.clients.filter(
       ({ connection, hasStoredSession }) => !connection && hasStoredSession,
     );
     if (offline.length > 0) await this.playRound(offline.map(resumption));
+    await this.awaitReturned();
     await this.cleanUp();
+    this.history.isLong = performance.now() - startMs >= TIMINGS.memberAwayMs;
+  }
+
+  /** Waits for the messages that members have returned to their groups, because no marker follows those. */
+  private async awaitReturned(): Promise<void> {
+    const { history, deployment } = this;
+    const isShared = history.changes.some(
+      ({ request }) => request.kind === 'subscribe' && request.subscription.group,
+    );
+    const isDone = () => check(history, deployment.profile).every(({ rule }) => rule !== 'returned');
+    // After the deadline, the final check reports what is missing.
+    if (isShared) await until('returned messages have arrived', isDone).catch(() => undefined);
   }
 
   destroy(): void {

@@ -57,10 +57,13 @@ export class Timeline {
     ).length;
   }
 
-  /** Returns whether the client unsubscribes from `key` between `state` and the end of `round`. */
+  /** Returns whether the client unsubscribes from `key` between `state` and the first round, from `round` on, that it ends online. */
   unsubscribes(key: string, state: number, round: number): boolean {
+    let last = round;
+    while (this.stateAfter(last) < this.changes.length && !this.states[this.stateAfter(last)]!.isOnline)
+      last++;
     return this.changes
-      .slice(state, this.stateAfter(round))
+      .slice(state, this.stateAfter(last))
       .some(({ request }) => request.kind === 'unsubscribe' && request.key === key);
   }
 }

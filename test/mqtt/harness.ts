@@ -10,7 +10,7 @@
 import { expect } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { ShoalError } from '../../src/base/errors.js';
-import { CounterBlock } from '../../src/base/metrics.js';
+import { CounterBlock, DROPS } from '../../src/base/metrics.js';
 import { QUEUE_LIMITS } from '../../src/base/queue-limits.js';
 import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
@@ -150,6 +150,7 @@ export class Broker {
   /** Frames to threads that stand still. */
   private readonly held = new Map<number, { readonly from: number; readonly bytes: Buffer }[]>();
   private storePolls = 0;
+  private readonly storeCounters = new CounterBlock();
   /** Requests that the store got, by their ops. */
   readonly asked = new Map<number, number>();
   private later: (() => void)[] = [];
@@ -499,6 +500,12 @@ export class Broker {
 
   counter(index: number): number {
     return this.shards.reduce((sum, { counters }) => sum + counters.values[index]!, 0);
+  }
+
+  /** Returns the messages that the shards and the store have dropped for a reason of `DROP`. */
+  drops(reason: number): number {
+    this.store.inbox.measure(this.storeCounters);
+    return this.counter(DROPS + reason) + this.storeCounters.values[DROPS + reason]!;
   }
 
   /** Cuts all clients and expects that nothing of them is left anywhere. */

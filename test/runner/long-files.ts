@@ -36,6 +36,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/failures-netns', 60, 'underlay'),
   file('long/fan-in', 300, 'mqtt inbox'),
   file('long/gateways', 60, 'inbox kv'),
+  file('long/group-turnover', 90, 'inbox mqtt'),
   file('long/grow', 60, 'kv admin'),
   file('long/identity', 60, 'node underlay'),
   file('long/identity-upgrade', 60, 'node underlay'),

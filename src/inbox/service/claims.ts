@@ -10,9 +10,9 @@ import { type RangeProposer, RangeRequest } from '../../kv/propose/range-propose
 import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/propose/range-reads.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
-import { type Client, InboxKeys } from '../state/keys.js';
+import { type Client, InboxKeys, nameOf } from '../state/keys.js';
 import { ATTACH } from '../state/lifecycle.js';
-import { nameOf, type Sessions } from '../state/sessions.js';
+import type { Sessions } from '../state/sessions.js';
 import type { AttachmentNumbers } from './attachment-numbers.js';
 import type { Attachments, Connection } from './attachments.js';
 import { ClientLookups } from './client-lookups.js';

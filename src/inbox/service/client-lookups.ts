@@ -4,8 +4,8 @@ import { onlyKey } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { type Client, InboxKeys } from '../state/keys.js';
-import { nameOf, type Sessions } from '../state/sessions.js';
+import { type Client, InboxKeys, nameOf } from '../state/keys.js';
+import type { Sessions } from '../state/sessions.js';
 import { READ } from './read-kinds.js';
 
 export interface ClientLookupsContext {

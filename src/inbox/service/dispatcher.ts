@@ -1,12 +1,6 @@
 import { type ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
-import {
-  countPushed,
-  skipTarget,
-  writeLost,
-  writePush,
-  writeQueuedSeq,
-} from '../../contract/inbox-messages.js';
+import { countPushed, skipTarget, writeLost, writePush, writeQueued } from '../../contract/inbox-messages.js';
 import { Message, readMessage, remainingSeconds } from '../../contract/message.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
@@ -128,7 +122,7 @@ export class Dispatcher {
     }
     owner.cursor++;
     owner.credit--;
-    writeQueuedSeq(this.pushTo(owner, session), seq).raw(bytes, start, end);
+    writeQueued(this.pushTo(owner, session), seq, bytes, start, end);
     this.out.end();
   }
 
@@ -233,7 +227,7 @@ export class Dispatcher {
       // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
       if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
       else {
-        writeQueuedSeq(this.pushTo(owner, session), seq).raw(value);
+        writeQueued(this.pushTo(owner, session), seq, value);
         this.out.end();
         sent++;
       }

@@ -2,7 +2,7 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
-import type { CounterBlock } from '../../base/metrics.js';
+import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
@@ -32,6 +32,7 @@ import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND } from '../state/commands.js';
 import type { QueueJournal } from '../state/journal.js';
+import type { Client } from '../state/keys.js';
 import type { SessionEnd } from '../state/lifecycle.js';
 import type { Allowance, InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
@@ -45,6 +46,7 @@ import { Dispatcher } from './dispatcher.js';
 import { FullRanges } from './full-ranges.js';
 import { measureSessions } from './gauges.js';
 import { serveMember } from './group-members.js';
+import { GroupReturns } from './group-returns.js';
 import { serveNote } from './note-sweep.js';
 import { waitsForRanges } from './patience.js';
 import { PullServer } from './pull-server.js';
@@ -54,6 +56,7 @@ import { READ } from './read-kinds.js';
 import { Restart } from './restart.js';
 import { StoredFilters } from './stored-filters.js';
 import { Sweeper } from './sweeper.js';
+import { ThreadCalls } from './thread-calls.js';
 
 export interface InboxServiceOptions extends RangeFiltersOptions {
   /** The storage engine that holds the local replicas. */
@@ -120,6 +123,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   private pullServer!: PullServer;
   private restart!: Restart;
   private sweeper!: Sweeper;
+  private groupReturns!: GroupReturns;
   private readBarrier!: ReadBarrier;
   private router!: RangeRouter;
   readonly memory: Sessions;
@@ -130,6 +134,10 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   private readonly fanout: ChunkedFanout;
   private readonly fullRanges = new FullRanges();
   private readonly out = new FrameBatch();
+  /** The requests to mqtt threads, and those that are relayed for the stores of nodes without any. */
+  readonly threads: ThreadCalls;
+  /** The queued messages that were dropped since the last `measure`, by DROP. */
+  private readonly drops: number[] = Object.values(DROP).fill(0);
   readonly prelude: Buffer;
   private limits: InboxLimits;
   private allowance: Allowance;
@@ -151,6 +159,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   constructor(options: InboxServiceOptions) {
     const { limits, send, congested } = options;
     this.options = options;
+    this.threads = new ThreadCalls(options.mqttPeers, options.seed, this.out);
     this.memory = new Sessions(
       options.journal,
       options.hashKeys,
@@ -163,6 +172,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
         peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end),
       congested: peer => (peer < 0 ? this.pullServer.congested(peer) : congested(peer)),
       expired: ({ tenant, clientId, attachment }, seqs) => {
+        this.drops[DROP.EXPIRED]! += seqs.length;
         const command = new ByteWriter(64).u8(INBOX_COMMAND.ACKED);
         writeSeqs(command, attachment, seqs);
         this.proposer.submitIn(onlyKey(this.memory.keys.client(tenant, clientId)), command.view(), true);
@@ -236,7 +246,11 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       detachOrphan: (connection, will) => this.detachOrphan(connection, will),
     });
     this.restart = new Restart({ ...options, proposer, reads, sessions });
-    this.sweeper = new Sweeper({ ...options, proposer });
+    const { threads } = this;
+    this.sweeper = new Sweeper({ ...options, proposer, threads });
+    const publishesFor = (client: Client) => this.sweeper.publishesFor(client);
+    this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
+    this.memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
     const sweeps = (replica: Replica) => this.sweeper.sweeps(replica);
     const refuse = this.refuse.bind(this);
     this.router = new RangeRouter(proposer, this.memory, { ...options, attachments, sweeps, reads, refuse });
@@ -307,6 +321,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   measure(counters: CounterBlock): void {
     measureSessions(this.proposer.directory.replicas, counters);
+    for (const [reason, count] of this.drops.entries()) counters.values[DROPS + reason]! += count;
+    this.drops.fill(0);
   }
 
   /** Calls `done` with true when all nodes have the filters of the ranges in `span`, and with false after a time-out. */
@@ -442,6 +458,11 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.lost.push(attachment);
   }
 
+  /** Every replica sees the drop, so only the leader counts it. */
+  readonly dropped = (client: Client, reason: number, messages: number): void => {
+    if (this.sweeper.sweeps(this.sweeper.replicaOf(client))) this.drops[reason]! += messages;
+  };
+
   /** Also logs the messages that expire with a session. Every replica sees the end, so only the leader reports it. */
   sessionEnded(session: Session, reason: SessionEnd): void {
     if (!this.sweeper.sweeps(this.sweeper.replicaOf(session))) return;
@@ -450,7 +471,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     if (reason !== 'expired' || messages === 0) return;
     this.expiryLog.write(
       () => ({ tenant, clientId, messages, expirySeconds }),
-      'a session has expired with messages in its queue; the client chooses the expiry in MQTT 5, and limits.sessionExpirySecondsMax bounds it in all versions',
+      'a session has expired with messages in its queue; the client chooses the expiry in MQTT 5, and limits.sessionExpirySecondsMax bounds it in all versions; messages of shared groups go to other members',
     );
   }
 
@@ -469,7 +490,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     attachments.follow();
     this.dispatcher.settled(sessions, options.engine);
     this.claims.turned(sessions);
-    this.sweeper.publish(sessions, options.engine, out);
+    this.sweeper.publish(sessions, options.engine);
+    this.groupReturns.turned();
     this.filters.flush(this.proposer.coprocessors[0], this.rangeFilters.genesis);
     this.rangeFilters.turned();
     if (out.count > 0) out.sendAll(options.send);
@@ -514,17 +536,13 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       this.lost.length > 0 ||
       this.fanout.behind ||
       this.sweeper.behind ||
+      this.groupReturns.behind ||
       this.rangeFilters.isPending ||
       this.out.count > 0
     );
   }
 
   // -- Ticks and lost threads ----------------------------------------------------------------------------------
-
-  /** Handles an mqtt thread's reply to INBOX_WILL. `body` is positioned at the status. */
-  answered(peer: number, callId: number, body: ByteReader): void {
-    this.sweeper.answered(peer, callId, body, this.out);
-  }
 
   /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
@@ -542,8 +560,10 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.rangeFilters.tick();
     this.refused.refuseOverdue(options.monotonicMs());
     if (this.hasStarted) this.restart.second();
+    this.threads.tick();
     if (this.proposer.isBehind) return;
     this.sweeper.tick(this.localSessions, nowMs);
+    this.groupReturns.tick();
     this.router.sweep();
   }
 
@@ -551,16 +571,11 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   peerLost(peer: number): void {
     this.proposer.forget(peer);
     this.router.forget(peer);
-    this.sweeper.peerLost(peer, this.out);
+    this.threads.peerLost(peer);
     this.fanout.peerLost(peer);
     this.claims.peerLost(peer);
     this.refused.take(one => one.peer === peer);
     for (const connection of this.attachments.peerLost(peer)) this.detachOrphan(connection, WILL.KEEP);
-  }
-
-  /** Publishes a will for the store of a node that has no mqtt threads. `body` is the body of an INBOX_WILL frame. */
-  publishFor(peer: number, callId: number, body: ByteReader): void {
-    this.sweeper.publishFor({ peer, callId }, body, this.out);
   }
 }
 

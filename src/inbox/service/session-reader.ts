@@ -24,6 +24,7 @@ import {
   type SubscriptionScan,
 } from '../../clients/questions.js';
 import { type ClientKey, type ClientSource, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
+import { skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, kindAt, prefixEnd, SERVICE, tenantOf } from '../../kv/keys.js';
@@ -256,8 +257,10 @@ export class SessionReader implements Responder<StoreKind> {
 
 /** Reads a queued message (state/keys.ts) with the QoS and the RETAIN flag that its receiver gets. */
 function readQueued(reader: ByteReader, into: Message): Message {
+  const { position } = reader;
   const qos = reader.u8();
   const retain = (reader.u8() & 1) === 1;
-  reader.skip(4 * reader.u8());
+  reader.position = position;
+  skipTarget(reader);
   return Object.assign(readMessage(reader, into), { qos, retain });
 }

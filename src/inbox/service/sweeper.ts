@@ -1,8 +1,7 @@
-import { type ByteReader, ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
-import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
@@ -10,18 +9,17 @@ import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
-import { type Client, InboxKeys, KIND } from '../state/keys.js';
+import { type Client, InboxKeys, KIND, nameOf } from '../state/keys.js';
 import { numberOfWill } from '../state/lifecycle.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import type { Session } from '../state/session.js';
-import { type FiredWill, nameOf, type Sessions } from '../state/sessions.js';
+import type { FiredWill, Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
+import type { ThreadCalls } from './thread-calls.js';
 
 export interface SweeperContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
-  readonly mqttPeers: readonly number[];
-  /** It must differ for each incarnation of this thread, so that a reply to an earlier one matches no new call. */
-  readonly seed: number;
+  readonly threads: ThreadCalls;
   isGone(store: number): boolean;
   readonly clusterView?: () => ClusterView | undefined;
   monotonicMs(): number;
@@ -44,25 +42,7 @@ const RETRY_TICKS = 1;
  * all nodes a store that does not return has none. The wait lets the status of a running store arrive.
  */
 const UNKNOWN_TICKS_MAX = 10;
-/** The most wills that mqtt threads may be publishing at once. */
-const IN_FLIGHT_MAX = 256;
 const VISITS_PER_TURN = 512;
-/** The highest call id, after which the ids wrap around to 1. */
-const CALL_ID_MAX = 0xffff_ffff;
-
-/** A request to publish a will, from the store of a node that has no mqtt threads. */
-interface Requester {
-  readonly peer: number;
-  readonly callId: number;
-}
-
-/** An INBOX_WILL request that an mqtt thread has not answered yet. */
-interface Call {
-  readonly peer: number;
-  /** The will, if this store is publishing it as the leader. It is undefined if another store sent the request. */
-  readonly will?: FiredWill & { readonly number: number };
-  readonly requester?: Requester;
-}
 
 /**
  * Runs the background work of the ranges that this store leads, about once a second. It expires sessions, deletes their
@@ -74,10 +54,6 @@ interface Call {
  */
 export class Sweeper {
   private readonly context: SweeperContext;
-  private readonly mqttPeers: readonly number[];
-  private readonly calls = new Map<number, Call>();
-  private lastCallId: number;
-  private lastPeer = 0;
   /** The wills that were handed to a thread, by {@link idOf}, each with the tick from which it may be retried. */
   private readonly retryTicks = new Map<string, number>();
   /** The position of the round-robin iteration over the tenants. */
@@ -90,13 +66,11 @@ export class Sweeper {
   private seenChanges = 0;
   /** The stores that have attached sessions, each with the number of ticks for which it has not been seen alive. */
   private absentTicks = new Map<number, number>();
-  private readonly reader = new Reader();
+  private readonly reader = new ByteReader();
   private readonly keys = new InboxKeys();
 
   constructor(context: SweeperContext) {
     this.context = context;
-    this.mqttPeers = context.mqttPeers;
-    this.lastCallId = context.seed;
   }
 
   /** Returns the replica whose leader does the background work for the range of `replica`. */
@@ -225,75 +199,58 @@ export class Sweeper {
    * Asks mqtt threads to publish the wills that have fired. Call it in every turn. A turn visits only some of them,
    * because very many may belong to ranges that other stores lead.
    */
-  publish(sessions: Sessions, reader: KvReader, out: FrameBatch): void {
+  publish(sessions: Sessions, reader: KvReader): void {
     this.followLeaders();
-    if (sessions.firedWills.size === 0 || this.led.size === 0 || this.mqttPeers.length === 0) {
+    if (sessions.firedWills.size === 0 || this.led.size === 0) {
       this.unvisited = undefined;
       return;
     }
     const nowMs = this.context.monotonicMs();
     const unvisited = (this.unvisited ??= sessions.firedWills.values());
-    for (let left = VISITS_PER_TURN; left > 0 && this.calls.size < IN_FLIGHT_MAX; left--) {
+    for (let left = VISITS_PER_TURN; left > 0 && this.context.threads.hasRoom; left--) {
       const next = unvisited.next();
       if (next.done === true) {
         this.unvisited = undefined;
         return;
       }
       for (const will of next.value.values())
-        if (this.isDue(will, nowMs)) this.publishOne(will, sessions, reader, out);
+        if (this.isDue(will, nowMs)) this.publishOne(will, sessions, reader);
     }
   }
 
   /** True if `publish` needs another turn to visit all wills. */
   get behind(): boolean {
-    return this.unvisited !== undefined && this.calls.size < IN_FLIGHT_MAX;
+    return this.unvisited !== undefined && this.context.threads.hasRoom;
+  }
+
+  /** Returns true if this store leads a client's range, and its predecessor has had time to finish. */
+  publishesFor(client: Client, nowMs = this.context.monotonicMs()): boolean {
+    const leader = this.inCharge(this.replicaOf(client));
+    const led = leader && this.led.get(leader);
+    return led !== undefined && nowMs >= led.publishesMs;
   }
 
   private isDue(will: FiredWill, nowMs: number): boolean {
-    const leader = this.inCharge(this.replicaOf(will));
-    const led = leader && this.led.get(leader);
-    return (
-      led !== undefined && nowMs >= led.publishesMs && (this.retryTicks.get(idOf(will)) ?? 0) <= this.ticks
-    );
+    return this.publishesFor(will, nowMs) && (this.retryTicks.get(idOf(will)) ?? 0) <= this.ticks;
   }
 
-  /** Sends a will to the next mqtt thread in turn. If that thread is being replaced, `peerLost` reports the loss. */
-  private publishOne(will: FiredWill, { keys }: Sessions, reader: KvReader, out: FrameBatch): void {
-    const { tenant } = will;
+  private publishOne(will: FiredWill, { keys }: Sessions, reader: KvReader): void {
     const stored = reader.get(keys.ofInstance(will, KIND.FIRED_WILL));
     if (stored === undefined) return;
     this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
     const value = this.reader.over(stored);
     value.text();
-    const call = { will: { ...will, number: numberOfWill(stored) } };
-    this.begin(call, out).text(tenant).raw(value.bytes, value.position, value.end);
-    out.end();
+    const number = numberOfWill(stored);
+    this.context.threads.ask(
+      OP.INBOX_WILL,
+      body => body.text(will.tenant).raw(value.bytes, value.position, value.end),
+      status => this.answered(will, number, status),
+      Number.POSITIVE_INFINITY,
+    );
   }
 
-  private begin(call: Omit<Call, 'peer'>, out: FrameBatch): ByteWriter {
-    this.lastPeer = (this.lastPeer + 1) % this.mqttPeers.length;
-    this.lastCallId = (this.lastCallId % CALL_ID_MAX) + 1;
-    const peer = this.mqttPeers[this.lastPeer]!;
-    this.calls.set(this.lastCallId, { ...call, peer });
-    return out.begin(peer, OP.INBOX_WILL, this.lastCallId);
-  }
-
-  /** Has an mqtt thread publish a will for another store, which retries if the request fails. */
-  publishFor(requester: Requester, body: ByteReader, out: FrameBatch): void {
-    if (this.calls.size >= IN_FLIGHT_MAX || this.mqttPeers.length === 0) return refuse(requester, out);
-    this.begin({ requester }, out).raw(body.bytes, body.position, body.end);
-    out.end();
-  }
-
-  /** Handles the reply to an INBOX_WILL request. `body` is positioned at the status. */
-  answered(peer: number, callId: number, body: ByteReader, out: FrameBatch): void {
-    const call = this.calls.get(callId);
-    if (call?.peer !== peer) return;
-    this.calls.delete(callId);
-    const status = body.u8();
-    const { requester, will } = call;
-    if (requester !== undefined) return out.reply(requester.peer, requester.callId, Uint8Array.of(status));
-    const { tenant, clientId, instance, number } = will!;
+  private answered(will: FiredWill, number: number, status: number | undefined): void {
+    const { tenant, clientId, instance } = will;
     // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
     if (status === STATUS.OK || status === STATUS.FULL) {
       const { proposer } = this.context;
@@ -305,28 +262,16 @@ export class Sweeper {
         .u53(instance)
         .u53(number);
       proposer.end();
-    } else this.retryTicks.set(idOf(will!), this.ticks + RETRY_TICKS);
+    } else if (status === undefined) this.retryTicks.delete(idOf(will));
+    else this.retryTicks.set(idOf(will), this.ticks + RETRY_TICKS);
   }
 
   /** Forgets a will once its WILL_DONE command has been applied. */
   willDone(will: Omit<FiredWill, 'isByClient'>): void {
     this.retryTicks.delete(idOf(will));
   }
-
-  peerLost(peer: number, out: FrameBatch): void {
-    for (const [callId, { peer: asked, will, requester }] of this.calls) {
-      if (asked !== peer) continue;
-      this.calls.delete(callId);
-      if (will !== undefined) this.retryTicks.delete(idOf(will));
-      else refuse(requester!, out);
-    }
-  }
 }
 
 function idOf({ tenant, clientId, instance }: Omit<FiredWill, 'isByClient'>): string {
   return `${instance} ${nameOf(tenant, clientId)}`;
-}
-
-function refuse({ peer, callId }: Requester, out: FrameBatch): void {
-  out.reply(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE));
 }

@@ -82,6 +82,16 @@ export const INBOX_COMMAND = {
    * tenant, u53 will number, u53 nowMs, Members [u8 STATUS, Progress].
    */
   BEGIN_WILL: 27,
+
+  // The commands for the messages of shared groups (group-messages.ts) exist from range version 8 on.
+
+  /**
+   * Returns messages of a detached session, unless it has had another connection. Layout: tenant, client id, u53
+   * lastAttachment, u32 n, n × u53 seq.
+   */
+  RETURN: 30,
+  /** Deletes returned messages that their groups have got. Layout: tenant, client id, u32 n, n × u53 number. */
+  RETURN_DONE: 31,
 } as const;
 
 /** The size of the ATTACH fields before the request: store, incarnation, claim and newest known number. */

@@ -1,11 +1,12 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
-import { skipTarget } from '../../contract/inbox-messages.js';
+import { groupOfEntry, skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readSubscriptions, type Subscription, writeSubscriptions } from '../../contract/subscription.js';
 import { type ImportProgress, peekSource } from '../../kv/coprocessor/import-progress.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
+import { RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { bytesOf, type DeliveredSet, readDeliveredSet } from './delivered-set.js';
 import { DATA } from './keys.js';
@@ -214,6 +215,8 @@ export class SessionImporter {
     const isSameSource = session.source === source;
     const subscriptions = isSameSource ? [] : this.sessions.subscriptions(session, writer);
     for (const { seq, value } of entries) {
+      if (this.meta.version >= RETURNS_VERSION && groupOfEntry(value) !== '')
+        this.queue.markGroupMessages(session);
       if (isSameSource && (!session.isAttached || seq <= session.sentSeq))
         this.queue.put(session, seq, value, writer);
       else if (isSameSource || this.isWanted(value, subscriptions)) this.queue.append(session, value, writer);

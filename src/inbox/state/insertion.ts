@@ -198,11 +198,8 @@ export class Insertion {
   }
 
   private toAddressees(tenant: string, all: readonly Addressee[], writer: KvWriter): void {
-    for (const one of all) {
-      const isShared = one.group !== '' && this.meta.version >= COPIES_VERSION;
-      const session = this.sessions.load(tenant, one.clientId, writer);
-      this.outcome.add(one.clientId, this.queue.enqueue(session, one, this.request, writer, isShared));
-    }
+    for (const one of all)
+      this.outcome.add(one.clientId, this.queue.enqueueFor(tenant, one, this.request, writer));
   }
 
   /** Returns the set of clients to which the current request has delivered the message. */

@@ -133,12 +133,11 @@ export class QueueJournal implements StoreJournal {
     return oldest;
   }
 
-  /** Returns the size of a queued message, or undefined if the queue does not hold it. */
-  sizeOf(owner: QueueOwner, seq: number, reader: KvReader): number | undefined {
+  /** Returns a queued message, or undefined if the queue does not hold it. The bytes are valid until the next read. */
+  get(owner: QueueOwner, seq: number, reader: KvReader): Uint8Array | undefined {
     const { keys } = this;
     const tail = this.tailOf(owner);
-    return (tail === undefined ? reader.get(keys.seq(owner, DATA.QUEUED, seq)) : tail.get(seq, keys, reader))
-      ?.length;
+    return tail === undefined ? reader.get(keys.seq(owner, DATA.QUEUED, seq)) : tail.get(seq, keys, reader);
   }
 
   // -- Changing queues -----------------------------------------------------------------------------------------

@@ -18,7 +18,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | --- | --- | --- |
  * | s | Session (session.ts) | the session's record |
  * | d instance f filter | u8 options, u32 subscription id | a subscription |
- * | d instance q seq | u8 QoS, u8 flags, u8 s, s × u32 subscription ids, Message | a queued or in-flight message |
+ * | d instance q seq | u8 QoS, u8 flags, u8 s, s × u32 subscription ids, [text group], Message | a queued or in-flight message |
  * | d instance o seq | empty | PUBREC has arrived, and PUBREL is owed |
  * | d instance r packet id | empty | a QoS 2 publish was received, and its PUBREL was not |
  * | d instance r packet id | Progress (progress.ts) | a partial mark: not all receivers have the QoS 2 message yet |
@@ -27,6 +27,8 @@ import type { Boundary } from '../../kv/kv.js';
  * | v due instance | client id | the time at which the will fires |
  * | x due instance | client id | the time at which the session expires |
  * | g 0 instance | empty | entries under `d instance` remain to be deleted |
+ * | g 0 instance | text client id, u53 sentSeq | the same, and messages of shared groups among them to be returned |
+ * | h number | as `q` | a message that was returned to its shared group (group-messages.ts) |
  *
  * Sessions that were created below SPLIT_VERSION are keyed by instance until rekey.ts converts them. Their keys have
  * the same endings directly after `s tenant 0`, and the client id follows the `s` of the record. That layout also had
@@ -35,6 +37,7 @@ import type { Boundary } from '../../kv/kv.js';
 export const KIND = {
   DATA: 0x64,
   GARBAGE: 0x67,
+  RETURNED: 0x68,
   FIRED_WILL: 0x6c,
   NAME: 0x6e,
   SESSION: 0x73,
@@ -61,6 +64,11 @@ export const OWED_FROM = 0x1_0000;
 export interface Client {
   readonly tenant: string;
   readonly clientId: string;
+}
+
+/** Joins a tenant and a client id into a map key. Neither of them can contain U+0000. */
+export function nameOf(tenant: string, clientId: string): string {
+  return `${tenant}\0${clientId}`;
 }
 
 /** The fields that determine the keys of a session's entries. */
@@ -125,6 +133,18 @@ export class InboxKeys {
   /** Returns the key of a session's WILL_DUE, EXPIRY or GARBAGE entry. */
   due(address: SessionAddress, kind: number, dueMs: number): Uint8Array {
     return ordered53(ordered53(this.begin(address, kind), dueMs), address.instance).view();
+  }
+
+  returned(client: Client, number: number): Uint8Array {
+    return ordered53(this.beginReturned(client), number).view();
+  }
+
+  allReturned(client: Client): Boundary {
+    return under(this.beginReturned(client));
+  }
+
+  private beginReturned({ tenant, clientId }: Client): ByteWriter {
+    return this.begin({ tenant, clientId, isByClient: true }, KIND.RETURNED);
   }
 
   /** Writes the prefix of a session's data keys, which no other session shares. */

@@ -1,4 +1,4 @@
-import { ByteReader, type ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS } from '../../contract/contract.js';
@@ -16,14 +16,14 @@ import { PHASE, readPlacement } from '../../contract/placement.js';
 import { readWillNumber } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
-import { DATA, KIND, OWED_FROM, type SessionAddress } from './keys.js';
+import { Garbage } from './garbage.js';
+import { DATA, KIND, nameOf, OWED_FROM, type SessionAddress } from './keys.js';
 import type { PublisherDedup } from './publisher-dedup.js';
+import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type Session } from './session.js';
-import { nameOf, type Sessions } from './sessions.js';
+import type { Sessions } from './sessions.js';
 
-/** One command deletes at most this many entries of an ended session. */
-export const COLLECT_MAX = 64;
 /** One command deletes at most this many sessions of a tenant that has moved out. */
 const CLEARED_MAX = 16;
 /**
@@ -56,10 +56,12 @@ export interface LifecycleListener {
   sessionLost(attachment: number): void;
   /** Reports that a session ends. Its queue has not been deleted yet. */
   sessionEnded(session: Session, reason: SessionEnd): void;
+  readonly dropped: DropSink;
 }
 
 /** Applies the commands that attach, detach and end sessions, and manages their wills. */
 export class SessionLifecycle {
+  readonly garbage: Garbage;
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
@@ -70,6 +72,7 @@ export class SessionLifecycle {
     this.meta = meta;
     this.sessions = sessions;
     this.listener = listener;
+    this.garbage = new Garbage(sessions, meta, listener.dropped);
   }
 
   // -- Connections ---------------------------------------------------------------------------------------------
@@ -252,6 +255,8 @@ export class SessionLifecycle {
     this.sessions.removeAttached(session);
     session.attachment = 0;
     session.detachedAtMs = nowMs;
+    if (session.queueMessages === 0) session.hasGroupMessages = false;
+    this.sessions.groupMessages.track(session);
     this.sessions.touch(session);
     const { expirySeconds } = session;
     const delayMs = Math.min(session.willDelaySeconds, expirySeconds) * 1000;
@@ -377,33 +382,13 @@ export class SessionLifecycle {
   // -- Ending sessions -----------------------------------------------------------------------------------------
 
   /** Ends a session. A pending will fires at once, because the session's end cuts the will delay short. */
-  private end(session: Session, writer: KvWriter): void {
+  private end(session: Session, writer: KvWriter, hasMoved = false): void {
     this.unschedule(session, writer);
     if (session.hasWill) this.fireWill(session, writer);
+    // A connection that loses its session to a clean start may have sent any of the messages.
+    if (session.isAttached) session.sentSeq = session.nextSeq - 1;
     this.sessions.remove(session, writer);
-    const garbage = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
-    if (!this.collect(garbage, writer)) this.sessions.putDue(garbage, NO_BYTES, writer);
-  }
-
-  /** Deletes some entries of an ended session, given the key of its `g` entry. Returns true when none is left. */
-  private collect(garbage: Uint8Array, writer: KvWriter): boolean {
-    const { start, end } = this.sessions.keys.dataBeside(garbage);
-    const found: Uint8Array[] = [];
-    writer.scan(start, end, key => {
-      found.push(copyOf(key));
-      return found.length < COLLECT_MAX;
-    });
-    for (const key of found) writer.remove(key);
-    return found.length < COLLECT_MAX;
-  }
-
-  /** Applies COLLECT: continues to delete the ended sessions of the listed `g` entries. */
-  collectMore(input: ByteReader, writer: KvWriter): void {
-    for (let left = input.u32(); left > 0; left--) {
-      input.text();
-      const key = copyOf(input.blob());
-      if (this.meta.has(key) && this.collect(key, writer)) this.sessions.removeDue(key, writer);
-    }
+    this.garbage.add(session, hasMoved, writer);
   }
 
   /** Applies EXPIRE: ends the sessions of the listed `x` entries if they are still expired. */
@@ -456,7 +441,7 @@ export class SessionLifecycle {
       this.unscheduleWill(session, writer);
       writer.remove(this.willKey(KIND.WILL, session));
       session.hasWill = false;
-      this.end(session, writer);
+      this.end(session, writer, true);
     }
     return some.length < CLEARED_MAX;
   }

@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { DROP } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type QueueLimits } from '../../contract/inbox.js';
 import {
@@ -9,9 +10,12 @@ import {
   readSeqCount,
   writeTargetPart,
 } from '../../contract/inbox-messages.js';
+import { isReturnedNumber } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
-import { BACKLOG_VERSION } from '../../kv/replicated/records.js';
-import { DATA, OWED_FROM } from './keys.js';
+import { copyOf } from '../../kv/keys.js';
+import { BACKLOG_VERSION, COPIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { returnableTo } from './group-messages.js';
+import { type Client, DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
@@ -40,6 +44,14 @@ export type QueuedSink = (
   end: number,
 ) => void;
 
+/** Is told of accepted messages that a client does not get, and that no reply reports. `reason` is one of DROP. */
+export type DropSink = (client: Client, reason: number, messages: number) => void;
+
+export interface QueueListener {
+  readonly queued: QueuedSink;
+  readonly dropped: DropSink;
+}
+
 /** Maintains the message queues of sessions and their QoS 2 state. */
 export class Queue {
   /** The queue limits of the node that proposed the current log entry. */
@@ -48,13 +60,13 @@ export class Queue {
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
-  private readonly onQueued: QueuedSink;
+  private readonly listener: QueueListener;
 
-  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, onQueued: QueuedSink) {
+  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, listener: QueueListener) {
     this.meta = meta;
     this.publishers = publishers;
     this.sessions = sessions;
-    this.onQueued = onQueued;
+    this.listener = listener;
   }
 
   /** Applies LIMITS. */
@@ -89,28 +101,60 @@ export class Queue {
     { qos, retain, ids }: Omit<Addressee, 'group' | 'draw'>,
     { messageAt, messageEnd, bytes }: InsertReader,
     writer: KvWriter,
-    isShared = false,
   ): number {
     if (session === undefined) return INSERT_RESULT.GONE;
-    const value = writeTargetPart(this.sessions.value.reset(), qos, retain, ids, isShared);
+    const value = writeTargetPart(this.sessions.value.reset(), qos, retain, ids);
     const targetBytes = value.length;
     value.raw(bytes, messageAt, messageEnd);
     return this.appendValue(session, writer, targetBytes);
   }
 
+  /** Like `enqueue`, for a client that is addressed by name. A member whose session has ended returns the message. */
+  enqueueFor(tenant: string, addressee: Addressee, request: InsertReader, writer: KvWriter): number {
+    const { clientId, group, qos, retain, ids } = addressee;
+    const { sessions, meta } = this;
+    const session = sessions.load(tenant, clientId, writer);
+    if (group === '' || clientId === '' || meta.version < COPIES_VERSION)
+      return this.enqueue(session, addressee, request, writer);
+    const isReturnable = meta.version >= RETURNS_VERSION;
+    const value = writeTargetPart(sessions.value.reset(), qos, retain, ids, true, isReturnable ? group : '');
+    const targetBytes = value.length;
+    value.raw(request.bytes, request.messageAt, request.messageEnd);
+    if (session !== undefined) {
+      if (isReturnable) this.markGroupMessages(session);
+      // A returned message was accepted before and takes no new space, so the queue limits do not drop it.
+      if (!isReturnable || !isReturnedNumber(request.will))
+        return this.appendValue(session, writer, targetBytes);
+      this.store(session, writer, targetBytes);
+      return INSERT_RESULT.QUEUED;
+    }
+    if (!isReturnable) return INSERT_RESULT.GONE;
+    this.addReturned({ tenant, clientId }, value.view(), writer);
+    return INSERT_RESULT.QUEUED;
+  }
+
+  markGroupMessages(session: Session): void {
+    if (session.hasGroupMessages) return;
+    session.hasGroupMessages = true;
+    this.sessions.touch(session);
+    this.sessions.groupMessages.track(session);
+  }
+
   /** Appends an encoded message to a session's queue, subject to the queue limits. */
   append(session: Session, value: Uint8Array, writer: KvWriter): void {
     this.sessions.value.reset().raw(value);
-    this.appendValue(session, writer);
+    if (this.appendValue(session, writer) !== INSERT_RESULT.QUEUED)
+      this.listener.dropped(session, DROP.QUEUE_FULL, 1);
   }
 
   /** Appends the value in `sessions.value`. It bypasses the journal unless the offset of its Message is given. */
   private appendValue(session: Session, writer: KvWriter, messageAt?: number): number {
-    const { value, journal } = this.sessions;
     const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session.queueLimits ?? this.limits;
-    const bytes = value.length;
+    const bytes = this.sessions.value.length;
     let result: number = INSERT_RESULT.QUEUED;
     while (session.queueMessages >= queueMessagesMax || session.queueBytes + bytes > queueBytesMax) {
+      // The result stands for one drop, but a large message may displace several.
+      if (result === INSERT_RESULT.DROPPED_OLDEST) this.listener.dropped(session, DROP.QUEUE_FULL, 1);
       const { readingBytes, stalledBytes } = this.allowance;
       if (readingBytes > 0 && session.isAttached && session.queueLimits === undefined) {
         this.sessions.backlogged.add(session);
@@ -123,12 +167,19 @@ export class Queue {
         return INSERT_RESULT.DROPPED_NEWEST;
       result = INSERT_RESULT.DROPPED_OLDEST;
     }
+    this.store(session, writer, messageAt);
+    return result;
+  }
+
+  /** Like `appendValue`, but without the queue limits. */
+  private store(session: Session, writer: KvWriter, messageAt: number | undefined): void {
+    const { value, journal } = this.sessions;
+    const bytes = value.length;
     const isInJournal = messageAt !== undefined && journal.append(session, value, messageAt);
     const seq = session.nextSeq++;
     if (isInJournal) this.sessions.countQueued(session, 1, bytes);
     else this.put(session, seq, value.view(), writer);
-    if (session.isAttached) this.onQueued(session, seq, value.bytes, 0, bytes);
-    return result;
+    if (session.isAttached) this.listener.queued(session, seq, value.bytes, 0, bytes);
   }
 
   /** Stores an encoded message in a session's queue under the given sequence number. */
@@ -146,7 +197,7 @@ export class Queue {
   /** Removes a message from a session's queue. Returns false if the message is not there. */
   private unqueue(session: Session, seq: number, writer: KvWriter): boolean {
     const { sessions } = this;
-    const bytes = sessions.journal.sizeOf(session, seq, writer);
+    const bytes = sessions.journal.get(session, seq, writer)?.length;
     if (bytes === undefined) return false;
     if (!sessions.journal.remove(session, seq, bytes)) {
       sessions.writeThrough(session, writer);
@@ -163,6 +214,30 @@ export class Queue {
       if (session !== undefined && !this.unqueue(session, seq, writer))
         this.sessions.journal.removeReceipt(session, OWED_FROM + seq, writer);
     }
+    // The connection lists only messages that may move, and knows better than the record which ones it has sent.
+    if (input.remaining > 0 && session !== undefined && this.meta.version >= RETURNS_VERSION)
+      this.returnListed(session, 0, input, writer);
+  }
+
+  /** Applies RETURN. */
+  returnAway(input: ByteReader, writer: KvWriter): void {
+    const session = this.sessions.load(input.text(), input.text(), writer);
+    if (session?.lastAttachment === input.u53() && !this.meta.placements.isMovedOut(session.tenant))
+      this.returnListed(session, session.sentSeq, input, writer);
+  }
+
+  private returnListed(session: Session, sentSeq: number, seqs: ByteReader, writer: KvWriter): void {
+    for (let left = readSeqCount(seqs); left > 0; left--) {
+      const seq = readSeq(seqs);
+      const entry = this.sessions.journal.get(session, seq, writer);
+      if (entry === undefined || returnableTo(entry, seq, sentSeq) === '') continue;
+      this.addReturned(session, copyOf(entry), writer);
+      this.unqueue(session, seq, writer);
+    }
+  }
+
+  private addReturned(client: Client, entry: Uint8Array, writer: KvWriter): void {
+    this.sessions.groupMessages.add(client, { number: this.meta.nextNumber(), entry }, writer);
   }
 
   received(input: ByteReader, writer: KvWriter, output: ByteWriter): void {

@@ -12,7 +12,7 @@ import {
   wholeService,
 } from '../../kv/kv.js';
 import { clientOf, walkClients } from './client-walk.js';
-import { DATA, InboxKeys, KIND, NUMBER_BYTES } from './keys.js';
+import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES } from './keys.js';
 import type { Session } from './session.js';
 import type { FiredWill, Sessions } from './sessions.js';
 
@@ -25,6 +25,8 @@ export interface EntryVisitor {
   session(session: Session, subscriptions: readonly Subscription[]): void;
   deadline(key: Uint8Array): void;
   firedWill(will: FiredWill): void;
+  /** Receives the client of each message that was returned to a shared group. */
+  returner(client: Client): void;
 }
 
 /**
@@ -154,7 +156,8 @@ export class SessionLoader implements StoreCache {
           session,
           own.map(({ subscription }) => subscription),
         );
-      } else if (key[at] !== KIND.DATA) this.visitOther(tenant, key, at, value, visitor);
+      } else if (key[at] === KIND.RETURNED) visitor.returner({ tenant, clientId });
+      else if (key[at] !== KIND.DATA) this.visitOther(tenant, key, at, value, visitor);
       else if (key[dataAt] === DATA.FILTER) {
         const subscription = sessions.subscriptionOf(key, dataAt + 1, value);
         filters.push({ instance: readOrdered53(key, at + 1), subscription });

@@ -46,6 +46,8 @@ export class Session {
   queueLimits: QueueLimits | undefined;
   /** True if the session's connection has reported that its client has stopped reading. */
   isStalled = false;
+  /** True from the first returnable message (group-messages.ts) until the session detaches with an empty queue. */
+  hasGroupMessages = false;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
   source = 0;
   /** Caches the session's tail. Only the journal uses it. */
@@ -93,6 +95,7 @@ export class Session {
     this.hasWill = (flags & HAS_WILL) !== 0;
     this.isWillDeferred = (flags & WILL_DEFERRED) !== 0;
     this.isStalled = (flags & IS_STALLED) !== 0;
+    this.hasGroupMessages = (flags & HAS_GROUP_MESSAGES) !== 0;
     this.instance = reader.u53();
     this.attachment = reader.u53();
     if (this.isAttached) {
@@ -120,6 +123,7 @@ export class Session {
         (this.hasWill ? HAS_WILL : 0) |
         (this.isWillDeferred ? WILL_DEFERRED : 0) |
         (this.isStalled ? IS_STALLED : 0) |
+        (this.hasGroupMessages ? HAS_GROUP_MESSAGES : 0) |
         (this.source === 0 ? 0 : IS_IMPORTED) |
         (this.queueLimits === undefined ? 0 : HAS_QUEUE_LIMITS),
     );
@@ -139,4 +143,5 @@ const HAS_WILL = 2;
 const WILL_DEFERRED = 4;
 const IS_IMPORTED = 8;
 const IS_STALLED = 64;
+const HAS_GROUP_MESSAGES = 32;
 const HAS_QUEUE_LIMITS = 128;

@@ -12,8 +12,9 @@ import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { ClientSample } from './client-sample.js';
 import { recordsByClient } from './client-walk.js';
+import { GroupMessages } from './group-messages.js';
 import type { QueueJournal } from './journal.js';
-import { type Client, DATA, InboxKeys, KIND, type SessionAddress } from './keys.js';
+import { type Client, DATA, InboxKeys, KIND, nameOf, type SessionAddress } from './keys.js';
 import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
 import { type EntryVisitor, SessionLoader } from './session-loader.js';
@@ -37,6 +38,7 @@ export class Sessions {
   readonly tallies: Tallies;
   readonly loader: SessionLoader;
   readonly sample = new ClientSample();
+  readonly groupMessages = new GroupMessages();
   readonly tenantStates = new Map<string, TenantState>();
   /** The wills that are being published, by {@link nameOf} and then by instance. */
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
@@ -101,6 +103,7 @@ export class Sessions {
     assert(session.isAttached && !session.hasEnded, 'an attached session has a number and has not ended');
     this.attached.set(session.attachment, session);
     this.tallies.of(session).attached++;
+    this.groupMessages.track(session);
   }
 
   removeAttached(session: Session): void {
@@ -165,6 +168,7 @@ export class Sessions {
     const tenantState = this.tenantStateOf(session.tenant);
     tenantState.evict(session.clientId);
     this.countSession(session, -1);
+    this.groupMessages.untrack(session);
     if (tenantState.isEmpty) this.tenantStates.delete(session.tenant);
   }
 
@@ -347,11 +351,13 @@ export class Sessions {
     session: (session, subscriptions) => {
       this.countSession(session, 1);
       if (session.isAttached) this.attached.set(session.attachment, this.cache(session));
+      this.groupMessages.track(session);
       if (session.isWillDeferred) this.deferredWills.set(nameOf(session.tenant, session.clientId), session);
       for (const subscription of subscriptions) this.subscribed(session, subscription);
     },
     deadline: key => this.tenantStateOf(tenantOf(key)).addDue(key),
     firedWill: will => this.addFiredWill(will),
+    returner: client => this.groupMessages.addReturner(client),
   };
 
   readonly forgetting: EntryVisitor = {
@@ -365,6 +371,7 @@ export class Sessions {
     },
     deadline: key => this.dropDue(key),
     firedWill: will => this.dropFiredWill(will),
+    returner: ({ tenant, clientId }) => this.groupMessages.returners.delete(nameOf(tenant, clientId)),
   };
 
   /** Drops everything from memory. */
@@ -372,13 +379,9 @@ export class Sessions {
     for (const all of [this.tenantStates, this.firedWills, this.attached, this.deferredWills]) all.clear();
     this.backlogged.clear();
     this.sample.clear();
+    this.groupMessages.clear();
     this.stored?.clear();
     this.dirty = [];
     this.count = this.messages = 0;
   }
-}
-
-/** Joins a tenant and a client id into a map key. Neither of them can contain U+0000. */
-export function nameOf(tenant: string, clientId: string): string {
-  return `${tenant}\0${clientId}`;
 }

@@ -49,10 +49,12 @@ export const RECORDS_VERSION = 2;
  *   6  ranges deduplicate wills, and record who has received a chunked QoS 2 message (inbox/state/delivered-set.ts)
  *   7  a subscription can get its own copy of a message (OPTION.OWN_COPY in contract/subscription.ts), and a queue entry
  *      says whether it is for a shared group
- *   8  the queue of a connected session may exceed the queue limits (inbox/service/backlog-budget.ts)
+ *   8  the queue of a connected session may exceed the queue limits (inbox/service/backlog-budget.ts), and
+ *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts)
  */
 export const RANGE_VERSION = 8;
 export const BACKLOG_VERSION = 8;
+export const RETURNS_VERSION = 8;
 /** From this range version on, a store without a replica uses a range of sessions through its leader. */
 export const GATEWAY_VERSION = 7;
 /** From this range version on, a session can have queue limits of its own. */

@@ -9,6 +9,7 @@ import { readPublishTenant } from '../../contract/shard.js';
 import { isOf } from '../../contract/store-proxy.js';
 import { publishStoredWill } from '../publish/broker-publisher.js';
 import { Publication } from '../publish/publication.js';
+import { answerHasMember, publishReturned } from '../publish/returned-messages.js';
 import type { Router } from '../routing/router.js';
 import type { Shard } from '../shard.js';
 import type { Caller } from './caller.js';
@@ -66,6 +67,10 @@ export class FrameDispatcher {
         return this.onKick(peer, callId, reader);
       case OP.INBOX_WILL:
         return publishStoredWill(this.shard, peer, callId, reader);
+      case OP.INBOX_RETURNED:
+        return publishReturned(this.router, peer, callId, reader);
+      case OP.INBOX_HAS_MEMBER:
+        return answerHasMember(this.router, peer, callId, reader);
       case OP.BACKEND_LOST:
         return this.backendLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:

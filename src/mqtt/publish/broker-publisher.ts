@@ -1,5 +1,5 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { WILLS } from '../../base/metrics.js';
+import { DROP, DROPS, WILLS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPublishTenant } from '../../contract/shard.js';
@@ -25,7 +25,7 @@ export class BrokerPublisher extends Publisher {
   publish(tenant: Tenant, publication: Publication): void {
     const bytes = publication.topicBytes;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
-    if (publication.willNumber !== 0 && publication.retain)
+    if (publication.willNumber !== 0 && publication.retain && publication.onlyGroup === null)
       this.submitStep(new RetainWillStep(publication, this));
     this.submit(publication);
   }
@@ -38,6 +38,9 @@ export class BrokerPublisher extends Publisher {
   }
 
   protected acknowledge(publication: Publication): void {
+    // A shared group ends with its last member, and so do the messages that the member has left.
+    if (publication.onlyGroup !== null && publication.qos > 0 && publication.receivers === 0)
+      this.router.counters.values[DROPS + DROP.SESSION_GONE]! += 1;
     if (publication.replyPeer < 0) return;
     const { replyPeer, replyIncarnation, replyCall } = publication;
     this.router.caller.reply(replyPeer, replyIncarnation, replyCall, statusOf(publication));

@@ -219,6 +219,11 @@ export class TopicGroup {
     return this.spans !== null;
   }
 
+  /** Returns true if the group has live members anywhere but on the thread `peer`. */
+  hasMembersBeside(peer: number): boolean {
+    return this.destinations.some(destination => destination.peer !== peer);
+  }
+
   /** Returns the key that identifies a publisher. For an ordered group it is the same on all nodes. */
   sourceOf({ clientId, sourceKey }: Source): number {
     return this.ordered ? hashText(clientId, 0) >>> 0 : sourceKey;

@@ -1,4 +1,4 @@
-import { DISCONNECTS, SESSIONS, WILLS } from '../../base/metrics.js';
+import { DISCONNECTS, DROP, DROPS, SESSIONS, WILLS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
@@ -75,15 +75,20 @@ export function releaseClientId(shard: Shard, ownership: Ownership): void {
   shard.closingSessions.end(ownership.connection);
 }
 
-/** Removes a session's subscriptions, and gives its unacknowledged shared messages to other members. */
+/**
+ * Removes a session's subscriptions. A transient session's unacknowledged messages go to the other members of their shared
+ * groups, or are counted as dropped.
+ */
 function removeSession(session: Session): void {
   const { shard, tenant, inboxConsumer } = session;
   session.ended = true;
   shard.sessions.remove(session);
   session.published?.clear();
   for (const filter of session.subscriptions.filters()) detach(session, filter);
-  for (const { publication, group } of takeRedeliveries(session))
-    shard.broker.reroute(tenant, publication, group);
+  const unconfirmed = session.queuedCount + session.inflightOut.countUnconfirmed();
+  const redeliveries = takeRedeliveries(session);
+  shard.counters.values[DROPS + DROP.SESSION_GONE]! += unconfirmed - redeliveries.length;
+  for (const { publication, group } of redeliveries) shard.broker.reroute(tenant, publication, group);
   inboxConsumer?.flushFinished();
   if (session.pendingCount > 0 && !session.supportsReasonCodes) inboxConsumer?.reportEnd();
 }

@@ -7,10 +7,12 @@ import {
   writePull,
   writeReleased,
   writeSeq,
+  writeSeqList,
   writeSeqs,
 } from '../../contract/inbox-messages.js';
 import { writeSubscriptions } from '../../contract/subscription.js';
-import { countDenied } from '../auth/read-acl.js';
+import { matches } from '../../topic/topic.js';
+import { countDenied, subscriptionsTo } from '../auth/read-acl.js';
 import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { REPLY_TIMEOUT_MS } from '../peers/egress.js';
@@ -23,8 +25,11 @@ import type { Session } from './session.js';
 /** The messages requested beyond the in-flight limit, so that the next one is always at hand. */
 const CREDIT_AHEAD = 64;
 const NAMED_MS = 1000;
+/** A connection remembers this many of the shared groups that it has left. */
+const LEFT_GROUPS_MAX = 256;
 /** The number of packet ids. */
 const IDS = 65_535;
+const NO_SEQS: number[] = [];
 
 /** The end of the inbox's queue at one moment. */
 export interface QueueMark {
@@ -40,14 +45,16 @@ class Waiting {
   readonly retain: number;
   readonly ids: readonly number[] | null;
   readonly isShared: boolean;
+  readonly isReturnable: boolean;
   readonly publication: Publication;
 
-  constructor({ seq, qos, retain, ids, isShared, message }: PushReader) {
+  constructor({ seq, qos, retain, ids, isShared, isReturnable, message }: PushReader) {
     this.seq = seq;
     this.qos = qos;
     this.retain = retain;
     this.ids = ids;
     this.isShared = isShared;
+    this.isReturnable = isReturnable;
     this.publication = Publication.of(message);
   }
 }
@@ -93,6 +100,8 @@ export class InboxConsumer {
   private readonly limit: number;
   /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
   private finished: number[] = [];
+  /** The filters of the shared groups that the client has left, and the messages that are to be returned to them. */
+  private left: { readonly filters: string[]; readonly seqs: number[] } | null = null;
 
   constructor(session: Session, store: number, attachment: number, sentSeq: number, limit: number) {
     this.session = session;
@@ -179,9 +188,30 @@ export class InboxConsumer {
     for (let left = push.count; left > 0; left--) {
       push.next(body);
       this.credit--;
-      this.waiting.push(new Waiting(push));
+      const next = new Waiting(push);
+      if (this.left === null || !this.returnIfLeft(next)) this.waiting.push(next);
     }
     this.pump();
+  }
+
+  /** Returns the unsent messages of a shared group to it, now and as they arrive from the inbox. */
+  leaveGroup(filter: string): void {
+    const { filters } = (this.left ??= { filters: [], seqs: [] });
+    if (!filters.includes(filter) && filters.push(filter) > LEFT_GROUPS_MAX) filters.shift();
+    this.waiting = this.waiting.slice(this.head).filter(one => !this.returnIfLeft(one));
+    this.head = 0;
+    this.pump();
+  }
+
+  /** A push does not name its group, so a message stays if any shared subscription of the session still matches it. */
+  private returnIfLeft({ isReturnable, qos, seq, publication }: Waiting): boolean {
+    if (!isReturnable || (qos === 2 && seq <= this.redeliverTo)) return false;
+    const { filters, seqs } = this.left!;
+    const topic = publication.topicBytes.toString('utf8');
+    if (!filters.some(filter => matches(filter, topic))) return false;
+    if (subscriptionsTo(this.session, topic).some(({ group }) => group !== null)) return false;
+    if (seqs.push(seq) === 1) this.session.shard.reportFinished(this);
+    return true;
   }
 
   /** Sends waiting messages while the in-flight limit and the socket allow, and pulls more when credit runs low. */
@@ -314,14 +344,18 @@ export class InboxConsumer {
     this.inflight.release(id);
   }
 
-  /** Reports the finished messages to the inbox. It is called at the end of the turn and before a detach. */
+  /** Reports the finished and returned messages to the inbox. It is called at the end of the turn and before a detach. */
   flushFinished(): void {
     const { finished } = this;
-    if (finished.length === 0) return;
+    const returned = this.left?.seqs ?? NO_SEQS;
+    if (finished.length + returned.length === 0) return;
     const { router } = this.session.shard;
-    writeSeqs(router.caller.begin(OP.INBOX_ACKED, null), this.attachment, finished);
+    const writer = router.caller.begin(OP.INBOX_ACKED, null);
+    writeSeqs(writer, this.attachment, finished);
+    if (returned.length > 0) writeSeqList(writer, returned);
     router.caller.send(this.store);
     empty(finished);
+    empty(returned);
   }
 }
 

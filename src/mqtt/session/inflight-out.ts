@@ -61,6 +61,13 @@ export class InflightOut {
     return slot >> STATE_BITS === id ? slot & STATE_MASK : AWAITING.NOTHING;
   }
 
+  /** Returns the number of messages in flight whose receipt the client has not confirmed. */
+  countUnconfirmed(): number {
+    if (this.count === 0) return 0;
+    const states = this.slots.map(slot => slot & STATE_MASK);
+    return states.filter(state => state === AWAITING.PUBACK || state === AWAITING.PUBREC).length;
+  }
+
   /** Returns up to `countMax` of the ids in flight, ascending. */
   someIds(countMax: number): number[] {
     const taken = this.slots.filter(slot => slot !== 0).sort();

@@ -30,6 +30,7 @@ import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../r
 import { LocalGroup } from '../routing/shared-group.js';
 import { Subscription } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
+import { returnUnsent } from './group-leaving.js';
 import { type Effect, Handover, needsHandover, type Replaced } from './handover.js';
 import { explainRefusals } from './reason-string.js';
 import { RetainedFeed } from './retained-feed.js';
@@ -344,6 +345,7 @@ export function detach(session: Session, text: string): boolean {
   const filter = parseFilter(text, shard.topicLimits) as Filter;
   unlink(session, old);
   session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
+  if (old.group !== null) returnUnsent(session, old.group);
   return true;
 }
 

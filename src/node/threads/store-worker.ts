@@ -244,7 +244,7 @@ class StoreWorker {
       onFrame: frame => this.storeFrame(frame),
       writeBarrier: () => this.ranges.writeBarrier,
       storeProxy: () => this.storeProxy!,
-      onWill: (peer, callId, body) => this.ranges.inbox.publishFor(peer, callId, body),
+      onThreadCall: (peer, op, callId, body) => this.ranges.inbox.threads.relay(peer, op, callId, body),
       onReply: (peer, bytes, start, end) => this.ranges.handle(peer, bytes, start, end),
     });
   }

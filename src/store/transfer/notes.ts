@@ -1,6 +1,6 @@
+import { nameOf } from '../../inbox/state/keys.js';
 import type { Note } from '../../inbox/state/progress.js';
 import { type NoteEntry, readNote, type SessionInstance } from '../../inbox/state/publisher-dedup.js';
-import { nameOf } from '../../inbox/state/sessions.js';
 
 type PacketNote = Note & { readonly packetId: number };
 

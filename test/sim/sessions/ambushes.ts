@@ -1,13 +1,14 @@
 /**
  * Faults that are timed for the few milliseconds in which they do harm. Random faults hardly ever hit those moments.
  */
+import type { Sessions } from '../../../src/inbox/state/sessions.js';
 import type { Client } from './client.js';
 import { cutOff, reshape, startAgain } from './faults.js';
 import type { StoreNode } from './node.js';
 import type { SessionWorld } from './world.js';
 
 /** The probability of an ambush at each kind of moment. */
-const CHANCE = { published: 0.12, will: 0.3 };
+const CHANCE = { published: 0.12, will: 0.3, returned: 0.3 };
 
 /** Calls `strike` while the steps of a message are still in flight. */
 function soon({ time, random, link }: SessionWorld, strike: () => void): void {
@@ -44,14 +45,28 @@ export function ambushPublisher(world: SessionWorld, client: Client): void {
  * May inject a fault after a will has reached a client, but before the publishing node has recorded that it is done.
  */
 export function ambushWill(world: SessionWorld): void {
+  ambushLeader(world, CHANCE.will, ({ firedWills }) => firedWills.size > 0);
+}
+
+/** May inject a fault after a member has got a message, while returned messages have not been deleted yet. */
+export function ambushReturn(world: SessionWorld): void {
+  if (!world.isInTrouble || world.stores.some(({ node }) => !node.isUp)) return;
+  ambushLeader(world, CHANCE.returned, ({ groupMessages }) => groupMessages.returners.size > 0);
+}
+
+function ambushLeader(
+  world: SessionWorld,
+  chance: number,
+  isPublishing: (sessions: Sessions) => boolean,
+): void {
   const { random, stores } = world;
   const publisher = stores.find(
     ({ node, ranges }) =>
       node.isUp &&
-      ranges.inbox.memory.firedWills.size > 0 &&
+      isPublishing(ranges.inbox.memory) &&
       ranges.inbox.proposer.directory.replicas.some(({ isLeader }) => isLeader),
   );
-  if (publisher === undefined || !random.chance(CHANCE.will)) return;
+  if (publisher === undefined || !random.chance(chance)) return;
   if (random.chance(0.5)) knockOut(world, publisher);
   else cutOff(world, publisher, 'mute', random.between(2000, 5000));
 }

@@ -51,7 +51,7 @@ interface Question {
 /** A client with a session, which connects anywhere, and comes back whenever its connection breaks. */
 export class Client {
   readonly id: string;
-  /** A member of a shared group only subscribes to its filters, and never gives its session up. */
+  /** A member of a shared group only subscribes to its filters. */
   readonly group: SharedGroup | undefined;
   /** The client's connection, once the broker has accepted it. */
   link: Link | undefined;
@@ -101,6 +101,9 @@ export class Client {
   #lastAttachment = 0;
   /** The client is known to have owned its session until this time. */
   #ownMs = 0;
+  /** An unsteady member of a group ignores all packets while it hangs, and does not connect before `#backMs`. */
+  #isHanging = false;
+  #backMs = 0;
 
   constructor(world: SessionWorld, id: string, group?: SharedGroup) {
     this.group = group;
@@ -146,7 +149,7 @@ export class Client {
     if (this.#waitedMs > this.#world.settings.waitMsMax)
       fail(`${this.id} has waited for ${this.#waitedMs.toFixed(0)} ms`);
     if (link === undefined) {
-      if (this.isAway && !this.#world.isCalm) return;
+      if ((this.isAway || this.#nowMs < this.#backMs) && !this.#world.isCalm) return;
       this.isAway = false;
       if (this.#trying === undefined) this.#connect();
       else if (this.#nowMs - this.#trying.atMs > this.#trying.timeoutMs) this.#trying.link.break();
@@ -174,7 +177,8 @@ export class Client {
     if (!at.node.isUp) return;
     const link = new Link(this, at, this.#random);
     const isMember = this.group !== undefined;
-    const clean = !isMember && (this.#mustClean || (!isCalm && this.#random.chance(0.03)));
+    const mayClean = !isMember || this.group!.isUnsteady(this.id);
+    const clean = mayClean && (this.#mustClean || (!isCalm && this.#random.chance(isMember ? 0.5 : 0.03)));
     if (clean) {
       this.incarnation = undefined;
       this.#mustClean = true;
@@ -313,6 +317,7 @@ export class Client {
     this.#leftMs = this.#nowMs;
     for (const { sent } of this.#open) this.#world.truth.leaves(sent, this.#nowMs);
     this.#questions.clear();
+    this.#isHanging = false;
   }
 
   leaveForGood(): void {
@@ -400,13 +405,28 @@ export class Client {
     const incarnation = this.incarnation!;
     const has = (filter: string) => incarnation.wanted.some(one => one.filter === filter);
     const filter = group.filters.find(one => !has(one));
+    const isUnsteady = group.isUnsteady(this.id);
+    if (this.#isHanging) return this.#hang(link, group);
     if (filter !== undefined && this.#questions.size === 0) {
       const id = this.#ask(() => {
         incarnation.asks(filter, 2, this.#nowMs);
-        group.subscribed(filter, this.#nowMs);
+        if (!isUnsteady) group.subscribed(filter, this.#nowMs);
       });
       link.up({ kind: 'subscribe', id, filter, qos: 2 });
-    } else if (this.#world.isWorking && this.#random.chance(0.1)) link.break();
+    } else if (isUnsteady && this.#world.isInTrouble && this.#random.chance(0.3)) this.#isHanging = true;
+    else if (this.#world.isWorking && this.#random.chance(0.1)) link.break();
+  }
+
+  /** Lets messages pile up, and then unsubscribes or leaves, perhaps for longer than its group waits. */
+  #hang(link: Link, group: SharedGroup): void {
+    const draw = this.#random.fraction();
+    if (draw < 0.1) {
+      this.incarnation!.wanted.length = 0;
+      link.up({ kind: 'unsubscribe', id: this.#nextId(), filter: this.#random.pick(group.filters) });
+    } else if (draw < 0.3 || !this.#world.isInTrouble) {
+      this.#backMs = this.#nowMs + this.#random.pick([0, 0, 2000, 15_000]);
+      link.break();
+    }
   }
 
   #unsubscribe(link: Link): void {
@@ -458,6 +478,7 @@ export class Client {
       this.#looks.clear();
       return this.#closed();
     }
+    if (this.#isHanging) return;
     if (packet.kind === 'publish') this.#receive(link, packet);
     else if (packet.kind === 'pubrel') {
       this.#received.delete(packet.id);

@@ -3,13 +3,18 @@ import type { AnyPacket } from '../../mqtt/fake-peer.js';
 import type { Packet } from './link.js';
 
 const RECEIVE_MAX = 20;
+/** The members of the group with turnover take few messages at once, so that others stay unsent while they hang. */
+const MEMBER_RECEIVE_MAX = 2;
 /** Subscriptions ask for no retained messages, because clients look those up separately. */
 const NO_RETAINED = 2;
 
 export function toMqtt(clientId: string, packet: Packet): AnyPacket {
   const { kind: cmd, id: messageId, qos, filter } = packet;
   if (cmd === 'connect') {
-    const properties = { sessionExpiryInterval: packet.expiry, receiveMaximum: RECEIVE_MAX };
+    const properties = {
+      sessionExpiryInterval: packet.expiry,
+      receiveMaximum: clientId.endsWith('k') ? MEMBER_RECEIVE_MAX : RECEIVE_MAX,
+    };
     const will = packet.will && {
       topic: packet.will.topic,
       payload: packet.will.text,

@@ -102,4 +102,23 @@ export const MUTATIONS: readonly Mutation[] = [
       ),
     ],
   },
+  {
+    name: 'return-unnumbered',
+    about:
+      'a message that a member has returned to its group has no number, so a repeated hand-over stores it again',
+    scenario: 'session-returns',
+    edits: [edit('src/mqtt/publish/returned-messages', 'publication.willNumber = number;', '')],
+  },
+  {
+    name: 'sent-returned',
+    about: 'a QoS 2 message is returned to its group although it was sent to a member',
+    scenario: 'session-returns',
+    edits: [edit('src/inbox/state/group-messages', 'entry[0] === 2 && seq <= sentSeq', 'false')],
+  },
+  {
+    name: 'ended-keeps-messages',
+    about: 'the messages of a shared group are deleted with the session of a member',
+    scenario: 'session-returns',
+    edits: [edit('src/inbox/state/garbage', 'hasGroupMessages && messages > 0', 'false')],
+  },
 ];

@@ -130,6 +130,12 @@ export class StoreNode implements Process {
       isGone: store => this.manager.statuses.isGone(store),
       clusterView: () => this.manager.statuses.view(),
     });
+    const { groupMessages } = this.ranges.inbox.memory;
+    const { onReturned } = groupMessages;
+    groupMessages.onReturned = client => {
+      world.returned(client.clientId);
+      onReturned!(client);
+    };
     const { raft, attempts } = this.ranges;
     const { bootstrapped } = this.disk;
     world.named(raft.id, node);

@@ -51,6 +51,16 @@ export const ROUTING_SCENARIOS: readonly SessionScenario[] = [
     isBrief: true,
     hasGroups: true,
   },
+  {
+    name: 'session-returns',
+    about:
+      'members of a shared group hang, leave and start anew, and nodes fail while their messages are handed over',
+    faults: [loseLeader, crashInWriting, freezeStore, weather],
+    everyMs: 8000,
+    isBrief: true,
+    hasGroups: true,
+    hasTurnover: true,
+  },
 ];
 
 /** The members lie between the ordinary clients, so that splits separate them. */
@@ -58,11 +68,19 @@ const GROUPS = [
   { share: '$share/g/', filters: ['t/+/0', 'will/+'], members: ['c1g', 'c3g', 'c7g'] },
   { share: '$oshare/h/', filters: ['t/+/0', 't/+/1'], members: ['c2h', 'c6h'] },
 ];
+/** Only the first member of this group keeps its session and its subscriptions. */
+const GROUP_WITH_TURNOVER = {
+  share: '$share/k/',
+  filters: ['t/+/0', 't/+/2'],
+  members: ['c4k', 'c0k', 'c2k', 'c8k'],
+};
 
-/** A shared group whose members keep their sessions and subscriptions, and what they have received together. */
+/** A shared group, and what its members have received together. */
 export class SharedGroup {
   readonly members: readonly string[];
   readonly filters: readonly string[];
+  /** True once a member has returned a message, which may then arrive out of order, and at QoS 1 twice. */
+  hasReturned = false;
   /** The group as one session, which must not miss a message. */
   readonly #whole: Incarnation;
   readonly #share: string;
@@ -78,8 +96,17 @@ export class SharedGroup {
     this.#whole = new Incarnation(`the group ${share}`);
   }
 
-  static all(): SharedGroup[] {
-    return GROUPS.map(group => new SharedGroup(group));
+  static all(hasTurnover: boolean): SharedGroup[] {
+    return (hasTurnover ? [GROUPS[1]!, GROUP_WITH_TURNOVER] : GROUPS).map(group => new SharedGroup(group));
+  }
+
+  /** Returns true for a member that hangs, unsubscribes, stays away and gives its session up. */
+  isUnsteady(id: string): boolean {
+    return this.#hasTurnover && id !== this.members[0];
+  }
+
+  get #hasTurnover(): boolean {
+    return this.#share === GROUP_WITH_TURNOVER.share;
   }
 
   subscribed(filter: string, nowMs: number): void {
@@ -94,6 +121,7 @@ export class SharedGroup {
     const sent = world.truth.sent.get(text)!;
     if (qos === 2 && whole.got.has(text)) fail(`${whole.client} gets ${text} twice at QoS 2`);
     whole.got.set(text, 1);
+    if (this.hasReturned) return;
     const receiver = this.#receivers.get(`${text} ${via}`);
     if (receiver !== undefined && (receiver !== member.id || !dup))
       fail(`${receiver} and ${member.id} get ${text} from one PUBLISH`);
@@ -111,7 +139,9 @@ export class SharedGroup {
 
   /** Describes a message that was acknowledged, or a will that was due, and that no member has got. */
   missing({ truth }: SessionWorld): string | undefined {
-    const lost = this.#whole.missing(truth) ?? this.#whole.missingWill(truth.wills);
+    // A QoS 2 message that may have been sent to a member ends with that member's session.
+    const isOwed = ({ qos }: Sent) => qos === 1 || !this.#hasTurnover;
+    const lost = this.#whole.missing(truth, isOwed) ?? this.#whole.missingWill(truth.wills);
     return lost && `${this.#whole.client} has not got ${lost.text}`;
   }
 }

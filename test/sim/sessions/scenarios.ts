@@ -41,6 +41,8 @@ export interface SessionScenario {
   readonly hasAmbushes?: true;
   /** The tenant has shared groups, and its ranges always split and merge (routing.ts). */
   readonly hasGroups?: true;
+  /** Members of one of these groups come and go. */
+  readonly hasTurnover?: true;
   /** The longest wait that a client may see. Only scenarios that always keep a majority set it. */
   readonly waitMsMax?: number;
   /** Five nodes have three replicas of each range of sessions, and the ranges move. */
@@ -159,6 +161,7 @@ function settingsOf(
     isForgetful,
     hasAmbushes,
     hasGroups,
+    hasTurnover,
     isSpread,
     waitMsMax = Number.POSITIVE_INFINITY,
   }: SessionScenario,
@@ -175,6 +178,7 @@ function settingsOf(
     waitMsMax,
     hasAmbushes: hasAmbushes === true,
     hasGroups: hasGroups === true,
+    hasTurnover: hasTurnover === true,
     reshapeMs: random.pick(hasGroups ? [400, 2000] : [isSpread ? 1000 : 0, 400, 2000, 10_000]),
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,

@@ -148,9 +148,9 @@ export class Incarnation {
   }
 
   /** Returns a message that was acknowledged while the session was subscribed, and has not arrived. */
-  missing(truth: Truth): Sent | undefined {
+  missing(truth: Truth, isOwed: (sent: Sent) => boolean = () => true): Sent | undefined {
     for (const sent of truth.sent.values()) {
-      if (sent.ackedMs === NEVER || this.got.has(sent.text)) continue;
+      if (sent.ackedMs === NEVER || this.got.has(sent.text) || !isOwed(sent)) continue;
       if (this.#wants(sent.topic, sent.atMs, sent.ackedMs)) return sent;
       if (sent.retain && this.#hasMissed(sent, truth)) return sent;
     }

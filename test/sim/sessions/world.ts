@@ -8,7 +8,7 @@ import { NodeClock, type SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { World } from '../world.js';
-import { ambushWill } from './ambushes.js';
+import { ambushReturn, ambushWill } from './ambushes.js';
 import { Client } from './client.js';
 import { TENANT } from './front.js';
 import type { Publish } from './link.js';
@@ -31,6 +31,7 @@ export interface SessionSettings {
   /** True if no node may close a connection because of its store. */
   readonly keepsClients: boolean;
   readonly hasGroups: boolean;
+  readonly hasTurnover: boolean;
 }
 
 export const RULES: Rules = { ...DEFAULT_RULES, bootstrapAfterMs: 3000, deadAfterMs: 5000 };
@@ -72,7 +73,7 @@ export class SessionWorld {
     this.#clocks = this.random.fork('clocks');
     for (let at = 1; at <= settings.stores; at++) this.join();
     for (let at = 1; at <= settings.clients; at++) this.clients.push(new Client(this, `c${at}`));
-    this.groups = settings.hasGroups ? SharedGroup.all() : [];
+    this.groups = settings.hasGroups ? SharedGroup.all(settings.hasTurnover) : [];
     for (const group of this.groups)
       for (const id of group.members) this.clients.push(new Client(this, id, group));
   }
@@ -129,9 +130,15 @@ export class SessionWorld {
     });
   }
 
+  /** Notes that a range has taken a message from a member for the rest of its group. */
+  returned(clientId: string): void {
+    this.groups.find(({ members }) => members.includes(clientId))!.hasReturned = true;
+  }
+
   received(client: Client, packet: Publish): void {
     const { text, qos } = packet;
     this.deliveries++;
+    if (client.group?.hasReturned && this.settings.hasTurnover) ambushReturn(this);
     if (client.group !== undefined) return client.group.receives(this, client, packet);
     if (text.startsWith('will/')) {
       const will = this.truth.wills.get(text);
@@ -214,6 +221,7 @@ export class SessionWorld {
           return `${id} is at ${link!.at.node.label}, and its session is not`;
       if (sessions.count !== held.length) return `${store.node.label} counts ${sessions.count} sessions`;
       if (sessions.tenantStates.get(TENANT)?.byInstance) return 'sessions lie by instance';
+      if (sessions.groupMessages.returners.size > 0) return 'returned messages wait';
       if (sessions.messages !== 0) return `${sessions.messages} messages wait`;
     }
     return undefined;

@@ -1,0 +1,83 @@
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { DROP } from '../../base/metrics.js';
+import type { KvWriter } from '../../kv/engine/engine.js';
+import { copyOf, readOrdered53, tenantOf } from '../../kv/keys.js';
+import { entriesIn } from '../../kv/kv.js';
+import { returnableTo } from './group-messages.js';
+import { DATA, KIND } from './keys.js';
+import type { DropSink } from './queue.js';
+import type { RangeMeta } from './range-meta.js';
+import type { Session } from './session.js';
+import type { Sessions } from './sessions.js';
+
+/** One command deletes at most this many entries of an ended session. */
+export const COLLECT_MAX = 64;
+/** Other members wait for the messages of shared groups, so a command takes more entries of a session that has some. */
+const RETURN_ENTRIES_MAX = 2048;
+const RETURN_BYTES_MAX = 4 * 1024 * 1024;
+
+/** Deletes the entries of ended sessions in steps. It returns their group messages, and reports all others as dropped. */
+export class Garbage {
+  private readonly sessions: Sessions;
+  private readonly meta: RangeMeta;
+  private readonly onDropped: DropSink;
+
+  constructor(sessions: Sessions, meta: RangeMeta, onDropped: DropSink) {
+    this.sessions = sessions;
+    this.meta = meta;
+    this.onDropped = onDropped;
+  }
+
+  /** Takes the first step for a session that has been removed. If it `hasMoved`, another store has its messages. */
+  add(session: Session, hasMoved: boolean, writer: KvWriter): void {
+    const { clientId, sentSeq, queueMessages, hasGroupMessages } = session;
+    const messages = hasMoved ? 0 : queueMessages;
+    const mayReturn = hasGroupMessages && messages > 0;
+    if (!mayReturn && messages > 0) this.onDropped(session, DROP.SESSION_GONE, messages);
+    const key = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
+    const value = mayReturn ? new ByteWriter(64).text(clientId).u53(sentSeq).view() : NO_BYTES;
+    if (!this.step(key, value, writer)) this.sessions.putDue(key, value, writer);
+  }
+
+  /** Applies COLLECT: takes the next step for each of the listed `g` entries. */
+  collect(input: ByteReader, writer: KvWriter): void {
+    for (let left = input.u32(); left > 0; left--) {
+      input.text();
+      const key = copyOf(input.blob());
+      if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, writer))
+        this.sessions.removeDue(key, writer);
+    }
+  }
+
+  /** Deletes some entries of the session with the given `g` entry. Returns true when none is left. */
+  private step(key: Uint8Array, value: Uint8Array, writer: KvWriter): boolean {
+    if (value.length > 0) return this.stepWithGroups(key, new ByteReader(value), writer);
+    const found = entriesIn(writer, this.sessions.keys.dataBeside(key), COLLECT_MAX);
+    for (const [one] of found) writer.remove(one);
+    return found.length < COLLECT_MAX;
+  }
+
+  private stepWithGroups(garbage: Uint8Array, value: ByteReader, writer: KvWriter): boolean {
+    const { sessions, meta } = this;
+    const client = { tenant: tenantOf(garbage), clientId: value.text() };
+    const sentSeq = value.u53();
+    const { start, end } = sessions.keys.dataBeside(garbage);
+    const found: (readonly [key: Uint8Array, entry: Uint8Array])[] = [];
+    let bytes = 0;
+    let isLast = true;
+    writer.scan(start, end, (key, entry) => {
+      bytes += entry.length;
+      isLast = found.push([copyOf(key), copyOf(entry)]) < RETURN_ENTRIES_MAX && bytes < RETURN_BYTES_MAX;
+      return isLast;
+    });
+    let lost = 0;
+    for (const [key, entry] of found) {
+      writer.remove(key);
+      if (key[start.length] !== DATA.QUEUED) continue;
+      if (returnableTo(entry, readOrdered53(key, start.length + 1), sentSeq) === '') lost++;
+      else sessions.groupMessages.add(client, { number: meta.nextNumber(), entry }, writer);
+    }
+    if (lost > 0) this.onDropped(client, DROP.SESSION_GONE, lost);
+    return isLast;
+  }
+}

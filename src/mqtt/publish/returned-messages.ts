@@ -1,0 +1,90 @@
+/** The work of an mqtt thread for the messages that members return to their shared groups (contract/inbox.ts). */
+import type { ByteReader } from '../../base/bytes.js';
+import { DROP, DROPS } from '../../base/metrics.js';
+import { STATUS } from '../../contract/contract.js';
+import { Message, readMessage } from '../../contract/message.js';
+import type { Router } from '../routing/router.js';
+import type { Tenant } from '../tenant.js';
+import { BrokerPublisher } from './broker-publisher.js';
+import { Publication } from './publication.js';
+import { statusOf } from './store-calls.js';
+
+/** Reports each finished message. An instance serves one request, so that requests do not wait for each other. */
+class ReportingPublisher extends BrokerPublisher {
+  private readonly onFinished: (publication: Publication) => void;
+
+  constructor(router: Router, onFinished: (publication: Publication) => void) {
+    super(router);
+    this.onFinished = onFinished;
+  }
+
+  protected override acknowledge(publication: Publication): void {
+    super.acknowledge(publication);
+    this.onFinished(publication);
+  }
+}
+
+/** Handles INBOX_RETURNED. */
+export function publishReturned(router: Router, peer: number, callId: number, reader: ByteReader): void {
+  const { caller, counters } = router;
+  const incarnation = caller.incarnationOf(peer);
+  const tenant = router.tenant(reader.text());
+  const group = reader.text();
+  const nowMs = router.wallMs();
+  const message = new Message();
+  let status: number = STATUS.OK;
+  let open = 1;
+  const settle = () => {
+    if (--open === 0) caller.reply(peer, incarnation, callId, status);
+  };
+  const publisher = new ReportingPublisher(router, publication => {
+    // A full queue has counted the message as dropped, and a repeat would not reach it.
+    if (publication.failure !== 0 && statusOf(publication) !== STATUS.FULL) status = STATUS.UNAVAILABLE;
+    settle();
+  });
+  while (reader.remaining > 0) {
+    const number = reader.u53();
+    const publication = Publication.of(readMessage(reader, message));
+    publication.willNumber = number;
+    publication.onlyGroup = group;
+    // Ranges remember a number for ten minutes from the message's time.
+    publication.expirySeconds = publication.remainingSeconds(nowMs);
+    publication.publishedAtMs = nowMs;
+    if (publication.expirySeconds === 0) counters.values[DROPS + DROP.EXPIRED]! += 1;
+    else {
+      open++;
+      publisher.publish(tenant, publication);
+    }
+  }
+  settle();
+}
+
+/** Handles INBOX_HAS_MEMBER. */
+export function answerHasMember(router: Router, peer: number, callId: number, reader: ByteReader): void {
+  const { caller } = router;
+  const incarnation = caller.incarnationOf(peer);
+  hasConnectedMember(router, router.tenant(reader.text()), reader.text(), has =>
+    caller.reply(peer, incarnation, callId, has ? STATUS.OK : STATUS.GONE),
+  );
+}
+
+/**
+ * Finds out whether the shared group `key` has a connected member in the cluster. It routes a message that nobody gets,
+ * to a topic that the group's filter matches.
+ */
+export function hasConnectedMember(
+  router: Router,
+  tenant: Tenant,
+  key: string,
+  done: (has: boolean) => void,
+): void {
+  if (tenant.groups.has(key)) return done(true);
+  const { shards, shard } = router.links;
+  const probe = new Publication();
+  probe.topicBytes = Buffer.from(key.split('/').slice(2).join('/').replace(/[+#]/g, 'x'));
+  probe.onlyGroup = '';
+  // The routes may still show a member that has just left this thread.
+  const isFound = ({ topic }: Publication) =>
+    topic!.receivers.groups.some(group => group.key === key && group.hasMembersBeside(shards[shard]!));
+  new ReportingPublisher(router, routed => done(isFound(routed))).publish(tenant, probe);
+}

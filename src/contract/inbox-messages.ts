@@ -285,6 +285,17 @@ export function groupOfEntry(entry: Uint8Array): string {
   return skipToGroup(ENTRY_READER.over(entry)) ? ENTRY_READER.text() : '';
 }
 
+/** Returns a queue entry in the form that ranges below version 8 store, which is not returnable. */
+export function withoutGroup(entry: Uint8Array): Uint8Array {
+  const reader = ENTRY_READER.over(entry);
+  if (!skipToGroup(reader)) return entry;
+  const head = entry.subarray(0, reader.position);
+  skipText(reader);
+  const plain = Buffer.concat([head, entry.subarray(reader.position)]);
+  plain[1]! &= ~ENTRY.RETURNABLE;
+  return plain;
+}
+
 // -- INBOX_MESSAGES --------------------------------------------------------------------------------------------
 
 /**

@@ -3,6 +3,12 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { DROP } from '../../src/base/metrics.js';
 import { TIMINGS } from '../../src/base/timings.js';
 import { OP } from '../../src/contract/contract.js';
+import {
+  groupOfEntry,
+  withoutGroup,
+  writeQueued,
+  writeTargetPart,
+} from '../../src/contract/inbox-messages.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { message } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
@@ -89,6 +95,17 @@ describe.each(MEMBERS)('a %s member of a shared group', (_, optionsOf) => {
     expect(last.receive()).toEqual(texts);
     broker.close();
   });
+});
+
+it('omits the group of a queue entry for older nodes, which read pushes and imported entries', () => {
+  const entry = (group: string) =>
+    writeTargetPart(new ByteWriter(), 2, true, [7], true, group).text('rest').copy();
+  expect([groupOfEntry(entry(GROUP)), groupOfEntry(entry(''))]).toEqual([GROUP, '']);
+  expect(withoutGroup(entry(GROUP))).toEqual(entry(''));
+  const push = new ByteWriter();
+  writeQueued(push, 1, entry(GROUP));
+  // The sequence number, the QoS and the flags take ten bytes.
+  expect(push.view().subarray(10)).toEqual(entry('').subarray(2));
 });
 
 describe('the stored messages of a shared group', () => {

@@ -59,7 +59,7 @@ class Script {
   }
 
   get broken(): string[] {
-    return check(this.history, { mergesOverlaps: true }).map(({ rule }) => rule);
+    return check(this.history, { mergesOverlaps: true, returnsToGroups: true }).map(({ rule }) => rule);
   }
 }
 
@@ -126,8 +126,22 @@ describe('the checker', () => {
     const shared = () => subscribed({ group: 'g' }).subscribe({ group: 'g' }, 'c').publish('m');
     expect(shared().receive('m').broken).toEqual([]);
     expect(shared().receive('m', {}, 'c').broken).toEqual([]);
-    expect(shared().broken).toEqual(['shared']);
+    expect(shared().broken).toEqual(['shared', 'returned']);
     expect(shared().receive('m').receive('m', {}, 'c').broken).toEqual(['shared']);
+  });
+
+  it("demands that a group's QoS 1 message outlives the session of one member", () => {
+    const ended = (qos: 1 | 2) =>
+      subscribed({ group: 'g', qos })
+        .subscribe({ group: 'g', qos }, 'c')
+        .close('b')
+        .nextRound()
+        .publish('m', { qos })
+        .nextRound()
+        .open('b', true);
+    expect(ended(1).receive('m', {}, 'c').broken).toEqual([]);
+    expect(ended(1).broken).toEqual(['returned']);
+    expect(ended(2).broken).toEqual([]);
   });
 });
 

@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { skipTarget } from '../../contract/inbox-messages.js';
+import { skipTarget, withoutGroup } from '../../contract/inbox-messages.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
 import { type ImportStatus, RECORD, RecordReader, STATE, type StateRecord } from '../../contract/state.js';
 import { readWillOrigin } from '../../contract/will.js';
@@ -18,6 +18,7 @@ import { STOP_GRACE_MS } from '../../inbox/state/lifecycle.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
+import { RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_FAULT, topicNameFault } from '../../topic/topic.js';
 import type { StoreRanges } from '../store.js';
 
@@ -124,14 +125,14 @@ export class StateImport {
   }
 
   private takeSession(session: SessionExport, step: number): void {
-    const { tenant, clientId, subscriptions, queue, will, expirySeconds } = session;
+    const { tenant, clientId, subscriptions, will, expirySeconds } = session;
     assert(isName(tenant) && isName(clientId), 'a session has a valid tenant and client id');
     for (const { filter } of subscriptions)
       assert(
         parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid',
         'a subscription has a valid filter',
       );
-    for (const { value } of queue) this.check(value, skipTarget);
+    const queue = this.storable(session.queue);
     if (will !== undefined) this.check(will.value, reader => reader.text(), readWillOrigin);
     const nowMs = this.nowMs();
     const detachedAtMs = session.detachedAtMs || nowMs;
@@ -139,7 +140,7 @@ export class StateImport {
     // An expired session with a will is still imported, because the will must be published when the session ends.
     this.isSkipped = isExpired && will === undefined;
     if (this.isSkipped) return this.skipStep(step);
-    const since = { ...session, detachedAtMs, will: will && willFrom(will, expirySeconds, nowMs) };
+    const since = { ...session, queue, detachedAtMs, will: will && willFrom(will, expirySeconds, nowMs) };
     this.submit(INBOX_COMMAND.ADD, step, command => writeSessionExport(command, since));
   }
 
@@ -148,9 +149,16 @@ export class StateImport {
     entries: readonly QueuedEntry[],
     step: number,
   ): void {
-    for (const { value } of entries) this.check(value, skipTarget);
+    const queue = this.storable(entries);
     if (this.isSkipped) return this.skipStep(step);
-    this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, entries));
+    this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, queue));
+  }
+
+  /** Checks queued messages, and returns them in a form that all replicas can read. */
+  private storable(entries: readonly QueuedEntry[]): readonly QueuedEntry[] {
+    for (const { value } of entries) this.check(value, skipTarget);
+    if (this.ranges.inbox.proposer.version >= RETURNS_VERSION) return entries;
+    return entries.map(({ seq, value }) => ({ seq, value: withoutGroup(value) }));
   }
 
   /** Asserts that `value` holds exactly one valid message after the prefix that `skip` reads. */

@@ -78,12 +78,12 @@ describe.each(MEMBERS)('a %s member of a shared group', (_, optionsOf) => {
 
   it('gives its unsent messages to another member when it unsubscribes', () => {
     const broker = new Broker({ shards: 2 });
-    const leaver = join(broker, { ...optionsOf('leaver'), ...ONE_AT_A_TIME });
+    const member = join(broker, { ...optionsOf('member'), ...ONE_AT_A_TIME });
     const [first, ...rest] = publish(broker, 200, 2);
     const heir = join(broker, stored('heir'));
-    leaver.unsubscribe(GROUP);
+    member.unsubscribe(GROUP);
     expect(heir.receive()).toEqual(rest);
-    expect(leaver.receive()).toEqual([first]);
+    expect(member.receive()).toEqual([first]);
     broker.close();
   });
 

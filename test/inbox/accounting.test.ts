@@ -15,7 +15,7 @@ const PACKET_BYTES_MAX = 300;
  * Clients that come, go, subscribe and read at random. Each topic has one receiver, a client or the group, so every
  * message is accepted for one receiver, or is counted as having none.
  */
-class Books {
+class Workload {
   readonly broker: Broker;
   accepted = 0;
   readonly delivered: string[] = [];
@@ -87,8 +87,8 @@ class Books {
   }
 }
 
-describe('the books of the broker', () => {
-  it('count each message that a large one displaces from a stored queue', () => {
+describe('the counts of the broker', () => {
+  it('include each message that a large one displaces from a stored queue', () => {
     const broker = new Broker({ limits: { queueBytesMax: 1000, queueDropPolicy: 'oldest' } });
     const away = broker.connect({ clientId: 'away', expiry: 1000 });
     away.subscribe('t', { qos: 1 });
@@ -101,10 +101,10 @@ describe('the books of the broker', () => {
   it('balance: accepted = delivered + queued + dropped by reason', () => {
     const reasons = new Set<string>();
     for (let seed = SEED; seed < SEED + cases(25); seed++) {
-      const books = new Books(seed);
-      for (let step = 0; step < STEPS; step++) books.step();
-      books.drain();
-      const { broker, accepted, delivered } = books;
+      const workload = new Workload(seed);
+      for (let step = 0; step < STEPS; step++) workload.step();
+      workload.drain();
+      const { broker, accepted, delivered } = workload;
       const dropped = Object.entries(DROP)
         .map(([reason, at]) => [reason, broker.drops(at)] as const)
         .filter(([, count]) => count > 0);

@@ -79,7 +79,9 @@ class Member {
       let isSubscribed = false;
       client.handler = packet => {
         if (packet.cmd === 'suback') isSubscribed = packet.granted[0] === 2;
-        else if (!this.isHanging) this.answer(client, packet);
+        // A hanging member processes QoS 2 messages without answering, so no other member may get them.
+        else if (!this.isHanging || (packet.cmd === 'publish' && packet.qos === 2))
+          this.answer(client, packet);
       };
       for (const packet of client.unread.splice(0)) client.handler(packet);
       client.send({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: GROUP, qos: 2 }] });
@@ -98,7 +100,7 @@ class Member {
       const text = String(packet.payload);
       if (!this.unreleased.has(messageId)) arrivals.set(text, (arrivals.get(text) ?? 0) + 1);
       if (packet.qos === 2) this.unreleased.add(messageId);
-      client.send({ cmd: packet.qos === 2 ? 'pubrec' : 'puback', messageId });
+      if (!this.isHanging) client.send({ cmd: packet.qos === 2 ? 'pubrec' : 'puback', messageId });
     }
   }
 

@@ -101,7 +101,7 @@ export class Client {
   #lastAttachment = 0;
   /** The client is known to have owned its session until this time. */
   #ownMs = 0;
-  /** An unsteady member of a group ignores all packets while it hangs, and does not connect before `#backMs`. */
+  /** An unsteady member of a group answers no packet while it hangs, and does not connect before `#backMs`. */
   #isHanging = false;
   #backMs = 0;
 
@@ -478,7 +478,8 @@ export class Client {
       this.#looks.clear();
       return this.#closed();
     }
-    if (this.#isHanging) return;
+    // A hanging member processes QoS 2 messages without answering, so no other member may get them.
+    if (this.#isHanging && !(packet.kind === 'publish' && packet.qos === 2)) return;
     if (packet.kind === 'publish') this.#receive(link, packet);
     else if (packet.kind === 'pubrel') {
       this.#received.delete(packet.id);
@@ -503,6 +504,7 @@ export class Client {
     const isNew = qos === 1 || !this.#received.has(id);
     if (qos === 2) this.#received.add(id);
     if (isNew) this.#world.received(this, packet);
+    if (this.#isHanging) return;
     link.up(qos === 1 ? { kind: 'puback', id, isRefused: false } : { kind: 'pubrec', id, isRefused: false });
   }
 

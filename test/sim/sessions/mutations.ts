@@ -103,13 +103,6 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'return-unnumbered',
-    about:
-      'a message that a member has returned to its group has no number, so a repeated hand-over stores it again',
-    scenario: 'session-returns',
-    edits: [edit('src/mqtt/publish/returned-messages', 'publication.willNumber = number;', '')],
-  },
-  {
     name: 'sent-returned',
     about: 'a QoS 2 message is returned to its group although it was sent to a member',
     scenario: 'session-returns',

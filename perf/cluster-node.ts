@@ -89,6 +89,16 @@ export class ClusterNode {
     await end;
   }
 
+  /** Waits until the node sees `count` living nodes. A node that was ready before its seed has begun alone. */
+  async whenMet(count: number): Promise<void> {
+    const startMs = performance.now();
+    while (!(await this.metrics()).includes(`shoalmq_cluster_hosts{state="alive"} ${count}\n`)) {
+      if (performance.now() - startMs > START_MS)
+        throw new Error(`the node with port ${this.port} does not find the others`);
+      await sleep(LOOK_MS * 10);
+    }
+  }
+
   /** Returns the node's metrics in the text format of Prometheus. */
   async metrics(): Promise<string> {
     return (await fetch(`http://127.0.0.1:${this.metricsPort}/metrics`)).text();
@@ -118,6 +128,7 @@ export async function startCluster(count: number, root?: string): Promise<Runnin
   };
   try {
     await Promise.all(nodes.map(node => node.start()));
+    await Promise.all(nodes.map(node => node.whenMet(count)));
     await sleep(MEET_MS);
   } catch (error) {
     await stop();

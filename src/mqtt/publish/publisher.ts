@@ -209,6 +209,8 @@ export abstract class Publisher implements Source {
   private awaitReceivers(next: Topic): void {
     const { cache } = this.router;
     cache.ask(next).waiting.add(this);
+    // Without the table each message would be a question of its own, and they would delay its loading.
+    if (!cache.isLoaded) return;
     for (this.asked = Math.max(this.asked, this.next + 1); this.asked < this.queue.length; this.asked++) {
       const { topic } = this.queue[this.asked]!;
       if (topic !== null && !cache.isRouted(topic)) cache.ask(topic);

@@ -83,6 +83,10 @@ export class RouteCache {
     return this.answers.size;
   }
 
+  get isLoaded(): boolean {
+    return this.table?.isLoaded === true;
+  }
+
   /** Brings a topic's receivers up to date. Returns false if the match thread must be asked for them. */
   isRouted(topic: Topic): boolean {
     return topic.routesVersion === this.version || this.lookUp(topic);

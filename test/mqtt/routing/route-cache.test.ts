@@ -74,6 +74,18 @@ describe('the match thread', () => {
     expect(router().cache.misses).toBe(1 + 10);
   });
 
+  test('is asked only for the first waiting message until the table is loaded', () => {
+    open();
+    const [publisher, reader] = [broker.connect(), broker.connect()];
+    reader.subscribe('#');
+    broker.hold(broker.matchPeer);
+    for (const i of numbers(30)) publisher.sendPublish(`t/${i}`, 'x');
+    broker.pump();
+    broker.release(broker.matchPeer);
+    broker.pump();
+    expect([reader.payloads().length, router().cache.misses]).toEqual([30, 1]);
+  });
+
   test('is not needed for a known combination of receivers while it is stalled', () => {
     open({ shards: 2 });
     const [publisher, far] = [broker.connect(), broker.connect({ shard: 1 })];

@@ -134,15 +134,18 @@ export interface Matched {
   readonly signature: readonly number[];
   readonly routes: readonly Route[];
   readonly hosts: readonly HostRoute[];
+  /** False while the filters of some stored sessions are unknown, so that a shared group may be missing. */
+  readonly hasAllGroups: boolean;
 }
 
-export function writeMatched(writer: ByteWriter, { signature, routes, hosts }: Matched): void {
+export function writeMatched(writer: ByteWriter, { signature, routes, hosts, hasAllGroups }: Matched): void {
   writer.u32(signature.length);
   for (const number of signature) writer.u32(number);
   writer.u32(routes.length);
   for (const route of routes) writeRoute(writer, route);
   writer.u32(hosts.length);
   for (const host of hosts) writeHostRoute(writer, host);
+  writer.u8(hasAllGroups ? 1 : 0);
 }
 
 export function readMatched(reader: ByteReader): Matched {
@@ -150,6 +153,7 @@ export function readMatched(reader: ByteReader): Matched {
     signature: Array.from({ length: reader.u32() }, () => reader.u32()),
     routes: Array.from({ length: reader.u32() }, () => readRoute(reader)),
     hosts: Array.from({ length: reader.u32() }, () => readHostRoute(reader)),
+    hasAllGroups: reader.u8() === 1,
   };
 }
 

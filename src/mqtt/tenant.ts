@@ -104,9 +104,11 @@ export interface Receivers {
    */
   readonly spans: EncodedSpans | null;
   readonly groups: readonly TopicGroup[];
+  /** False if a group whose members are all offline may be missing. */
+  readonly hasAllGroups: boolean;
 }
 
-const NO_RECEIVERS: Receivers = { shards: NONE, hosts: NONE, spans: null, groups: NONE };
+const NO_RECEIVERS: Receivers = { shards: NONE, hosts: NONE, spans: null, groups: NONE, hasAllGroups: false };
 
 /** This shard's ordinary subscriptions that match a topic. Its owner may empty a list that is outdated. */
 export class SubscriberList {

@@ -43,7 +43,7 @@ export class RouteIndex {
     let wants = routes.reduce((all, route) => all | route.wants, 0);
     if (!isLocal(topic)) wants |= this.hosts.match(tenant, signature, hosts);
     if (!isReserved(topic)) this.stored.match(tenant, signature, (wants & WANTS.STORED) !== 0, hosts);
-    writeMatched(reply, { signature, routes, hosts });
+    writeMatched(reply, { signature, routes, hosts, hasAllGroups: this.stored.knowsAllOf(tenant) });
   }
 
   /** True while `sweep` has work. */

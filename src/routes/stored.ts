@@ -2,10 +2,11 @@ import type { ByteReader } from '../base/bytes.js';
 import { readChanges } from '../contract/interest.js';
 import { PLACEMENT_FILTER } from '../contract/placement.js';
 import { type HostRoute, STORED_PART } from '../contract/routes.js';
+import { overlap } from '../kv/kv.js';
 import type { HashKeys } from '../topic/hash.js';
 import type { ClassTable } from './classes.js';
 import { FilterTrie } from './filter-trie.js';
-import { ALL_SESSIONS, RangeSets, StoredSet } from './range-sets.js';
+import { ALL_SESSIONS, keysOf, RangeSets, StoredSet } from './range-sets.js';
 import { addStoredRoutes } from './topic-spans.js';
 
 /** The state of the report of one store thread. */
@@ -145,6 +146,11 @@ export class StoredSubscriptions {
     const unknown = this.mayLack(tenant, hasStoredRoute) ? EVERYWHERE : this.ranges.unknown;
     const matched = this.trie.match(tenant, signature);
     if (matched.length + unknown.length > 0) addStoredRoutes(tenant, matched, unknown, out);
+  }
+
+  /** Returns whether the filters of all stored sessions of a tenant are known. */
+  knowsAllOf(tenant: string): boolean {
+    return !this.mayLack(tenant, false) && !this.ranges.unknown.some(keys => overlap(keys, keysOf(tenant)));
   }
 
   /**

@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { DROP } from '../../src/base/metrics.js';
 import { TIMINGS } from '../../src/base/timings.js';
@@ -10,6 +10,7 @@ import {
   writeTargetPart,
 } from '../../src/contract/inbox-messages.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
+import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { message } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 import type { ConnectOptions, TestClient } from '../mqtt/test-client.js';
@@ -196,4 +197,25 @@ describe('the stored messages of a shared group', () => {
     }
     expect(wasDone.size).toBe(2);
   });
+});
+
+it('a returned message waits while the node does not know the groups of stored sessions', () => {
+  const broker = new Broker();
+  const replaceMatchThread = () => {
+    broker.kill(broker.matchPeer);
+    broker.replace(broker.matchPeer);
+  };
+  join(broker, stored('old')).cut();
+  const texts = publish(broker, 3);
+  join(broker, stored('heir')).cut();
+  const lostReport = vi.spyOn(StoredSubscriptions.prototype, 'takeReport').mockReturnValue(false);
+  replaceMatchThread();
+  broker.connect({ clientId: 'old' });
+  broker.advance(3000);
+  lostReport.mockRestore();
+  replaceMatchThread();
+  broker.advance(3000);
+  expect(broker.connect(stored('heir')).receive()).toEqual(texts);
+  expect(broker.drops(DROP.SESSION_GONE)).toBe(0);
+  broker.close();
 });

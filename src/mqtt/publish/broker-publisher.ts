@@ -39,7 +39,9 @@ export class BrokerPublisher extends Publisher {
 
   protected acknowledge(publication: Publication): void {
     // A shared group ends with its last member, and so do the messages that the member has left.
-    if (publication.onlyGroup !== null && publication.qos > 0 && publication.receivers === 0)
+    const { onlyGroup, qos, receivers, willNumber, failure } = publication;
+    const isRepeated = willNumber !== 0 && failure === STATUS.UNAVAILABLE;
+    if (onlyGroup !== null && qos > 0 && receivers === 0 && !isRepeated)
       this.router.counters.values[DROPS + DROP.SESSION_GONE]! += 1;
     if (publication.replyPeer < 0) return;
     const { replyPeer, replyIncarnation, replyCall } = publication;

@@ -14,7 +14,11 @@ const GROUP_BYTES = 1100;
 const SPANS_BYTES = 200;
 
 /** Returns the receivers in a reply of the match thread. `nextTurn` varies the first destination of new groups. */
-export function receiversOf({ routes, hosts }: Matched, links: Links, nextTurn: () => number): Receivers {
+export function receiversOf(
+  { routes, hosts, hasAllGroups }: Matched,
+  links: Links,
+  nextTurn: () => number,
+): Receivers {
   const groups = new Map<string, TopicGroup>();
   const groupOf = ({ group: name, ordered, filter }: Pick<Route, 'group' | 'ordered' | 'filter'>) => {
     const key = groupKey(name, ordered, filter);
@@ -37,7 +41,13 @@ export function receiversOf({ routes, hosts }: Matched, links: Links, nextTurn: 
     else if (group !== '') groupOf(route).addHost(HOST_PEER + host, route);
     else if ((wants & ~WANTS.STORED) !== 0) targets.push(new HostTarget(HOST_PEER + host, wants));
   }
-  return { shards: compact(shards), hosts: compact(targets), spans, groups: compact([...groups.values()]) };
+  return {
+    shards: compact(shards),
+    hosts: compact(targets),
+    spans,
+    groups: compact([...groups.values()]),
+    hasAllGroups,
+  };
 }
 
 /** Returns the approximate memory of a remembered answer with these receivers. */

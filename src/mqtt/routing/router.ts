@@ -199,6 +199,9 @@ export class Router {
       publication.dispatched = true;
       if (group !== undefined) this.shared.deliver(publication, group, publisher);
       else if (publication.isRemote) publication.refuse(STATUS.LIMIT);
+      // A store keeps its returned message until this node knows whether the group has ended.
+      else if (publication.willNumber !== 0 && !topic.receivers.hasAllGroups)
+        publication.refuse(STATUS.UNAVAILABLE);
       return;
     }
     if (publication.onlyRetained) {

@@ -8,7 +8,7 @@ import type { StoreNode } from './node.js';
 import type { SessionWorld } from './world.js';
 
 /** The probability of an ambush at each kind of moment. */
-const CHANCE = { published: 0.12, will: 0.3, returned: 0.3 };
+const CHANCE = { published: 0.12, will: 0.3, returned: 0.1 };
 
 /** Calls `strike` while the steps of a message are still in flight. */
 function soon({ time, random, link }: SessionWorld, strike: () => void): void {
@@ -48,10 +48,12 @@ export function ambushWill(world: SessionWorld): void {
   ambushLeader(world, CHANCE.will, ({ firedWills }) => firedWills.size > 0);
 }
 
-/** May inject a fault after a member has got a message, while returned messages have not been deleted yet. */
+/** May inject a fault just after a message was returned to its group, while a leader hands it over. */
 export function ambushReturn(world: SessionWorld): void {
-  if (!world.isInTrouble || world.stores.some(({ node }) => !node.isUp)) return;
-  ambushLeader(world, CHANCE.returned, ({ groupMessages }) => groupMessages.returners.size > 0);
+  soon(world, () => {
+    if (world.isInTrouble && world.stores.every(({ node }) => node.isUp))
+      ambushLeader(world, CHANCE.returned, ({ groupMessages }) => groupMessages.returners.size > 0);
+  });
 }
 
 function ambushLeader(

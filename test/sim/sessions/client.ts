@@ -174,7 +174,7 @@ export class Client {
   #connect(): void {
     const { stores, isCalm } = this.#world;
     const at = this.#random.pick(stores);
-    if (!at.node.isUp) return;
+    if (!at.node.isUp || !at.front.match.isReady) return;
     const link = new Link(this, at, this.#random);
     const isMember = this.group !== undefined;
     const mayClean = !isMember || this.group!.isUnsteady(this.id);

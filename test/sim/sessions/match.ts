@@ -37,6 +37,7 @@ export class MatchThread {
   #ticks = 0;
   #isDue = false;
   #isDead = false;
+  #wasReady = false;
 
   constructor(at: StoreNode, env: Env, keys: HashKeys, send: (peer: number, frame: Buffer) => void) {
     const all = started.get(at.world) ?? [];
@@ -125,6 +126,11 @@ export class MatchThread {
     this.#isDue = true;
     this.#service.interest!.tick();
     if (++this.#ticks % 4 === 0) this.#service.tick();
+  }
+
+  /** True once a real node would open its listeners. */
+  get isReady(): boolean {
+    return (this.#wasReady ||= this.#service.isReady);
   }
 
   get isDue(): boolean {

@@ -133,12 +133,12 @@ export class SessionWorld {
   /** Notes that a range has taken a message from a member for the rest of its group. */
   returned(clientId: string): void {
     this.groups.find(({ members }) => members.includes(clientId))!.hasReturned = true;
+    if (this.settings.hasTurnover && this.isInTrouble) ambushReturn(this);
   }
 
   received(client: Client, packet: Publish): void {
     const { text, qos } = packet;
     this.deliveries++;
-    if (client.group?.hasReturned && this.settings.hasTurnover) ambushReturn(this);
     if (client.group !== undefined) return client.group.receives(this, client, packet);
     if (text.startsWith('will/')) {
       const will = this.truth.wills.get(text);

@@ -5,6 +5,7 @@ import { afterAll, afterEach, describe, expect, it } from 'vitest';
 import { runCli, useBroker } from './broker.js';
 import { connect, open, unique } from './client/client.js';
 import type { Transport } from './client/wire.js';
+import { PRODUCTION_TIMING } from './cluster-host.js';
 import { LONG } from './rotation.js';
 
 /**
@@ -21,7 +22,11 @@ describe(`Node.js ${process.version}, ${process.platform} ${process.arch}`, asyn
   const { code, stderr } = await runCli(['passwd', '--stdin', passwordFile, alice.username], alice.password);
   expect(code, stderr).toBe(0);
   const transports: Transport[] = ['tcp', 'tls', 'ws', 'wss'];
-  const broker = useBroker({ transports, set: { 'auth.passwordFile': passwordFile, 'threads.mqtt': 2 } });
+  const broker = useBroker({
+    transports,
+    set: { 'auth.passwordFile': passwordFile, 'threads.mqtt': 2 },
+    env: PRODUCTION_TIMING,
+  });
 
   it('carries messages between all transports, over both threads', async () => {
     const topic = unique('t');

@@ -68,6 +68,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/release/package', 60, 'embed cli'),
   file('long/release/prometheus', 60, 'docs/deploy'),
   file('long/restored-voter', 60, 'kv'),
+  file('long/revocations-netns', 130, 'records api'),
   file('long/roaming-netns', 60, 'inbox session-dict'),
   file('long/rolling', 60, 'admin node'),
   file('long/same-as-one-node', 60, 'routes mqtt'),

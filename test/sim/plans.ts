@@ -178,6 +178,7 @@ const SESSIONS: Plan = {
 const DISASTERS: Plan = {
   variants: () => [
     { scenario: 'disaster', seeds: 30 },
+    { scenario: 'disaster-numbers', seeds: 5, isLong: true },
     { scenario: 'disasters', seeds: 15, isLong: true },
   ],
   runsPerRound: 1,

@@ -55,6 +55,23 @@ function lossOfNodes(world: DisasterWorld): void {
   for (const victim of victims) if (!victim.node.isUp) victim.start();
 }
 
+/** The first range of sessions keeps only a voter that was down while the other nodes restarted and took new clients. */
+function lossOfFirstRange(world: DisasterWorld): void {
+  const { random, stores, time } = world;
+  world.split();
+  time.run(3000);
+  const [first] = stores[0]!.ranges.inbox.proposer.directory.ranges;
+  const voters = stores.filter(({ ranges }) => first!.stores.includes(ranges.raft.id));
+  const [laggard, ...victims] = random.sample(voters, voters.length);
+  if (laggard === undefined) return;
+  laggard.crash();
+  for (const store of stores) if (!voters.includes(store)) restart(world, store);
+  time.run(8000);
+  world.endanger(victims);
+  for (const victim of victims) victim.crash();
+  laggard.start();
+}
+
 function emptyDisks(world: DisasterWorld): void {
   const victims = world.random.sample(world.stores, 1 + world.random.below(3));
   world.endanger(victims);
@@ -109,6 +126,12 @@ export const DISASTER_SCENARIOS: readonly DisasterScenario[] = [
     name: 'disaster',
     about: 'nodes are lost, get empty disks or old copies, or all go down',
     disasters: ALL,
+    count: 1,
+  },
+  {
+    name: 'disaster-numbers',
+    about: 'the first range of sessions is recovered from a replica that is behind',
+    disasters: [lossOfFirstRange],
     count: 1,
   },
   { name: 'disasters', about: 'the same, three times in a row', disasters: ALL, count: 3 },

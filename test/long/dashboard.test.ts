@@ -119,7 +119,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     expect(await page.locator('tbody tr').count()).toBe(10);
   });
 
-  it('explains why a client gets nothing, subscribes for it, and kicks it', async () => {
+  it('explains why a client gets nothing, subscribes for it, and kicks it', SMOKE, async () => {
     const lamp = await connect(hosts[1].broker, { version: 5, clientId: 'lamp', clean: false, expiry: 600 });
     await lamp.subscribe('home/lamp/set', { qos: 1 });
     await fill('Text', 'lamp');

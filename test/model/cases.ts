@@ -69,6 +69,17 @@ export const CASES: Readonly<Record<string, Program>> = {
       { client: 'a', do: 'subscribe', filter: 'a/+', qos: 2, afterMs: 2 },
     ],
   ],
+  'a filter that loses its identifier beside an overlapping one loses no message': [
+    [
+      { client: 'b', do: 'connect', session: 'persistent' },
+      { client: 'b', do: 'subscribe', filter: 'a/x', id: 3 },
+    ],
+    [
+      { client: 'a', do: 'publish', topic: 'a/x', qos: 2 },
+      { client: 'b', do: 'subscribe', filter: 'a/#', qos: 1 },
+      { client: 'b', do: 'subscribe', filter: 'a/x', qos: 2 },
+    ],
+  ],
   'a publisher that moves between nodes keeps its order': [
     [
       { client: 'a', do: 'connect', node: 2 },

@@ -185,9 +185,14 @@ class Checker {
     const isOptional = ({ qos }: Copy) =>
       !message.isCertain || placed.some(each => each.subscription && each.mayLose[Math.min(qos, 1)]);
     const during = timeline.statesDuring(message).flatMap(state => plainOf(timeline, state, message));
+    const isStored =
+      message.qos > 0 && timeline.statesDuring(message).some(at => timeline.states[at]!.isPersistent);
     const mustMerge = this.profile.mergesOverlaps && during.every(({ id }) => id === undefined);
     return liveOutcomes(subscriptions, message, mustMerge).map(copies =>
-      copies.map(copy => ({ ...copy, isOptional: isOptional(copy) })),
+      copies.map(copy => ({
+        ...copy,
+        isOptional: isOptional(copy) || (isStored && copies.length > 1 && changesForm(copy, during)),
+      })),
     );
   }
 
@@ -428,6 +433,20 @@ function mayRepeat(timeline: Timeline, { state, subscription }: Lookup, message:
   const sharesCopy = ({ filter, id }: Subscription) =>
     filter === subscription.filter || (id === undefined && subscription.id === undefined);
   return plainOf(timeline, state - 1, message).some(sharesCopy) || timeline.closesAfter(state);
+}
+
+/**
+ * Returns whether a copy at QoS 0 belongs to a filter that gains or loses its identifier while the message is under way. A
+ * persistent session may then get only the copy of an overlapping filter (docs/guarantees.md).
+ */
+function changesForm({ qos, ids }: Copy, during: readonly Subscription[]): boolean {
+  const own = during.filter(({ id }) => id !== undefined && ids.includes(id));
+  return (
+    qos === 0 &&
+    own.some(({ filter }) =>
+      during.some(other => other.filter === filter && other.id === undefined && other.qos > 0),
+    )
+  );
 }
 
 function distinct<T>(items: readonly T[]): T[] {

@@ -204,6 +204,13 @@ const INTEREST: Plan = {
       fault: 'a node met a replaced match thread that then fell silent',
       isLong: true,
     },
+    {
+      scenario: 'interest-leaders',
+      seed: 114643216,
+      forMs: 12_000,
+      fault: 'the checker did not add a slow link to a pause when it judged the five seconds of silence',
+      isLong: true,
+    },
   ],
   repeated: { scenario: 'interest-chaos', forMs: 12_000, isLong: true },
 };

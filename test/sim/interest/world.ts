@@ -161,13 +161,17 @@ export class InterestWorld {
       fail(`a SUBACK for ${filter} takes ${waitedMs.toFixed(0)} ms, and ${node.label} did not pause`);
   }
 
-  /** Returns the nodes that a SUBACK sent now need not have waited for, because they have lagged for 5 s. */
+  /**
+   * Returns the nodes that a SUBACK sent now need not have waited for, because they have lagged for 5 s. A paused node
+   * stays silent until its first frame has crossed the link.
+   */
   laggards(askedMs: number): ReadonlySet<SimNode> {
     const { nowMs } = this.time;
     const hasLagged = ({ match }: SimNode) =>
       match.thread.pauses.some(
         ({ sinceMs, untilMs }) =>
-          Math.min(nowMs, untilMs) > sinceMs + LAGGING_MS && untilMs + 2 * this.slowestMs > askedMs,
+          Math.min(nowMs, untilMs + this.slowestMs) > sinceMs + LAGGING_MS &&
+          untilMs + 2 * this.slowestMs > askedMs,
       );
     return new Set(this.nodes.filter(node => nowMs - askedMs > LAGGING_MS || hasLagged(node)));
   }

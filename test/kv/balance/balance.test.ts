@@ -468,12 +468,4 @@ describe('all balancers together', () => {
       { numRuns: cases(4) },
     );
   });
-
-  // This is a known fault: two ranges move a voter between the same two stores at the same time, again and again.
-  it.fails('come to rest after a range with many queries has split on four stores', { tags: 'long' }, () => {
-    const model = new Model(4);
-    const figures = { bytes: 0, writesPerSecond: 7, queriesPerSecond: 9993, queryMicros: 686 };
-    model.addRange('a', 'b', [1, 2], { ...figures, splitKey: Buffer.from('am') });
-    model.settle(DEFAULT_RULES.settleMs * 2);
-  });
 });

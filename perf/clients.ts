@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command } from 'commander';
-import { type AdminPort, askAdmin, findAdmin, withQuery } from '../src/admin/io/client.js';
+import { type AdminPort, askAdmin, findAdmin, withQuery } from '../src/api/io/client.js';
 import type { Client as ClientRow, Page } from '../src/clients/clients.js';
 import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';

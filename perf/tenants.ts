@@ -9,7 +9,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command } from 'commander';
 import { generate, type Packet, parser } from 'mqtt-packet';
-import { askAdmin, findAdmin } from '../src/admin/io/client.js';
+import { askAdmin, findAdmin } from '../src/api/io/client.js';
 import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';

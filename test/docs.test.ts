@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { packageVersion } from '../src/node/process/version.js';
+import { packageVersion } from '../src/base/io/version.js';
 import { anchorsOf, linksOf } from './markdown.js';
 
 const PAGES = readdirSync('.')

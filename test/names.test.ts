@@ -10,14 +10,14 @@ import { commandLine } from '../src/cli/command-line.js';
 import { configLeaves } from '../src/config/keys.js';
 import { Message, readMessage } from '../src/contract/message.js';
 import { readPublishTenant } from '../src/contract/shard.js';
-import { bridgeMetrics } from '../src/node/metrics/bridges.js';
-import { clusterMetrics } from '../src/node/metrics/cluster.js';
-import { kvMetrics } from '../src/node/metrics/kv.js';
 import { listenerMetrics } from '../src/node/metrics/listeners.js';
-import { overlayMetrics, rpcMetrics } from '../src/node/metrics/rpc.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
-import { SysTopics } from '../src/node/metrics/sys-topics.js';
-import { tenantMetrics } from '../src/node/metrics/tenants.js';
+import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
+import { clusterMetrics } from '../src/ops/members/metrics.js';
+import { overlayMetrics, rpcMetrics } from '../src/ops/members/rpc-metrics.js';
+import { SysTopics } from '../src/ops/monitor/sys-topics.js';
+import { kvMetrics } from '../src/ops/storage/metrics.js';
+import { tenantMetrics } from '../src/ops/tenants/metrics.js';
 import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
 
 /**

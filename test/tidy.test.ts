@@ -42,22 +42,25 @@ const RANKS: Readonly<Record<string, number>> = {
   deliverer: 6,
   clients: 6,
   records: 6,
-  monitor: 6,
   routes: 7,
   inbox: 7,
   retain: 7,
   'session-dict': 7,
   mqtt: 7,
-  admin: 7,
-  api: 8,
   bridge: 8,
   store: 8,
-  node: 9,
-  cli: 10,
-  embed: 10,
-  dashboard: 10,
+  control: 9,
+  ops: 10,
+  api: 11,
+  node: 12,
+  cli: 13,
+  embed: 13,
+  dashboard: 13,
 };
-const ENTRY_RANK = 10;
+const ENTRY_RANK = 13;
+
+/** The files of `node` that features still import, until `control` offers their contents. */
+const FEATURES_IMPORT = /^src\/node\/(threads\/(threads|questions|listeners)|modules|cluster\/rpc-host)\.ts$/;
 
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
@@ -83,6 +86,9 @@ const OUTER_WORLD: ReadonlySet<string> = new Set([
 /** Components without an entry file, and why. */
 const NO_ENTRY: Readonly<Record<string, string>> = {
   base: 'its files are independent of each other',
+  control: 'feature.ts describes it',
+  api: 'table.ts describes it',
+  ops: 'each of its folders is a feature',
 };
 
 const TOP_LEVEL: ReadonlySet<string> = new Set([
@@ -130,6 +136,8 @@ const components = [
 /** These components deal with the process itself or run in a browser, so they need not be pure. */
 const IMPURE_COMPONENTS: ReadonlySet<string | undefined> = new Set([
   'config',
+  'control',
+  'ops',
   'node',
   'cli',
   'embed',
@@ -137,7 +145,7 @@ const IMPURE_COMPONENTS: ReadonlySet<string | undefined> = new Set([
 ]);
 
 function isPure({ path }: SourceFile): boolean {
-  return path.startsWith('src/') && !path.includes('/io/') && !IMPURE_COMPONENTS.has(component(path));
+  return path.startsWith('src/') && !/\/(io|relay)\//.test(path) && !IMPURE_COMPONENTS.has(component(path));
 }
 
 function rankOf(path: string): number | undefined {
@@ -160,7 +168,7 @@ describe('layers', () => {
         if (file === undefined || (component(path) !== undefined && component(file) === component(path)))
           continue;
         const isLower = file.startsWith('src/') && rankOf(file)! < rankOf(path)!;
-        if (!isLower) yield `imports ${from}`;
+        if (!isLower && !(component(path) === 'ops' && FEATURES_IMPORT.test(file))) yield `imports ${from}`;
       }
     });
     expect(faults).toEqual([]);

@@ -1,5 +1,5 @@
 import type { Log } from '../base/env.js';
-import { type Caller, isChange, type Route } from './api.js';
+import { type Caller, isChange, type Route } from '../control/route.js';
 
 export interface AuditedRequest {
   readonly url: string;

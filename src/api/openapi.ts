@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { ok } from '../admin/admin.js';
-import { type Route, route } from './api.js';
-import { TENANT_QUERY } from './invoke.js';
+import { ok } from '../control/answer.js';
+import { TENANT_QUERY } from '../control/invoke.js';
+import { type Route, route } from '../control/route.js';
 
 /** Generates the OpenAPI 3.1 document from the table of routes. */
 

@@ -343,7 +343,7 @@ export const WEBHOOK_PENDING_BYTES = gauge(
   'webhook_pending_bytes',
   'Bytes of events that wait for the webhook.',
 );
-/** The order is that of `ALARM_NAMES` in monitor/alarms.ts. */
+/** The order is that of `ALARM_NAMES` in ops/monitor/alarms.ts. */
 export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 1 or 0.', {
   name: 'name',
   values: ['disk', 'memory', 'quorum', 'full-queues', 'certificate'],

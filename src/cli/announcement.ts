@@ -1,8 +1,8 @@
 import type { Log } from '../base/env.js';
+import { packageVersion } from '../base/io/version.js';
 import type { Config } from '../config/config.js';
 import type { RunningNode } from '../node/node.js';
 import { isPretty } from '../node/process/log.js';
-import { packageVersion } from '../node/process/version.js';
 import { print } from './asking.js';
 
 /** Prints the node's listeners to standard output. If the log is JSON, it logs them too. */

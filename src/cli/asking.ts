@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
 import type { Command } from 'commander';
-import type { AdminPort } from '../admin/io/client.js';
-import { askAdmin, findAdmin, withQuery } from '../admin/io/client.js';
+import type { AdminPort } from '../api/io/client.js';
+import { askAdmin, findAdmin, withQuery } from '../api/io/client.js';
 import type { Config } from '../config/config.js';
 import { DEFAULT_GROUP } from '../config/services.js';
 

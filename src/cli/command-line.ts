@@ -1,6 +1,7 @@
 import { performance } from 'node:perf_hooks';
 import { Command, Option } from 'commander';
 import { ShoalError } from '../base/errors.js';
+import { packageVersion } from '../base/io/version.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../config/cluster.js';
 import {
   type Config,
@@ -17,7 +18,6 @@ import { assertSecure } from '../config/security.js';
 import { yaml } from '../config/sources.js';
 import { createLog } from '../node/process/log.js';
 import { SystemdNotifier } from '../node/process/systemd.js';
-import { packageVersion } from '../node/process/version.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { announce } from './announcement.js';
 import { print } from './asking.js';
@@ -135,7 +135,7 @@ async function checkConfig(options: ConfigOptions): Promise<void> {
   readTls(config, 'rpc');
   const { checkListenerFiles } = await import('../node/threads/listeners.js');
   await checkListenerFiles(config);
-  await (await import('../node/bridges.js')).checkBridgeFiles(config);
+  await (await import('../ops/bridges/bridges.js')).checkBridgeFiles(config);
   const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
   const log = createLog(config.log, 'main');
   await (await import('../node/admin-port.js')).checkAdminFiles(config, log);

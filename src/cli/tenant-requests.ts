@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
-import { clean } from '../admin/finding.js';
-import { askAdmin, withQuery } from '../admin/io/client.js';
+import { askAdmin, withQuery } from '../api/io/client.js';
 import { ShoalError } from '../base/errors.js';
 import type { Page } from '../clients/clients.js';
+import { clean } from '../control/finding.js';
 import { wholeNumber } from './arguments.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from './asking.js';
 import { complain } from './report.js';

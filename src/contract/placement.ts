@@ -1,7 +1,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
- * The phases of a tenant's move between store groups (admin/moving.ts), as one range records them. A tenant that was
+ * The phases of a tenant's move between store groups (ops/places/moving.ts), as one range records them. A tenant that was
  * never moved has no such record, and the default group serves it.
  *
  * A range goes through the phases in this order, and starts again if the tenant returns. It serves the tenant only in

@@ -1,7 +1,7 @@
 /**
  * Component `dashboard` is the operator's web page, written with Preact. It runs in the browser and reaches the node only
  * through the HTTP API, so it can do nothing that the caller's API key cannot. From other components it imports
- * only types and the tenants' table of settings. node/bundle.js builds it, and api/routes/dashboard.ts serves it.
+ * only types and the tenants' table of settings. node/bundle.js builds it, and api/dashboard-routes.ts serves it.
  *
  * | files | contents |
  * | --- | --- |
@@ -22,7 +22,7 @@
  */
 import { render, type VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
-import type { Caller } from '../api/api.js';
+import type { Caller } from '../control/route.js';
 import { LoginPage } from './pages/login.js';
 import { currentCaller, logIn, messageOf, onLoggedOut } from './requests.js';
 import { Shell } from './shell.js';

@@ -1,4 +1,4 @@
-import type { Caller, Method } from '../api/api.js';
+import type { Caller, Method } from '../control/route.js';
 
 export type Query = Readonly<Record<string, string | number | boolean | undefined>>;
 

@@ -1,6 +1,6 @@
 import { createContext } from 'preact';
 import { useContext } from 'preact/hooks';
-import type { Caller } from '../api/api.js';
+import type { Caller } from '../control/route.js';
 import type { Place } from './location.js';
 
 export interface Session {

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import type { Caller } from '../api/api.js';
+import type { Caller } from '../control/route.js';
 import { goTo, linkTo, type Place, usePlace } from './location.js';
 import { BansPage } from './pages/bans.js';
 import { BridgesPage } from './pages/bridges.js';

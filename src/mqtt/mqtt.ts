@@ -15,7 +15,7 @@
  * | publish/ | a message inside the shard, and the order of one source's messages |
  * | routing/ | the receivers of a topic, their cache, and shared groups |
  * | peers/ | calls and messages to and from other threads and nodes |
- * | monitor/ | traces, and the events of clients (monitor/monitor.ts) |
+ * | monitor/ | traces, and the events of clients (ops/monitor/monitor.ts) |
  * | operator/ | the answers to an operator's questions about clients and messages (clients/questions.ts) |
  *
  * **The path of a PUBLISH.** `receivePublish` fills the shard's reusable `Publication` and submits it. If the publisher
@@ -83,8 +83,8 @@
  */
 import type { Env } from '../base/env.js';
 import type { CounterBlock } from '../base/metrics.js';
+import type { FullQueue } from '../contract/events.js';
 import type { StoredClients } from '../contract/stored-clients.js';
-import type { FullQueue } from '../monitor/alarms.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
 import type { Wire } from './peers/caller.js';

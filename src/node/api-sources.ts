@@ -1,20 +1,20 @@
-import { bridgeFindings, reportBridges } from '../admin/bridges.js';
-import { type Finding, note, wrong } from '../admin/finding.js';
-import { TIMERS } from '../admin/io/timers.js';
-import { findingOfGroup, placeFindings } from '../admin/places-doctor.js';
-import { examineKv } from '../admin/ranges-probe.js';
 import { dashboardFiles } from '../api/io/dashboard-files.js';
 import type { Gate } from '../api/io/gate.js';
-import type { ApiKeys } from '../api/io/keys.js';
 import { createApiServer, type RequestListener } from '../api/io/server.js';
 import { type ApiSources, routeTable } from '../api/table.js';
 import type { Env } from '../base/env.js';
+import { packageVersion } from '../base/io/version.js';
 import { isAdminExposed } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf, listenersOf } from '../config/listeners.js';
-import type { Alarm } from '../monitor/reports.js';
+import { type Finding, note, wrong } from '../control/finding.js';
+import type { ApiKeys } from '../ops/access/keys.js';
+import { bridgeFindings, reportBridges } from '../ops/bridges/report.js';
+import type { Alarm } from '../ops/monitor/reports.js';
+import { findingOfGroup, placeFindings } from '../ops/places/places-doctor.js';
+import { examineKv } from '../ops/storage/ranges-probe.js';
+import { TIMERS } from '../ops/storage/timers.js';
 import type { ControlPlane } from './control-plane.js';
-import { packageVersion } from './process/version.js';
 
 /** Connects the API's routes to this node. admin-port.ts loads this file at the port's first request. */
 

@@ -1,6 +1,5 @@
 import { randomBytes } from 'node:crypto';
 import { mkdirSync } from 'node:fs';
-import { absentHolders } from '../admin/holes.js';
 import type { Env } from '../base/env.js';
 import { PRIVATE_FOLDER } from '../base/io/private-file.js';
 import { SteadyClock } from '../base/io/steady-clock.js';
@@ -9,6 +8,17 @@ import type { Clients } from '../clients/clients.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { strictListenersOf } from '../config/listeners.js';
+import { BridgeControl, checkBridgeFiles } from '../ops/bridges/bridges.js';
+import { ClientAccess } from '../ops/clients/clients.js';
+import { EventRelay } from '../ops/events/events.js';
+import { NodeMaintenance } from '../ops/maintenance/maintenance.js';
+import { ClusterStats, type StatsOptions } from '../ops/monitor/stats.js';
+import { TenantMover } from '../ops/places/tenant-mover.js';
+import type { RecordReplicator } from '../ops/records/record-replicator.js';
+import { absentHolders } from '../ops/storage/holes.js';
+import { TenantUsage } from '../ops/tenants/tenants.js';
+import { TicketSharing } from '../ops/tickets/tickets.js';
+import { TraceAccess } from '../ops/traces/traces.js';
 import { FileJournal } from '../records/io/journal.js';
 import { Records } from '../records/records.js';
 import { SessionDict } from '../session-dict/session-dict.js';
@@ -16,29 +26,19 @@ import { AsyncBell } from '../shard/io/async-bell.js';
 import { TurnLoop } from '../shard/io/loop.js';
 import { Mesh } from '../shard/mesh.js';
 import type { LinkMemory, MeshPart } from '../shard/shard.js';
+import { BootstrapMarker } from '../store/relay/bootstrap-marker.js';
+import { type KvRelay, STANDALONE_STATUS } from '../store/relay/relay.js';
+import { StoreGroups } from '../store/relay/store-groups.js';
 import type { HostId } from '../underlay/message.js';
-import { BridgeControl, checkBridgeFiles } from './bridges.js';
-import { BootstrapMarker } from './cluster/bootstrap-marker.js';
-import { ClientAccess } from './cluster/client-access.js';
 import { ClientIds } from './cluster/client-ids.js';
 import type { Cluster, NodeLoad } from './cluster/cluster.js';
-import { NodeMaintenance } from './cluster/maintenance.js';
 import { MembersFile } from './cluster/members-file.js';
-import type { RecordReplicator } from './cluster/record-replicator.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
-import { StoreGroups } from './cluster/store-groups.js';
 import { StoredData } from './cluster/stored-data.js';
-import { TenantMover } from './cluster/tenant-mover.js';
-import { TenantUsage } from './cluster/tenant-usage.js';
-import { TicketSharing } from './cluster/ticket-sharing.js';
-import { TraceAccess } from './cluster/trace-access.js';
 import type { FurtherStore } from './further-stores.js';
-import { EventRelay } from './metrics/event-relay.js';
-import { ClusterStats, type StatsOptions } from './metrics/stats.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
-import { type KvRelay, STANDALONE_STATUS } from './relay/relay.js';
 import type { Reloads } from './reload.js';
 import type { LinksControl } from './threads/links.js';
 import { ThreadQuestions } from './threads/questions.js';
@@ -251,7 +251,7 @@ export class ControlPlane implements Closable {
   }
 
   private async makeReplicator({ origin }: PersistentClock): Promise<RecordReplicator> {
-    const { RecordReplicator } = await import('./cluster/record-replicator.js');
+    const { RecordReplicator } = await import('../ops/records/record-replicator.js');
     const clock = new SteadyClock(origin);
     return new RecordReplicator({
       records: this.records,

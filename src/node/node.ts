@@ -8,11 +8,9 @@
  * | further-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
  * | node-listeners.ts, reload.ts | the sockets of the listeners; the reload of the configuration |
- * | bridges.ts | chooses the bridges that this node runs |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, draining, the tenant mover |
- * | relay/ | traffic between local store threads and remote stores, which passes through the main thread |
  * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
  * | metrics/ | Prometheus, `/healthz` and `/readyz`, `$SYS`, the vitals of each thread, the sampler of figures and alarms |
  * | process/ | logging, systemd, the limit of open files, the disk watch, the persistent clock, V8's collector |
@@ -42,7 +40,7 @@
 
 import { randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
-import type { HttpListener } from '../admin/io/http.js';
+import type { HttpListener } from '../api/io/http.js';
 import type { Env, Log } from '../base/env.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
@@ -63,17 +61,18 @@ import { authSettingsOf } from '../config/listeners.js';
 import type { ReloadReport } from '../config/reload.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
+import { checkBridgeFiles } from '../ops/bridges/bridges.js';
+import { announceSys } from '../ops/monitor/sys-topics.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
+import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import type { AdminListener } from './admin-port.js';
-import { checkBridgeFiles } from './bridges.js';
 import type { NodeLoad } from './cluster/cluster.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
 import { type FurtherStore, Gateways, planWithStores } from './further-stores.js';
 import { sampleRings } from './metrics/rings.js';
 import type { NodeStatus } from './metrics/server.js';
-import { announceSys } from './metrics/sys-topics.js';
 import { startVitals, type Vitals } from './metrics/vitals.js';
 import { configOf, groupsOf } from './modules.js';
 import { NodeListeners } from './node-listeners.js';
@@ -82,7 +81,6 @@ import { DiskWatch } from './process/disk-watch.js';
 import { connectionsThatFit, watchDescriptors } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
 import { PersistentClock } from './process/persistent-clock.js';
-import { STANDALONE_STATUS } from './relay/relay.js';
 import { Reloads } from './reload.js';
 import { prepareStoreFolders } from './store-folders.js';
 import { ThreadInputs } from './threads/inputs.js';
@@ -480,9 +478,9 @@ class Node {
 
   private async openMetrics(): Promise<HttpListener> {
     const { openMetricsServer } = await import('./metrics/server.js');
-    const { kvMetrics } = await import('./metrics/kv.js');
-    const { bridgeMetrics } = await import('./metrics/bridges.js');
-    const { tenantMetrics } = await import('./metrics/tenants.js');
+    const { kvMetrics } = await import('../ops/storage/metrics.js');
+    const { bridgeMetrics } = await import('../ops/bridges/metrics.js');
+    const { tenantMetrics } = await import('../ops/tenants/metrics.js');
     const { host, port, tenantsMax } = this.config.metrics;
     const threads = () => [
       { thread: 'main', block: this.block },

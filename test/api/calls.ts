@@ -1,11 +1,11 @@
 import { z } from 'zod';
-import type { Answer } from '../../src/admin/admin.js';
-import { type HttpListener, openHttp } from '../../src/admin/io/http.js';
-import type { ApiRequest, Caller, Method, Reply, Route } from '../../src/api/api.js';
-import { invoke, type RawRequest } from '../../src/api/invoke.js';
 import { Gate } from '../../src/api/io/gate.js';
-import { ApiKeys } from '../../src/api/io/keys.js';
+import { type HttpListener, openHttp } from '../../src/api/io/http.js';
 import { createApiServer } from '../../src/api/io/server.js';
+import type { Answer } from '../../src/control/answer.js';
+import { invoke, type RawRequest } from '../../src/control/invoke.js';
+import type { ApiRequest, Caller, Method, Reply, Route } from '../../src/control/route.js';
+import { ApiKeys } from '../../src/ops/access/keys.js';
 import { Records } from '../../src/records/records.js';
 
 const ADMINISTRATOR: Caller = { name: 'test', role: 'administrator', tenant: undefined };

@@ -1,10 +1,8 @@
 import { once } from 'node:events';
 import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { z } from 'zod';
-import { streamAdmin } from '../../src/admin/io/client.js';
-import { openHttp } from '../../src/admin/io/http.js';
-import { route } from '../../src/api/api.js';
 import { audit } from '../../src/api/audit.js';
+import { streamAdmin } from '../../src/api/io/client.js';
 import {
   FAILURE_WINDOW_SECONDS,
   FAILURES_MAX,
@@ -14,8 +12,10 @@ import {
   type Login,
   SESSION_SECONDS,
 } from '../../src/api/io/gate.js';
-import { ApiKeys, parseKeysFile } from '../../src/api/io/keys.js';
+import { openHttp } from '../../src/api/io/http.js';
 import { createApiServer } from '../../src/api/io/server.js';
+import { route } from '../../src/control/route.js';
+import { ApiKeys, parseKeysFile } from '../../src/ops/access/keys.js';
 import { Records, RecordsError } from '../../src/records/records.js';
 import { SILENT } from './calls.js';
 

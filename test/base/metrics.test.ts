@@ -13,7 +13,7 @@ import {
   VIOLATION,
   VIOLATIONS,
 } from '../../src/base/metrics.js';
-import { labelCombinations } from '../../src/node/metrics/prometheus.js';
+import { labelCombinations } from '../../src/control/metrics.js';
 
 describe('METRICS', () => {
   it('gives every family its own values, without gaps', () => {

@@ -2,11 +2,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Answer } from '../../src/admin/admin.js';
-import type { HttpListener } from '../../src/admin/io/http.js';
-import { rangesReport, storesReport } from '../../src/admin/ranges.js';
-import { NOW_MS, pictureOf } from '../admin/stores.js';
+import type { HttpListener } from '../../src/api/io/http.js';
+import type { Answer } from '../../src/control/answer.js';
+import { rangesReport, storesReport } from '../../src/ops/storage/ranges.js';
 import { type Handler, serveHandlers } from '../api/calls.js';
+import { NOW_MS, pictureOf } from '../ops/storage/stores.js';
 import { COMMAND, type Outcome, RunningCommand } from './command.js';
 import { runInProcess } from './in-process.js';
 

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { Inquiry } from '../../src/clients/inquiry.js';
 import { compareClients, compareText, mergeSlices, positionOf, readSlice } from '../../src/clients/scan.js';
 import { SessionIndex } from '../../src/mqtt/operator/session-index.js';
+import { Inquiry } from '../../src/ops/clients/inquiry.js';
 import { cases, randomFor } from '../seed.js';
 
 const text = (maxLength: number) =>

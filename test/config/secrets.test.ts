@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { stringify } from 'yaml';
-import { readToken } from '../../src/admin/io/token.js';
+import { readToken } from '../../src/api/io/token.js';
 import { readSecrets } from '../../src/bridge/io/secrets.js';
 import { readLine } from '../../src/cli/prompt.js';
 import { suggestionFor, withoutOptionValue } from '../../src/cli/suggestions.js';

@@ -2,8 +2,8 @@
 import { request } from 'node:http';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import { streamAdmin } from '../../src/admin/io/client.js';
-import { announcedUrl, readToken, tokenFile } from '../../src/admin/io/token.js';
+import { streamAdmin } from '../../src/api/io/client.js';
+import { announcedUrl, readToken, tokenFile } from '../../src/api/io/token.js';
 import { type Broker, runCli } from './broker.js';
 
 export interface Response {

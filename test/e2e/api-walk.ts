@@ -1,7 +1,7 @@
 /** Walks the whole table of routes on a running broker, so that every route is tested the moment it is added. */
 import { beforeAll, expect, it } from 'vitest';
-import type { Route } from '../../src/api/api.js';
 import { routeTable } from '../../src/api/table.js';
+import type { Route } from '../../src/control/route.js';
 import { cases, randomFor } from '../seed.js';
 import { ApiClient, type Response } from './api-client.js';
 import { type Operation, operationsOf, RequestGenerator } from './api-requests.js';

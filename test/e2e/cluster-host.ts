@@ -1,12 +1,12 @@
 /** Runs the nodes of a cluster as processes on the loopback interface, and queries their administration ports. */
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect } from 'vitest';
-import type { Finding } from '../../src/admin/finding.js';
-import { type AdminPort, askAdmin, findAdmin } from '../../src/admin/io/client.js';
-import type { MembersReport } from '../../src/admin/members.js';
-import type { RangesReport } from '../../src/admin/ranges.js';
-import type { ServicesReport } from '../../src/admin/services.js';
+import { type AdminPort, askAdmin, findAdmin } from '../../src/api/io/client.js';
 import { type Config, loadConfig } from '../../src/config/config.js';
+import type { Finding } from '../../src/control/finding.js';
+import type { MembersReport } from '../../src/ops/members/report.js';
+import type { ServicesReport } from '../../src/ops/members/services.js';
+import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { Broker, freePort, runCli, type Settings } from './broker.js';
 import { cutAllClients } from './client/client.js';

@@ -1,4 +1,3 @@
-import { keyOf } from '../../src/admin/ranges.js';
 import type { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { VarintReader } from '../../src/base/varint.js';
 import { OP } from '../../src/contract/contract.js';
@@ -6,6 +5,7 @@ import { SERVICE } from '../../src/kv/keys.js';
 import { ROLE } from '../../src/kv/replicated/descriptor.js';
 import { ITEM, readFrameHead } from '../../src/kv/replicated/frames.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
+import { keyOf } from '../../src/ops/storage/ranges.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, type StoreHarness, TENANT, TICK_MS } from '../kv/store-harness.js';
 import { attachRequest, insertRequest, pull, readAttachReply, subscribeRequest, to } from './inbox-calls.js';

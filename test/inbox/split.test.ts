@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest';
-import { keyOf, keyWords } from '../../src/admin/ranges.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { SERVICE } from '../../src/kv/keys.js';
@@ -7,6 +6,7 @@ import { entriesIn } from '../../src/kv/kv.js';
 import { raiseCommand } from '../../src/kv/replicated/commands.js';
 import { SPLIT_VERSION } from '../../src/kv/replicated/records.js';
 import { localSpan } from '../../src/kv/replicated/spans.js';
+import { keyOf, keyWords } from '../../src/ops/storage/ranges.js';
 import { CURRENT_LAYOUT, StoredState } from '../../src/store/transfer/reader.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness } from '../kv/store-harness.js';

@@ -1,4 +1,3 @@
-import { keyOf, keyWords } from '../../src/admin/ranges.js';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { Message, readMessage } from '../../src/contract/message.js';
@@ -7,6 +6,7 @@ import type { InboxLimits } from '../../src/inbox/state/queue.js';
 import type { SnapshotEngine } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { contains } from '../../src/kv/kv.js';
+import { keyOf, keyWords } from '../../src/ops/storage/ranges.js';
 import type { RetainLimits } from '../../src/retain/retain.js';
 import { StoreRanges, type StoreRangesOptions } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';

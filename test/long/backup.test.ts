@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
-import { findAdmin } from '../../src/admin/io/client.js';
+import { findAdmin } from '../../src/api/io/client.js';
 import { ByteReader } from '../../src/base/bytes.js';
 import { checkBackup, readBackup } from '../../src/cli/state/backup-file.js';
 import { importRecords } from '../../src/cli/state/cluster-state.js';

@@ -1,6 +1,6 @@
 /** An operator's view of clusters whose nodes have different modules, are frozen, or run release 0.2.0. */
 import { beforeAll, describe, expect, it } from 'vitest';
-import type { RangesReport } from '../../src/admin/ranges.js';
+import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { useBrokers } from '../e2e/broker.js';
 import { connect, unique } from '../e2e/client/client.js';
 import { clientsSuite } from '../e2e/clients-suite.js';

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
-import { findAdmin } from '../../src/admin/io/client.js';
+import { findAdmin } from '../../src/api/io/client.js';
 import { loadConfig } from '../../src/config/config.js';
 import { setPassword } from '../../src/plugin/io/password-edit.js';
 import { type Broker, runCli, useBroker } from '../e2e/broker.js';

@@ -1,6 +1,6 @@
 /** A tenant whose sessions lie in four ranges, on three nodes with two mqtt threads each. */
 import { beforeAll, describe, expect, it } from 'vitest';
-import type { RangesReport } from '../../src/admin/ranges.js';
+import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { connect, sleep, unique } from '../e2e/client/client.js';
 import { expectReplicated, storageNodesOf, useCluster } from '../e2e/cluster-host.js';

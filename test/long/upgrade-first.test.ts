@@ -5,7 +5,7 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { packageVersion } from '../../src/node/process/version.js';
+import { packageVersion } from '../../src/base/io/version.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import {
   expectEntries,

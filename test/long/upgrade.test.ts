@@ -3,8 +3,8 @@
  * way. SHOALMQ_ROUNDS, SHOALMQ_BETWEEN_MS and SHOALMQ_CLIENTS make the test longer and larger.
  */
 import { describe, expect, it } from 'vitest';
-import type { RangesReport } from '../../src/admin/ranges.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
+import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import { useBrokers } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';

@@ -3,9 +3,9 @@ import { loadConfig } from '../../src/config/config.js';
 import { ClientIds } from '../../src/node/cluster/client-ids.js';
 import { type Cluster, makeCluster } from '../../src/node/cluster/cluster.js';
 import { StoredData } from '../../src/node/cluster/stored-data.js';
-import type { RelayWire } from '../../src/node/relay/main-side.js';
-import { KvRelay } from '../../src/node/relay/relay.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
+import type { RelayWire } from '../../src/store/relay/main-side.js';
+import { KvRelay } from '../../src/store/relay/relay.js';
 import { randomFor } from '../seed.js';
 
 const nothing = () => undefined;

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { ruleRoutes } from '../../src/api/routes/access.js';
+import { ruleRoutes } from '../../src/ops/access/routes.js';
 import { banId } from '../../src/records/bans.js';
 import { RECORDS_BYTES_MAX, RECORDS_MAX } from '../../src/records/budgets.js';
 import { Records } from '../../src/records/records.js';

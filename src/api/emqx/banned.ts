@@ -1,10 +1,10 @@
 import { z } from 'zod';
-import { ok } from '../../admin/admin.js';
+import { ok } from '../../control/answer.js';
+import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { addBan, type BanSources, listBans, removeBan } from '../../ops/access/ban-commands.js';
+import { banNote, banned } from '../../ops/access/ban-routes.js';
 import { type Ban, banIdPrefix } from '../../records/bans.js';
-import { NO_CONTENT, type Route, route } from '../api.js';
-import { addBan, type BanSources, listBans, removeBan } from '../ban-commands.js';
 import { timeIn, timeText } from '../io/rfc3339.js';
-import { banNote, banned } from '../routes/bans.js';
 import { CHANGING, pageOf, paging, slicePage, VIEWING } from './conventions.js';
 
 /** EMQX's `clientid_re` and `username_re` are refused, because a regular expression could stall an mqtt thread. */

@@ -1,5 +1,4 @@
 import { z } from 'zod';
-import { ok } from '../../admin/admin.js';
 import {
   type Client,
   type ClientFilter,
@@ -7,7 +6,8 @@ import {
   ClientsError,
   type Traffic,
 } from '../../clients/clients.js';
-import { NO_CONTENT, type Route, route } from '../api.js';
+import { ok } from '../../control/answer.js';
+import { NO_CONTENT, type Route, route } from '../../control/route.js';
 import { timeIn, timeText } from '../io/rfc3339.js';
 import {
   CHANGING,

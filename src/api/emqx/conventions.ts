@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { type Answer, ok, type Refusal } from '../../admin/admin.js';
 import { PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX, type Page, type Paging } from '../../clients/clients.js';
+import { type Answer, ok, type Refusal } from '../../control/answer.js';
+import { refusalFor } from '../../ops/clients/schemas.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { refusalFor } from '../routes/client-schemas.js';
 
 /**
  * The files of this folder serve the paths of EMQX 5.8 under /api/v5, so that programs written for EMQX work unchanged.

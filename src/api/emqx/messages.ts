@@ -1,5 +1,4 @@
 import { z } from 'zod';
-import { ok } from '../../admin/admin.js';
 import type { Env } from '../../base/env.js';
 import {
   type Clients,
@@ -8,10 +7,11 @@ import {
   PUBLISH_BODY_BYTES_MAX,
   type PublishResult,
 } from '../../clients/clients.js';
-import { NO_CONTENT, type Route, route } from '../api.js';
+import { ok } from '../../control/answer.js';
+import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { refuseNodeTopic } from '../../ops/clients/node-topics.js';
+import { refusalFor } from '../../ops/clients/schemas.js';
 import { timeText } from '../io/rfc3339.js';
-import { refuseNodeTopic } from '../node-topics.js';
-import { refusalFor } from '../routes/client-schemas.js';
 import { CHANGING, flag, pageOf, paging, readPage, VIEWING } from './conventions.js';
 
 const PAYLOAD_BYTES_MAX = 1024 * 1024;

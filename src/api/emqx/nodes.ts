@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { ok, refusal } from '../../admin/admin.js';
-import type { NodeStats, StatsSource } from '../../admin/stats-service.js';
-import { type Route, route } from '../api.js';
+import { ok, refusal } from '../../control/answer.js';
+import { type Route, route } from '../../control/route.js';
+import type { NodeStats, StatsSource } from '../../ops/monitor/stats-service.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
 

@@ -1,5 +1,4 @@
 import { z } from 'zod';
-import { ok } from '../../admin/admin.js';
 import {
   type ClientName,
   type Clients,
@@ -8,7 +7,8 @@ import {
   PAGE_ITEMS_MAX,
   type Subscription,
 } from '../../clients/clients.js';
-import { NO_CONTENT, type Route, route } from '../api.js';
+import { ok } from '../../control/answer.js';
+import { NO_CONTENT, type Route, route } from '../../control/route.js';
 import { clientParams } from './clients.js';
 import {
   CHANGING,

@@ -8,13 +8,13 @@ import {
   type FastifyRequest,
   fastify,
 } from 'fastify';
-import { type Refusal, refusal } from '../../admin/admin.js';
-import { clean } from '../../admin/finding.js';
 import type { Log } from '../../base/env.js';
 import { isLoopback } from '../../config/security.js';
-import { isChange, type Method, type Reply, type Route } from '../api.js';
+import { type Refusal, refusal } from '../../control/answer.js';
+import { clean } from '../../control/finding.js';
+import { forbidden, invoke } from '../../control/invoke.js';
+import { isChange, type Method, type Reply, type Route } from '../../control/route.js';
 import { audit } from '../audit.js';
-import { forbidden, invoke } from '../invoke.js';
 import { isEmqxPath, STREAM_TYPE } from '../openapi.js';
 import type { Denial, Gate, Login } from './gate.js';
 

@@ -1,8 +1,8 @@
 import { type Command, Option } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { askAdmin } from '../../admin/io/client.js';
-import { ROLES, type Role } from '../../api/api.js';
-import type { KeyRow } from '../../api/routes/keys.js';
+import { askAdmin } from '../../api/io/client.js';
+import { clean } from '../../control/finding.js';
+import { ROLES, type Role } from '../../control/route.js';
+import type { KeyRow } from '../../ops/access/key-routes.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import { keysText } from '../tables/access.js';

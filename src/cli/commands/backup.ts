@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { holeWords } from '../../admin/holes.js';
-import type { AdminPort } from '../../admin/io/client.js';
-import type { HoleRow } from '../../admin/ranges.js';
+import type { AdminPort } from '../../api/io/client.js';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RecordReader, writeRecord } from '../../contract/state.js';
+import { clean } from '../../control/finding.js';
+import { holeWords } from '../../ops/storage/holes.js';
+import type { HoleRow } from '../../ops/storage/ranges.js';
 import { type AskingOptions, asking, type ConfigReader, ofGroup, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import {

@@ -1,5 +1,5 @@
 import { Argument, type Command } from 'commander';
-import { askAdmin, withQuery } from '../../admin/io/client.js';
+import { askAdmin, withQuery } from '../../api/io/client.js';
 import type { Ban, BanKind } from '../../records/bans.js';
 import { durationSeconds } from '../arguments.js';
 import { type AskingOptions, allPages, asking, type ConfigReader, portOf, print } from '../asking.js';

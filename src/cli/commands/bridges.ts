@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import { bridgeFindings } from '../../admin/bridges.js';
-import { askAdmin, withQuery } from '../../admin/io/client.js';
+import { askAdmin, withQuery } from '../../api/io/client.js';
 import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
+import { bridgeFindings } from '../../ops/bridges/report.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { alignedTable } from '../tables/cluster.js';
 

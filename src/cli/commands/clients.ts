@@ -1,5 +1,4 @@
 import { type Command, Option } from 'commander';
-import { clean } from '../../admin/finding.js';
 import type {
   Client,
   ClientDetails,
@@ -8,6 +7,7 @@ import type {
   Page,
   Subscription,
 } from '../../clients/clients.js';
+import { clean } from '../../control/finding.js';
 import { wholeNumber } from '../arguments.js';
 import { type ConfigReader, print } from '../asking.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import type { Finding } from '../../admin/finding.js';
-import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import type { HostName, MembersReport } from '../../admin/members.js';
+import { type AdminPort, askAdmin } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
+import type { Finding } from '../../control/finding.js';
+import type { HostName, MembersReport } from '../../ops/members/report.js';
 import { type AskingOptions, agrees, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { report } from '../report.js';
 import { findingsText, membersText } from '../tables/cluster.js';

@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import type { Command } from 'commander';
-import type { AdminPort } from '../../admin/io/client.js';
+import type { AdminPort } from '../../api/io/client.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import type { Counts } from '../state/backup-file.js';

@@ -1,7 +1,7 @@
 import { Argument, type Command } from 'commander';
-import { askAdmin } from '../../admin/io/client.js';
-import type { RangesReport, StoresReport } from '../../admin/ranges.js';
-import type { BalancersReport, OrderReport, RulesReport } from '../../admin/ranges-commands.js';
+import { askAdmin } from '../../api/io/client.js';
+import type { RangesReport, StoresReport } from '../../ops/storage/ranges.js';
+import type { BalancersReport, OrderReport, RulesReport } from '../../ops/storage/ranges-commands.js';
 import { addRule } from '../arguments.js';
 import { type AskingOptions, askingStores, type ConfigReader, portOf, print } from '../asking.js';
 import { balancersText, rangesText, rulesText, storesText } from '../tables/kv.js';

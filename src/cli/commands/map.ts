@@ -1,14 +1,14 @@
 import type { Command } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { askAdmin } from '../../admin/io/client.js';
+import { askAdmin } from '../../api/io/client.js';
+import { clean } from '../../control/finding.js';
+import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
 import {
   LISTED_MAX,
   type MapFound,
   type MapListed,
   type MapOutcome,
   TIMEOUT_MS,
-} from '../../admin/map-commands.js';
-import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
+} from '../../ops/storage/map-commands.js';
 import { readAll, wholeNumber } from '../arguments.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { complain } from '../report.js';

@@ -1,8 +1,8 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { clean } from '../../admin/finding.js';
 import { ShoalError } from '../../base/errors.js';
 import { type MessageView, PUBLISH_BODY_BYTES_MAX, type PublishResult } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
+import { clean } from '../../control/finding.js';
 import { readAll, wholeNumber } from '../arguments.js';
 import { agrees, type ConfigReader, print } from '../asking.js';
 import { payloadText, retainedText } from '../tables/clients.js';

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import type { NodeRow, NodesReport, RebalanceReport } from '../../admin/maintenance-commands.js';
+import { type AdminPort, askAdmin } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
+import { clean } from '../../control/finding.js';
+import type { NodeRow, NodesReport, RebalanceReport } from '../../ops/maintenance/commands.js';
 import { wholeNumber } from '../arguments.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';

@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import { groupWords, type PlacesReport } from '../../admin/places.js';
+import { type AdminPort, askAdmin } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { DEFAULT_GROUP } from '../../config/services.js';
+import { clean } from '../../control/finding.js';
+import { groupWords, type PlacesReport } from '../../ops/places/places.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import { placesText } from '../tables/services.js';

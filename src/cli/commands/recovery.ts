@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
-import { clean, list } from '../../admin/finding.js';
-import { affectedWords, holeWords } from '../../admin/holes.js';
-import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import type { RangesReport } from '../../admin/ranges.js';
-import type { OrderReport } from '../../admin/ranges-commands.js';
-import type { AffectedReport, RecreateReport } from '../../admin/recovery-commands.js';
+import { type AdminPort, askAdmin } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
+import { clean, list } from '../../control/finding.js';
+import { affectedWords, holeWords } from '../../ops/storage/holes.js';
+import type { RangesReport } from '../../ops/storage/ranges.js';
+import type { OrderReport } from '../../ops/storage/ranges-commands.js';
+import type { AffectedReport, RecreateReport } from '../../ops/storage/recovery-commands.js';
 import { type AskingOptions, agrees, askingStores, type ConfigReader, portOf, print } from '../asking.js';
 
 /** Defines the commands `shoalmq kv recover`, `recreate` and `forget`, which give up data after a loss. */

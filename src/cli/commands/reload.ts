@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { askAdmin } from '../../admin/io/client.js';
+import { askAdmin } from '../../api/io/client.js';
 import type { ReloadReport } from '../../config/reload.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 

@@ -1,8 +1,8 @@
 import { Argument, type Command } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { askAdmin } from '../../admin/io/client.js';
-import type { ServicesReport } from '../../admin/services.js';
-import type { TrafficReport } from '../../admin/traffic.js';
+import { askAdmin } from '../../api/io/client.js';
+import { clean } from '../../control/finding.js';
+import type { ServicesReport } from '../../ops/members/services.js';
+import type { TrafficReport } from '../../ops/members/traffic.js';
 import type { Directive } from '../../rpc/traffic.js';
 import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { addWeight, servicesText, trafficText } from '../tables/services.js';

@@ -1,8 +1,8 @@
 import { type Command, InvalidArgumentError } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { askAdmin } from '../../admin/io/client.js';
-import type { TenantRow } from '../../api/routes/tenants.js';
+import { askAdmin } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
+import { clean } from '../../control/finding.js';
+import type { TenantRow } from '../../ops/tenants/routes.js';
 import { changeSettings, NO_SETTINGS, SECTIONS, SETTINGS, valueOfText } from '../../tenants/settings.js';
 import { type AskingOptions, agrees, allPages, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { complain } from '../report.js';

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import { streamAdmin, withQuery } from '../../admin/io/client.js';
-import type { TraceEvent } from '../../monitor/reports.js';
-import { TRACE_SECONDS_DEFAULT } from '../../monitor/trace.js';
+import { streamAdmin, withQuery } from '../../api/io/client.js';
+import type { TraceEvent } from '../../contract/trace.js';
+import { TRACE_SECONDS_DEFAULT } from '../../contract/trace.js';
 import { durationSeconds } from '../arguments.js';
 import { type ConfigReader, portOf, print } from '../asking.js';
 import { traceLine } from '../tables/trace.js';

@@ -1,7 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { askAdmin, withQuery } from '../../admin/io/client.js';
-import type { UserRow } from '../../api/routes/access.js';
+import { askAdmin, withQuery } from '../../api/io/client.js';
+import { clean } from '../../control/finding.js';
+import type { UserRow } from '../../ops/access/routes.js';
 import type { RuleList } from '../../records/access.js';
 import { type AskingOptions, allPages, asking, type ConfigReader, portOf, print } from '../asking.js';
 import { askTwice, readLine } from '../prompt.js';

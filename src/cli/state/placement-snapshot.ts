@@ -1,9 +1,9 @@
-import { clean } from '../../admin/finding.js';
-import { type AdminPort, askAdmin } from '../../admin/io/client.js';
-import type { PlacesReport } from '../../admin/places.js';
+import { type AdminPort, askAdmin } from '../../api/io/client.js';
 import { ByteReader } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { StateRecord } from '../../contract/state.js';
+import { clean } from '../../control/finding.js';
+import type { PlacesReport } from '../../ops/places/places.js';
 
 /** A snapshot of which store group has each tenant, for a command during which no tenant may be moved. */
 export class PlacementSnapshot {

@@ -1,6 +1,6 @@
-import { clean } from '../../admin/finding.js';
-import type { UserRow } from '../../api/routes/access.js';
-import type { KeyRow } from '../../api/routes/keys.js';
+import { clean } from '../../control/finding.js';
+import type { KeyRow } from '../../ops/access/key-routes.js';
+import type { UserRow } from '../../ops/access/routes.js';
 import type { RuleList } from '../../records/access.js';
 import type { Ban, BanTarget } from '../../records/bans.js';
 import { alignedTable } from './cluster.js';

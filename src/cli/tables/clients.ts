@@ -1,5 +1,4 @@
 import { isUtf8 } from 'node:buffer';
-import { clean } from '../../admin/finding.js';
 import type {
   Client,
   ClientDetails,
@@ -11,6 +10,7 @@ import type {
   Traffic,
 } from '../../clients/clients.js';
 import { counted, duration } from '../../clients/words.js';
+import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { alignedTable } from './cluster.js';
 

@@ -1,5 +1,5 @@
-import { clean, type Finding } from '../../admin/finding.js';
-import type { LoadRow, MemberRow, MembersReport } from '../../admin/members.js';
+import { clean, type Finding } from '../../control/finding.js';
+import type { LoadRow, MemberRow, MembersReport } from '../../ops/members/report.js';
 
 /** Formats the members of the cluster and the doctor's findings. */
 

@@ -1,8 +1,8 @@
-import { clean, duration } from '../../admin/finding.js';
-import { holeWords } from '../../admin/holes.js';
-import type { MapListed } from '../../admin/map-commands.js';
-import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../admin/ranges.js';
-import type { BalancersReport, RulesReport } from '../../admin/ranges-commands.js';
+import { clean, duration } from '../../control/finding.js';
+import { holeWords } from '../../ops/storage/holes.js';
+import type { MapListed } from '../../ops/storage/map-commands.js';
+import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../ops/storage/ranges.js';
+import type { BalancersReport, RulesReport } from '../../ops/storage/ranges-commands.js';
 import { alignedTable } from './cluster.js';
 
 /** Formats the reports on the replicated storage as tables. */

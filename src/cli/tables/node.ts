@@ -1,6 +1,6 @@
-import { clean } from '../../admin/finding.js';
-import type { NodeRow, RebalanceReport } from '../../admin/maintenance-commands.js';
+import { clean } from '../../control/finding.js';
 import { MOVES_VOTES } from '../../kv/balance/departure.js';
+import type { NodeRow, RebalanceReport } from '../../ops/maintenance/commands.js';
 
 /** Formats the progress and the results of `shoalmq node drain` and `shoalmq node rebalance`. */
 

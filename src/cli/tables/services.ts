@@ -1,8 +1,8 @@
 import { InvalidArgumentError } from 'commander';
-import { clean } from '../../admin/finding.js';
-import { groupWords, type PlacesReport } from '../../admin/places.js';
-import type { ServiceRow, ServiceServer, ServicesReport } from '../../admin/services.js';
-import type { TrafficReport } from '../../admin/traffic.js';
+import { clean } from '../../control/finding.js';
+import type { ServiceRow, ServiceServer, ServicesReport } from '../../ops/members/services.js';
+import type { TrafficReport } from '../../ops/members/traffic.js';
+import { groupWords, type PlacesReport } from '../../ops/places/places.js';
 import { type Directive, GROUP_WEIGHT_MAX, UNTAGGED } from '../../rpc/traffic.js';
 import { alignedTable, loadText } from './cluster.js';
 

@@ -1,5 +1,5 @@
-import { clean } from '../../admin/finding.js';
-import type { TenantRow } from '../../api/routes/tenants.js';
+import { clean } from '../../control/finding.js';
+import type { TenantRow } from '../../ops/tenants/routes.js';
 import { RESOURCES, type Resource } from '../../tenants/tenants.js';
 import { alignedTable } from './cluster.js';
 

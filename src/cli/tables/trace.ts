@@ -1,6 +1,6 @@
-import { clean } from '../../admin/finding.js';
 import { counted, quote } from '../../clients/words.js';
-import type { TraceEvent } from '../../monitor/reports.js';
+import type { TraceEvent } from '../../contract/trace.js';
+import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { textOf } from './clients.js';
 

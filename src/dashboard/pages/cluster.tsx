@@ -1,8 +1,8 @@
 import type { VNode } from 'preact';
-import type { Finding } from '../../admin/finding.js';
-import type { NodeRow } from '../../admin/maintenance-commands.js';
-import type { MemberRow, MembersReport } from '../../admin/members.js';
-import type { RangeRow, RangeState, RangesReport } from '../../admin/ranges.js';
+import type { Finding } from '../../control/finding.js';
+import type { NodeRow } from '../../ops/maintenance/commands.js';
+import type { MemberRow, MembersReport } from '../../ops/members/report.js';
+import type { RangeRow, RangeState, RangesReport } from '../../ops/storage/ranges.js';
 import { compact, count, duration, plural, size, visible } from '../format.js';
 import { useLoad } from '../loading.js';
 import { request } from '../requests.js';

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { KeyRow } from '../../api/routes/keys.js';
+import type { KeyRow } from '../../ops/access/key-routes.js';
 import { useLoad } from '../loading.js';
 import { request } from '../requests.js';
 import { Confirm, Form, Input, Select, type Values } from '../widgets/forms.js';

@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { Caller } from '../../api/api.js';
+import type { Caller } from '../../control/route.js';
 import { logIn } from '../requests.js';
 import { Form, Input, type Values } from '../widgets/forms.js';
 import { Card, Notice } from '../widgets/layout.js';

@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { AlarmsReport, HistoryReport, StatsReport } from '../../monitor/reports.js';
+import type { AlarmsReport, HistoryReport, StatsReport } from '../../ops/monitor/reports.js';
 import { compact, count, duration, plural, size } from '../format.js';
 import { useLoad } from '../loading.js';
 import { linkTo } from '../location.js';

@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { TenantRow } from '../../api/routes/tenants.js';
+import type { TenantRow } from '../../ops/tenants/routes.js';
 import { SECTIONS, SETTINGS, valueOfText } from '../../tenants/settings.js';
 import { RESOURCES, type Resource } from '../../tenants/tenants.js';
 import { count, plural, size } from '../format.js';

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { MessageView, TopicLevel } from '../../clients/clients.js';
-import type { TraceEvent } from '../../monitor/reports.js';
+import type { TraceEvent } from '../../contract/trace.js';
 import { count, plural } from '../format.js';
 import { useLoad, usePages, useStream } from '../loading.js';
 import { goTo, linkTo } from '../location.js';

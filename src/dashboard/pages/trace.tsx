@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { TraceEvent } from '../../monitor/reports.js';
+import type { TraceEvent } from '../../contract/trace.js';
 import { timeOfDay, visible } from '../format.js';
 import { useStream } from '../loading.js';
 import { goTo } from '../location.js';

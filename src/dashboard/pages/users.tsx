@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { UserRow } from '../../api/routes/access.js';
+import type { UserRow } from '../../ops/access/routes.js';
 import type { TopicRule } from '../../plugin/plugin.js';
 import type { RuleList } from '../../records/access.js';
 import { usePages } from '../loading.js';

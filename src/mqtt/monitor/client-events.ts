@@ -1,13 +1,13 @@
 import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
 import type { Disconnect } from '../../clients/clients.js';
-import { Message } from '../../contract/message.js';
 import {
   type ClientEvent,
   type EventName,
   type EventSettings,
   topicOf,
   wantedEvents,
-} from '../../monitor/events.js';
+} from '../../contract/events.js';
+import { Message } from '../../contract/message.js';
 import { REASON, type SubscriptionRequest } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
 import type { Session } from '../session/session.js';

@@ -1,5 +1,5 @@
-import { wantedEvents } from '../../monitor/events.js';
-import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
+import { wantedEvents } from '../../contract/events.js';
+import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';

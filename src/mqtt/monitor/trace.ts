@@ -1,4 +1,4 @@
-import type { ThreadEvent, ThreadTrace } from '../../monitor/trace.js';
+import type { ThreadEvent, ThreadTrace } from '../../contract/trace.js';
 import { type AddressRange, parseAddress, parseRange, rangeAround } from '../../records/address.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 

@@ -1,4 +1,4 @@
-import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
+import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import { CONNECT, type ConnectPacket, type ControlPacket } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';

@@ -1,6 +1,6 @@
 import type { Log } from '../../base/env.js';
 import { DROP, DROPS } from '../../base/metrics.js';
-import type { FullQueue } from '../../monitor/alarms.js';
+import type { FullQueue } from '../../contract/events.js';
 import type { Publication } from '../publish/publication.js';
 import type { Policy } from '../tenants/policy.js';
 import type { Session } from './session.js';

@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
+import type { NodeClusterStatus } from '../../store/relay/main-side.js';
 import type { SeedResolution } from '../../underlay/io/resolve.js';
 import type { UnderlayMachine } from '../../underlay/underlay.js';
-import type { NodeClusterStatus } from '../relay/main-side.js';
 
 /**
  * A node settles this long after it finds another host. By then it has received the other hosts' shared map, which

@@ -1,6 +1,7 @@
 import { getHeapStatistics } from 'node:v8';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
+import type { ClusterContext, ClusterPart } from '../../control/feature.js';
 import type { AgentOutput } from '../../overlay/agent.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import { BATCH_VERSION } from '../../session-dict/messages.js';
@@ -8,7 +9,6 @@ import { dictService } from '../../session-dict/service.js';
 import type { SessionDict } from '../../session-dict/session-dict.js';
 import { BatchStreams, batchHandlers } from '../../session-dict/streams.js';
 import type { HostEvent } from '../../underlay/underlay.js';
-import type { ClusterContext, ClusterPart } from './part.js';
 
 const TICK_MS = 100;
 const AGENT = `rpc.${dictService.name}`;

@@ -1,9 +1,21 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { isUnreachable, type Peers } from '../../admin/calls-doctor.js';
-import type { Finding } from '../../admin/finding.js';
-import { type Answers, askOverNewConnection, askReports, peersOf } from '../../admin/io/peers.js';
-import { reach, worthReaching } from '../../admin/io/reach.js';
-import type { LinkHealth } from '../../admin/links-doctor.js';
+import { assert } from '../../base/assert.js';
+import type { Env } from '../../base/env.js';
+import { HybridClock } from '../../base/hlc.js';
+import { packageVersion } from '../../base/io/version.js';
+import { type Closable, Scope } from '../../base/scope.js';
+import { isWildcard, readClusterKeys, readTls } from '../../config/cluster.js';
+import type { Config } from '../../config/config.js';
+import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { Finding } from '../../control/finding.js';
+import type { CollectedMetric } from '../../control/metrics.js';
+import { isUnreachable, type Peers } from '../../ops/members/calls-doctor.js';
+import type { LinkHealth } from '../../ops/members/links-doctor.js';
+import { diagnose, type LocalKnowledge } from '../../ops/members/members-doctor.js';
+import { clusterMetrics } from '../../ops/members/metrics.js';
+import { FINDINGS_MAX, type NodeReport, nodeService, serverIdOf } from '../../ops/members/node-service.js';
+import { type Answers, askOverNewConnection, askReports, peersOf } from '../../ops/members/peers.js';
+import { reach, worthReaching } from '../../ops/members/reach.js';
 import {
   type Evicted,
   type HostName,
@@ -14,42 +26,35 @@ import {
   membersReport,
   type WantedHost,
   withAnswers,
-} from '../../admin/members.js';
-import { diagnose, type LocalKnowledge } from '../../admin/members-doctor.js';
-import { FINDINGS_MAX, type NodeReport, nodeService, serverIdOf } from '../../admin/node-service.js';
-import { type ServicesReport, servicesReport } from '../../admin/services.js';
-import { changeTraffic, type TrafficChange, type TrafficReport, trafficReport } from '../../admin/traffic.js';
-import { assert } from '../../base/assert.js';
-import type { Env } from '../../base/env.js';
-import { HybridClock } from '../../base/hlc.js';
-import { type Closable, Scope } from '../../base/scope.js';
-import { isWildcard, readClusterKeys, readTls } from '../../config/cluster.js';
-import type { Config } from '../../config/config.js';
+} from '../../ops/members/report.js';
+import { overlayMetrics, rpcMetrics } from '../../ops/members/rpc-metrics.js';
+import { type ServicesReport, servicesReport } from '../../ops/members/services.js';
+import {
+  changeTraffic,
+  type TrafficChange,
+  type TrafficReport,
+  trafficReport,
+} from '../../ops/members/traffic.js';
 import { Overlay } from '../../overlay/overlay.js';
 import { WatchedFile } from '../../plugin/io/watched-file.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import type { Directive } from '../../rpc/traffic.js';
+import type { ClusterStores } from '../../store/relay/store-groups.js';
 import { parseAddress } from '../../underlay/io/address.js';
 import { UnderlayDriver } from '../../underlay/io/driver.js';
 import type { Address, HostId, HostRecord } from '../../underlay/message.js';
 import { DEFAULT_TIMING } from '../../underlay/timing.js';
 import { type HostEvent, Underlay, type UnderlayTiming } from '../../underlay/underlay.js';
-import { clusterMetrics } from '../metrics/cluster.js';
-import type { CollectedMetric } from '../metrics/prometheus.js';
-import { overlayMetrics, rpcMetrics } from '../metrics/rpc.js';
 import type { PersistentClock } from '../process/persistent-clock.js';
-import { packageVersion } from '../process/version.js';
 import { advertisedAddress } from './address.js';
 import { BootstrapGate } from './bootstrap-gate.js';
 import { CommonSettings } from './common-settings.js';
 import { ConflictWatch } from './conflict-watch.js';
 import { logHostEvent } from './host-events.js';
 import type { MembersFile } from './members-file.js';
-import type { ClusterContext, ClusterPart } from './part.js';
 import { RpcHost } from './rpc-host.js';
-import type { ClusterStores } from './store-groups.js';
 import type { StoredData } from './stored-data.js';
 
 /** The load of this process, as reported to other nodes. */

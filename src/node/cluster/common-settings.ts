@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
-import type { Setting } from '../../admin/node-service.js';
 import { TIME_SCALE, TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
 import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
+import type { Setting } from '../../ops/members/node-service.js';
 
 /** These limits are chosen to fit a machine, so they may differ between nodes. */
 const MACHINE_LIMITS = /^(connectionsMax$|connectRate|connectedQueues|topicCache|auth)/;
@@ -12,7 +12,7 @@ const MACHINE_LIMITS = /^(connectionsMax$|connectRate|connectedQueues|topicCache
 /** A digest has this many hexadecimal digits. They are the first that `sha256sum` prints. */
 const DIGEST_DIGITS = 12;
 
-/** The settings that should be the same on all nodes, for the doctor to compare (admin/settings-doctor.ts). */
+/** The settings that should be the same on all nodes, for the doctor to compare (ops/members/settings-doctor.ts). */
 export class CommonSettings {
   private readonly config: Config;
   /** The digest of each access file, and the state of the file when it was computed. */

@@ -1,7 +1,7 @@
-import { yieldedFinding } from '../../admin/conflicts-doctor.js';
-import type { Finding } from '../../admin/finding.js';
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
+import type { Finding } from '../../control/finding.js';
+import { yieldedFinding } from '../../ops/members/conflicts-doctor.js';
 import { labelOf, type Yielded } from '../../underlay/conflicts.js';
 import { isLater } from '../../underlay/host-record.js';
 import type { Underlay } from '../../underlay/underlay.js';

@@ -1,4 +1,3 @@
-import type { BrokenLink, LateHost } from '../../admin/links-doctor.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import {
@@ -16,13 +15,14 @@ import {
   SOLE_THREAD,
   type StoreGroup,
 } from '../../contract/hosts.js';
+import type { ClusterContext, ClusterPart } from '../../control/feature.js';
 import type { LinkState } from '../../deliverer/deliverer.js';
+import type { BrokenLink, LateHost } from '../../ops/members/links-doctor.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import type { Laggard } from '../../routes/host-stream.js';
 import type { HostId, HostRecord } from '../../underlay/message.js';
 import { namesOf } from '../modules.js';
 import type { LinksControl } from '../threads/links.js';
-import type { ClusterContext, ClusterPart } from './part.js';
 
 const AGENT = NODE_AGENT.LINKS;
 const MEMBER = 'ports';

@@ -1,8 +1,8 @@
 import type { Config } from '../../config/config.js';
+import type { CollectedMetric } from '../../control/metrics.js';
 import { type ListenerCounts, listenerCounts } from '../../mqtt/connection/listener-slots.js';
+import { collected, type Values } from '../../ops/members/metrics.js';
 import type { NodeListeners } from '../node-listeners.js';
-import { collected, type Values } from './cluster.js';
-import type { CollectedMetric } from './prometheus.js';
 
 /** Returns the metrics that have the name of a listener as their label. They are sums over all threads. */
 export function listenerMetrics(listeners: NodeListeners, config: Config): CollectedMetric[] {

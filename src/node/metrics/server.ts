@@ -1,9 +1,9 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client';
-import { type HttpListener, openHttp, sendBody } from '../../admin/io/http.js';
-import { packageVersion } from '../process/version.js';
-import { collected } from './cluster.js';
-import { type CollectedMetric, collectFamilies, type ThreadCounters } from './prometheus.js';
+import { type HttpListener, openHttp, sendBody } from '../../api/io/http.js';
+import { packageVersion } from '../../base/io/version.js';
+import { type CollectedMetric, collectFamilies, type ThreadCounters } from '../../control/metrics.js';
+import { collected } from '../../ops/members/metrics.js';
 
 /** The status that `/healthz` and `/readyz` report. */
 export interface NodeStatus {

@@ -1,4 +1,3 @@
-import { keyWords, serviceWords } from '../../admin/ranges.js';
 import { ShoalError } from '../../base/errors.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, SERVICE } from '../../kv/keys.js';
@@ -6,6 +5,7 @@ import { overlap, wholeService } from '../../kv/kv.js';
 import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
 import { GATEWAY_VERSION } from '../../kv/replicated/records.js';
+import { keyWords, serviceWords } from '../../ops/storage/ranges.js';
 import { heldRanges, leadingRanges } from '../../store/transfer/held-ranges.js';
 
 /** A replica in the database of a store that is not in use. */

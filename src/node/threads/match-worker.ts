@@ -1,5 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
+import { everyTick } from '../../base/io/every-tick.js';
 import { SteadyClock } from '../../base/io/steady-clock.js';
 import { CounterBlock, MATCH_SECONDS, ROUTES } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
@@ -16,7 +17,6 @@ import { Mesh } from '../../shard/mesh.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
-import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import {
   envOf,

@@ -10,11 +10,10 @@ import type { Bridges } from '../../config/bridges.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
 import type { BridgeStatus } from '../../contract/bridges.js';
+import type { EventBatch, FullQueue } from '../../contract/events.js';
 import { StoredClients } from '../../contract/stored-clients.js';
+import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
-import type { FullQueue } from '../../monitor/alarms.js';
-import type { EventBatch } from '../../monitor/events.js';
-import type { ThreadTrace, TraceBatch } from '../../monitor/trace.js';
 import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
@@ -23,6 +22,7 @@ import { shardResponder } from '../../mqtt/operator/responder.js';
 import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
+import { ThreadBridges } from '../../ops/bridges/thread.js';
 import { type Auth, openAuth } from '../../plugin/io/auth.js';
 import { applyAccess } from '../../records/access.js';
 import type { RecordChange } from '../../records/records.js';
@@ -50,7 +50,6 @@ import { ListenerWatch } from './listener-watch.js';
 import type { SharedListener } from './listeners.js';
 import { OwnClients } from './own-clients.js';
 import { type AnswerReport, type QuestionControl, QuestionServer } from './questions.js';
-import { ThreadBridges } from './thread-bridges.js';
 
 /** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
 export interface MqttWorkerInput {

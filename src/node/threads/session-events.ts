@@ -1,7 +1,7 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { Config } from '../../config/config.js';
+import { type ClientEvent, wantedEvents } from '../../contract/events.js';
 import type { InboxServiceOptions } from '../../inbox/service/service.js';
-import { type ClientEvent, wantedEvents } from '../../monitor/events.js';
 import { post } from './store-control.js';
 
 /** Returns the function with which a store thread reports ended sessions, or undefined if that event is off. */

@@ -3,7 +3,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
-import type { EventBatch } from '../../monitor/events.js';
+import type { EventBatch } from '../../contract/events.js';
 import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
 import type { UsageReport } from '../../tenants/tenants.js';

@@ -3,6 +3,7 @@ import type { MessagePort } from 'node:worker_threads';
 import { ByteReader } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
+import { everyTick } from '../../base/io/every-tick.js';
 import { SteadyClock } from '../../base/io/steady-clock.js';
 import {
   COMMIT_OPERATIONS,
@@ -31,6 +32,8 @@ import { DiskGuard } from '../../store/io/disk-guard.js';
 import { StoreDriver } from '../../store/io/driver.js';
 import { StoreWire } from '../../store/peer-links.js';
 import { StoreProxy } from '../../store/proxy/proxy.js';
+import { STANDALONE_STATUS } from '../../store/relay/relay.js';
+import { KvThread } from '../../store/relay/store-side.js';
 import { frameIn, Siblings } from '../../store/siblings.js';
 import { StoreRanges } from '../../store/store.js';
 import { StoredUsage } from '../../store/stored-usage.js';
@@ -40,10 +43,7 @@ import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import type { Migration } from '../migrate/migration.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
-import { STANDALONE_STATUS } from '../relay/relay.js';
-import { KvThread } from '../relay/store-side.js';
 import { markRetired } from '../store-folders.js';
-import { everyTick } from './every-tick.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { alignedTable, findingsText, membersText } from '../../../src/cli/tables/cluster.js';
-import { LOAD, member, NOW_MS, report } from '../../admin/member-rows.js';
+import { LOAD, member, NOW_MS, report } from '../../ops/members/member-rows.js';
 
 describe('alignedTable', () => {
   it('aligns text to the left and numbers to the right', () => {

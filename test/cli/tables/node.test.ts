@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import type { NodeRow } from '../../../src/admin/maintenance-commands.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../../../src/cli/tables/node.js';
+import type { NodeRow } from '../../../src/ops/maintenance/commands.js';
 
 const ROW: NodeRow = {
   id: 1,

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import type { ServiceRow, ServiceServer, ServicesReport } from '../../../src/admin/services.js';
 import { addWeight, servicesText, trafficText } from '../../../src/cli/tables/services.js';
-import { LOAD, report } from '../../admin/member-rows.js';
+import type { ServiceRow, ServiceServer, ServicesReport } from '../../../src/ops/members/services.js';
+import { LOAD, report } from '../../ops/members/member-rows.js';
 
 function server(host: string, change: Partial<ServiceServer> = {}): ServiceServer {
   return {

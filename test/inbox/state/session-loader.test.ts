@@ -1,9 +1,9 @@
 import { describe, expect, it } from 'vitest';
-import { keyOf, keyWords } from '../../../src/admin/ranges.js';
 import { OP } from '../../../src/contract/contract.js';
 import { ClientSample } from '../../../src/inbox/state/client-sample.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { wholeService } from '../../../src/kv/kv.js';
+import { keyOf, keyWords } from '../../../src/ops/storage/ranges.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { attach, attachRequest, detach, insert, subscribe, to } from '../inbox-calls.js';
 

@@ -3,7 +3,7 @@ import { arrival } from '../../../src/kv/balance/arrival.js';
 import { type ClusterView, statusOf } from '../../../src/kv/balance/cluster-view.js';
 import { replicaCount } from '../../../src/kv/balance/replica-count.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
-import { NOW_MS, pictureOf, type RangeSpec } from '../../admin/stores.js';
+import { NOW_MS, pictureOf, type RangeSpec } from '../../ops/storage/stores.js';
 
 const RANGE: RangeSpec = { id: 1, stores: [1, 2, 3] };
 const INPUT = { rules: DEFAULT_RULES, nowMs: NOW_MS };

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { packageVersion } from '../../../src/node/process/version.js';
+import { packageVersion } from '../../../src/base/io/version.js';
 import { blocks } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 import { lacksShell, MACHINES, paste as runPasted } from './shell.js';

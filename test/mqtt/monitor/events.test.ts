@@ -1,6 +1,6 @@
 import { afterEach, expect, it } from 'vitest';
 import { defaultConfig } from '../../../src/config/config.js';
-import type { ClientEvent } from '../../../src/monitor/events.js';
+import type { ClientEvent } from '../../../src/contract/events.js';
 import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { traceLine } from '../../../src/cli/tables/trace.js';
-import type { ThreadEvent, ThreadTrace } from '../../../src/monitor/trace.js';
+import type { ThreadEvent, ThreadTrace } from '../../../src/contract/trace.js';
 import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
 import { matchesBytes } from '../../../src/mqtt/monitor/trace.js';
 import { shardResponder } from '../../../src/mqtt/operator/responder.js';

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { BootstrapGate } from '../../../src/node/cluster/bootstrap-gate.js';
-import type { NodeClusterStatus } from '../../../src/node/relay/main-side.js';
+import type { NodeClusterStatus } from '../../../src/store/relay/main-side.js';
 import type { SeedResolution } from '../../../src/underlay/io/resolve.js';
 import type { UnderlayMachine } from '../../../src/underlay/underlay.js';
 

@@ -1,6 +1,6 @@
 import { request } from 'node:http';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
-import type { HttpListener } from '../../../src/admin/io/http.js';
+import type { HttpListener } from '../../../src/api/io/http.js';
 import {
   BYTES_RECEIVED,
   CONNECTS,

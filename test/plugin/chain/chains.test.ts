@@ -1,8 +1,8 @@
 import { createHash, createHmac, pbkdf2Sync } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { ruleRoutes, userRoutes } from '../../../src/api/routes/access.js';
 import { withoutSecrets } from '../../../src/config/config.js';
+import { ruleRoutes, userRoutes } from '../../../src/ops/access/routes.js';
 import { formatScram } from '../../../src/plugin/credentials.js';
 import { deriveScramKeys } from '../../../src/plugin/io/scram.js';
 import { permitAll } from '../../../src/plugin/plugin.js';

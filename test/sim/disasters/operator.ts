@@ -1,11 +1,11 @@
 /** An operator who runs the product's doctor, and gives the commands that it prints. */
-import type { Finding } from '../../../src/admin/finding.js';
-import { holesOf } from '../../../src/admin/holes.js';
-import { namedStore, serviceWords } from '../../../src/admin/ranges.js';
-import { forget, type KvSource } from '../../../src/admin/ranges-commands.js';
-import { kvFindings } from '../../../src/admin/ranges-doctor.js';
+import type { Finding } from '../../../src/control/finding.js';
 import { decodeAnswer, encodeOrder, type Order } from '../../../src/kv/balance/order-codec.js';
 import { SERVICE } from '../../../src/kv/keys.js';
+import { holesOf } from '../../../src/ops/storage/holes.js';
+import { namedStore, serviceWords } from '../../../src/ops/storage/ranges.js';
+import { forget, type KvSource } from '../../../src/ops/storage/ranges-commands.js';
+import { kvFindings } from '../../../src/ops/storage/ranges-doctor.js';
 import type { StoreNode } from '../sessions/node.js';
 import type { DisasterWorld } from './world.js';
 

@@ -1,7 +1,7 @@
-import { keyOf, keysRow } from '../../../src/admin/ranges.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { contains } from '../../../src/kv/kv.js';
 import { ROLE } from '../../../src/kv/replicated/descriptor.js';
+import { keyOf, keysRow } from '../../../src/ops/storage/ranges.js';
 import { TENANT } from '../sessions/front.js';
 import type { StoreNode } from '../sessions/node.js';
 import { RULES, SessionWorld } from '../sessions/world.js';

@@ -195,7 +195,7 @@ export class RangeStoreNode implements Process {
     this.#turn();
   }
 
-  /** A service that was ever seen established is never bootstrapped again, as in node/cluster/bootstrap-marker.ts. */
+  /** A service that was ever seen established is never bootstrapped again, as in store/relay/bootstrap-marker.ts. */
   #noteBootstrapped(key: string, bytes: Uint8Array | undefined): void {
     const isReplica = bytes !== undefined && (statusKey(key)?.range ?? 0) !== 0;
     const account = isReplica ? decodeReplica(bytes) : undefined;

@@ -21,7 +21,7 @@ export class NodeDisk implements SnapshotEngine {
   deadliness = 0;
   /** The probability that a commit fails because the disk is full. */
   fullness = 0;
-  /** The services that are known to be bootstrapped, as in node/cluster/bootstrap-marker.ts. */
+  /** The services that are known to be bootstrapped, as in store/relay/bootstrap-marker.ts. */
   readonly bootstrapped = new Set<number>();
   readonly #engine = new MemoryEngine();
   readonly #random: SeededRandom;

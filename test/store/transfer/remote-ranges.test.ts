@@ -1,16 +1,16 @@
 import { describe, expect, it } from 'vitest';
-import { importState } from '../../../src/admin/state-commands.js';
-import {
-  EXPORT_START,
-  type ExportPosition,
-  readExport,
-  type Stores,
-} from '../../../src/admin/store-requests.js';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { RecordReader, writeRecord } from '../../../src/contract/state.js';
 import { readSessionExport } from '../../../src/inbox/state/import.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { assertComplete, newestRanges } from '../../../src/node/migrate/stored-ranges.js';
+import { importState } from '../../../src/ops/storage/state-commands.js';
+import {
+  EXPORT_START,
+  type ExportPosition,
+  readExport,
+  type Stores,
+} from '../../../src/ops/storage/store-requests.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { GatewayCluster } from '../../inbox/gateway-cluster.js';
 import { answerOf } from './answers.js';

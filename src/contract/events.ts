@@ -1,0 +1,59 @@
+import { EVENT_TOPICS } from '../topic/topic.js';
+
+export type EventName =
+  | 'connected'
+  | 'disconnected'
+  | 'subscribed'
+  | 'unsubscribed'
+  | 'session_ended'
+  | 'dropped';
+
+/** An event of a client, as subscribers and the webhook get it. Fields that EMQX has too have its names. */
+export interface ClientEvent {
+  readonly event: EventName;
+  readonly node: string;
+  readonly tenant: string;
+  readonly clientid: string;
+  /** Milliseconds since 1970. */
+  readonly ts: number;
+  /** docs/monitoring.md lists the further fields of each event. */
+  readonly [field: string]: unknown;
+}
+
+/** Carries events between the main thread and a worker thread. */
+export interface EventBatch {
+  readonly kind: 'events';
+  readonly events: readonly ClientEvent[];
+}
+
+/** The settings under `events` that threads need. */
+export interface EventSettings {
+  readonly sys: boolean;
+  readonly names: readonly EventName[];
+  readonly webhook: { readonly url?: string | undefined };
+}
+
+/** Returns the events that have to be produced. There are none unless something takes them. */
+export function wantedEvents({ sys, names, webhook }: EventSettings): ReadonlySet<EventName> {
+  return new Set(sys || webhook.url !== undefined ? names : []);
+}
+
+/** A longer name is cut off, which keeps the topic within MQTT's limit. */
+const LEVEL_LENGTH_MAX = 1_024;
+
+export function topicOf({ node, clientid, event }: ClientEvent): string {
+  return `${EVENT_TOPICS}${levelOf(node)}/clients/${levelOf(clientid)}/${event}`;
+}
+
+/** Percent-encodes the characters by which a client id could leave its level, or pose as another id. */
+function levelOf(name: string): string {
+  return name.slice(0, LEVEL_LENGTH_MAX).replace(/[%/+#]/g, encodeURIComponent);
+}
+
+/** A session that has lost messages to its full queue. */
+export interface FullQueue {
+  readonly tenant: string;
+  readonly clientId: string;
+  /** The change of settings that would help, as a clause such as "raise limits.queueBytesMax". */
+  readonly remedy: string;
+}

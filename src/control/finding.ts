@@ -1,0 +1,44 @@
+/** Defines the findings of `shoalmq cluster doctor`, and the formatting helpers that they share. */
+
+/** A problem (`wrong`) or a fact worth knowing (`note`), described in plain words, with its remedy. */
+export interface Finding {
+  readonly severity: 'wrong' | 'note';
+  readonly what: string;
+  readonly remedy: string;
+}
+
+/** The most names that one sentence of a finding lists. */
+export const NAMES_MAX = 8;
+
+export function wrong(what: string, remedy: string): Finding {
+  return { severity: 'wrong', what, remedy };
+}
+
+export function note(what: string, remedy: string): Finding {
+  return { severity: 'note', what, remedy };
+}
+
+export function nameOf({ name, address }: { readonly name: string; readonly address: string }): string {
+  return `${clean(name)} (${clean(address)})`;
+}
+
+export function list(words: readonly string[]): string {
+  const more = words.length - NAMES_MAX;
+  return more > 0 ? `${words.slice(0, NAMES_MAX).join(', ')} and ${more} more` : words.join(', ');
+}
+
+/** Replaces control characters, so that text from another machine cannot control the terminal. */
+export function clean(text: string): string {
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, '?');
+}
+
+export function since(sinceMs: number, atMs: number): string {
+  return ` for ${duration(atMs - sinceMs)}`;
+}
+
+export function duration(ms: number): string {
+  const seconds = Math.max(0, Math.round(ms / 1_000));
+  if (seconds < 120) return `${seconds} s`;
+  const minutes = Math.round(seconds / 60);
+  return minutes < 120 ? `${minutes} min` : `${Math.round(minutes / 60)} h`;
+}

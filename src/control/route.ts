@@ -1,0 +1,104 @@
+import type { z } from 'zod';
+import type { Answer } from './answer.js';
+
+/** A `viewer` may only read, a `publisher` may only publish, and an `administrator` may do everything. */
+export const ROLES = ['viewer', 'publisher', 'administrator'] as const;
+export type Role = (typeof ROLES)[number];
+
+/** The authenticated sender of a request. */
+export interface Caller {
+  /** The name of the API key, as the audit log shows it. */
+  readonly name: string;
+  readonly role: Role;
+  /** The tenant to which the caller is bound, or undefined if the caller may act on all tenants. */
+  readonly tenant: string | undefined;
+}
+
+export type Method = 'GET' | 'POST' | 'PUT' | 'DELETE';
+
+export interface Route<Params = unknown, Query = unknown, Body = unknown, Result = unknown> {
+  readonly method: Method;
+  /** The path, such as `/api/v1/clients/:id`. A final `*` matches the rest of the path, as the parameter `*`. */
+  readonly path: string;
+  /** One line for the OpenAPI document, in the imperative. */
+  readonly summary: string;
+  /** The role that may call the route besides `administrator`. `any` admits every role, and `public` needs no login. */
+  readonly role: Role | 'any' | 'public';
+  /**
+   * A `cluster` route refuses callers that are bound to a tenant. A `tenant` route takes the query parameter `tenant`,
+   * and confines itself to `request.tenant`. A route with the scope `none` reveals nothing about cluster or tenants.
+   */
+  readonly scope: 'cluster' | 'tenant' | 'none';
+  readonly params?: z.ZodType<Params>;
+  /** Query values arrive as strings, so numbers need `z.coerce.number()` and booleans `z.stringbool()`. */
+  readonly query?: z.ZodType<Query>;
+  /** The JSON body. A request without a body is checked as `{}`. */
+  readonly body?: z.ZodType<Body>;
+  /** The largest body, if it differs from the default of 128 KiB. */
+  readonly bodyBytesMax?: number;
+  /** The JSON response, or one item of a stream. A route without it answers 204, or with a file. */
+  readonly response?: z.ZodType<Result>;
+  /** True if the route answers with a {@link StreamReply}. */
+  readonly isStream?: boolean;
+  /** True if the route changes nothing although its method is not GET. Only its refusals are then audited. */
+  readonly isReadOnly?: boolean;
+  handle(request: ApiRequest<Params, Query, Body>): Awaitable<Reply<NoInfer<Frozen<Result>>>>;
+}
+
+export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
+  readonly params: Params;
+  readonly query: Query;
+  readonly body: Body;
+  /** The caller. It is undefined only on a `public` route. */
+  readonly caller: Caller | undefined;
+  /** The caller's own tenant, or else the one that `?tenant=` names. It is undefined if there is neither. */
+  readonly tenant: string | undefined;
+  /** The request's headers, with names in lower case. */
+  readonly headers: Readonly<Record<string, string | string[] | undefined>>;
+  /** The IP address from which the request came. */
+  readonly address: string;
+  /** The signal is aborted when the response has ended, the caller has disconnected or the port closes. */
+  readonly signal: AbortSignal;
+}
+
+export type Reply<Result = unknown> = (Answer<Result> | StreamReply<Result> | FileReply | EmptyReply) & {
+  readonly headers?: Readonly<Record<string, string>>;
+};
+
+/**
+ * A response with one line of JSON for each item. Items are pulled only as fast as the caller reads them. The iterable
+ * must end when `request.signal` is aborted.
+ */
+export interface StreamReply<Item> {
+  readonly status: 200;
+  readonly items: AsyncIterable<Item>;
+}
+
+/** A response that is sent as it is, such as a file of the dashboard. */
+export interface FileReply {
+  readonly status: number;
+  readonly contentType: string;
+  readonly bytes: Uint8Array;
+}
+
+export interface EmptyReply {
+  readonly status: 204 | 302 | 304;
+}
+
+export const NO_CONTENT: EmptyReply = { status: 204 };
+
+export function isChange({ method, isReadOnly }: Route): boolean {
+  return method !== 'GET' && !isReadOnly;
+}
+
+/** Infers a handler's types from the route's schemas, and returns the route as a row of the table. */
+export function route<Params, Query, Body, Result = never>(
+  definition: Route<Params, Query, Body, Result>,
+): Route {
+  return definition as Route;
+}
+
+type Awaitable<T> = T | Promise<T>;
+
+/** Makes a schema's type deeply read-only, so that handlers may return read-only reports. */
+type Frozen<T> = T extends object ? { readonly [Key in keyof T]: Frozen<T[Key]> } : T;

@@ -1,0 +1,85 @@
+import { z } from 'zod';
+import { ok } from '../../control/answer.js';
+import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { BAN_KINDS, type Ban, banId, banIdPrefix } from '../../records/bans.js';
+import { addBan, type BanSources, listBans, removeBan } from './ban-commands.js';
+
+const SECONDS_MAX = 100 * 365 * 86_400;
+const PAGE_ITEMS_MAX = 10_000;
+
+export const banned = z.string().min(1).max(400);
+export const banNote = z.string().max(256);
+
+const target = z.object({
+  kind: z.enum(BAN_KINDS),
+  who: banned.describe('A client id, a user name, an IP address or a range such as 10.0.0.0/8.'),
+});
+
+const ban = target.extend({
+  tenant: z.string().optional().describe('The ban applies to all tenants if this is absent.'),
+  reason: z.string(),
+  by: z.string(),
+  atMs: z.number(),
+  untilMs: z.number().optional().describe('The ban is permanent if this is absent.'),
+});
+
+/** Returns the routes for bans. A request that names no tenant concerns all tenants. */
+export function banRoutes(sources: BanSources): Route[] {
+  return [
+    route({
+      method: 'GET',
+      path: '/api/v1/bans',
+      summary: 'List the bans that are in force',
+      role: 'viewer',
+      scope: 'tenant',
+      query: z.object({
+        limit: z.coerce.number().int().min(1).max(PAGE_ITEMS_MAX).default(100),
+        cursor: z.string().default('').describe('The cursor of the previous page.'),
+      }),
+      response: z.object({ items: z.array(ban), cursor: z.string().optional() }),
+      handle: ({ tenant, query }) => {
+        const after = Buffer.from(query.cursor, 'base64url').toString();
+        const items: Ban[] = [];
+        for (const one of listBans(sources, tenant === undefined ? '' : banIdPrefix(tenant), after)) {
+          if (items.length === query.limit)
+            return ok({ items, cursor: Buffer.from(banId(items.at(-1)!)).toString('base64url') });
+          items.push(one);
+        }
+        return ok({ items });
+      },
+    }),
+    route({
+      method: 'POST',
+      path: '/api/v1/bans',
+      summary: 'Ban a client id, a user or a range of addresses',
+      role: 'administrator',
+      scope: 'tenant',
+      // Unknown fields are refused, because a misplaced "tenant" or a misspelt "seconds" would widen the ban.
+      body: z.strictObject({
+        ...target.shape,
+        seconds: z
+          .int()
+          .min(1)
+          .max(SECONDS_MAX)
+          .optional()
+          .describe('The ban is permanent if this is absent.'),
+        reason: banNote.default(''),
+      }),
+      response: ban,
+      handle: ({ body: { seconds, ...body }, tenant, caller }) => {
+        const atMs = Math.round(sources.env.clock.wallMs());
+        const untilMs = seconds === undefined ? undefined : atMs + seconds * 1_000;
+        return addBan(sources, { ...body, tenant, by: caller!.name, atMs, untilMs });
+      },
+    }),
+    route({
+      method: 'DELETE',
+      path: '/api/v1/bans/:kind/:who',
+      summary: 'Remove a ban',
+      role: 'administrator',
+      scope: 'tenant',
+      params: target,
+      handle: async ({ params, tenant }) => (await removeBan(sources, { ...params, tenant })) ?? NO_CONTENT,
+    }),
+  ];
+}

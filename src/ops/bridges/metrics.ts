@@ -1,0 +1,62 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { BRIDGE_DROPS, type BridgeRow, type BridgeStatus } from '../../contract/bridges.js';
+import type { CollectedMetric } from '../../control/metrics.js';
+import { collected, type Values } from '../members/metrics.js';
+import { type BridgeSources, withBacklogs } from './report.js';
+
+/** A scrape waits this long for the stores, and then leaves the backlogs out. */
+const BACKLOG_MS_MAX = 2_000;
+const DIRECTIONS = ['in', 'out'] as const;
+
+interface Sources extends Pick<BridgeSources, 'clients'> {
+  readonly bridges: { readonly running: readonly BridgeStatus[] };
+}
+
+/** Returns the `shoalmq_bridge_*` metrics. Only the node that runs a bridge has its series. */
+export function bridgeMetrics(sources: Sources): CollectedMetric[] {
+  let reading: Promise<readonly BridgeRow[]> | undefined;
+  // The families of one scrape share one request to the stores.
+  const read = async () => {
+    const { running } = sources.bridges;
+    if (running.length === 0) return running;
+    reading ??= Promise.race([
+      withBacklogs(sources.clients, running),
+      sleep(BACKLOG_MS_MAX, running, { ref: false }),
+    ]).finally(() => {
+      reading = undefined;
+    });
+    return reading;
+  };
+  const family = (type: 'counter' | 'gauge', short: string, help: string, of: (row: BridgeRow) => Values) => {
+    const name = `shoalmq_bridge_${short}`;
+    const named = (row: BridgeRow): Values =>
+      of(row).map(([labels, value]) => [{ bridge: row.name, ...labels }, value]);
+    const get = async () => {
+      const rows = await read();
+      return collected(type, name, help, () => rows.flatMap(named)).get();
+    };
+    return { name, help, type, get };
+  };
+  const one = (value: number | undefined): Values => (value === undefined ? [] : [[{}, value]]);
+  return [
+    family('gauge', 'connected', '1 while the bridge is connected.', row =>
+      one(Number(row.state === 'connected')),
+    ),
+    family('counter', 'connects_total', 'Connections to the other broker.', row => one(row.connects)),
+    family('counter', 'messages_total', 'Messages passed on.', row =>
+      DIRECTIONS.map(direction => [{ direction }, row[direction].forwarded]),
+    ),
+    family('counter', 'drops_total', 'Messages not passed on.', row => [
+      ...DIRECTIONS.flatMap(
+        (direction): Values =>
+          BRIDGE_DROPS.map(reason => [{ direction, reason }, row[direction].dropped[reason]]),
+      ),
+      ...one(row.backlog?.dropped).map(([, value]): Values[number] => [
+        { direction: 'out', reason: 'queue_full' },
+        value,
+      ]),
+    ]),
+    family('gauge', 'backlog_messages', 'Messages in the outgoing queue.', row => one(row.backlog?.messages)),
+    family('gauge', 'backlog_bytes', 'Bytes in the outgoing queue.', row => one(row.backlog?.bytes)),
+  ];
+}

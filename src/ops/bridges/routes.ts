@@ -1,0 +1,43 @@
+import { z } from 'zod';
+import { BRIDGE_DROPS, BRIDGE_STATES } from '../../contract/bridges.js';
+import { ok } from '../../control/answer.js';
+import { type Route, route } from '../../control/route.js';
+import { type BridgeSources, reportBridges } from './report.js';
+
+const flow = z
+  .object({ forwarded: z.number(), dropped: z.partialRecord(z.enum(BRIDGE_DROPS), z.number()) })
+  .describe('The messages since the bridge started on its present node.');
+
+const bridge = z.object({
+  name: z.string(),
+  tenant: z.string(),
+  url: z.string(),
+  node: z.string().optional().describe('The node that runs the bridge.'),
+  state: z.enum(BRIDGE_STATES),
+  sinceMs: z.number(),
+  problem: z.string().optional(),
+  connects: z.number(),
+  in: flow,
+  out: flow,
+  backlog: z
+    .object({ messages: z.number(), bytes: z.number(), dropped: z.number() })
+    .optional()
+    .describe('The outgoing queue, and the messages that it has lost because it was full.'),
+});
+
+export function bridgeRoutes(sources: BridgeSources): Route[] {
+  return [
+    route({
+      method: 'GET',
+      path: '/api/v1/bridges',
+      summary: 'List the bridges with their state and backlog',
+      role: 'viewer',
+      scope: 'tenant',
+      response: z.object({
+        items: z.array(bridge),
+        missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
+      }),
+      handle: async ({ tenant }) => ok(await reportBridges(sources, tenant)),
+    }),
+  ];
+}

@@ -1,0 +1,152 @@
+import { type Clients, ClientsError, type NewMessage, type Ranking } from '../../clients/clients.js';
+import { EVERY_TOPIC } from '../../contract/retain.js';
+import {
+  checkClientFilter,
+  checkCount,
+  checkMessage,
+  checkRequest,
+  checkRetainedFilter,
+  checkSubscription,
+  checkText,
+  checkTopic,
+  checkWhole,
+  demand,
+} from './checks.js';
+import { explain } from './explain.js';
+import { Inquiry, type Surroundings, tenantIn } from './inquiry.js';
+import { getClient, listClients, listSubscriptions, rankClients } from './listing.js';
+import { deleteRetained, getRetained, listChildren, listQueue, listRetained, publish } from './messages.js';
+import { changeSession, kickClients } from './steering.js';
+
+const RANKED_MAX = 100;
+/** The largest Remaining Length of a packet (MQTT 5, 2.1.4). */
+const PAYLOAD_BYTES_MAX = 268_435_455;
+
+/** Implements {@link Clients}. Each request is checked, and then gets an `Inquiry` of its own. */
+export function clusterClients(surroundings: Surroundings): Clients {
+  return { ...reading(surroundings), ...steering(surroundings), ...messaging(surroundings) };
+}
+
+/** Checks the common fields of a request, and begins its inquiry. */
+function begin(surroundings: Surroundings, request: Parameters<typeof checkRequest>[0]): Inquiry {
+  checkRequest(request);
+  return new Inquiry(surroundings);
+}
+
+type Reading =
+  | 'list'
+  | 'get'
+  | 'queue'
+  | 'subscriptions'
+  | 'largestQueues'
+  | 'slowestSubscribers'
+  | 'receivers'
+  | 'explain';
+
+function reading(surroundings: Surroundings): Pick<Clients, Reading> {
+  const { limits } = surroundings;
+  const rank = async (query: Ranking, of: 'queuedMessages' | 'delayMs') => {
+    checkWhole('limit', query.limit, 1, RANKED_MAX);
+    return rankClients(begin(surroundings, query), query, of);
+  };
+  return {
+    async list(query) {
+      checkClientFilter(query);
+      return listClients(new Inquiry(surroundings), query);
+    },
+    get: async client => getClient(begin(surroundings, client), client),
+    queue: async query => listQueue(begin(surroundings, query), query),
+    async subscriptions(query) {
+      if (query.topic !== undefined) checkTopic(query.topic, limits);
+      checkText('the filter', query.filter);
+      return listSubscriptions(begin(surroundings, query), query);
+    },
+    largestQueues: query => rank(query, 'queuedMessages'),
+    slowestSubscribers: query => rank(query, 'delayMs'),
+    async receivers(query) {
+      checkTopic(query.topic, limits);
+      return listSubscriptions(
+        begin(surroundings, query),
+        { ...query, tenant: tenantIn(query) },
+        ({ denied }) => !denied,
+      );
+    },
+    async explain(request) {
+      checkTopic(request.topic, limits);
+      checkWhole('qos', request.qos, 0, 2);
+      checkWhole('payloadBytes', request.payloadBytes, 0, PAYLOAD_BYTES_MAX);
+      return explain(begin(surroundings, request), request);
+    },
+  };
+}
+
+type Steering = 'kick' | 'endSession' | 'subscribe' | 'unsubscribe';
+
+function steering(surroundings: Surroundings): Pick<Clients, Steering> {
+  return {
+    async kick(filter, options = {}) {
+      checkClientFilter(filter);
+      checkText('the server reference', options.serverReference);
+      demand(
+        (options.reason?.length ?? 0) <= REASON_LENGTH_MAX,
+        `the reason has more than ${REASON_LENGTH_MAX} characters`,
+      );
+      checkText('the reason', options.reason);
+      return kickClients(new Inquiry(surroundings), filter, options);
+    },
+    async endSession(client) {
+      await changeSession(begin(surroundings, client), client, { kind: 'end' });
+    },
+    async subscribe(client, subscriptions) {
+      checkCount('subscriptions', subscriptions);
+      for (const subscription of subscriptions) checkSubscription(subscription);
+      return changeSession(begin(surroundings, client), client, { kind: 'subscribe', subscriptions });
+    },
+    async unsubscribe(client, filters) {
+      checkCount('filters', filters);
+      for (const filter of filters) checkText('a filter', filter);
+      return changeSession(begin(surroundings, client), client, { kind: 'unsubscribe', filters });
+    },
+  };
+}
+
+const REASON_LENGTH_MAX = 500;
+
+function messaging(surroundings: Surroundings): Omit<Clients, Reading | Steering> {
+  const { limits } = surroundings;
+  const checkNumbered = (message: NewMessage, at: number, all: readonly NewMessage[]) => {
+    try {
+      checkMessage(message, limits);
+    } catch (error) {
+      if (all.length === 1 || !(error instanceof ClientsError)) throw error;
+      throw new ClientsError('invalid', `message ${at + 1}: ${error.message}`);
+    }
+  };
+  return {
+    async publish(request) {
+      checkCount('messages', request.messages);
+      request.messages.forEach(checkNumbered);
+      return publish(begin(surroundings, request), request);
+    },
+    async retained(query) {
+      checkRetainedFilter(query.filter ?? '#', limits);
+      return listRetained(begin(surroundings, query), query);
+    },
+    async getRetained(name) {
+      checkTopic(name.topic, limits);
+      return getRetained(begin(surroundings, name), name);
+    },
+    async deleteRetained(request) {
+      checkRetainedFilter(request.filter, limits);
+      demand(!request.filter.startsWith('$SYS/'), 'only the broker changes the topics below $SYS/');
+      return deleteRetained(begin(surroundings, request), request);
+    },
+    clearRetained: async scope =>
+      deleteRetained(begin(surroundings, scope), { ...scope, filter: EVERY_TOPIC }),
+    async retainedChildren(query) {
+      // The first level of a topic may be empty, although a whole topic may not.
+      if (query.parent) checkTopic(query.parent, limits, 'the parent');
+      return listChildren(begin(surroundings, query), query);
+    },
+  };
+}

@@ -1,0 +1,113 @@
+import type { Clock } from '../../base/env.js';
+import {
+  ClientsError,
+  PAGE_ITEMS_DEFAULT,
+  type Page,
+  type Paging,
+  type Scope,
+} from '../../clients/clients.js';
+import type { AnswerOf, AnyThreadKind, Kind, Outcome, Question, RequestOf } from '../../clients/questions.js';
+import { type Scan, SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
+import { silenceOf } from '../../clients/words.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import type { ClientLimits } from './checks.js';
+
+export interface AskedNode {
+  readonly name: string;
+  /** Returns the answers of the node's threads, or undefined if one of them did not answer in time. */
+  ask(question: Question): Promise<readonly unknown[] | undefined>;
+}
+
+/** The cluster as the asking node sees it. A standalone node is a cluster of one. */
+export interface Surroundings {
+  readonly clock: Clock;
+  readonly limits: ClientLimits;
+  nodes(): readonly AskedNode[];
+  /** Returns the names of the nodes that the cluster has declared dead and still looks for. */
+  lost(): readonly string[];
+  /** Returns the names of the nodes that have the only replicas of some range of sessions, and are all down. */
+  absentHolders?(): readonly string[];
+  /** Asks one mqtt thread of any node. Fails with `unavailable` if none answers. */
+  askAny(question: Question, tenant: string): Promise<unknown>;
+}
+
+/** A search that finds little returns a short page after this time. */
+const PAGE_MS_MAX = 1_000;
+
+/** The questions for one request. A node that has failed to answer is not asked again. */
+export class Inquiry {
+  readonly surroundings: Surroundings;
+  /** The names of the members that did not answer. Any client that was not found may be connected or stored there. */
+  readonly silent: string[] = [];
+  private nodes: readonly AskedNode[];
+  private isFirst = true;
+
+  constructor(surroundings: Surroundings) {
+    this.surroundings = surroundings;
+    this.nodes = surroundings.nodes();
+    this.silent.push(...new Set(surroundings.absentHolders?.()));
+  }
+
+  /**
+   * The nodes that a result names. They include the lost nodes, which may still serve clients beyond a partition, but
+   * whose client ids and sessions the cluster has released.
+   */
+  get missing(): string[] {
+    const lost = this.surroundings.lost().filter(name => !this.nodes.some(node => node.name === name));
+    return [...new Set([...this.silent, ...lost])].sort();
+  }
+
+  /** Returns the answers of the threads of all nodes, or of the named node only. */
+  async askAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<AnswerOf<K>[]> {
+    const question = { kind, request, isFirst: this.isFirst };
+    this.isFirst = false;
+    const asked = this.nodes.filter(({ name }) => only === undefined || name === only);
+    const answers = await Promise.all(asked.map(node => node.ask(question)));
+    const silent = asked.filter((node, at) => answers[at] === undefined && this.nodes.includes(node));
+    this.nodes = this.nodes.filter(node => !silent.includes(node));
+    this.silent.push(...silent.map(({ name }) => name));
+    return answers.flatMap(some => some ?? []) as AnswerOf<K>[];
+  }
+
+  async askAny<K extends AnyThreadKind>(kind: K, request: RequestOf<K>): Promise<AnswerOf<K>> {
+    return (await this.surroundings.askAny({ kind, request, isFirst: true }, request.tenant)) as AnswerOf<K>;
+  }
+
+  /** Reads slice after slice until the page is full, the list ends, or a search has taken too long. */
+  async page<Item>(paging: Paging, read: (scan: Scan) => Promise<Slice<Item>>): Promise<Page<Item>> {
+    const { clock } = this.surroundings;
+    const { limit = PAGE_ITEMS_DEFAULT, cursor = '' } = paging;
+    const items: Item[] = [];
+    let skip = paging.skip ?? 0;
+    let endMs: number | undefined;
+    let from: string | undefined = Buffer.from(cursor, 'base64url').toString();
+    do {
+      const count = Math.min(skip + limit - items.length, SLICE_ITEMS_MAX);
+      const slice: Slice<Item> = await read({ from, limit: count });
+      items.push(...slice.items.slice(skip));
+      skip = Math.max(0, skip - slice.items.length);
+      from = slice.next;
+      // The time counts from the first answer, which a silent node may have delayed.
+      endMs ??= paging.skip === undefined ? clock.monotonicMs() + PAGE_MS_MAX : Number.POSITIVE_INFINITY;
+    } while (from !== undefined && items.length < limit && clock.monotonicMs() < endMs);
+    if (paging.mustBeComplete && this.silent.length > 0)
+      throw new ClientsError('unavailable', silenceOf(this.silent));
+    const next = from === undefined ? undefined : Buffer.from(from).toString('base64url');
+    return { items, cursor: next, missing: this.missing };
+  }
+
+  /** Returns the error for something that no node has reported. It may exist on a node that did not answer. */
+  notFound(message: string): ClientsError {
+    if (this.silent.length === 0) return new ClientsError('not-found', message);
+    return new ClientsError('unavailable', `${message}; but ${silenceOf(this.silent)}`);
+  }
+}
+
+export function tenantIn({ tenant }: Scope): string {
+  return tenant ?? DEFAULT_TENANT;
+}
+
+export function unwrap<T>(outcome: Outcome<T>): T {
+  if (outcome.kind === 'ok') return outcome.value;
+  throw new ClientsError(outcome.kind, outcome.message);
+}

@@ -1,0 +1,190 @@
+import type {
+  Client,
+  ClientDetails,
+  ClientFilter,
+  ClientName,
+  ClientsError,
+  Disconnect,
+  Page,
+  Paging,
+  Ranking,
+  Subscription,
+  SubscriptionFilter,
+} from '../../clients/clients.js';
+import {
+  type ClientScan,
+  type Described,
+  type Found,
+  type Inspection,
+  mergeFound,
+  mergeSubscriptions,
+} from '../../clients/questions.js';
+import {
+  type ClientKey,
+  compareClients,
+  compareText,
+  mergeSlices,
+  positionOf,
+  SLICE_ITEMS_MAX,
+  type Slice,
+} from '../../clients/scan.js';
+import { duration, quote } from '../../clients/words.js';
+import { type Inquiry, tenantIn } from './inquiry.js';
+
+const RANKED_DEFAULT = 10;
+
+/** Lists clients in two steps: all threads find the names, and then those that know these clients describe them. */
+export async function listClients(inquiry: Inquiry, query: ClientFilter & Paging): Promise<Page<Client>> {
+  const page = await inquiry.page(query, scan => findClients(inquiry, { ...scan, filter: query }));
+  return { ...page, items: await clientsOf(inquiry, page.items) };
+}
+
+export async function findClients(inquiry: Inquiry, scan: ClientScan): Promise<Slice<Found>> {
+  return mergeFound(await inquiry.askAll('findClients', scan), scan.limit);
+}
+
+export function listSubscriptions(
+  inquiry: Inquiry,
+  query: SubscriptionFilter & Paging,
+  isWanted: (subscription: Subscription) => boolean = () => true,
+): Promise<Page<Subscription>> {
+  return inquiry.page(query, async scan => {
+    const slices = await inquiry.askAll('findSubscriptions', { ...scan, filter: query });
+    const { items, next } = mergeSubscriptions(slices, scan.limit);
+    return { items: items.filter(isWanted), next };
+  });
+}
+
+/** Reads all clients and keeps the highest. Once enough are known, threads report only those that would displace one. */
+export async function rankClients(
+  inquiry: Inquiry,
+  { tenant, limit = RANKED_DEFAULT }: Ranking,
+  of: 'queuedMessages' | 'delayMs',
+): Promise<Page<Client>> {
+  const filter = { tenant, connected: of === 'delayMs' ? true : undefined };
+  let top: Found[] = [];
+  for (let from: string | undefined = ''; from !== undefined; ) {
+    const measure = { of, min: (top[limit - 1]?.measure ?? 0) + 1 };
+    const slice: Slice<Found> = await findClients(inquiry, { from, limit: SLICE_ITEMS_MAX, filter, measure });
+    top = [...top, ...slice.items].sort((one, other) => other.measure! - one.measure!).slice(0, limit);
+    from = slice.next;
+  }
+  const measureOf = (client: Client) => (of === 'delayMs' ? (client.connection?.delayMs ?? 0) : client[of]);
+  const clients = await clientsOf(inquiry, top.sort(compareClients));
+  return {
+    items: clients
+      .filter(client => measureOf(client) > 0)
+      .sort((one, other) => measureOf(other) - measureOf(one)),
+    missing: inquiry.missing,
+  };
+}
+
+export async function getClient(inquiry: Inquiry, name: ClientName): Promise<ClientDetails> {
+  const described = await describeOne(inquiry, name);
+  const client = clientOf(described, inquiry.silent);
+  if (client === undefined) throw noSuchClient(inquiry, described);
+  const { tenant, clientId } = client;
+  const [subscriptions, inspection] = await Promise.all([
+    listSubscriptions(inquiry, { tenant, clientId }),
+    inspect(inquiry, { tenant, clientId }),
+  ]);
+  const inflight = inspection?.inflight ?? [];
+  return { ...client, subscriptions: subscriptions.items, inflight, missing: inquiry.missing };
+}
+
+/** Returns the findings of the mqtt thread that has the client's connection, or that had it last. */
+export async function inspect(
+  inquiry: Inquiry,
+  request: ClientKey & { readonly topic?: string },
+): Promise<Inspection | undefined> {
+  const inspections = await inquiry.askAll('inspect', request);
+  return inspections.sort((one, other) => other.seenAtMs - one.seenAtMs)[0];
+}
+
+export function noSuchClient(
+  inquiry: Inquiry,
+  { tenant, clientId, lastDisconnect }: Described,
+): ClientsError {
+  const last = lastDisconnect === undefined ? '' : `; ${describeDisconnect(inquiry, lastDisconnect)}`;
+  return inquiry.notFound(`tenant ${quote(tenant)} has no connection or session ${quote(clientId)}${last}`);
+}
+
+export function describeDisconnect(inquiry: Inquiry, { by, atMs, reason, node }: Disconnect): string {
+  const ago = `${duration(inquiry.surroundings.clock.wallMs() - atMs)} ago`;
+  if (by === 'refusal') return `node ${node} refused its CONNECT ${ago}: ${reason}`;
+  return `its last connection, to node ${node}, ended ${ago}: ${reason}`;
+}
+
+/** Joins the knowledge of all threads about one client. The result may be empty. */
+export async function describeOne(
+  inquiry: Inquiry,
+  name: ClientName,
+  seesAllTenants = name.tenant === undefined,
+): Promise<Described> {
+  const key = { tenant: tenantIn(name), clientId: name.clientId };
+  const [described] = await describe(inquiry, [key], seesAllTenants);
+  return described ?? key;
+}
+
+async function describe(
+  inquiry: Inquiry,
+  keys: readonly ClientKey[],
+  seesAllTenants: boolean,
+): Promise<Described[]> {
+  const described: Described[] = [];
+  for (let at = 0; at < keys.length; ) {
+    const clients = keys.slice(at, at + SLICE_ITEMS_MAX);
+    const slices = await inquiry.askAll('describe', { clients, seesAllTenants });
+    const { items, next } = mergeSlices(slices, clients.length, joinDescribed);
+    described.push(...items);
+    at += clients.filter(key => next === undefined || compareText(positionOf(key), next) < 0).length;
+  }
+  return described;
+}
+
+function joinDescribed(one: Described, other: Described): Described {
+  const later = <T>(left: T | undefined, right: T | undefined, timeOf: (value: T) => number) =>
+    left === undefined || (right !== undefined && timeOf(right) > timeOf(left)) ? right : left;
+  return {
+    tenant: one.tenant,
+    clientId: one.clientId,
+    live: later(one.live, other.live, ({ connection }) => connection.connectedAtMs),
+    stored: later(one.stored, other.stored, ({ isAttached, detachedAtMs }) =>
+      isAttached ? Number.POSITIVE_INFINITY : detachedAtMs,
+    ),
+    lastDisconnect: later(one.lastDisconnect, other.lastDisconnect, ({ atMs }) => atMs),
+  };
+}
+
+/** Describes the clients that still exist. The keys must be in order. */
+async function clientsOf(inquiry: Inquiry, keys: readonly ClientKey[]): Promise<Client[]> {
+  const described = await describe(inquiry, keys, false);
+  return described.flatMap(one => clientOf(one, inquiry.silent) ?? []);
+}
+
+export function clientOf(
+  { tenant, clientId, live, stored, lastDisconnect }: Described,
+  silent: readonly string[],
+): Client | undefined {
+  const figures = live ?? stored;
+  if (figures === undefined) return undefined;
+  const queue = live?.persistent === false ? live : (stored ?? figures);
+  const inflight = queue === stored ? (live?.connection.inflight ?? 0) : 0;
+  const detached = live === undefined && stored?.isAttached === false ? stored : undefined;
+  return {
+    tenant,
+    clientId,
+    // An attached session without a connection has just lost it, unless the connection's node did not answer.
+    connected: live !== undefined || (detached === undefined && silent.length > 0),
+    persistent: live?.persistent ?? true,
+    expirySeconds: figures.expirySeconds,
+    subscriptionCount: figures.subscriptionCount,
+    queuedMessages: Math.max(0, queue.queuedMessages - inflight),
+    queuedBytes: queue.queuedBytes,
+    queueDropped: queue.queueDropped,
+    connection: live?.connection,
+    disconnectedAtMs: detached?.detachedAtMs,
+    expiresAtMs: detached?.expiresAtMs,
+    lastDisconnect,
+  };
+}

@@ -1,0 +1,155 @@
+import { z } from 'zod';
+import { type Clients, type NewMessage, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
+import { ok, refusal } from '../../control/answer.js';
+import { type Route, route } from '../../control/route.js';
+import { refuseNodeTopic } from './node-topics.js';
+import {
+  answered,
+  message,
+  pageOf,
+  paging,
+  preview,
+  properties,
+  refusalFor,
+  subscription,
+} from './schemas.js';
+
+const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
+const PUBLISHING = {
+  method: 'POST',
+  role: 'publisher',
+  scope: 'tenant',
+  bodyBytesMax: PUBLISH_BODY_BYTES_MAX,
+} as const;
+
+export function messageRoutes(clients: Clients): Route[] {
+  return [...publishRoutes(clients), ...retainedRoutes(clients)];
+}
+
+const newMessage = z
+  .strictObject({
+    topic: z.string(),
+    payload: z.string().optional().describe('The payload as text.'),
+    payloadBase64: z.string().optional().describe('The payload as bytes.'),
+    qos: z.number().optional(),
+    retain: z.boolean().optional(),
+    properties: properties.optional(),
+  })
+  // An absent payload is not taken as empty, because an empty retained message deletes.
+  .refine(
+    ({ payload, payloadBase64 }) => (payload === undefined) !== (payloadBase64 === undefined),
+    'give either payload or payloadBase64',
+  );
+
+function messageOf({ payload, payloadBase64, ...rest }: z.infer<typeof newMessage>): NewMessage {
+  return { ...rest, payloadBase64: payloadBase64 ?? Buffer.from(payload!).toString('base64') };
+}
+
+const result = z.enum(['published', 'no-subscribers', 'refused', 'failed']);
+
+const FAILURES = {
+  refused: "a subscriber's queue is full, a setting, quota or limit forbids it, or the store has no majority",
+  failed: 'a thread or node was lost, or the disk is full',
+} as const;
+
+function publishRoutes(clients: Clients): Route[] {
+  return [
+    route({
+      ...PUBLISHING,
+      path: '/api/v1/publish',
+      summary: 'Publish a message',
+      body: newMessage,
+      response: z.object({ result }),
+      handle: ({ body, tenant }) =>
+        clients.publish({ tenant, messages: [messageOf(body)] }).then(([result = 'failed']) => {
+          if (result === 'published' || result === 'no-subscribers') return ok({ result });
+          return refusal(
+            503,
+            `not all subscribers have the message, or it is not retained: ${FAILURES[result]}`,
+          );
+        }, refusalFor),
+    }),
+    route({
+      ...PUBLISHING,
+      path: '/api/v1/publish/bulk',
+      summary: 'Publish several messages in order',
+      body: z.strictObject({ messages: z.array(newMessage) }),
+      response: z.object({ results: z.array(result) }),
+      handle: ({ body, tenant }) =>
+        answered(
+          clients.publish({ tenant, messages: body.messages.map(messageOf) }).then(results => ({ results })),
+        ),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/receivers',
+      summary: 'List the subscriptions that would receive a topic',
+      query: z.object({ ...paging, topic: z.string() }),
+      response: pageOf(subscription),
+      handle: ({ query, tenant }) => answered(clients.receivers({ ...query, tenant })),
+    }),
+  ];
+}
+
+function retainedRoutes(clients: Clients): Route[] {
+  const level = z.object({
+    topic: z.string(),
+    name: z.string(),
+    hasChildren: z.boolean(),
+    message: message.optional(),
+  });
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v1/retained',
+      summary: 'List retained messages',
+      query: z.object({
+        ...paging,
+        ...preview,
+        filter: z.string().optional().describe('A topic filter, # by default.'),
+      }),
+      response: pageOf(message),
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.filter) ?? answered(clients.retained({ ...query, tenant })),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/retained/message',
+      summary: 'Read the retained message of a topic',
+      query: z.object({ topic: z.string() }),
+      response: message,
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.topic) ?? answered(clients.getRetained({ ...query, tenant })),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/retained/children',
+      summary: 'List one level of the tree of retained topics',
+      query: z.object({
+        ...paging,
+        ...preview,
+        parent: z.string().optional().describe('Absent for the first level.'),
+      }),
+      response: pageOf(level),
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.parent) ??
+        answered(
+          clients.retainedChildren({ ...query, tenant }).then(page => ({
+            ...page,
+            items: page.items.filter(({ topic }) => refuseNodeTopic(caller, topic) === undefined),
+          })),
+        ),
+    }),
+    route({
+      method: 'DELETE',
+      path: '/api/v1/retained',
+      summary: 'Delete retained messages, without telling subscribers',
+      role: 'administrator',
+      scope: 'tenant',
+      query: z.object({ filter: z.string().describe('A topic, or a topic filter.') }),
+      response: z.object({ deleted: z.number() }),
+      handle: ({ query, tenant }) =>
+        answered(clients.deleteRetained({ ...query, tenant }).then(deleted => ({ deleted }))),
+    }),
+  ];
+}

@@ -1,0 +1,106 @@
+import {
+  type ClientName,
+  type Clients,
+  ClientsError,
+  type MessageView,
+  type NewMessage,
+  type Page,
+  type Paging,
+  type Preview,
+  type PublishResult,
+  type TopicLevel,
+  type TopicName,
+} from '../../clients/clients.js';
+import { SLICE_BYTES_MAX } from '../../clients/questions.js';
+import { SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
+import { quote } from '../../clients/words.js';
+import { type Inquiry, tenantIn, unwrap } from './inquiry.js';
+import { describeOne, noSuchClient } from './listing.js';
+
+type Query<Method extends keyof Clients> = Parameters<Clients[Method]>[0];
+
+const PREVIEW_BYTES_DEFAULT = 256;
+
+/** Publishes in batches, one after the other. Messages after a batch that got no answer are not attempted. */
+export async function publish(inquiry: Inquiry, request: Query<'publish'>): Promise<PublishResult[]> {
+  const tenant = tenantIn(request);
+  const results: PublishResult[] = [];
+  try {
+    for (const messages of batchesOf(request.messages))
+      results.push(...unwrap(await inquiry.askAny('publish', { tenant, messages })));
+  } catch (error) {
+    if (results.length === 0 || !(error instanceof ClientsError)) throw error;
+  }
+  return request.messages.map((_, at) => results[at] ?? 'failed');
+}
+
+function* batchesOf(messages: readonly NewMessage[]): Iterable<readonly NewMessage[]> {
+  let batch: NewMessage[] = [];
+  let bytes = 0;
+  for (const message of messages) {
+    const size =
+      message.topic.length + message.payloadBase64.length + JSON.stringify(message.properties ?? {}).length;
+    if (batch.length === SLICE_ITEMS_MAX || (batch.length > 0 && bytes + size > SLICE_BYTES_MAX)) {
+      yield batch;
+      batch = [];
+      bytes = 0;
+    }
+    batch.push(message);
+    bytes += size;
+  }
+  if (batch.length > 0) yield batch;
+}
+
+export async function listQueue(
+  inquiry: Inquiry,
+  query: ClientName & Paging & Preview,
+): Promise<Page<MessageView>> {
+  const described = await describeOne(inquiry, query);
+  if (described.live === undefined && described.stored === undefined) throw noSuchClient(inquiry, described);
+  const { tenant, clientId } = described;
+  const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
+  return inquiry.page(query, async scan => {
+    const slices = await inquiry.askAll('queue', { ...scan, tenant, clientId, payloadBytesMax });
+    return slices.find(slice => slice !== null) ?? { items: [] };
+  });
+}
+
+export function listRetained(inquiry: Inquiry, query: Query<'retained'>): Promise<Page<MessageView>> {
+  const { filter = '#', payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
+  const request = { tenant: tenantIn(query), filter, payloadBytesMax };
+  return inquiry.page(query, async scan => unwrap(await inquiry.askAny('retained', { ...scan, ...request })));
+}
+
+export async function getRetained(inquiry: Inquiry, name: TopicName): Promise<MessageView> {
+  const whole = { filter: name.topic, payloadBytesMax: Number.MAX_SAFE_INTEGER, limit: 1 };
+  const [message] = (await listRetained(inquiry, { tenant: name.tenant, ...whole })).items;
+  if (message !== undefined) return message;
+  throw new ClientsError(
+    'not-found',
+    `tenant ${quote(tenantIn(name))} has no retained message for ${quote(name.topic)}`,
+  );
+}
+
+export function listChildren(inquiry: Inquiry, query: Query<'retainedChildren'>): Promise<Page<TopicLevel>> {
+  const { parent, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
+  const request = { tenant: tenantIn(query), parent, payloadBytesMax };
+  return inquiry.page(query, async scan =>
+    unwrap(await inquiry.askAny('retainedChildren', { ...scan, ...request })),
+  );
+}
+
+export async function deleteRetained(inquiry: Inquiry, query: Query<'deleteRetained'>): Promise<number> {
+  const request = {
+    tenant: tenantIn(query),
+    filter: query.filter,
+    limit: SLICE_ITEMS_MAX,
+    payloadBytesMax: 0,
+  };
+  let deleted = 0;
+  for (let from: string | undefined = ''; from !== undefined; ) {
+    const slice: Slice<string> = unwrap(await inquiry.askAny('deleteRetained', { ...request, from }));
+    deleted += slice.items.length;
+    from = slice.next;
+  }
+  return deleted;
+}

@@ -1,0 +1,253 @@
+import { z } from 'zod';
+import type { ClientName, Clients, KickOptions } from '../../clients/clients.js';
+import { quote, silenceOf } from '../../clients/words.js';
+import { ok, refusal } from '../../control/answer.js';
+import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { tenantIn } from './inquiry.js';
+import {
+  answered,
+  client,
+  message,
+  missing,
+  pageOf,
+  paging,
+  preview,
+  refusalFor,
+  subscription,
+  whole,
+} from './schemas.js';
+
+const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
+const STEERING = { method: 'POST', role: 'administrator', scope: 'tenant' } as const;
+const params = z.object({ id: z.string().describe('The client id, percent-encoded.') });
+
+export function clientRoutes(clients: Clients): Route[] {
+  return [
+    ...listRoutes(clients),
+    ...detailRoutes(clients),
+    ...kickRoutes(clients),
+    ...sessionRoutes(clients),
+  ];
+}
+
+/** A query parameter that may be repeated. */
+const several = z.union([z.string(), z.array(z.string())]).optional();
+
+const clientQuery = z.object({
+  ...paging,
+  clientId: several,
+  prefix: z.string().optional().describe('The beginning of the client id.'),
+  contains: z.string().optional().describe('A part of the client id. The search reads all clients.'),
+  connected: z.stringbool().optional(),
+  persistent: z.stringbool().optional(),
+  node: z.string().optional().describe('This and the following conditions match only connected clients.'),
+  user: several,
+  userContains: z.string().optional(),
+  address: z.string().optional(),
+  protocolVersion: whole.optional(),
+  cleanStart: z.stringbool().optional(),
+  connectedFromMs: whole.optional(),
+  connectedToMs: whole.optional(),
+});
+
+function listOf(value: string | string[] | undefined): string[] | undefined {
+  return typeof value === 'string' ? [value] : value;
+}
+
+function listRoutes(clients: Clients): Route[] {
+  const ranking = { ...VIEWING, query: z.object({ limit: whole.optional() }), response: pageOf(client) };
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v1/clients',
+      summary: 'List connected clients and stored sessions',
+      query: clientQuery,
+      response: pageOf(client),
+      handle: ({ query: { clientId, user, ...query }, tenant }) =>
+        answered(clients.list({ ...query, clientIds: listOf(clientId), users: listOf(user), tenant })),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/subscriptions',
+      summary: 'List subscriptions',
+      query: z.object({
+        ...paging,
+        clientId: z.string().optional(),
+        node: z.string().optional(),
+        qos: whole.max(2).optional(),
+        filter: z.string().optional().describe('The very filter.'),
+        topic: z.string().optional().describe('A topic that the filter matches.'),
+        group: z.string().optional().describe('The name of a shared group.'),
+      }),
+      response: pageOf(subscription),
+      handle: ({ query, tenant }) => answered(clients.subscriptions({ ...query, tenant })),
+    }),
+    route({
+      ...ranking,
+      path: '/api/v1/largest-queues',
+      summary: 'List the clients with the most queued messages',
+      handle: ({ query, tenant }) => answered(clients.largestQueues({ ...query, tenant })),
+    }),
+    route({
+      ...ranking,
+      path: '/api/v1/slowest-subscribers',
+      summary: 'List the connected clients whose messages have been waiting longest',
+      handle: ({ query, tenant }) => answered(clients.slowestSubscribers({ ...query, tenant })),
+    }),
+  ];
+}
+
+const explanation = z.object({
+  verdict: z.enum(['yes', 'later', 'maybe', 'no']),
+  reason: z.string().describe('A stable name for the reason, such as no-subscription.'),
+  summary: z.string(),
+  facts: z.array(z.string()),
+  remedy: z.string().optional(),
+  missing,
+});
+
+function detailRoutes(clients: Clients): Route[] {
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v1/clients/:id',
+      summary: 'Describe a client or its stored session',
+      params,
+      response: client.extend({
+        subscriptions: z.array(subscription),
+        inflight: z.array(
+          z.object({ packetId: z.number(), awaiting: z.enum(['PUBACK', 'PUBREC', 'PUBCOMP']) }),
+        ),
+        missing,
+      }),
+      handle: ({ params, tenant }) => answered(clients.get({ clientId: params.id, tenant })),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/clients/:id/queue',
+      summary: 'List the messages that wait for a client',
+      params,
+      query: z.object({ ...paging, ...preview }),
+      response: pageOf(message),
+      handle: ({ params, query, tenant }) =>
+        answered(clients.queue({ ...query, clientId: params.id, tenant })),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/clients/:id/explain',
+      summary: 'Say whether a client would get a message, and why',
+      params,
+      query: z.object({
+        topic: z.string(),
+        qos: whole.optional().describe('The QoS at which the message is published, 1 by default.'),
+        payloadBytes: whole.optional(),
+      }),
+      response: explanation,
+      handle: ({ params, query, tenant, caller }) =>
+        answered(
+          clients.explain({
+            ...query,
+            clientId: params.id,
+            tenant,
+            seesAllTenants: caller?.tenant === undefined,
+          }),
+        ),
+    }),
+  ];
+}
+
+const kickOptions = z.strictObject({
+  serverReference: z
+    .string()
+    .min(1)
+    .optional()
+    .describe('The address that MQTT 5 clients are told to use instead.'),
+  reason: z.string().min(1).optional().describe('The Reason String for MQTT 5 clients.'),
+});
+const kicked = z.object({ kicked: z.number(), missing });
+
+const kickFilter = z
+  .strictObject({
+    clientIds: z.array(z.string()).optional(),
+    prefix: z.string().min(1).optional(),
+    users: z.array(z.string()).optional(),
+    address: z.string().optional(),
+    node: z.string().optional(),
+    all: z.literal(true).optional().describe('Required if no other condition is given.'),
+  })
+  .refine(filter => Object.keys(filter).length > 0, 'give a condition, or "all": true');
+
+function kickRoutes(clients: Clients): Route[] {
+  return [
+    route({
+      ...STEERING,
+      path: '/api/v1/clients/:id/kick',
+      summary: 'Disconnect a client',
+      params,
+      body: kickOptions,
+      response: kicked,
+      handle: ({ params, body, tenant }) =>
+        kickOne(clients, { clientId: params.id, tenant }, body).catch(refusalFor),
+    }),
+    route({
+      ...STEERING,
+      path: '/api/v1/kick',
+      summary: 'Disconnect all clients that match',
+      body: kickOptions.extend({ filter: kickFilter }),
+      response: kicked,
+      handle: ({ body: { filter, ...options }, tenant }) =>
+        answered(clients.kick({ ...filter, tenant }, options)),
+    }),
+  ];
+}
+
+async function kickOne(clients: Clients, name: ClientName, options: KickOptions) {
+  const result = await clients.kick({ tenant: tenantIn(name), clientIds: [name.clientId] }, options);
+  if (result.kicked > 0) return ok(result);
+  const { connected } = await clients.get(name);
+  if (!connected)
+    return refusal(404, `the client ${quote(name.clientId)} has a stored session, but is not connected`);
+  if (result.missing.length === 0) return refusal(409, 'the client is just connecting; try again');
+  return refusal(503, `the client is connected, but ${silenceOf(result.missing)}`);
+}
+
+const newSubscription = z.strictObject({
+  filter: z.string(),
+  qos: z.number().optional(),
+  noLocal: z.boolean().optional(),
+  retainAsPublished: z.boolean().optional(),
+  retainHandling: z.number().optional(),
+});
+
+function sessionRoutes(clients: Clients): Route[] {
+  const result = z.object({ filter: z.string(), reasonCode: z.number(), reason: z.string() });
+  const changing = { ...STEERING, params, response: z.object({ results: z.array(result) }) };
+  const withResults = <T>(change: Promise<T>) => answered(change.then(results => ({ results })));
+  return [
+    route({
+      ...STEERING,
+      method: 'DELETE',
+      path: '/api/v1/clients/:id/session',
+      summary: 'Disconnect a client and delete its session',
+      params,
+      handle: ({ params, tenant }) =>
+        clients.endSession({ clientId: params.id, tenant }).then(() => NO_CONTENT, refusalFor),
+    }),
+    route({
+      ...changing,
+      path: '/api/v1/clients/:id/subscribe',
+      summary: 'Subscribe for a client, connected or not',
+      body: z.strictObject({ subscriptions: z.array(newSubscription).min(1) }),
+      handle: ({ params, body, tenant }) =>
+        withResults(clients.subscribe({ clientId: params.id, tenant }, body.subscriptions)),
+    }),
+    route({
+      ...changing,
+      path: '/api/v1/clients/:id/unsubscribe',
+      summary: 'Unsubscribe for a client, connected or not',
+      body: z.strictObject({ filters: z.array(z.string()).min(1) }),
+      handle: ({ params, body, tenant }) =>
+        withResults(clients.unsubscribe({ clientId: params.id, tenant }, body.filters)),
+    }),
+  ];
+}

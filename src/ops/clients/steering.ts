@@ -1,0 +1,74 @@
+import {
+  type ClientFilter,
+  type ClientName,
+  ClientsError,
+  type FilterResult,
+  type Kicked,
+  type KickOptions,
+} from '../../clients/clients.js';
+import type { Found, SessionChange } from '../../clients/questions.js';
+import type { Slice } from '../../clients/scan.js';
+import { silenceOf } from '../../clients/words.js';
+import { type Inquiry, unwrap } from './inquiry.js';
+import { describeOne, findClients, noSuchClient } from './listing.js';
+
+/** Closing a connection costs a system call and perhaps a will, so one question closes only this many. */
+const KICKED_AT_ONCE = 50;
+
+/** Kicks in the order of the clients, so that a client that reconnects at once is not kicked again. */
+export async function kickClients(
+  inquiry: Inquiry,
+  wanted: ClientFilter,
+  options: KickOptions,
+): Promise<Kicked> {
+  const filter = { ...wanted, connected: true };
+  let kicked = 0;
+  for (let from = wanted.connected === false ? undefined : ''; from !== undefined; ) {
+    const { items, next }: Slice<Found> = await findClients(inquiry, { from, limit: KICKED_AT_ONCE, filter });
+    if (items.length > 0)
+      for (const count of await inquiry.askAll('kick', { ...options, clients: items })) kicked += count;
+    from = next;
+  }
+  return { kicked, missing: inquiry.missing };
+}
+
+/** Changes a session through its connection or, if it has none, in the store. */
+export async function changeSession(
+  inquiry: Inquiry,
+  name: ClientName,
+  change: SessionChange['change'],
+): Promise<FilterResult[]> {
+  const described = await describeOne(inquiry, name);
+  const { tenant, clientId, live, stored } = described;
+  if (live !== undefined) return changeConnected(inquiry, { tenant, clientId, change }, live.connection.node);
+  if (stored === undefined) throw noSuchClient(inquiry, described);
+  if (stored.isAttached && inquiry.silent.length > 0)
+    throw new ClientsError('unavailable', `the client is connected, but ${silenceOf(inquiry.silent)}`);
+  if (stored.isAttached && change.kind !== 'end') throw new ClientsError('conflict', JUST_CHANGED);
+  // The change attaches the session, which would discard the will.
+  if (stored.hasPendingWill && change.kind !== 'end')
+    throw new ClientsError(
+      'conflict',
+      "the session's will is waiting for its delay; try again when it is published",
+    );
+  const { expirySeconds, detachedAtMs } = stored;
+  return unwrap(
+    await inquiry.askAny('changeStored', { tenant, clientId, change, expirySeconds, detachedAtMs }),
+  );
+}
+
+const JUST_CHANGED = 'the client is just connecting or disconnecting; try again';
+
+async function changeConnected(
+  inquiry: Inquiry,
+  request: SessionChange,
+  node: string,
+): Promise<FilterResult[]> {
+  const outcome = (await inquiry.askAll('changeConnected', request, node)).find(answer => answer !== null);
+  if (outcome !== undefined) return unwrap(outcome);
+  if (!inquiry.silent.includes(node)) throw new ClientsError('conflict', JUST_CHANGED);
+  throw new ClientsError(
+    'unavailable',
+    `node ${node} did not answer, so the change may or may not have been made`,
+  );
+}

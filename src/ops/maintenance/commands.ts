@@ -1,0 +1,158 @@
+import { type Answer, type Refusal, refusal } from '../../control/answer.js';
+import { clean } from '../../control/finding.js';
+import type { RpcFailure, RpcResult } from '../../rpc/failure.js';
+import { serviceWords } from '../storage/ranges.js';
+import type { DrainCluster, DrainDecider, NodeName } from './drain-decision.js';
+import { type Drain, excesses, type MaintenanceOrder, type Phase } from './plan.js';
+import type { MaintenanceReport } from './service.js';
+
+/** The interface through which the maintenance commands reach the cluster. ops/maintenance/maintenance.ts implements it. */
+export interface MaintenanceSource extends DrainCluster {
+  readonly decider: DrainDecider;
+}
+
+/** The response of `GET /node/maintenance`. */
+export interface NodesReport {
+  /** The nodes, sorted by name. */
+  readonly nodes: readonly NodeRow[];
+}
+
+export interface NodeRow extends NodeName {
+  /** The drain phase, or null if the node did not answer or runs a release that cannot be drained. */
+  readonly phase: Phase | null;
+  readonly takesClients: boolean;
+  readonly clients: number;
+  /** True while the node is disconnecting clients for a rebalance. */
+  readonly shedding: boolean;
+  /** The number of ranges that the node leads and that another node could lead. */
+  readonly leads: number;
+  /** `votes` counts the node's voters that can move to other nodes, and `votesKept` counts the ones that cannot. */
+  readonly votes: number;
+  readonly votesKept: number;
+  /** The number of voters that stay on the node because an operator has stopped the balancer that moves them. */
+  readonly votesHeld: number;
+  /** The services that have ranges without a majority while the node is down. */
+  readonly missedBy: readonly string[];
+  readonly isSelf: boolean;
+}
+
+/** The response of `POST /node/rebalance`. */
+export interface RebalanceReport {
+  /** The number of clients that each node would have in an even distribution. */
+  readonly share: number;
+  readonly giving: readonly { readonly name: string; readonly clients: number; readonly away: number }[];
+}
+
+export async function nodesReport(source: MaintenanceSource): Promise<NodesReport> {
+  const names = [...source.nodes()].sort((one, other) => (one.name < other.name ? -1 : 1));
+  const answers = await Promise.all(names.map(({ id }) => source.ask(id, { kind: 'look' })));
+  return { nodes: names.map((name, at) => rowOf(source, name, answers[at]!)) };
+}
+
+function rowOf(source: MaintenanceSource, node: NodeName, answer: RpcResult<MaintenanceReport>): NodeRow {
+  const isSelf = node.id === source.self;
+  if (answer.kind !== 'ok') {
+    const nothing = { clients: 0, shedding: false, leads: 0, missedBy: [] };
+    const noVotes = { votes: 0, votesKept: 0, votesHeld: 0 };
+    return { ...node, phase: null, takesClients: false, ...nothing, ...noVotes, isSelf };
+  }
+  const { phase, takesClients, clients, isShedding, stores, isForGood } = answer.value;
+  const { leads, votes, kept, held, stranded } = source.departure(stores, isForGood);
+  const missedBy = [...stranded].map(serviceWords);
+  const ranges = { leads, votes, votesKept: kept, votesHeld: held, missedBy };
+  return { ...node, phase, takesClients, clients, shedding: isShedding, ...ranges, isSelf };
+}
+
+// -- Drain ---------------------------------------------------------------------------------------------------
+
+export interface DrainRequest {
+  /** The name or id of the node. The default is this node. */
+  readonly node?: string | undefined;
+  readonly noticeSeconds: number;
+  readonly clientsPerSecond: number;
+  readonly forGood: boolean;
+  readonly forced: boolean;
+}
+
+export async function drain(source: MaintenanceSource, request: DrainRequest): Promise<Answer<NodeRow>> {
+  const { noticeSeconds, clientsPerSecond, forGood, forced } = request;
+  const node = nodeOf(source, request.node);
+  if ('status' in node) return node;
+  const noticeMs = Math.round(noticeSeconds * 1_000);
+  const order: Drain = { kind: 'drain', noticeMs, clientsPerSecond, isForGood: forGood };
+  if (forced) return sendOrder(source, node, order);
+  const answer = await source.decider.request(node.id, order);
+  if (answer.kind !== 'ok') return unanswered(node, answer);
+  if ('refusal' in answer.value) return refusal(409, clean(answer.value.refusal));
+  return { status: 200, body: rowOf(source, node, { kind: 'ok', value: answer.value.report }) };
+}
+
+export async function undrain(
+  source: MaintenanceSource,
+  wanted: string | undefined,
+): Promise<Answer<NodeRow>> {
+  const node = nodeOf(source, wanted);
+  return 'status' in node ? node : sendOrder(source, node, { kind: 'undrain' });
+}
+
+/** Finds a node by name or id, or returns a refusal. Returns this node if `wanted` is undefined. */
+function nodeOf(source: MaintenanceSource, wanted: string | undefined): NodeName | Refusal {
+  const nodes = source.nodes();
+  const found = nodes.filter(({ id, name }) =>
+    wanted === undefined ? id === source.self : name === wanted || String(id) === wanted,
+  );
+  if (found.length === 1) return found[0]!;
+  const shown = clean(String(wanted)).slice(0, 100);
+  if (found.length > 1) {
+    const ids = found.map(({ id }) => id).join(', ');
+    return refusal(409, `${found.length} nodes are called ${shown}: name one by its id, ${ids}`);
+  }
+  const names = nodes.map(({ name }) => clean(name)).join(', ');
+  return refusal(404, `no node of the cluster is called ${shown}; there are ${names}`);
+}
+
+async function sendOrder(
+  source: MaintenanceSource,
+  node: NodeName,
+  order: MaintenanceOrder,
+): Promise<Answer<NodeRow>> {
+  const answer = await source.ask(node.id, order);
+  return answer.kind === 'ok' ? { status: 200, body: rowOf(source, node, answer) } : unanswered(node, answer);
+}
+
+function unanswered(node: NodeName, answer: RpcFailure): Refusal {
+  const name = clean(node.name);
+  return answer.kind === 'server-not-found'
+    ? refusal(409, `${name} runs a release that cannot be drained: stop it with SIGTERM instead`)
+    : refusal(
+        504,
+        `${name} did not answer (${clean(answer.detail)}); try again, or ask it on its own machine`,
+      );
+}
+
+// -- Rebalance -----------------------------------------------------------------------------------------------
+
+/** Rebalances clients. The rate applies to each overloaded node. */
+export async function rebalance(
+  source: MaintenanceSource,
+  clientsPerSecond: number,
+): Promise<Answer<RebalanceReport>> {
+  const serving = (await nodesReport(source)).nodes.filter(
+    ({ phase, takesClients }) => takesClients && phase === 'serving',
+  );
+  if (serving.length < 2)
+    return refusal(409, 'fewer than two nodes serve and answer: there is no other node to move clients to');
+  const all = excesses(serving);
+  const giving = await Promise.all(
+    all.map(async ({ of, downTo, away }) => {
+      // A round-robin load balancer sends some clients straight back, so more than the excess may have to be
+      // disconnected.
+      const countMax = away * serving.length;
+      const answer = await source.ask(of.id, { kind: 'shed', downTo, countMax, clientsPerSecond });
+      return answer.kind === 'ok' ? [{ name: of.name, clients: of.clients, away }] : [];
+    }),
+  );
+  const clients = serving.reduce((sum, node) => sum + node.clients, 0);
+  const body: RebalanceReport = { share: Math.ceil(clients / serving.length), giving: giving.flat() };
+  return { status: 200, body };
+}

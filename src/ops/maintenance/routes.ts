@@ -1,0 +1,79 @@
+import { z } from 'zod';
+import { type Answer, ok, refusal } from '../../control/answer.js';
+import { type Route, route } from '../../control/route.js';
+import { NO_CLUSTER } from '../members/routes.js';
+import { drain, type MaintenanceSource, nodesReport, rebalance, undrain } from './commands.js';
+
+const SECONDS_MAX = 3_600;
+const RATE_MAX = 1_000_000;
+
+const node = z.string().optional().describe('The name or id of a node. The default is the asked node.');
+const clientsPerSecond = z.int().min(1).max(RATE_MAX);
+
+const nodeRow = z.object({
+  id: z.number(),
+  name: z.string(),
+  phase: z.string().nullable().describe('The drain phase, or null if the node did not answer.'),
+  takesClients: z.boolean(),
+  clients: z.number(),
+  shedding: z.boolean(),
+  leads: z.number(),
+  votes: z.number(),
+  votesKept: z.number(),
+  votesHeld: z.number(),
+  missedBy: z.array(z.string()).describe('The services that have no majority without the node.'),
+  isSelf: z.boolean(),
+});
+
+const rebalanceReport = z.object({
+  share: z.number(),
+  giving: z.array(z.object({ name: z.string(), clients: z.number(), away: z.number() })),
+});
+
+/** Returns the routes for draining and rebalancing nodes. */
+export function maintenanceRoutes(source: MaintenanceSource): Route[] {
+  const inCluster = <T>(run: () => Answer<T> | Promise<Answer<T>>) =>
+    source.self === undefined ? refusal(409, NO_CLUSTER) : run();
+  const change = { method: 'POST', role: 'administrator', scope: 'cluster' } as const;
+  return [
+    route({
+      method: 'GET',
+      path: '/node/maintenance',
+      summary: 'List the nodes with their drain phases',
+      role: 'viewer',
+      scope: 'cluster',
+      response: z.object({ nodes: z.array(nodeRow) }),
+      handle: () => inCluster(async () => ok(await nodesReport(source))),
+    }),
+    route({
+      ...change,
+      path: '/node/drain',
+      summary: "Move a node's clients and leaderships to other nodes",
+      body: z.object({
+        node,
+        clientsPerSecond,
+        noticeSeconds: z.number().min(0).max(SECONDS_MAX).default(0),
+        forGood: z.boolean().default(false),
+        forced: z.boolean().default(false),
+      }),
+      response: nodeRow,
+      handle: ({ body }) => inCluster(() => drain(source, body)),
+    }),
+    route({
+      ...change,
+      path: '/node/undrain',
+      summary: 'Let a drained node serve again',
+      body: z.object({ node }),
+      response: nodeRow,
+      handle: ({ body }) => inCluster(() => undrain(source, body.node)),
+    }),
+    route({
+      ...change,
+      path: '/node/rebalance',
+      summary: 'Disconnect clients from the nodes that have more than their share',
+      body: z.object({ clientsPerSecond }),
+      response: rebalanceReport,
+      handle: ({ body }) => inCluster(() => rebalance(source, body.clientsPerSecond)),
+    }),
+  ];
+}

@@ -1,0 +1,88 @@
+import { isWithoutLinks } from '../../contract/host-ports.js';
+import { clean, type Finding, list, note, since, wrong } from '../../control/finding.js';
+import type { MembersReport } from './report.js';
+
+/** A link from a local thread to another node that is down, although the membership protocol sees that node. */
+export interface BrokenLink {
+  /** The name of the local thread, as the log shows it. */
+  readonly from: string;
+  /** The name of the other node. */
+  readonly host: string;
+  /** The wall-clock time at which the link went down, in milliseconds. */
+  readonly sinceMs: number;
+  /** The system's error message, or '' if no connection has been attempted yet. */
+  readonly why: string;
+}
+
+/** Younger problems are not reported, because a restarted thread or a new node needs this long to connect. */
+const GRACE_MS = 4_000;
+
+/** Another node that has not confirmed some of this node's subscriptions. */
+export interface LateHost {
+  readonly host: string;
+  /** The wall-clock time of the node's last confirmation, in milliseconds. */
+  readonly sinceMs: number;
+  /** True while SUBACKs are waiting for the node. */
+  readonly isWaitedFor: boolean;
+}
+
+/** The state of the message links between this node's threads and other nodes. */
+export interface LinkHealth {
+  readonly links: readonly BrokenLink[];
+  readonly laggards: readonly LateHost[];
+}
+
+interface DoctorInput {
+  readonly report: MembersReport;
+}
+
+/** Reports each host that local threads cannot reach. Its clients miss the messages that are published here. */
+export function linkFindings({ report, links }: DoctorInput & Pick<LinkHealth, 'links'>): Finding[] {
+  const byHost = new Map<string, BrokenLink[]>();
+  for (const link of links) {
+    if (report.atMs - link.sinceMs < GRACE_MS) continue;
+    const others = byHost.get(link.host);
+    if (others === undefined) byHost.set(link.host, [link]);
+    else others.push(link);
+  }
+  return [...byHost].map(([host, broken]) => {
+    const sinceMs = Math.min(...broken.map(link => link.sinceMs));
+    const whys = [...new Set(broken.map(({ why }) => clean(why)).filter(why => why !== ''))];
+    const threads = list(broken.map(({ from }) => from));
+    return wrong(
+      `Messages for clients of ${clean(host)} do not leave this node${since(sinceMs, report.atMs)}: ${threads} cannot connect to it${whys.length > 0 ? ` (${list(whys)})` : ''}.`,
+      'Nodes exchange messages on separate TCP ports, from 4802 up: open them in the firewall between the two nodes. Both need the same cluster.key, and certificates from the same authority.',
+    );
+  });
+}
+
+/** Reports the nodes that delay the subscriptions of this node's clients. */
+export function lateFindings({ report, laggards }: DoctorInput & Pick<LinkHealth, 'laggards'>): Finding[] {
+  return laggards
+    .filter(({ isWaitedFor, sinceMs }) => isWaitedFor || report.atMs - sinceMs >= GRACE_MS)
+    .map(({ host, sinceMs, isWaitedFor }) =>
+      wrong(
+        `${isWaitedFor ? `SUBACKs wait for ${clean(host)}, which` : clean(host)} has not confirmed new subscriptions${since(sinceMs, report.atMs)}.`,
+        'It is overloaded or cut off: look at its CPU, and whether its TCP ports from 4802 up can be reached. SUBACKs wait for five seconds at most.',
+      ),
+    );
+}
+
+/** Reports the nodes of old releases that do not forward messages between nodes. */
+export function oldReleaseFindings({ report }: DoctorInput): Finding[] {
+  const outdated = report.members.filter(
+    ({ agents, sinceMs }) => isWithoutLinks(agents) && report.atMs - sinceMs >= GRACE_MS,
+  );
+  if (outdated.length === 0) return [];
+  const names = list(outdated.map(({ name }) => clean(name)));
+  const words =
+    outdated.length === 1
+      ? 'runs an older release of ShoalMQ. It is'
+      : 'run an older release of ShoalMQ. Each is';
+  return [
+    note(
+      `${names} ${words} a separate broker within the cluster, with its own sessions and retained messages.`,
+      'Upgrade the nodes one at a time and keep their data directories. Their stored data is then imported into the cluster.',
+    ),
+  ];
+}

@@ -1,0 +1,223 @@
+import type { CollectedMetric, Sample } from '../../control/metrics.js';
+import type { UnderlayDriver } from '../../underlay/io/driver.js';
+import type { UnderlayMachine } from '../../underlay/underlay.js';
+import type { LinkHealth } from './links-doctor.js';
+import { fingerprint, hostsInView, type MembershipStatus } from './report.js';
+
+/** Membership events counted by kind, such as `joined`, `suspected` and `gone_failed`. */
+type EventCounts = ReadonlyMap<string, number>;
+
+/** The sources that the cluster metrics read at each scrape. */
+export interface ClusterSources {
+  readonly machine: UnderlayMachine;
+  readonly driver: UnderlayDriver;
+  readonly events: EventCounts;
+  readonly membership: () => MembershipStatus;
+  readonly links: () => LinkHealth;
+}
+
+export type Values = readonly (readonly [labels: Readonly<Record<string, string>>, value: number])[];
+
+/** Returns the `shoalmq_cluster_*` metrics. They all come from the main thread and have no `thread` label. */
+export function clusterMetrics(sources: ClusterSources): CollectedMetric[] {
+  return [
+    ...viewMetrics(sources),
+    ...seedMetrics(sources),
+    ...protocolMetrics(sources),
+    ...networkMetrics(sources),
+    ...connectionMetrics(sources),
+    indexMetric(sources),
+  ];
+}
+
+function family(type: 'counter' | 'gauge', short: string, help: string, read: () => Values): CollectedMetric {
+  return collected(type, `shoalmq_cluster_${short}`, help, read);
+}
+
+/** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
+function indexMetric({ links }: ClusterSources): CollectedMetric {
+  const help = 'For each node that lacks subscriptions of this node: seconds since it last confirmed any.';
+  return collected('gauge', 'shoalmq_index_behind', help, () =>
+    links().laggards.map(({ host, sinceMs }) => [{ host }, (Date.now() - sinceMs) / 1000]),
+  );
+}
+
+/** Creates a metric family whose values are read at each scrape. */
+export function collected(
+  type: 'counter' | 'gauge',
+  name: string,
+  help: string,
+  read: () => Values,
+): CollectedMetric {
+  const get = async () => {
+    const values: Sample[] = read().map(([labels, value]) => ({ labels, value }));
+    return { name, help, type, values, aggregator: 'sum' };
+  };
+  return { name, help, type, get };
+}
+
+function viewMetrics({ machine, events, membership }: ClusterSources): CollectedMetric[] {
+  return [
+    family('gauge', 'member', '1 in the cluster; 0 after leaving or being evicted.', () => [
+      [{}, membership() === 'member' ? 1 : 0],
+    ]),
+    family(
+      'gauge',
+      'hosts',
+      'Hosts by state as this node sees them, including itself. Lost hosts are still contacted.',
+      () => {
+        const hosts = hostsInView(machine, membership());
+        const suspects = hosts.filter(({ state }) => state === 'suspect').length;
+        return [
+          [{ state: 'alive' }, hosts.length - suspects],
+          [{ state: 'suspect' }, suspects],
+          [{ state: 'lost' }, membership() === 'member' ? machine.lostHosts().length : 0],
+        ];
+      },
+    ),
+    family('gauge', 'view_fingerprint', 'The same on all hosts once they see the same hosts.', () => [
+      [{}, fingerprint(hostsInView(machine, membership()).map(({ record }) => record.id))],
+    ]),
+    family('gauge', 'health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', () => [
+      [{}, machine.healthScore()],
+    ]),
+    family(
+      'gauge',
+      'incarnation',
+      'Incarnation number: how often this host has had to reissue its record.',
+      () => [[{}, machine.self.incarnation]],
+    ),
+    family('counter', 'events_total', 'Changes of the view since the start.', () =>
+      [...events].map(([event, count]) => [{ event }, count] as const),
+    ),
+  ];
+}
+
+function seedMetrics({ machine, driver }: ClusterSources): CollectedMetric[] {
+  return [
+    family(
+      'gauge',
+      'seeds',
+      'Addresses of seeds by whether they ever answered; names that do not resolve.',
+      () => {
+        const states = machine.seedStates();
+        const answered = states.filter(({ answeredMs }) => answeredMs > 0).length;
+        return [
+          [{ state: 'answered' }, answered],
+          [{ state: 'unanswered' }, states.length - answered],
+          [{ state: 'unresolved' }, driver.seeds().filter(({ error }) => error !== '').length],
+        ];
+      },
+    ),
+  ];
+}
+
+function protocolMetrics({ machine: { counters } }: ClusterSources): CollectedMetric[] {
+  const count = (short: string, help: string, read: () => number) =>
+    family('counter', short, help, () => [[{}, read()]]);
+  return [
+    count('probes_total', 'Probes started.', () => counters.probes),
+    count('probe_failures_total', 'Probes without any answer.', () => counters.probeFailures),
+    count(
+      'indirect_probes_total',
+      'Probes that other hosts were asked to relay.',
+      () => counters.indirectProbes,
+    ),
+    count('suspicions_total', 'Hosts that came under suspicion.', () => counters.suspicions),
+    count('refutations_total', 'Rumours about this host that it refuted.', () => counters.refutations),
+    count('failures_total', 'Hosts that were declared failed.', () => counters.failures),
+    count('heals_total', 'Lost hosts that were found again.', () => counters.heals),
+    family('counter', 'rumours_total', 'Rumours sent and received.', () => [
+      [{ direction: 'out' }, counters.rumoursSent],
+      [{ direction: 'in' }, counters.rumoursHeard],
+    ]),
+    family('counter', 'joins_total', 'Join requests sent and received.', () => [
+      [{ direction: 'out' }, counters.joinsSent],
+      [{ direction: 'in' }, counters.joinsHeard],
+    ]),
+    count('map_repairs_total', 'Comparisons of host maps that differed.', () => counters.mapRepairs),
+    count('map_resends_total', 'Changes of the host map sent again.', () => counters.mapResends),
+    count('map_malformed_total', 'Malformed messages about the host map.', () => counters.mapMalformed),
+  ];
+}
+
+function networkMetrics({ machine, driver }: ClusterSources): CollectedMetric[] {
+  const { counters } = driver;
+  return [
+    family('counter', 'packets_total', 'Packets of the cluster; datagrams are UDP, streams TCP.', () => [
+      [{ path: 'datagram', direction: 'in' }, counters.datagramsIn],
+      [{ path: 'datagram', direction: 'out' }, counters.datagramsOut],
+      [{ path: 'stream', direction: 'in' }, counters.streamPacketsIn],
+      [{ path: 'stream', direction: 'out' }, counters.streamPacketsOut],
+    ]),
+    family(
+      'counter',
+      'packet_bytes_total',
+      'Bytes of cluster packets, without IP, UDP and TCP headers.',
+      () => [
+        [{ path: 'datagram', direction: 'in' }, counters.datagramBytesIn],
+        [{ path: 'datagram', direction: 'out' }, counters.datagramBytesOut],
+        [{ path: 'stream', direction: 'in' }, counters.streamBytesIn],
+        [{ path: 'stream', direction: 'out' }, counters.streamBytesOut],
+      ],
+    ),
+    family('counter', 'refused_packets_total', 'Packets that were dropped unread.', () => [
+      [{ reason: 'key' }, counters.refusedKey],
+      [{ reason: 'replay' }, counters.refusedReplay],
+      [{ reason: 'stale' }, counters.refusedStale],
+      [{ reason: 'malformed' }, counters.refusedMalformed + counters.undecodable],
+    ]),
+    family('gauge', 'refused_senders', 'Addresses whose packets were refused, the last 256 of them.', () => {
+      const refusals = machine.refusals();
+      return (['environment', 'key', 'replay', 'malformed', 'evicted'] as const).map(
+        reason => [{ reason }, refusals.filter(({ why }) => why === reason).length] as const,
+      );
+    }),
+    family('counter', 'unreachable_total', 'Packets that the network reported as undeliverable.', () => [
+      [{ path: 'datagram' }, counters.unreachableDatagram],
+      [{ path: 'stream' }, counters.unreachableStream],
+    ]),
+    family(
+      'counter',
+      'oversize_total',
+      'Messages too large for a datagram: promoted to a stream, or dropped if too large for that too.',
+      () => [
+        [{ outcome: 'promoted' }, counters.promoted],
+        [{ outcome: 'dropped' }, counters.tooLarge],
+      ],
+    ),
+  ];
+}
+
+function connectionMetrics({ driver }: ClusterSources): CollectedMetric[] {
+  return [
+    family('counter', 'refused_connections_total', 'Incoming connections that were refused.', () => {
+      const stats = driver.stats();
+      return [
+        [{ reason: 'tls' }, stats?.tlsFailed ?? 0],
+        [{ reason: 'crowded' }, stats?.inboundCrowdedOut ?? 0],
+        [{ reason: 'no_packet' }, stats?.inboundDropped ?? 0],
+      ];
+    }),
+    family(
+      'counter',
+      'send_failures_total',
+      'Packets that could not be sent, and names that did not resolve.',
+      () => {
+        const stats = driver.stats();
+        return [
+          [{ reason: 'datagram' }, stats?.datagramErrors ?? 0],
+          [{ reason: 'stream' }, stats?.streamPacketsLost ?? 0],
+          [{ reason: 'name' }, stats?.namesFailed ?? 0],
+        ];
+      },
+    ),
+    family('gauge', 'streams', 'Open connections of the cluster.', () => {
+      const stats = driver.stats();
+      return [
+        [{ direction: 'in' }, stats?.inboundNow ?? 0],
+        [{ direction: 'out' }, stats?.outboundNow ?? 0],
+      ];
+    }),
+  ];
+}

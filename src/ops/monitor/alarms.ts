@@ -1,0 +1,172 @@
+import type { Env } from '../../base/env.js';
+import type { FullQueue } from '../../contract/events.js';
+import type { Alarm } from './reports.js';
+
+/** The facts about a node on which its alarms depend. */
+export interface Readings {
+  /** Undefined if the node stores nothing on disk. */
+  readonly disk: DiskReading | undefined;
+  /** The process's own memory, and the heap of each thread. */
+  readonly memory: readonly MemoryReading[];
+  readonly hasQuorum: boolean;
+  /** The messages that full queues have dropped since the start. */
+  readonly queueDrops: number;
+  readonly certificates: readonly CertificateReading[];
+}
+
+export interface DiskReading {
+  readonly dataDir: string;
+  readonly freeBytes: number;
+  readonly totalBytes: number;
+  /** True if the stores refuse new data. */
+  readonly isFull: boolean;
+}
+
+export interface MemoryReading {
+  /** The thread whose JavaScript heap was measured, or undefined for the whole process. */
+  readonly thread: string | undefined;
+  readonly usedBytes: number;
+  readonly limitBytes: number;
+}
+
+export interface CertificateReading {
+  /** The configuration key that names the file. */
+  readonly key: string;
+  readonly file: string;
+  readonly validFromMs: number;
+  readonly validToMs: number;
+}
+
+type Problem = Pick<Alarm, 'what' | 'remedy'>;
+
+const MIB = 2 ** 20;
+const DAY_MS = 86_400_000;
+const DISK_FREE_SHARE_MIN = 0.1;
+/** This much free space is enough on a disk of any size. */
+const DISK_FREE_BYTES_AMPLE = 5 * 1024 * MIB;
+const MEMORY_SHARE_MAX = 0.9;
+const CERTIFICATE_MS_MIN = 14 * DAY_MS;
+/** A short-lived certificate is normally renewed before this share of its lifetime is left. */
+const CERTIFICATE_SHARE_MIN = 0.2;
+
+/** An alarm stays raised this long after its cause has gone, so that a value near its threshold does not flood the log. */
+const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
+  disk: 10_000,
+  memory: 10_000,
+  quorum: 0,
+  'full-queues': 60_000,
+  certificate: 0,
+};
+
+export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
+
+const NO_QUORUM: Problem = {
+  what: 'Some range of sessions or retained messages has no majority, so its data is not served. Live messages are.',
+  remedy: 'Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.',
+};
+
+/** The alarm names at most this many sessions with full queues. */
+const FULL_QUEUES_NAMED_MAX = 3;
+
+/** The raised alarms of one node. Each change leaves a line in the log. */
+export class Alarms {
+  private readonly node: string;
+  private readonly env: Env;
+  private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
+  private queueDrops = 0;
+  private fullQueues: readonly FullQueue[] = [];
+
+  constructor(node: string, env: Env) {
+    this.node = node;
+    this.env = env;
+  }
+
+  get list(): Alarm[] {
+    return [...this.raised.values()].map(({ alarm }) => alarm);
+  }
+
+  /** Remembers a session for the text of the alarm `full-queues`. */
+  noteFullQueue(queue: FullQueue): void {
+    const others = this.fullQueues.filter(
+      one => one.tenant !== queue.tenant || one.clientId !== queue.clientId,
+    );
+    this.fullQueues = [queue, ...others].slice(0, FULL_QUEUES_NAMED_MAX);
+  }
+
+  update({ disk, memory, hasQuorum, queueDrops, certificates }: Readings): void {
+    this.set('disk', disk && diskProblem(disk));
+    this.set('memory', memoryProblem(memory));
+    this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
+    this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
+    this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
+    this.queueDrops = queueDrops;
+  }
+
+  private set(name: Alarm['name'], problem: Problem | undefined): void {
+    const { clock, log } = this.env;
+    const before = this.raised.get(name);
+    if (problem !== undefined) {
+      const alarm = { name, node: this.node, sinceMs: before?.alarm.sinceMs ?? clock.wallMs(), ...problem };
+      this.raised.set(name, { alarm, seenMs: clock.monotonicMs() });
+      if (before === undefined) log.warn({ alarm: name, ...problem }, 'an alarm is raised');
+    } else if (before !== undefined && clock.monotonicMs() - before.seenMs >= HOLD_MS[name]) {
+      this.raised.delete(name);
+      if (name === 'full-queues') this.fullQueues = [];
+      log.info({ alarm: name }, 'an alarm is cleared');
+    }
+  }
+}
+
+const inMib = (bytes: number) => `${Math.round(bytes / MIB)} MiB`;
+
+function diskProblem({ dataDir, freeBytes, totalBytes, isFull }: DiskReading): Problem | undefined {
+  if (!isFull && freeBytes >= Math.min(totalBytes * DISK_FREE_SHARE_MIN, DISK_FREE_BYTES_AMPLE))
+    return undefined;
+  const effect = isFull ? ', so new messages are not stored' : '';
+  return {
+    what: `The disk of ${dataDir} has ${inMib(freeBytes)} of ${inMib(totalBytes)} left${effect}.`,
+    remedy: 'Enlarge the disk or free space on it, end unused sessions, or delete retained messages.',
+  };
+}
+
+function memoryProblem(readings: readonly MemoryReading[]): Problem | undefined {
+  const found = readings.find(({ usedBytes, limitBytes }) => usedBytes > limitBytes * MEMORY_SHARE_MAX);
+  if (found === undefined) return undefined;
+  const use = `${inMib(found.usedBytes)} of at most ${inMib(found.limitBytes)}`;
+  return found.thread === undefined
+    ? {
+        what: `The process uses ${use} of memory.`,
+        remedy: 'Give the node more memory, add nodes, or lower the limits of connections and queues.',
+      }
+    : {
+        what: `The JavaScript heap of thread ${found.thread} holds ${use}.`,
+        remedy:
+          'Raise --max-old-space-size in NODE_OPTIONS, or spread the clients over more threads or nodes.',
+      };
+}
+
+function certificateProblem(readings: readonly CertificateReading[], nowMs: number): Problem | undefined {
+  const [first] = readings
+    .filter(
+      ({ validFromMs, validToMs }) =>
+        validToMs - nowMs < Math.min(CERTIFICATE_MS_MIN, (validToMs - validFromMs) * CERTIFICATE_SHARE_MIN),
+    )
+    .sort((one, other) => one.validToMs - other.validToMs);
+  if (first === undefined) return undefined;
+  const days = Math.floor((first.validToMs - nowMs) / DAY_MS);
+  const when = days < 0 ? 'has expired' : days < 2 ? 'expires within two days' : `expires in ${days} days`;
+  return {
+    what: `The certificate ${first.file} (${first.key}) ${when}.`,
+    remedy: 'Replace the certificate and its key. The node reads the new files without a restart.',
+  };
+}
+
+function fullQueuesProblem(queues: readonly FullQueue[]): Problem {
+  const names = queues.map(({ tenant, clientId }) => `${JSON.stringify(clientId)} of the tenant ${tenant}`);
+  const remedies = new Set(queues.map(({ remedy }) => `, or ${remedy}`));
+  const latest = names.length === 0 ? '' : ` The latest: ${names.join(', ')}.`;
+  return {
+    what: `Sessions with full queues have lost messages within the last minute.${latest}`,
+    remedy: `Find them with "shoalmq clients list --largest-queues", and let them read faster${[...remedies].join('')}.`,
+  };
+}

@@ -1,0 +1,79 @@
+import { z } from 'zod';
+import { ok } from '../../control/answer.js';
+import { type Route, route } from '../../control/route.js';
+import { ALARM_NAMES } from './alarms.js';
+import { HISTORY_SECONDS_MAX } from './history.js';
+import { eachFigure } from './meter.js';
+import type { Monitor } from './monitor.js';
+
+const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
+
+const missing = z.array(z.string()).describe('The names of the nodes that did not answer.');
+const figures = z.object(eachFigure(() => z.number()));
+
+const stats = z.object({
+  atMs: z.number(),
+  total: figures.extend({
+    offlineSessions: z.number(),
+    queuedMessages: z.number(),
+    retainedMessages: z.number(),
+    dropped: z
+      .record(z.string(), z.number())
+      .describe('The dropped messages since the nodes started, by reason.'),
+  }),
+  nodes: z.array(
+    figures.extend({
+      name: z.string(),
+      isSelf: z.boolean(),
+      version: z.string(),
+      uptimeMs: z.number(),
+      utilization: z.number().describe('The share of time for which the busiest thread works, from 0 to 1.'),
+      residentBytes: z.number(),
+      listeners: z.array(
+        z.object({ name: z.string(), kind: z.string(), port: z.number(), path: z.string().optional() }),
+      ),
+    }),
+  ),
+  missing,
+});
+
+const history = z.object({
+  atMs: z.array(z.number()).describe('The beginning of each step.'),
+  series: z.object(eachFigure(() => z.array(z.number().nullable()))),
+  missing,
+});
+
+const alarm = z.object({
+  name: z.enum(ALARM_NAMES),
+  node: z.string(),
+  sinceMs: z.number(),
+  what: z.string(),
+  remedy: z.string(),
+});
+
+export function monitorRoutes(monitor: Monitor): Route[] {
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v1/stats',
+      summary: 'Get the present figures of the cluster and of each node; rates are per second',
+      response: stats,
+      handle: async () => ok(await monitor.stats()),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/history',
+      summary: "Get the cluster's figures for up to a day",
+      query: z.object({ seconds: z.coerce.number().int().min(1).max(HISTORY_SECONDS_MAX).default(900) }),
+      response: history,
+      handle: async ({ query }) => ok(await monitor.history(query.seconds)),
+    }),
+    route({
+      ...VIEWING,
+      path: '/api/v1/alarms',
+      summary: 'List the raised alarms of all nodes',
+      response: z.object({ items: z.array(alarm), missing }),
+      handle: async () => ok(await monitor.alarms()),
+    }),
+  ];
+}

@@ -1,0 +1,51 @@
+import { z } from 'zod';
+import { type Answer, ok, refusal } from '../../control/answer.js';
+import { clean } from '../../control/finding.js';
+import { tenantId } from '../../control/invoke.js';
+import { type Route, route } from '../../control/route.js';
+import type { Places } from './places.js';
+
+const placement = z.object({
+  tenant: tenantId,
+  group: z.string().describe('A name from storage.groups, or "" for the default group.'),
+});
+type Placement = z.infer<typeof placement>;
+
+export function placeRoutes(places: Places): Route[] {
+  return [
+    route({
+      method: 'GET',
+      path: '/traffic/places',
+      summary: 'List the tenants that were moved to another store group',
+      role: 'viewer',
+      scope: 'cluster',
+      response: z.object({
+        groups: z.array(z.string()),
+        places: z.array(
+          placement.extend({ moves: z.number(), to: z.string().optional(), copied: z.number().optional() }),
+        ),
+      }),
+      handle: async () => ok(await places.report()),
+    }),
+    route({
+      method: 'POST',
+      path: '/traffic/place',
+      summary: 'Begin to move a tenant to a store group',
+      role: 'administrator',
+      scope: 'cluster',
+      body: placement,
+      response: placement,
+      handle: ({ body }) => place(places, body),
+    }),
+  ];
+}
+
+async function place(places: Places, { tenant, group }: Placement): Promise<Answer<Placement>> {
+  const { groups } = places;
+  if (group !== '' && !groups.includes(group)) {
+    const known = groups.length === 0 ? 'is empty' : `has ${groups.join(', ')}`;
+    return refusal(404, `there is no group ${clean(group).slice(0, 100)}: storage.groups ${known}`);
+  }
+  const why = await places.place(tenant, group);
+  return why === undefined ? ok({ tenant, group }) : refusal(409, why);
+}

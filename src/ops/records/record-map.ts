@@ -1,0 +1,58 @@
+import type { Clock } from '../../base/env.js';
+import { ASK } from '../../kv/client/client.js';
+import { encodeDelete, encodeGet, encodePut, mapKey } from '../../kv/map/map-codec.js';
+import { MapListing } from '../../kv/map/map-listing.js';
+import { RECORD_PREFIX, RecordsError } from '../../records/records.js';
+import type { RecordMap } from '../../records/replication.js';
+import { call, type MapAccess } from '../storage/map-commands.js';
+
+const CALL_MS = 5_000;
+
+/** Returns the records' view of the cluster's map. */
+export function recordMap(access: MapAccess, clock: Clock): RecordMap {
+  const ask = async (kind: number, key: Uint8Array, body: Uint8Array) => {
+    const end = await call(access, kind, key, body, CALL_MS);
+    if (end.kind !== 'answer') throw new RecordsError('unavailable', end.why);
+    return end;
+  };
+  return {
+    async get(key) {
+      const { answer } = await ask(ASK.QUERY, mapKey(key), encodeGet(key));
+      if (answer?.kind === 'absent') return { text: undefined, revision: 0 };
+      if (answer?.kind !== 'found') throw invalidAnswer();
+      return { text: textOf(answer.value), revision: answer.revision };
+    },
+    async write(key, text, expected) {
+      const change = { key, expected, nowMs: clock.wallMs() };
+      const body =
+        text === undefined ? encodeDelete(change) : encodePut({ ...change, value: Buffer.from(text) });
+      const { answer } = await ask(ASK.MUTATE, mapKey(key), body);
+      if (answer?.kind === 'full')
+        throw new RecordsError('full', "the cluster's map is full: delete something first");
+      if (answer === undefined)
+        throw new RecordsError(
+          'unavailable',
+          'the answer was lost, so the change may have been made: check it',
+        );
+      if (!['put', 'deleted', 'conflict'].includes(answer.kind)) throw invalidAnswer();
+      return answer.kind !== 'conflict';
+    },
+    async *pages() {
+      const listing = new MapListing({ prefix: RECORD_PREFIX, withValues: true });
+      while (!listing.isDone) {
+        const { output } = await ask(ASK.QUERY, listing.key, listing.request());
+        const step = output && listing.take(output);
+        if (step?.kind !== 'page') throw invalidAnswer();
+        yield step.entries.map(({ key, value }) => [key, textOf(value!)] as const);
+      }
+    },
+  };
+}
+
+function textOf(value: Uint8Array): string {
+  return Buffer.from(value).toString();
+}
+
+function invalidAnswer(): RecordsError {
+  return new RecordsError('unavailable', 'a store sent an invalid answer; compare the versions of the nodes');
+}

@@ -1,0 +1,225 @@
+import type { Clock } from '../../base/env.js';
+import { type Answer, ok, refusal } from '../../control/answer.js';
+import { ASK, type CallSink } from '../../kv/client/client.js';
+import {
+  decodeMapAnswer,
+  encodeDelete,
+  encodeGet,
+  encodePut,
+  MAP_VALUE_BYTES_MAX,
+  type MapAnswer,
+  mapKey,
+} from '../../kv/map/map-codec.js';
+import { MapListing } from '../../kv/map/map-listing.js';
+
+/** Reads and changes the cluster's key-value map on behalf of an operator. */
+
+/** The outcome of a put or delete. `unknown` means that the change may have been applied, or may still be. */
+export type MapOutcome =
+  | { readonly outcome: 'done'; readonly revision: number | null }
+  | { readonly outcome: 'not-done'; readonly why: string }
+  | { readonly outcome: 'unknown'; readonly why: string };
+
+export type MapFound =
+  | {
+      readonly outcome: 'found';
+      readonly revision: number;
+      readonly modifiedAtMs: number;
+      /** The value in Base64. */
+      readonly value: string;
+    }
+  | { readonly outcome: 'absent' }
+  | { readonly outcome: 'not-done'; readonly why: string };
+
+export type MapListed =
+  | {
+      readonly outcome: 'listed';
+      readonly entries: readonly MapListedEntry[];
+      /** True if more entries follow the last one. */
+      readonly more: boolean;
+    }
+  | { readonly outcome: 'not-done'; readonly why: string };
+
+export interface MapListedEntry {
+  readonly key: string;
+  readonly revision: number;
+  readonly modifiedAtMs: number;
+  readonly bytes: number;
+}
+
+export const LISTED_MAX = 10_000;
+export const TIMEOUT_MS = 5_000;
+export const TIMEOUT_MS_MAX = 10_000;
+const READ_BACK_MS = 2_000;
+const PAGES_MAX = 1_000;
+
+/** The client that sends calls to the ranges of the map. */
+export interface MapAccess {
+  /** Starts a call. Returns false if too many calls are in flight. */
+  call(ask: number, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
+}
+
+type WallClock = Pick<Clock, 'wallMs'>;
+
+interface KeyRequest {
+  readonly key: string;
+  readonly timeoutMs: number;
+}
+
+interface ChangeRequest extends KeyRequest {
+  /** The revision that the key must have, or 0 if it must not exist. */
+  readonly expected?: number | undefined;
+}
+
+interface ListRequest {
+  readonly prefix: string;
+  readonly after?: string | undefined;
+  readonly entriesMax: number;
+  readonly timeoutMs: number;
+}
+
+// -- Requests ------------------------------------------------------------------------------------------------
+
+/** Stores a value, which is given in Base64. */
+export async function put(
+  access: MapAccess,
+  { key, value, expected, timeoutMs }: ChangeRequest & { readonly value: string },
+  clock: WallClock,
+): Promise<Answer<MapOutcome>> {
+  const bytes = new Uint8Array(Buffer.from(value, 'base64'));
+  if (bytes.length > MAP_VALUE_BYTES_MAX)
+    return refusal(413, `a value has ${MAP_VALUE_BYTES_MAX} bytes at most, not ${bytes.length}`);
+  const change = { key, value: bytes, nowMs: clock.wallMs(), ...only(expected) };
+  const end = await call(access, ASK.MUTATE, mapKey(change.key), encodePut(change), timeoutMs);
+  if (!isResultLost(end)) return changed(end);
+  // Only a full map refuses an unconditional put, so reading the key back can settle the outcome.
+  return lostResult(expected === undefined && (await holds(access, change.key, bytes, timeoutMs)));
+}
+
+async function holds(access: MapAccess, key: string, value: Uint8Array, timeoutMs: number): Promise<boolean> {
+  const end = await call(access, ASK.QUERY, mapKey(key), encodeGet(key), Math.min(timeoutMs, READ_BACK_MS));
+  return (
+    end.kind === 'answer' && end.answer?.kind === 'found' && Buffer.compare(end.answer.value, value) === 0
+  );
+}
+
+export async function remove(
+  access: MapAccess,
+  { key, expected, timeoutMs }: ChangeRequest,
+  clock: WallClock,
+): Promise<Answer<MapOutcome>> {
+  const change = { key, nowMs: clock.wallMs(), ...only(expected) };
+  const end = await call(access, ASK.MUTATE, mapKey(change.key), encodeDelete(change), timeoutMs);
+  return isResultLost(end) ? lostResult(expected === undefined) : changed(end);
+}
+
+export async function get(access: MapAccess, { key, timeoutMs }: KeyRequest): Promise<Answer<MapFound>> {
+  const end = await call(access, ASK.QUERY, mapKey(key), encodeGet(key), timeoutMs);
+  if (end.kind !== 'answer') return ok<MapFound>({ outcome: 'not-done', why: end.why });
+  const { answer } = end;
+  if (answer?.kind === 'absent') return ok<MapFound>({ outcome: 'absent' });
+  if (answer?.kind !== 'found') return ok<MapFound>({ outcome: 'not-done', why: faultOf(answer) });
+  const { revision, modifiedAtMs, value } = answer;
+  const found = { revision, modifiedAtMs, value: Buffer.from(value).toString('base64') };
+  return ok<MapFound>({ outcome: 'found', ...found });
+}
+
+export async function list(
+  access: MapAccess,
+  { prefix, after, entriesMax, timeoutMs }: ListRequest,
+): Promise<Answer<MapListed>> {
+  const listing = new MapListing({ prefix, entriesMax, ...(after !== undefined && { after }) });
+  const entries: MapListedEntry[] = [];
+  for (let pages = 0; !listing.isDone; pages++) {
+    const end = await call(access, ASK.QUERY, listing.key, listing.request(), timeoutMs);
+    if (end.kind !== 'answer') return ok<MapListed>({ outcome: 'not-done', why: end.why });
+    const step = end.output === undefined ? undefined : listing.take(end.output);
+    if (step?.kind !== 'page' || pages >= PAGES_MAX)
+      return ok<MapListed>({
+        outcome: 'not-done',
+        why: faultOf(step?.kind === 'failed' ? step.answer : undefined),
+      });
+    for (const { key, revision, modifiedAtMs, bytes } of step.entries)
+      entries.push({ key, revision, modifiedAtMs, bytes });
+  }
+  return ok<MapListed>({ outcome: 'listed', entries, more: listing.more });
+}
+
+// -- Calls ---------------------------------------------------------------------------------------------------
+
+export type CallEnd =
+  /** `output` is undefined if an earlier attempt applied the command and its result was lost. */
+  | {
+      readonly kind: 'answer';
+      readonly answer: MapAnswer | undefined;
+      readonly output: Uint8Array | undefined;
+    }
+  | { readonly kind: 'not-done' | 'unknown'; readonly why: string };
+
+/** Calls the range that has the key, and resolves to its answer or to a readable reason for the failure. */
+export function call(
+  access: MapAccess,
+  ask: number,
+  key: Uint8Array,
+  body: Uint8Array,
+  timeoutMs: number,
+): Promise<CallEnd> {
+  return new Promise(resolve => {
+    const isTaken = access.call(ask, key, body, timeoutMs, {
+      done: output => {
+        // The output is copied, because the transport owns the buffer and listings keep views of it.
+        const own = output === undefined ? undefined : new Uint8Array(output);
+        resolve({ kind: 'answer', output: own, answer: own && decodeMapAnswer(own) });
+      },
+      notDone: reason => resolve({ kind: 'not-done', why: NOT_DONE[reason] }),
+      unknown: () => resolve({ kind: 'unknown', why: UNKNOWN }),
+    });
+    if (!isTaken) resolve({ kind: 'not-done', why: 'this node has too many calls under way' });
+  });
+}
+
+const NOT_DONE = {
+  refused: 'the range refused the request',
+  deadline:
+    'no store that has the key answered in time; "shoalmq cluster doctor" says why (a new cluster needs about ten seconds to create its map)',
+} as const;
+
+const UNKNOWN =
+  'the request was sent, but no answer came: it may have been applied, or may still be; ask again when "kv ranges" shows a leader';
+
+const RESULT_LOST =
+  'the range has processed the request, but its answer was lost, so it may have been refused: read the key to find out';
+
+/** Returns whether the range has processed a change, which it may have refused, and the result is not known. */
+function isResultLost(end: CallEnd): boolean {
+  return end.kind === 'answer' && end.answer === undefined;
+}
+
+function lostResult(isDone: boolean): Answer<MapOutcome> {
+  return ok<MapOutcome>(
+    isDone ? { outcome: 'done', revision: null } : { outcome: 'unknown', why: RESULT_LOST },
+  );
+}
+
+function changed(end: CallEnd): Answer<MapOutcome> {
+  if (end.kind !== 'answer') return ok<MapOutcome>({ outcome: end.kind, why: end.why });
+  const { answer } = end;
+  if (answer?.kind === 'put' || answer?.kind === 'deleted')
+    return ok<MapOutcome>({ outcome: 'done', revision: answer.revision });
+  return ok<MapOutcome>({ outcome: 'not-done', why: faultOf(answer) });
+}
+
+function faultOf(answer: MapAnswer | undefined): string {
+  if (answer?.kind === 'conflict')
+    return answer.revision === 0
+      ? 'the key is not there'
+      : `the key has revision ${answer.revision} now, which is not the expected one`;
+  if (answer?.kind === 'full') return 'the map is full: delete something first';
+  if (answer?.kind === 'unsupported')
+    return 'the store that has the key runs another version, which does not support this request';
+  return 'the store that has the key sent an invalid answer; compare the versions of the nodes';
+}
+
+function only(expected: number | undefined): { readonly expected?: number } {
+  return expected === undefined ? {} : { expected };
+}

@@ -1,0 +1,84 @@
+import { z } from 'zod';
+import { refusal } from '../../control/answer.js';
+import { checkedText } from '../../control/invoke.js';
+import { mapKeyFault, prefixFault } from '../../kv/map/map-codec.js';
+import { get, LISTED_MAX, list, put, remove, TIMEOUT_MS, TIMEOUT_MS_MAX } from './map-commands.js';
+import { storeRoute } from './store-route.js';
+
+const NO_MAP = refusal(
+  409,
+  'the map is kept by a cluster, and this node is in none: start it with cluster.seeds, or cluster.enabled: true',
+);
+
+const key = checkedText(mapKeyFault);
+const timeoutMs = z.number().min(1).max(TIMEOUT_MS_MAX).default(TIMEOUT_MS);
+const expected = z
+  .int()
+  .min(0)
+  .optional()
+  .describe('The revision that the key must have, or 0 if it must not exist.');
+const value = z.string().describe('The value in Base64.');
+
+const notDone = z.object({ outcome: z.literal('not-done'), why: z.string() });
+const outcome = z.union([
+  z.object({ outcome: z.literal('done'), revision: z.number().nullable() }),
+  z.object({ outcome: z.literal('unknown'), why: z.string() }),
+  notDone,
+]);
+const version = { revision: z.number(), modifiedAtMs: z.number() };
+
+/** Even reading needs an administrator, because the map holds whatever operators have put there. */
+const MAP = { method: 'POST', role: 'administrator' } as const;
+
+export const MAP_ROUTES = [
+  storeRoute({
+    ...MAP,
+    path: '/kv/map/get',
+    summary: "Read a key of the cluster's map",
+    isReadOnly: true,
+    body: z.object({ key, timeoutMs }),
+    response: z.union([
+      z.object({ outcome: z.literal('found'), ...version, value }),
+      z.object({ outcome: z.literal('absent') }),
+      notDone,
+    ]),
+    handle: ({ kv }, body) => (kv.access === undefined ? NO_MAP : get(kv.access, body)),
+  }),
+  storeRoute({
+    ...MAP,
+    path: '/kv/map/put',
+    summary: "Write a key of the cluster's map",
+    body: z.object({ key, value, expected, timeoutMs }),
+    response: outcome,
+    handle: ({ kv, clock }, body) => (kv.access === undefined ? NO_MAP : put(kv.access, body, clock)),
+  }),
+  storeRoute({
+    ...MAP,
+    path: '/kv/map/delete',
+    summary: "Delete a key of the cluster's map",
+    body: z.object({ key, expected, timeoutMs }),
+    response: outcome,
+    handle: ({ kv, clock }, body) => (kv.access === undefined ? NO_MAP : remove(kv.access, body, clock)),
+  }),
+  storeRoute({
+    ...MAP,
+    path: '/kv/map/list',
+    summary: "List keys of the cluster's map",
+    isReadOnly: true,
+    body: z.object({
+      prefix: checkedText(prefixFault).default(''),
+      after: key.optional(),
+      entriesMax: z.int().min(1).max(LISTED_MAX).default(LISTED_MAX),
+      timeoutMs,
+    }),
+    response: z.union([
+      z.object({
+        outcome: z.literal('listed'),
+        entries: z.array(z.object({ key: z.string(), ...version, bytes: z.number() })),
+        more: z.boolean(),
+      }),
+      notDone,
+    ]),
+    handle: ({ kv }, body) => (kv.access === undefined ? NO_MAP : list(kv.access, body)),
+  }),
+];

@@ -1,0 +1,110 @@
+import type { CollectedMetric, Sample } from '../../control/metrics.js';
+import { BALANCERS } from '../../kv/balance/balancer-loop.js';
+import { type BalancerReport, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
+import { collected } from '../members/metrics.js';
+import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from './ranges.js';
+import type { KvSource } from './ranges-commands.js';
+import { TIMERS } from './timers.js';
+
+export interface KvMetricsSource extends KvSource {
+  /** The number of store frames dropped since the start because a buffer was full. */
+  readonly dropped: { readonly out: number; readonly in: number };
+}
+
+/** How long a scrape waits for the balancer reports of this node's stores. */
+const REPORT_TIMEOUT_MS = 1_000;
+
+/** Returns the `shoalmq_kv_*` metrics: the replicated storage as this node sees it, summed over all groups. */
+export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetric[] {
+  const gauge = (short: string, help: string, read: Parameters<typeof collected>[3]) =>
+    collected('gauge', `shoalmq_kv_${short}`, help, read);
+  const ranges = () => groups.map(kv => rangesReport(kv.statuses.view()).ranges);
+  const dropped = (direction: 'in' | 'out') =>
+    [{ direction }, groups.reduce((sum, kv) => sum + kv.dropped[direction], 0)] as const;
+  return [
+    gauge('stores', 'Stores of the cluster as this node sees them.', () => {
+      const stores = groups.flatMap(kv => storesReport(kv.statuses.view(), kv.ownStores, 0).stores);
+      return STORE_STATES.map(
+        state => [{ state }, stores.filter(store => store.state === state).length] as const,
+      );
+    }),
+    gauge(
+      'ranges',
+      'Replicated ranges by state, as this node sees them; alert on no_quorum and no_leader.',
+      () => {
+        const rows = ranges().flat();
+        return servicesOf(rows).flatMap(service =>
+          RANGE_STATES.map(state => {
+            const count = rows.filter(row => row.service === service && row.state === state).length;
+            return [{ service, state: state.replace('-', '_') }, count] as const;
+          }),
+        );
+      },
+    ),
+    gauge(
+      'key_spaces',
+      'Separately bootstrapped key spaces of a service that hold data; more than 1 needs an operator.',
+      () => {
+        const all = ranges();
+        return servicesOf(all.flat()).map(
+          service => [{ service }, Math.max(...all.map(rows => keySpaces(rows, service)))] as const,
+        );
+      },
+    ),
+    collected(
+      'counter',
+      'shoalmq_kv_relay_dropped_total',
+      'Frames between stores that the main thread dropped under congestion; they are sent again.',
+      () => [dropped('out'), dropped('in')],
+    ),
+    balancerMetric(
+      groups,
+      'commands',
+      'Commands issued by the balancers of this node.',
+      ({ commands }) => commands,
+    ),
+    balancerMetric(
+      groups,
+      'command_failures',
+      'Balancer commands that were refused or failed.',
+      ({ failures }) => failures,
+    ),
+  ];
+}
+
+function keySpaces(rows: readonly RangeRow[], service: string): number {
+  const held = rows.filter(row => row.service === service && !row.pristine);
+  return new Set(held.map(({ genesis }) => genesis)).size;
+}
+
+function servicesOf(rows: readonly RangeRow[]): readonly string[] {
+  return [...new Set(rows.map(({ service }) => service))].sort();
+}
+
+/** Creates a balancer metric. The store threads hold the figures, so each scrape queries them. */
+function balancerMetric(
+  groups: readonly KvMetricsSource[],
+  short: string,
+  help: string,
+  figure: (report: BalancerReport) => number,
+): CollectedMetric {
+  const name = `shoalmq_kv_balancer_${short}_total`;
+  const get = async () => {
+    const asked = groups.flatMap(kv => kv.ownStores.map(store => reportsOf(kv, store)));
+    const reports = (await Promise.all(asked)).flat();
+    const values: Sample[] = BALANCERS.map(({ name: balancer }) => {
+      const value = reports.filter(row => row.name === balancer).reduce((sum, row) => sum + figure(row), 0);
+      return { labels: { balancer }, value };
+    });
+    return { name, help, type: 'counter' as const, values, aggregator: 'sum' as const };
+  };
+  return { name, help, type: 'counter', get };
+}
+
+async function reportsOf(kv: KvMetricsSource, store: number): Promise<readonly BalancerReport[]> {
+  const result = await TIMERS.inTime(kv.steer(store, BALANCERS_ORDER), REPORT_TIMEOUT_MS);
+  const answer = result?.kind === 'ok' ? decodeAnswer(result.value) : undefined;
+  return answer?.kind === 'balancers' ? answer.balancers : [];
+}
+
+const BALANCERS_ORDER = encodeOrder({ kind: 'balancers' });

@@ -1,0 +1,66 @@
+import type { Clock } from '../../base/env.js';
+import { readUtf8 } from '../../base/short-text.js';
+import type { Finding } from '../../control/finding.js';
+import { rulesOf } from '../../kv/balance/rules-entry.js';
+import { ASK } from '../../kv/client/client.js';
+import { SERVICE } from '../../kv/keys.js';
+import { encodeDelete, encodeGet, mapKey, mapKeyFault } from '../../kv/map/map-codec.js';
+import { call, type MapAccess } from './map-commands.js';
+import { type RangeRow, rangesReport, serviceWords } from './ranges.js';
+import type { KvSource } from './ranges-commands.js';
+import { kvFindings, type Probe } from './ranges-doctor.js';
+
+/** The most ranges of the map that the doctor probes. */
+const PROBES_MAX = 16;
+/** A range that does not answer a probe within this time is reported as not accepting writes. */
+const PROBE_MS_MAX = 4_000;
+
+/** Returns the findings about the replicated storage. It sends test writes to the map, so it may take seconds. */
+export async function examineKv(
+  kv: KvSource,
+  clock: Pick<Clock, 'monotonicMs' | 'wallMs'>,
+): Promise<Finding[]> {
+  const { access, statuses } = kv;
+  // Without a cluster, the node's own log already reports every storage problem.
+  if (access === undefined) return [];
+  const { ranges } = rangesReport(statuses.view());
+  const map = serviceWords(SERVICE.MAP);
+  const tried = ranges.filter(({ service }) => service === map).slice(0, PROBES_MAX);
+  const probes = await Promise.all(tried.map(row => probe(access, row, clock)));
+  const { overrides } = statuses;
+  return kvFindings({
+    view: statuses.view(),
+    rules: rulesOf(overrides),
+    stopped: overrides.stopped,
+    bootstrapped: kv.bootstrappedServices,
+    nowMs: clock.monotonicMs(),
+    probes,
+  });
+}
+
+/**
+ * Probes a range with a real write that changes nothing: a conditional delete with a revision that no key has. A range
+ * that was never written to gets a read instead, because a duplicate key space is removed automatically only while it
+ * is pristine.
+ */
+async function probe(
+  access: MapAccess,
+  { id, start, pristine }: RangeRow,
+  clock: Pick<Clock, 'monotonicMs' | 'wallMs'>,
+): Promise<Probe> {
+  const key = `${readUtf8(Buffer.from(start, 'hex'), 1)}\u0001`;
+  const beganMs = clock.monotonicMs();
+  if (mapKeyFault(key) !== undefined) return { range: id, why: undefined, tookMs: 0 };
+  const end = pristine
+    ? await call(access, ASK.QUERY, mapKey(key), encodeGet(key), PROBE_MS_MAX)
+    : await call(
+        access,
+        ASK.MUTATE,
+        mapKey(key),
+        encodeDelete({ key, nowMs: clock.wallMs(), expected: Number.MAX_SAFE_INTEGER }),
+        PROBE_MS_MAX,
+      );
+  const isAnswered = end.kind === 'answer';
+  const why = isAnswered ? undefined : `a test write got no answer within ${PROBE_MS_MAX / 1_000} s`;
+  return { range: id, why, tookMs: clock.monotonicMs() - beganMs };
+}

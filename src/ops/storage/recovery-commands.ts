@@ -1,0 +1,81 @@
+import { type Answer, ok, refusal } from '../../control/answer.js';
+import { replicaAt } from '../../kv/balance/cluster-view.js';
+import { recoverableKeys } from '../../kv/balance/holes.js';
+import { encodeOrder, type TenantCount } from '../../kv/balance/order-codec.js';
+import { SERVICE } from '../../kv/keys.js';
+import { overlap } from '../../kv/kv.js';
+import { holeRow, holesOf } from './holes.js';
+import { type HoleRow, type KeysRow, keysRow, namedRange, namedStore, serviceWords } from './ranges.js';
+import {
+  ask,
+  awaitEffect,
+  type KvContext,
+  type KvSource,
+  type OrderReport,
+  shown,
+} from './ranges-commands.js';
+
+/** The commands that tell an operator what a recovery affects, and that replace lost ranges. */
+
+/** The response of `POST /kv/affected`: the keys that a store would recover, and whose data its replica has. */
+export interface AffectedReport extends KeysRow {
+  /** The largest tenants with their sessions or retained messages, or null if the store did not tell. */
+  readonly tenants: readonly TenantCount[] | null;
+  /** The number of further tenants. */
+  readonly more: number;
+}
+
+/** The response of `POST /kv/recreate`. */
+export interface RecreateReport extends OrderReport {
+  /** The keys that have got empty ranges. */
+  readonly holes: readonly HoleRow[];
+}
+
+export async function affected(kv: KvSource, range: string, store: string): Promise<Answer<AffectedReport>> {
+  const view = kv.statuses.view();
+  const [found, named] = [namedRange(view, shown(range)), namedStore(view, shown(store), 'alive')];
+  if (found.kind === 'unknown') return refusal(404, found.why);
+  if (named.kind === 'unknown') return refusal(404, named.why);
+  const replica = replicaAt(named.value, found.value.range) ?? found.value;
+  const order = encodeOrder({ kind: 'tenants', range: replica.range });
+  const answer = named.value.alive ? await ask(kv, named.value.store, order) : undefined;
+  const { tenants, more } = typeof answer === 'object' && answer.kind === 'tenants' ? answer : UNKNOWN;
+  return ok({ ...keysRow(recoverableKeys(view, replica) ?? replica.boundary), tenants, more });
+}
+
+const UNKNOWN = { tenants: null, more: 0 };
+
+/** Makes a store create an empty range in each hole of a service. */
+export async function recreate(
+  context: KvContext,
+  name: string,
+  store: string,
+): Promise<Answer<RecreateReport>> {
+  const { kv } = context;
+  const services = Object.values(SERVICE);
+  const service = services.find(one => serviceWords(one) === name);
+  if (service === undefined)
+    return refusal(
+      404,
+      `no service is called ${shown(name)}; there are ${services.map(serviceWords).join(', ')}`,
+    );
+  const view = kv.statuses.view();
+  const named = namedStore(view, shown(store), 'alive');
+  if (named.kind === 'unknown') return refusal(404, named.why);
+  if (!named.value.alive) return refusal(409, `${named.value.name} is lost, so it cannot create a range`);
+  const holes = holesOf(view, kv.bootstrappedServices, service);
+  if (holes.length === 0)
+    return refusal(
+      409,
+      `no keys of ${name} have lost all their replicas; "cluster doctor" says what is wrong`,
+    );
+  for (const hole of holes) {
+    const answer = await ask(kv, named.value.store, encodeOrder({ kind: 'recreate', ...hole }));
+    if (typeof answer === 'string') return refusal(504, answer);
+    if (answer.kind === 'refused') return refusal(409, answer.why);
+  }
+  const report = await awaitEffect(context, now =>
+    holesOf(now, kv.bootstrappedServices, service).every(left => !holes.some(hole => overlap(hole, left))),
+  );
+  return ok({ ...report, holes: holes.map(hole => holeRow(view, hole)) });
+}

@@ -1,0 +1,202 @@
+import { ByteWriter } from '../../base/bytes.js';
+import {
+  encodeStateRequest,
+  RECORD,
+  readImportStatus,
+  STATE,
+  STATE_REQUEST,
+  writeRecord,
+} from '../../contract/state.js';
+import { type Answer, ok, refusal } from '../../control/answer.js';
+import { ASK } from '../../kv/client/client.js';
+import { SERVICE } from '../../kv/keys.js';
+import { contains, wholeService } from '../../kv/kv.js';
+import { LIST_BYTES_MAX, prefixFault } from '../../kv/map/map-codec.js';
+import { MapListing } from '../../kv/map/map-listing.js';
+import type { Records } from '../../records/records.js';
+import { holeRow, holesOf } from './holes.js';
+import { call, type MapAccess } from './map-commands.js';
+import type { HoleRow } from './ranges.js';
+import { askStores, readExport, type Stores } from './store-requests.js';
+
+/**
+ * Reads the cluster's stored state for a backup, and imports it again. The state is a stream of
+ * records (contract/state.ts), and each request carries one piece of it. The state `later` asks the caller to retry.
+ */
+
+/** The response of `POST /kv/state/read`. */
+export interface StateRead {
+  readonly state: 'page' | 'later';
+  /** The caller repeats `store`, `reader` and `after` in its next request. */
+  readonly store: number;
+  readonly reader: number;
+  readonly after: string;
+  /** The next piece of the record stream, in Base64. */
+  readonly piece: string;
+  readonly last: boolean;
+  /** The holes that a partial read has skipped, or the one for which another read waits. */
+  readonly holes?: readonly HoleRow[];
+}
+
+/** The response of `POST /kv/state/adopt`, which imports records. */
+export interface StateImported {
+  readonly state: 'taken' | 'later';
+  /** The store that answered. The caller names it in its next request. */
+  readonly store: number;
+  /** The number of sessions or retained messages that the cluster holds. */
+  readonly held: number;
+  /** The number of records from this source that have been imported. */
+  readonly steps: number;
+  /** The byte offset at which the caller continues the stream. */
+  readonly taken: number;
+}
+
+/** The largest piece that one import request can carry, in bytes. */
+export const PIECE_BYTES_MAX = 88 * 1024;
+
+interface StateSource extends Stores {
+  readonly access: MapAccess | undefined;
+  readonly bootstrappedServices: ReadonlySet<number>;
+}
+
+const SERVICES = { sessions: SERVICE.SESSIONS, retained: SERVICE.RETAINED } as const;
+const MAP_MS = 5_000;
+
+interface ReadRequest {
+  readonly service: keyof typeof SERVICES | 'map';
+  readonly store?: number | undefined;
+  readonly reader: number;
+  readonly after: string;
+  /** True if keys that have no live replica are skipped. */
+  readonly partial: boolean;
+}
+
+interface ImportRequest {
+  readonly service: keyof typeof SERVICES;
+  readonly store?: number | undefined;
+  readonly source: number;
+  readonly at: number;
+  /** The piece in Base64. */
+  readonly piece: string;
+}
+
+export async function readState(
+  kv: StateSource,
+  records: Records['stored'],
+  { service, store, reader, after, partial }: ReadRequest,
+): Promise<Answer<StateRead>> {
+  if (service === 'map') {
+    const fault = prefixFault(after);
+    if (fault !== undefined) return refusal(400, `after: ${fault}`);
+    return kv.access === undefined ? readRecords(records, after) : readMap(kv, kv.access, after, partial);
+  }
+  const from = Buffer.from(after, 'base64url');
+  const hole = reader === 0 ? holeAt(kv, SERVICES[service], from) : undefined;
+  if (hole !== undefined) {
+    const { row, next } = hole;
+    const position = partial
+      ? {
+          state: 'page' as const,
+          after: Buffer.from(next ?? from).toString('base64url'),
+          last: next === undefined,
+        }
+      : { state: 'later' as const, after, last: false };
+    return ok<StateRead>({ ...position, store: 0, reader: 0, piece: '', holes: [row] });
+  }
+  const step = await readExport(kv, { service: SERVICES[service] }, { store: store ?? 0, reader, from });
+  if (step.kind === 'refused') return step.answer;
+  const { next } = step;
+  // The cursor is never empty, because callers keep their previous position if it is.
+  const cursor = next?.from.length ? next.from : [SERVICES[service]];
+  return ok<StateRead>({
+    state: step.kind,
+    store: next?.store ?? 0,
+    reader: next?.reader ?? 0,
+    after: Buffer.from(cursor).toString('base64url'),
+    piece: Buffer.from(step.piece).toString('base64'),
+    last: next === undefined,
+  });
+}
+
+/** Returns the hole in which `key` lies, with the key behind it unless the service ends there. An empty key is the first. */
+function holeAt(kv: StateSource, service: number, key: Uint8Array) {
+  const view = kv.statuses.view();
+  const all = wholeService(service);
+  const holes = kv.access === undefined ? [] : holesOf(view, kv.bootstrappedServices, service);
+  const hole = holes.find(one => contains(one, key.length === 0 ? all.start : key));
+  return hole && { row: holeRow(view, hole), next: contains(all, hole.end) ? hole.end : undefined };
+}
+
+/** Reads one page of a standalone node's records, as the entries that a cluster has for them in its map. */
+function readRecords(records: Records['stored'], after: string): Answer<StateRead> {
+  const keys = [...records.keys()].filter(key => key > after).sort();
+  const piece = new ByteWriter();
+  let count = 0;
+  for (; count < keys.length && piece.length < LIST_BYTES_MAX; count++)
+    writeEntry(piece, keys[count]!, Buffer.from(records.get(keys[count]!)!.text));
+  const position = { store: 0, reader: 0, after: keys[count - 1] ?? '', last: count === keys.length };
+  return ok<StateRead>({ state: 'page', ...position, piece: piece.view().toString('base64') });
+}
+
+function writeEntry(piece: ByteWriter, key: string, value: Uint8Array): void {
+  writeRecord(piece, { kind: RECORD.ENTRY, body: new ByteWriter().text(key).blob(value).view() });
+}
+
+/** Reads one page of the map. */
+async function readMap(
+  kv: StateSource,
+  access: MapAccess,
+  after: string,
+  partial: boolean,
+): Promise<Answer<StateRead>> {
+  const end = { state: 'page' as const, store: 0, reader: 0, after: '', piece: '', last: true };
+  const listing = new MapListing({ withValues: true, ...(after === '' ? {} : { after }) });
+  const piece = new ByteWriter();
+  const holes: HoleRow[] = [];
+  // An empty range does not end the listing, because the next range may have entries.
+  while (!listing.isDone && piece.length === 0) {
+    const hole = holeAt(kv, SERVICE.MAP, listing.key);
+    if (hole !== undefined) {
+      holes.push(hole.row);
+      if (!partial) return ok<StateRead>({ ...end, state: 'later', after, last: false, holes });
+      listing.skipTo(hole.next);
+      continue;
+    }
+    const answer = await call(access, ASK.QUERY, listing.key, listing.request(), MAP_MS);
+    if (answer.kind !== 'answer') return refusal(504, `the map cannot be read: ${answer.why}`);
+    const step = answer.output === undefined ? undefined : listing.take(answer.output);
+    if (step?.kind !== 'page')
+      return refusal(504, 'the map cannot be read: the store sent an invalid answer');
+    for (const { key, value } of step.entries) writeEntry(piece, key, value!);
+    end.after = step.last ?? after;
+  }
+  return ok<StateRead>({
+    ...end,
+    piece: piece.view().toString('base64'),
+    last: listing.isDone,
+    ...(holes.length > 0 && { holes }),
+  });
+}
+
+export async function importState(
+  kv: StateSource,
+  { service, store, source, at, piece }: ImportRequest,
+): Promise<Answer<StateImported>> {
+  const given = {
+    kind: STATE_REQUEST.IMPORT,
+    service: SERVICES[service],
+    source,
+    at,
+    piece: Buffer.from(piece, 'base64'),
+  };
+  const asked = await askStores(kv, store, encodeStateRequest(given));
+  if (asked.kind === 'refused') return asked.answer;
+  const status = asked.kind === 'none' ? undefined : readImportStatus(asked.reader);
+  if (status?.state === STATE.LOST)
+    return refusal(409, 'the store has restarted: run the command again, and it resumes where it stopped');
+  if (status?.state === STATE.MALFORMED)
+    return refusal(400, 'the data has a record that this release cannot read; that record was not imported');
+  const { held = 0, steps = 0, taken = at } = status ?? {};
+  const state = status?.state === STATE.OK ? 'taken' : 'later';
+  return ok<StateImported>({ state, store: asked.store, held, steps, taken });
+}

@@ -1,0 +1,50 @@
+import { z } from 'zod';
+import type { Clock } from '../../base/env.js';
+import { refusal } from '../../control/answer.js';
+import type { Route } from '../../control/route.js';
+import type { Records } from '../../records/records.js';
+import type { KvContext, KvSource, Timers } from './ranges-commands.js';
+
+export interface StoreSources {
+  readonly env: { readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'> };
+  readonly timers: Timers;
+  readonly records: Pick<Records, 'stored'>;
+  readonly groups: ReadonlyMap<string, KvSource>;
+}
+
+/** A route about the stores of one group. */
+interface StoreRoute<Body, Result> extends Omit<Route<unknown, unknown, Body, Result>, 'scope' | 'handle'> {
+  handle(
+    context: KvContext & Pick<StoreSources, 'records'>,
+    body: Body,
+  ): ReturnType<Route<unknown, unknown, Body, Result>['handle']>;
+}
+
+/** Returns a route's two rows for the table: one for the default group, and one under `/groups/:group`. */
+export type StoreRows = (sources: StoreSources) => Route[];
+
+export const keysRow = z.object({
+  service: z.string(),
+  from: z.string(),
+  to: z.string(),
+  start: z.string(),
+  end: z.string(),
+});
+export const holes = z
+  .array(keysRow.extend({ stores: z.array(z.string()), sessions: z.number().nullable() }))
+  .describe('The keys of which no running store has a replica.');
+
+const GROUP = z.object({ group: z.string().min(1).describe('A name from storage.groups.') });
+
+export function storeRoute<Body, Result>(definition: StoreRoute<Body, Result>): StoreRows {
+  return sources => {
+    const handle: Route['handle'] = ({ params, body }) => {
+      const { env, timers, records, groups } = sources;
+      const kv = groups.get((params as z.infer<typeof GROUP> | undefined)?.group ?? '');
+      if (kv === undefined) return refusal(404, 'storage.groups of the asked node has no such group');
+      return definition.handle({ kv, clock: env.clock, timers, records }, body as Body);
+    };
+    const row: Route = { ...definition, scope: 'cluster', handle };
+    return [row, { ...row, path: `/groups/:group${row.path}`, params: GROUP }];
+  };
+}

@@ -1,0 +1,89 @@
+import type { CollectedMetric } from '../../control/metrics.js';
+import { prefixOf, type Records } from '../../records/records.js';
+import { TENANT } from '../../records/tenants.js';
+import type { UsageExchange } from '../../tenants/exchange.js';
+import {
+  AMOUNT,
+  addFigures,
+  FIGURE,
+  type Figures,
+  NO_FIGURES,
+  OTHER_TENANTS,
+  RATE,
+} from '../../tenants/tenants.js';
+import { collected } from '../members/metrics.js';
+
+const GAUGES = [
+  ['connections', AMOUNT.CONNECTIONS, 'Connected clients'],
+  ['persistent_sessions', AMOUNT.PERSISTENT_SESSIONS, 'Stored sessions in the ranges that this node leads'],
+  [
+    'subscriptions',
+    AMOUNT.SUBSCRIPTIONS,
+    'Subscriptions of clean sessions, and in the ranges that this node leads',
+  ],
+  ['queued_bytes', AMOUNT.QUEUED_BYTES, 'Bytes queued in the ranges that this node leads'],
+  ['retained_messages', AMOUNT.RETAINED_MESSAGES, 'Retained messages in the ranges that this node leads'],
+  ['retained_bytes', AMOUNT.RETAINED_BYTES, 'Retained bytes in the ranges that this node leads'],
+] as const;
+
+const COUNTERS = [
+  ['connects_total', FIGURE.TOTAL + RATE.CONNECTS, 'Logins'],
+  ['messages_received_total', FIGURE.TOTAL + RATE.MESSAGES_IN, 'Messages from clients and from the API'],
+  ['received_bytes_total', FIGURE.TOTAL + RATE.BYTES_IN, 'Bytes from clients and from the API'],
+  ['messages_sent_total', FIGURE.TOTAL + RATE.MESSAGES_OUT, 'Messages to clients'],
+  ['sent_bytes_total', FIGURE.TOTAL + RATE.BYTES_OUT, 'Bytes to clients'],
+  ['quota_refusals_total', FIGURE.REFUSALS, 'Connections, subscriptions and messages that a quota refused'],
+] as const;
+
+/** Returns this node's part of the usage of each tenant. Only `tenantsMax` tenants get series of their own. */
+export function tenantMetrics(
+  usage: Pick<UsageExchange, 'ofNode'>,
+  records: Records,
+  tenantsMax: number,
+): CollectedMetric[] {
+  let shown = new Set<string>();
+  let rows: Map<string, Figures> | undefined;
+  // The families of one scrape are read in the same turn, and share one choice of tenants.
+  const read = () => {
+    if (rows !== undefined) return rows;
+    queueMicrotask(() => (rows = undefined));
+    shown = chooseTenants(usage.ofNode, records, shown, tenantsMax);
+    return (rows = rowsOf(usage.ofNode, shown));
+  };
+  const family = (type: 'gauge' | 'counter', [name, at, help]: readonly [string, number, string]) =>
+    collected(type, `shoalmq_tenant_${name}`, `${help}, by tenant.`, () =>
+      Array.from(read(), ([tenant, figures]) => [{ tenant }, figures[at] ?? 0]),
+    );
+  const quotas = collected('gauge', 'shoalmq_tenant_quota', 'The stored quotas, for the whole cluster.', () =>
+    [...read().keys()].flatMap(tenant =>
+      Object.entries(records.get(TENANT, tenant)?.quotas ?? {}).map(
+        ([quota, value]) => [{ tenant, quota }, value] as const,
+      ),
+    ),
+  );
+  return [...GAUGES.map(one => family('gauge', one)), ...COUNTERS.map(one => family('counter', one)), quotas];
+}
+
+/** Prefers tenants with a record, then those that have series already, and then those with the most connections. */
+function chooseTenants(
+  usage: ReadonlyMap<string, Figures>,
+  { stored }: Records,
+  before: ReadonlySet<string>,
+  countMax: number,
+): Set<string> {
+  const ranked = Array.from(usage, ([tenant, figures]) => ({
+    tenant,
+    rank: (stored.has(prefixOf(TENANT) + tenant) ? 2 : 0) + (before.has(tenant) ? 1 : 0),
+    connections: figures[AMOUNT.CONNECTIONS] ?? 0,
+  })).filter(({ tenant }) => tenant !== OTHER_TENANTS);
+  ranked.sort((one, other) => other.rank - one.rank || other.connections - one.connections);
+  return new Set(ranked.slice(0, countMax).map(({ tenant }) => tenant));
+}
+
+function rowsOf(usage: ReadonlyMap<string, Figures>, shown: ReadonlySet<string>): Map<string, Figures> {
+  const rows = new Map<string, Figures>();
+  for (const [tenant, figures] of usage)
+    if (shown.has(tenant)) rows.set(tenant, figures);
+    else rows.set(OTHER_TENANTS, addFigures(rows.get(OTHER_TENANTS) ?? NO_FIGURES, figures));
+  return rows;
+}

@@ -1,0 +1,192 @@
+import { z } from 'zod';
+import type { Env } from '../../base/env.js';
+import { ClientsError } from '../../clients/clients.js';
+import { ok, refusal } from '../../control/answer.js';
+import { tenantId } from '../../control/invoke.js';
+import { type Route, route } from '../../control/route.js';
+import { RULE_LIST, USER } from '../../records/access.js';
+import { prefixOf, RecordsError } from '../../records/records.js';
+import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
+import type { UsageExchange } from '../../tenants/exchange.js';
+import { changeSettings, type Domain, NO_SETTINGS, SETTINGS, type Section } from '../../tenants/settings.js';
+import { FIGURE, holdsAnything, RESOURCES, usageOf } from '../../tenants/tenants.js';
+import { type DeletionSources, deleteTenant } from './deletion.js';
+
+/** The routes for tenants. A key that is bound to a tenant may read that tenant, and change none. */
+
+export interface TenantSources extends DeletionSources {
+  readonly env: Pick<Env, 'clock' | 'log'>;
+  readonly usage: Pick<UsageExchange, 'tenants' | 'ofCluster'>;
+}
+
+/** A request waits this long for a deletion, which then goes on without it. */
+const DELETION_WAIT_MS = 8_000;
+
+function valueIn(domain: Domain): z.ZodType<number | string | boolean> {
+  return 'choices' in domain ? z.literal(domain.choices) : z.int().min(domain.min).max(domain.max);
+}
+
+function changesOf(section: Section) {
+  const fields = Object.entries(SETTINGS[section]).map(
+    ([key, domain]) => [key, valueIn(domain).nullish()] as const,
+  );
+  return z.strictObject(Object.fromEntries(fields)).optional();
+}
+
+const tenant = z.object({
+  name: z.string(),
+  state: z.enum(TENANT_STATES),
+  quotas: z.record(z.string(), z.number()),
+  limits: z.record(z.string(), z.union([z.number(), z.string()])),
+  features: z.record(z.string(), z.boolean()),
+  changedAtMs: z.number().optional().describe('It is absent if nothing is stored for the tenant.'),
+  usage: z
+    .record(z.enum(RESOURCES), z.number())
+    .describe('The usage on the whole cluster, up to two seconds ago.'),
+  refusals: z.number().describe('The refusals by quotas since the running nodes started.'),
+});
+
+export type TenantRow = z.infer<typeof tenant>;
+
+const named = { path: '/api/v1/tenants/:name', params: z.object({ name: tenantId }) };
+const NOT_FOUND = refusal(404, 'this tenant has no settings, users, clients or stored data');
+
+export function tenantRoutes(sources: TenantSources): Route[] {
+  return [...readingRoutes(sources), changeRoute(sources), deletionRoute(sources)];
+}
+
+function readingRoutes(sources: TenantSources): Route[] {
+  const access = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
+  return [
+    route({
+      ...access,
+      path: '/api/v1/tenants',
+      summary: 'List the tenants with their settings and usage',
+      query: z.object({
+        limit: z.coerce.number().int().min(1).max(10_000).default(100),
+        cursor: z.string().default('').describe('The cursor of the previous page.'),
+      }),
+      response: z.object({ items: z.array(tenant), cursor: z.string().optional() }),
+      handle: ({ tenant: only, query: { limit, cursor } }) => {
+        const after = Buffer.from(cursor, 'base64url').toString();
+        const names = [...knownTenants(sources)]
+          .filter(name => name > after && name === (only ?? name))
+          .sort();
+        const items = names.slice(0, limit).map(name => rowOf(sources, name));
+        if (names.length <= limit) return ok({ items });
+        return ok({ items, cursor: Buffer.from(items.at(-1)!.name).toString('base64url') });
+      },
+    }),
+    route({
+      ...access,
+      ...named,
+      summary: "Show a tenant's settings and usage",
+      response: tenant,
+      handle: ({ params: { name }, tenant: only, caller }) => {
+        if (name !== (only ?? name))
+          return caller?.tenant === undefined
+            ? NOT_FOUND
+            : refusal(403, 'the key is bound to another tenant');
+        return caller?.tenant === name || isKnown(sources, name) ? ok(rowOf(sources, name)) : NOT_FOUND;
+      },
+    }),
+  ];
+}
+
+function changeRoute(sources: TenantSources): Route {
+  return route({
+    ...named,
+    method: 'PUT',
+    summary: 'Create a tenant, change its settings, or suspend it',
+    role: 'administrator',
+    scope: 'cluster',
+    body: z
+      .strictObject({
+        suspended: z
+          .boolean()
+          .optional()
+          .describe('True disconnects and refuses its clients, and keeps its data.'),
+        quotas: changesOf('quotas'),
+        limits: changesOf('limits'),
+        features: changesOf('features'),
+      })
+      .describe('A setting that is left out stays as it is, and null removes it.'),
+    response: tenant,
+    handle: async ({ params: { name }, body: { suspended, ...changes } }) => {
+      const previous = await sources.records.update(TENANT, name, present => {
+        if (present?.state === 'deleting') return present;
+        const settings = changeSettings(present ?? NO_SETTINGS, changes);
+        if (typeof settings === 'string') throw new RecordsError('invalid', settings);
+        const state = (suspended ?? present?.state === 'suspended') ? 'suspended' : 'active';
+        return { ...settings, name, state, changedAtMs: Math.round(sources.env.clock.wallMs()) } as const;
+      });
+      if (previous?.state === 'deleting')
+        return refusal(409, 'the tenant is being deleted; delete it again to finish that');
+      return ok(rowOf(sources, name));
+    },
+  });
+}
+
+function deletionRoute(sources: TenantSources): Route {
+  const { records, timers, env } = sources;
+  /** The deletions that this node runs. Each resolves to its failure, or to an empty text. */
+  const running = new Map<string, Promise<string>>();
+  const run = async (name: string) => {
+    try {
+      const fresh: TenantRecord = {
+        ...NO_SETTINGS,
+        name,
+        state: 'deleting',
+        changedAtMs: Math.round(env.clock.wallMs()),
+      };
+      await records.update(TENANT, name, () => fresh);
+      await deleteTenant(sources, name);
+      return '';
+    } catch (error) {
+      const isExpected = error instanceof ClientsError || error instanceof RecordsError;
+      env.log[isExpected ? 'warn' : 'error'](
+        { tenant: name, err: error },
+        'the deletion of a tenant has stopped',
+      );
+      return (error as Error).message;
+    } finally {
+      running.delete(name);
+    }
+  };
+  return route({
+    ...named,
+    method: 'DELETE',
+    summary: 'Delete a tenant with its sessions, retained messages, users, rules, bans and keys',
+    role: 'administrator',
+    scope: 'cluster',
+    response: z.object({
+      deleted: z.boolean().describe('False means that the deletion goes on. Ask again to wait for it.'),
+    }),
+    handle: async ({ params: { name } }) => {
+      if (!running.has(name)) running.set(name, run(name));
+      const failure = await timers.inTime(running.get(name)!, DELETION_WAIT_MS);
+      if (failure) return refusal(503, `the deletion has stopped, and must be repeated: ${failure}`);
+      return ok({ deleted: failure !== undefined });
+    },
+  });
+}
+
+/** Returns the tenants that have a record, stored users or rules, a connection or stored data. */
+function knownTenants({ records, usage }: TenantSources): Set<string> {
+  const names = new Set([...usage.tenants].filter(name => holdsAnything(usage.ofCluster(name))));
+  const [tenants, users, rules] = [prefixOf(TENANT), prefixOf(USER), prefixOf(RULE_LIST)];
+  for (const key of records.stored.keys())
+    if (key.startsWith(tenants)) names.add(key.slice(tenants.length));
+    else if (key.startsWith(users) || key.startsWith(rules)) names.add(key.split('/', 3)[2]!);
+  return names;
+}
+
+function isKnown(sources: TenantSources, name: string): boolean {
+  return sources.records.get(TENANT, name) !== undefined || knownTenants(sources).has(name);
+}
+
+function rowOf({ records, usage }: TenantSources, name: string): TenantRow {
+  const figures = usage.ofCluster(name);
+  const record = records.get(TENANT, name) ?? { ...NO_SETTINGS, state: 'active' };
+  return { ...record, name, usage: usageOf(figures), refusals: figures[FIGURE.REFUSALS] ?? 0 };
+}

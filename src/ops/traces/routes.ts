@@ -1,0 +1,71 @@
+import { z } from 'zod';
+import { TRACE_SECONDS_DEFAULT, TRACE_SECONDS_MAX, type Traces } from '../../contract/trace.js';
+import { refusal } from '../../control/answer.js';
+import { checkedText } from '../../control/invoke.js';
+import { type Route, route } from '../../control/route.js';
+import { parseRange } from '../../records/address.js';
+import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+
+function filterFault(text: string): string | undefined {
+  const filter = parseFilter(text, PROTOCOL_TOPIC_LIMITS);
+  if (filter.kind === 'shared') return 'name the filter without $share and its group';
+  return filter.kind === 'invalid' ? filter.why : undefined;
+}
+
+const query = z.object({
+  clientId: z.string().min(1).optional(),
+  topic: checkedText(filterFault).optional().describe('A topic filter.'),
+  address: checkedText(text =>
+    parseRange(text) ? undefined : 'expected an IP address, or a range such as 10.0.0.0/8',
+  )
+    .optional()
+    .describe('An IP address, or a range such as 10.0.0.0/8.'),
+  packets: z
+    .enum(['all', 'published'])
+    .default('all')
+    .describe('`published` shows only the messages that enter the broker.'),
+  seconds: z.coerce.number().int().min(1).max(TRACE_SECONDS_MAX).default(TRACE_SECONDS_DEFAULT),
+});
+
+const event = z.object({
+  atMs: z.number(),
+  node: z.string(),
+  kind: z
+    .enum(['in', 'out', 'denied', 'dropped', 'closed', 'notice'])
+    .describe('`in` and `out` are packets as the broker sees them. A `notice` is about the trace itself.'),
+  tenant: z.string().optional(),
+  clientId: z.string().optional(),
+  address: z.string().optional(),
+  packet: z.string().optional(),
+  topic: z.string().optional(),
+  qos: z.number().optional(),
+  retain: z.boolean().optional(),
+  payloadBytes: z.number().optional(),
+  payloadBase64: z.string().optional().describe('The first 1,024 bytes of the payload.'),
+  detail: z.string().describe("The packet's other fields, or the reason, in words."),
+});
+
+export function traceRoutes(traces: Traces): Route[] {
+  return [
+    route({
+      method: 'GET',
+      path: '/api/v1/trace',
+      summary:
+        'Follow the packets, denials and drops of a client id, a topic filter or an address on all nodes',
+      role: 'viewer',
+      scope: 'tenant',
+      query,
+      response: event,
+      isStream: true,
+      handle: ({ query: { clientId, topic, address, packets, seconds }, tenant, caller, signal }) => {
+        const seesAllTenants = caller!.tenant === undefined;
+        const items = traces.open(
+          { tenant, seesAllTenants, clientId, topic, address, packets },
+          seconds,
+          signal,
+        );
+        return typeof items === 'string' ? refusal(429, items) : { status: 200, items };
+      },
+    }),
+  ];
+}

@@ -1,0 +1,109 @@
+import { type Departure, departure, withDraining } from '../../../src/kv/balance/departure.js';
+import type { MaintenanceSource } from '../../../src/ops/maintenance/commands.js';
+import { DrainDecider } from '../../../src/ops/maintenance/drain-decision.js';
+import { type Drain, Maintenance, type MaintenanceOrder } from '../../../src/ops/maintenance/plan.js';
+import {
+  type DrainVerdict,
+  type MaintenanceReport,
+  maintenanceService,
+} from '../../../src/ops/maintenance/service.js';
+import { type RpcResult, rpcFailure } from '../../../src/rpc/failure.js';
+import { pictureOf } from '../storage/stores.js';
+
+/**
+ * Nodes 1, 2, 3 … called a, b, c …, each with a store of its own. The first three vote in the only range. Orders go
+ * through the codecs, and the shared map never shows a drain.
+ */
+export class Nodes {
+  readonly all: readonly Node[];
+  readonly clients = [500, 500, 0, 0, 0];
+  /** Nodes of a release that cannot be drained, and those of a release that does not decide on its own drain. */
+  readonly old = new Set<number>();
+  readonly undeciding = new Set<number>();
+  /** Nodes that are silent, and those that are still catching up. */
+  readonly mute = new Set<number>();
+  readonly unready = new Set<number>();
+  lost = 0;
+  /** Balancers that an operator has stopped. */
+  stopped: string[] = [];
+  /** The node that runs only the storage modules. */
+  storageOnly = 0;
+  /** Delays each message and each sleep. */
+  delay: () => Promise<void> = async () => undefined;
+
+  constructor(count: number) {
+    this.all = Array.from({ length: count }, (_, at) => new Node(this, at + 1));
+  }
+
+  at(id: number): Node {
+    return this.all[id - 1]!;
+  }
+
+  get machines(): readonly Maintenance[] {
+    return this.all.map(({ machine }) => machine);
+  }
+}
+
+class Node implements MaintenanceSource {
+  self: number | undefined;
+  machine = new Maintenance();
+  readonly decider: DrainDecider;
+  private readonly cluster: Nodes;
+  private sleptMs = 0;
+
+  constructor(cluster: Nodes, id: number) {
+    this.cluster = cluster;
+    this.self = id;
+    this.decider = new DrainDecider(this, { monotonicMs: () => this.sleptMs }, ms => {
+      this.sleptMs += ms;
+      return cluster.delay();
+    });
+  }
+
+  nodes() {
+    return this.cluster.all.map((_, at) => ({ id: at + 1, name: 'abcde'[at]! }));
+  }
+
+  departure(stores: readonly number[], isForGood: boolean, absent: readonly number[] = []): Departure {
+    const { all, lost, stopped } = this.cluster;
+    const view = pictureOf(all.length, [{ id: 1, stores: [1, 2, 3] }], { [lost]: { alive: false } });
+    return departure(
+      withDraining(view, store => absent.includes(store)),
+      stopped,
+      stores,
+      isForGood,
+    );
+  }
+
+  async ask(host: number, wanted: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
+    const { cluster } = this;
+    const { request, response } = maintenanceService.methods.order;
+    if (cluster.old.has(host)) return rpcFailure('server-not-found', 'none');
+    if (cluster.mute.has(host)) return rpcFailure('deadline', 'no answer within 1.5 s');
+    await cluster.delay();
+    const { machine, decider } = cluster.at(host);
+    machine.apply(request.decode(request.encode({ host, order: wanted }))!.order, 0);
+    const report = response.encode({
+      phase: machine.phase,
+      isForGood: machine.isForGood,
+      isShedding: machine.isShedding,
+      isDeciding: cluster.undeciding.has(host) ? undefined : decider.isDeciding,
+      isUnready: cluster.unready.has(host),
+      takesClients: host !== cluster.storageOnly,
+      clients: cluster.clients[host - 1]!,
+      stores: [host],
+    });
+    await cluster.delay();
+    return { kind: 'ok', value: response.decode(report)! };
+  }
+
+  async forward(host: number, wanted: Drain): Promise<RpcResult<DrainVerdict>> {
+    const { request, response } = maintenanceService.methods.drain;
+    if (this.cluster.undeciding.has(host)) return rpcFailure('unavailable', 'no such method');
+    const { order } = request.decode(request.encode({ host, order: wanted }))!;
+    const answer = await this.cluster.at(host).decider.request(host, order);
+    return answer.kind === 'ok'
+      ? { kind: 'ok', value: response.decode(response.encode(answer.value))! }
+      : answer;
+  }
+}

@@ -1,0 +1,72 @@
+import { expect, it } from 'vitest';
+import { ALARMS, METRICS } from '../../../src/base/metrics.js';
+import { ALARM_NAMES, Alarms, type Readings } from '../../../src/ops/monitor/alarms.js';
+
+const GIB = 2 ** 30;
+const DAY_MS = 86_400_000;
+const WELL: Readings = { disk: undefined, memory: [], hasQuorum: true, queueDrops: 0, certificates: [] };
+
+function watch() {
+  const time = { ms: 0 };
+  const lines: string[] = [];
+  const write = ({ alarm }, message) => lines.push(`${alarm}: ${message}`);
+  const clock = { wallMs: () => time.ms, monotonicMs: () => time.ms };
+  return { time, lines, alarms: new Alarms('a', { clock, log: { warn: write, info: write } } as never) };
+}
+
+const disk = (freeGib: number, totalGib: number, isFull = false) => ({
+  disk: { dataDir: '/data', freeBytes: freeGib * GIB, totalBytes: totalGib * GIB, isFull },
+});
+const memory = (usedGib: number, thread?: string) => ({
+  memory: [{ thread, usedBytes: usedGib * GIB, limitBytes: 10 * GIB }],
+});
+const certificate = (daysLeft: number, days: number) => ({
+  certificates: [
+    { key: 'k', file: 'f', validFromMs: (daysLeft - days) * DAY_MS, validToMs: daysLeft * DAY_MS },
+  ],
+});
+
+it.each([
+  [disk(0.5, 10), 'The disk of /data has 512 MiB of 10240 MiB left.'],
+  [disk(2, 10, true), 'so new messages are not stored'],
+  [disk(2, 10), undefined],
+  [disk(6, 1_000), undefined],
+  [memory(9.5), 'The process uses 9728 MiB of at most 10240 MiB'],
+  [memory(9.5, 'mqtt-0'), 'heap of thread mqtt-0'],
+  [memory(8), undefined],
+  [{ hasQuorum: false }, 'has no majority'],
+  [certificate(13, 90), 'expires in 13 days'],
+  [certificate(-1, 90), 'has expired'],
+  [certificate(15, 365), undefined],
+  [certificate(2, 6), undefined],
+  [certificate(1, 6), 'expires within two days'],
+])('the readings %j raise the alarm %j', (readings, what) => {
+  const { alarms } = watch();
+  alarms.update({ ...WELL, ...readings });
+  expect(alarms.list.map(alarm => alarm.what)).toEqual(what ? [expect.stringContaining(what)] : []);
+});
+
+it('an alarm is logged once, keeps its first time, and ends a while after its cause', () => {
+  const { alarms, time, lines } = watch();
+  const at = (second: number, queueDrops: number) => {
+    time.ms = second * 1_000;
+    alarms.update({ ...WELL, queueDrops });
+    return alarms.list.map(({ sinceMs }) => sinceMs);
+  };
+  expect([at(1, 0), at(2, 5), at(30, 6), at(89, 6), at(90, 6)]).toEqual([[], [2_000], [2_000], [2_000], []]);
+  expect(lines).toEqual(['full-queues: an alarm is raised', 'full-queues: an alarm is cleared']);
+});
+
+it('the alarm of full queues names the latest sessions, and the settings that would help them', () => {
+  const { alarms } = watch();
+  for (const clientId of ['a', 'b', 'c', 'd', 'c'])
+    alarms.noteFullQueue({ tenant: 't', clientId, remedy: 'raise x' });
+  alarms.update({ ...WELL, queueDrops: 1 });
+  const [{ what, remedy }] = alarms.list;
+  expect(what.match(/"\w"/g)).toEqual(['"c"', '"d"', '"b"']);
+  expect(remedy).toMatch(/read faster, or raise x\.$/);
+});
+
+it('the metric has a label for each alarm', () => {
+  expect(METRICS.find(({ base }) => base === ALARMS)!.labels[0]!.values).toEqual(ALARM_NAMES);
+});

@@ -1,0 +1,71 @@
+import { describe, expect, it } from 'vitest';
+import { History, isWindow, windowOf } from '../../../src/ops/monitor/history.js';
+import { mergeHistory, mergeStats } from '../../../src/ops/monitor/merge.js';
+import { eachFigure, Meter } from '../../../src/ops/monitor/meter.js';
+
+const START_MS = 1_800_000_000_000;
+const figures = (value: number) => eachFigure(() => value);
+
+describe('the meter', () => {
+  it('turns totals into rates, leaves amounts alone, and survives the restart of a thread', () => {
+    const meter = new Meter(0);
+    expect(meter.sample(figures(100), 2_000)).toMatchObject({ connections: 100, messagesSentRate: 50 });
+    expect(meter.sample(figures(30), 3_000)).toMatchObject({ connections: 30, messagesSentRate: 0 });
+    meter.sample(figures(40), 4_000);
+    expect(meter.present(figures(41))).toMatchObject({ connections: 41, messagesSentRate: 20 });
+  });
+});
+
+describe('the history', () => {
+  it('has the mean of each step, and null where there is no sample', () => {
+    const history = new History();
+    for (const second of [0, 1, 2, 11]) history.add(figures(second), START_MS + second * 1_000);
+    expect(history.read(windowOf(20, START_MS + 13_000)).connections).toEqual([null, 1, null, 11]);
+  });
+
+  it('covers every span up to a day in at most 288 steps, and shows nothing older', () => {
+    const history = new History();
+    const endMs = START_MS + 2 * 86_400_000;
+    for (let atMs = START_MS; atMs <= endMs; atMs += 5_000) history.add(figures(atMs), atMs);
+    for (const seconds of [1, 900, 901, 3_600, 21_600, 86_400]) {
+      const window = windowOf(seconds, endMs);
+      expect(isWindow(window) && window.steps <= 288).toBe(true);
+      expect(window.steps * window.stepMs).toBeGreaterThanOrEqual(seconds * 1_000);
+      const steps = history.read(window).connections.map(atMs => Math.floor(atMs! / window.stepMs));
+      expect(steps).toEqual(steps.map((_, at) => window.firstStep + at));
+    }
+    expect(new Set(history.read(windowOf(900, endMs + 1_000_000)).connections)).toEqual(new Set([null]));
+  });
+
+  it('is summed over the nodes that have a sample, and names those that did not answer', () => {
+    const node = (name, values) => ({ name, isSelf: false, answer: values && eachFigure(() => values) });
+    const nodes = [node('a', [null, 1, 2]), node('b', [null, null, 5]), node('c', undefined)];
+    expect(mergeHistory(nodes, { stepMs: 5_000, firstStep: 2, steps: 3 })).toMatchObject({
+      atMs: [10_000, 15_000, 20_000],
+      series: { connections: [null, 1, 7] },
+      missing: ['c'],
+    });
+  });
+});
+
+it('the totals add up what the nodes lead, and count a retained message once in each group of stores', () => {
+  const node = (name: string, queuedMessages: number) => ({
+    name,
+    isSelf: false,
+    answer: {
+      figures: figures(2),
+      offlineSessions: 1,
+      queuedMessages,
+      stores: ['', 'gold'].map(group => ({ group, retainedMessages: 3 })),
+      dropped: { expired: 4, limit: 0 },
+    },
+  });
+  const { total } = mergeStats([node('a', 10), node('b', 5)] as never, 0);
+  expect(total).toMatchObject({
+    connections: 4,
+    offlineSessions: 2,
+    queuedMessages: 15,
+    retainedMessages: 6,
+  });
+  expect(total.dropped).toEqual({ expired: 8 });
+});

@@ -1,0 +1,51 @@
+import { describe, expect, it } from 'vitest';
+import { ApiKeys } from '../../../src/ops/access/keys.js';
+import { clusterClients } from '../../../src/ops/clients/cluster-clients.js';
+import type { Surroundings } from '../../../src/ops/clients/inquiry.js';
+import { type DeletionSources, deleteTenant } from '../../../src/ops/tenants/deletion.js';
+import { Records } from '../../../src/records/records.js';
+import { NO_LOG } from '../../kv/store-harness.js';
+
+it('a deletion removes a key that the tenant makes before all nodes know of the deletion', async () => {
+  const records = new Records(undefined, NO_LOG);
+  const keys = new ApiKeys(records);
+  await keys.create({ name: 'kept', role: 'viewer', tenant: 'other' });
+  const clients = { list: async () => ({ items: [], missing: [] }), clearRetained: async () => 0 };
+  const timers = { sleep: () => keys.create({ name: 'late', role: 'administrator', tenant: 'acme' }) };
+  await deleteTenant({ records, keys, clients, timers } as unknown as DeletionSources, 'acme');
+  expect(keys.stored().map(({ name }) => name)).toEqual(['kept']);
+});
+
+describe('a deletion beside a lost node', () => {
+  const answering = { name: 'a', ask: async () => [] };
+
+  function deleteWith(cluster: Partial<Surroundings>): Promise<void> {
+    const records = new Records(undefined, NO_LOG);
+    const surroundings = {
+      clock: { monotonicMs: () => 0 },
+      nodes: () => [answering],
+      lost: () => ['d'],
+      ...cluster,
+    };
+    const clients = { ...clusterClients(surroundings as Surroundings), clearRetained: async () => 0 };
+    const sources = {
+      records,
+      keys: new ApiKeys(records),
+      clients,
+      timers: { sleep: async () => undefined },
+    };
+    return deleteTenant(sources as unknown as DeletionSources, 'acme');
+  }
+
+  it('succeeds if other nodes have its sessions', () => expect(deleteWith({})).resolves.toBeUndefined());
+
+  it('stops if only nodes that are down have some sessions', () =>
+    expect(deleteWith({ lost: () => [], absentHolders: () => ['d'] })).rejects.toThrow(
+      'node d did not answer',
+    ));
+
+  it('stops if a member does not answer', () => {
+    const nodes = () => [answering, { name: 'b', ask: async () => undefined }];
+    return expect(deleteWith({ nodes })).rejects.toThrow('node b did not answer');
+  });
+});

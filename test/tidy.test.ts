@@ -64,7 +64,7 @@ const FEATURES_IMPORT = /^src\/node\/(threads\/(threads|questions|listeners)|mod
 
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
-  'mqtt-packet': 'src/mqtt/codec/',
+  'mqtt-packet': 'src/',
   flatbuffers: 'src/schema/',
   zod: 'src/api/',
 };

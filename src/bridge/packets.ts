@@ -1,17 +1,10 @@
 /** Encodes the packets that an MQTT client sends, and decodes the server's control packets. */
+import { generate, type QoS } from 'mqtt-packet';
 import { NO_BYTES } from '../base/bytes.js';
 import { BRIDGE_PROPERTY } from '../contract/bridges.js';
+import { variableIntegerBytes, writeVariableInteger } from '../mqtt/codec/encoder.js';
 import { FieldReader } from '../mqtt/codec/field-reader.js';
-import {
-  CONNECT,
-  DISCONNECT,
-  PINGREQ,
-  PUBLISH,
-  PUBREL,
-  REASON,
-  SUBSCRIBE,
-  UNSUBSCRIBE,
-} from '../mqtt/codec/packet.js';
+import { DISCONNECT, PINGREQ, PUBLISH, PUBREL, REASON } from '../mqtt/codec/packet.js';
 import { PROPERTY } from '../mqtt/codec/properties.js';
 import { hashBytes, hashKeys } from '../topic/hash.js';
 
@@ -104,11 +97,8 @@ const BYTE_PROPERTIES = [QOS_MAX, RETAIN_AVAILABLE, 0x28, 0x29, 0x2a];
 const U16_PROPERTIES = [SERVER_KEEP_ALIVE, PROPERTY.receiveMax, PROPERTY.topicAliasMax];
 const U32_PROPERTIES: readonly number[] = [PROPERTY.sessionExpiry, PROPERTY.packetBytesMax];
 
-const BRIDGE_FLAG = 0x80;
-/** The CONNECT flags of a retained will at QoS 1. */
-const RETAINED_WILL = 0x2c;
-const NO_LOCAL = 0x04;
-const RETAIN_AS_PUBLISHED = 0x08;
+/** The flags of a CONNECT that announce a user name and a password. */
+const CREDENTIAL_FLAGS = 0xc0;
 
 /** The reason codes for the return codes of MQTT 3.1.1 (its table 3.1). */
 const RETURN_CODES = [
@@ -125,66 +115,52 @@ export const DISCONNECT_PACKET = Buffer.of(DISCONNECT << 4, 0);
 export const DISCONNECT_WITH_WILL_PACKET = Buffer.of(DISCONNECT << 4, 1, REASON.disconnectWithWill);
 export const PACKET_BYTES_MAX = 268_435_460;
 
-const u16 = (value: number) => [value >>> 8, value & 0xff];
-const u32 = (value: number) => [...u16(value >>> 16), ...u16(value & 0xffff)];
-const varintBytes = (value: number) => (value < 0x80 ? 1 : value < 0x4000 ? 2 : value < 0x20_0000 ? 3 : 4);
-
-function varint(value: number): number[] {
-  return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...varint(value >>> 7)];
-}
-
-function text(value: string): number[] {
-  const bytes = Buffer.from(value);
-  return [...u16(bytes.length), ...bytes];
-}
-
-function packet(header: number, ...fields: readonly (readonly number[])[]): Buffer {
-  const body = fields.flat();
-  return Buffer.from([header, ...varint(body.length), ...body]);
-}
-
 /** A property is left out if it has the protocol's default. */
 export function encodeConnect(request: ConnectRequest): Buffer {
   const { version, isBridge, willTopic, username, password } = request;
   const { sessionExpirySeconds, receiveMax, packetBytesMax } = request;
-  const level = version === 4 && isBridge ? BRIDGE_FLAG | version : version;
-  const flags =
-    (username === undefined ? 0 : 0x80) |
-    (password === undefined ? 0 : 0x40) |
-    (willTopic === undefined ? 0 : RETAINED_WILL) |
-    (request.cleanStart ? 2 : 0);
-  const properties = [
-    sessionExpirySeconds > 0 ? [PROPERTY.sessionExpiry, ...u32(sessionExpirySeconds)] : [],
-    receiveMax < 0xffff ? [PROPERTY.receiveMax, ...u16(receiveMax)] : [],
-    packetBytesMax < PACKET_BYTES_MAX ? [PROPERTY.packetBytesMax, ...u32(packetBytesMax)] : [],
-    isBridge ? [PROPERTY.userProperty, ...text(BRIDGE_PROPERTY), ...text('1')] : [],
-  ].flat();
-  return packet(
-    CONNECT << 4,
-    [...text('MQTT'), level, flags, ...u16(request.keepAliveSeconds)],
-    version === 5 ? [...varint(properties.length), ...properties] : [],
-    text(request.clientId),
-    willTopic === undefined ? [] : [...(version === 5 ? [0] : []), ...text(willTopic), ...text('0')],
-    ...[username, password].map(field => (field === undefined ? [] : text(field))),
-  );
+  const bytes = generate({
+    cmd: 'connect',
+    protocolVersion: version,
+    ...(isBridge && version === 4 && { bridgeMode: true }),
+    clientId: request.clientId,
+    clean: request.cleanStart,
+    keepalive: request.keepAliveSeconds,
+    ...(willTopic !== undefined && { will: { topic: willTopic, payload: '0', qos: 1, retain: true } }),
+    ...((username ?? password) !== undefined && { username: (username ?? password)! }),
+    ...(username !== undefined && password !== undefined && { password: Buffer.from(password) }),
+    properties: {
+      ...(sessionExpirySeconds > 0 && { sessionExpiryInterval: sessionExpirySeconds }),
+      ...(receiveMax < 0xffff && { receiveMaximum: receiveMax }),
+      ...(packetBytesMax < PACKET_BYTES_MAX && { maximumPacketSize: packetBytesMax }),
+      ...(isBridge && { userProperties: { [BRIDGE_PROPERTY]: '1' } }),
+    },
+  });
+  // MQTT 5 allows a password without a user name, which mqtt-packet refuses. So it was written as the user name, and
+  // the flags, which follow the protocol's name and level, are swapped.
+  if (username === undefined && password !== undefined) bytes[bytes.indexOf('MQTT') + 5]! ^= CREDENTIAL_FLAGS;
+  return bytes;
 }
 
 /** In MQTT 5 the subscriptions have Retain As Published, and No Local unless they are shared [MQTT-3.8.3-4]. */
-export function encodeSubscribe(
-  version: Version,
-  packetId: number,
-  subscriptions: readonly Subscription[],
-): Buffer {
-  const filters = subscriptions.map(({ filter, qos, retainHandling }) => {
-    const options =
-      (filter.startsWith('$share/') ? 0 : NO_LOCAL) | RETAIN_AS_PUBLISHED | (retainHandling << 4);
-    return [...text(filter), version === 5 ? options | qos : qos];
+export function encodeSubscribe(version: Version, messageId: number, all: readonly Subscription[]): Buffer {
+  const subscriptions = all.map(({ filter, qos, retainHandling }) => {
+    return {
+      topic: filter,
+      qos: qos as QoS,
+      nl: !filter.startsWith('$share/'),
+      rap: true,
+      rh: retainHandling,
+    };
   });
-  return packet((SUBSCRIBE << 4) | 2, u16(packetId), version === 5 ? [0] : [], ...filters);
+  return generate({ cmd: 'subscribe', messageId, subscriptions }, { protocolVersion: version });
 }
 
-export function encodeUnsubscribe(version: Version, packetId: number, filters: readonly string[]): Buffer {
-  return packet((UNSUBSCRIBE << 4) | 2, u16(packetId), version === 5 ? [0] : [], ...filters.map(text));
+export function encodeUnsubscribe(version: Version, messageId: number, filters: readonly string[]): Buffer {
+  return generate(
+    { cmd: 'unsubscribe', messageId, unsubscriptions: [...filters] },
+    { protocolVersion: version },
+  );
 }
 
 /** Encodes a PUBACK, PUBREC, PUBREL or PUBCOMP that reports success, which is the same in both versions. */
@@ -196,29 +172,21 @@ export function encodeAck(type: number, packetId: number): Buffer {
   return bytes;
 }
 
-function writeVarint(bytes: Buffer, start: number, value: number): number {
-  let at = start;
-  let rest = value;
-  for (; rest >= 0x80; rest >>>= 7) bytes[at++] = (rest & 0x7f) | 0x80;
-  bytes[at] = rest;
-  return at + 1;
-}
-
 /** Returns undefined if the packet would be longer than `bytesMax`. MQTT 3.1.1 leaves the properties out. */
 export function encodePublish(version: Version, message: Message, bytesMax: number): Buffer | undefined {
   const { topic, qos, properties, payload, expirySeconds } = message;
   const blockBytes = properties.length + (expirySeconds < 0 ? 0 : 5);
-  const propertyBytes = version === 5 ? varintBytes(blockBytes) + blockBytes : 0;
+  const propertyBytes = version === 5 ? variableIntegerBytes(blockBytes) + blockBytes : 0;
   const bodyBytes = 2 + topic.length + (qos > 0 ? 2 : 0) + propertyBytes + payload.length;
-  const packetBytes = 1 + varintBytes(bodyBytes) + bodyBytes;
+  const packetBytes = 1 + variableIntegerBytes(bodyBytes) + bodyBytes;
   if (packetBytes > bytesMax) return undefined;
   const bytes = Buffer.allocUnsafe(packetBytes);
   bytes[0] = (PUBLISH << 4) | (qos > 0 ? message.dup << 3 : 0) | (qos << 1) | message.retain;
-  let at = bytes.writeUInt16BE(topic.length, writeVarint(bytes, 1, bodyBytes));
+  let at = bytes.writeUInt16BE(topic.length, writeVariableInteger(bytes, 1, bodyBytes));
   at += topic.copy(bytes, at);
   if (qos > 0) at = bytes.writeUInt16BE(message.packetId, at);
   if (version === 5) {
-    at = writeVarint(bytes, at, blockBytes);
+    at = writeVariableInteger(bytes, at, blockBytes);
     if (expirySeconds >= 0)
       at = bytes.writeUInt32BE(expirySeconds, bytes.writeUInt8(PROPERTY.messageExpiry, at));
     at += properties.copy(bytes, at);

@@ -1,4 +1,4 @@
-import { configLeaves, isSecret } from '../config/keys.js';
+import { configLeaves, factsOf } from '../config/keys.js';
 import { shownUrl } from '../config/redaction.js';
 
 /**
@@ -24,7 +24,7 @@ function setting(given: string, next = 'VALUE'): string | undefined {
     const parts = one.toLowerCase().split('.');
     return parts.some((_, place) => parts.slice(place).join('') === name);
   });
-  return key && `--set ${key}=${isSecret(key) ? 'VALUE' : shownUrl(value)}`;
+  return key && `--set ${key}=${factsOf(key).isSecret ? 'VALUE' : shownUrl(value)}`;
 }
 
 /** Removes the value from the complaint about an unknown `--option=value`, because it may be a secret. */

@@ -1,15 +1,13 @@
 import { z } from 'zod';
 import { RESPONSE_FORMATS } from '../plugin/chain/settings.js';
 import { HIDDEN, shownKey, shownUrl } from './redaction.js';
+import { text, whole, withFacts } from './values.js';
 
 /** Declares the links of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
 
-const text = z.string().min(1).max(4096);
 const texts = z.union([text, z.array(text).min(1)]);
 /** YAML reads `7` and `true` as no strings, but they mean the same here. */
 const word = z.union([z.string(), z.number(), z.boolean()]).pipe(z.coerce.string());
-const whole = (initial: number, low: number, high: number) =>
-  z.number().int().min(low).max(high).default(initial);
 
 /** A client must not be able to choose the server, so no placeholder may stand before the path. */
 const url = text.refine(
@@ -83,35 +81,32 @@ const jwt = z
 
 const LINKS_MAX = 16;
 
-export const loginLinks = z
-  .array(
-    z.discriminatedUnion('kind', [
-      z.strictObject({ kind: z.literal('certificate') }),
-      z.strictObject({ kind: z.literal('passwordFile'), file: text }),
-      z.strictObject({ kind: z.literal('users') }),
-      jwt,
-      z.strictObject({ ...http(0), tenantField: text.optional() }),
-      z.strictObject({ kind: z.literal('plugin'), module: text }),
-    ]),
-  )
-  .max(LINKS_MAX)
-  .default([]);
+const chainOf = <Link extends z.ZodType>(link: Link) =>
+  withFacts({ isSecret: true, redactItem: withoutLinkSecrets, holds: 'items' }, z.array(link).max(LINKS_MAX));
 
-export const rightsLinks = z
-  .array(
-    z.discriminatedUnion('kind', [
-      z.strictObject({ kind: z.literal('aclFile'), file: text }),
-      z.strictObject({ kind: z.literal('rules') }),
-      z.strictObject(http(60)),
-      z.strictObject({
-        kind: z.literal('plugin'),
-        module: text,
-        otherwise: z.enum(['deny', 'next']).default('deny'),
-      }),
-    ]),
-  )
-  .max(LINKS_MAX)
-  .default([]);
+export const loginLinks = chainOf(
+  z.discriminatedUnion('kind', [
+    z.strictObject({ kind: z.literal('certificate') }),
+    z.strictObject({ kind: z.literal('passwordFile'), file: text }),
+    z.strictObject({ kind: z.literal('users') }),
+    jwt,
+    z.strictObject({ ...http(0), tenantField: text.optional() }),
+    z.strictObject({ kind: z.literal('plugin'), module: text }),
+  ]),
+);
+
+export const rightsLinks = chainOf(
+  z.discriminatedUnion('kind', [
+    z.strictObject({ kind: z.literal('aclFile'), file: text }),
+    z.strictObject({ kind: z.literal('rules') }),
+    z.strictObject(http(60)),
+    z.strictObject({
+      kind: z.literal('plugin'),
+      module: text,
+      otherwise: z.enum(['deny', 'next']).default('deny'),
+    }),
+  ]),
+);
 
 /** Describes the faults inside a list of links without their values, which may be secrets. */
 export function linkFaults(key: string, source: string, { issues }: z.ZodError): string {
@@ -125,7 +120,7 @@ export function linkFaults(key: string, source: string, { issues }: z.ZodError):
 }
 
 /** Hides every part of a link's requests that could hold a secret. Only a placeholder by itself is certainly none. */
-export function withoutLinkSecrets<Link extends object>(link: Link): Link {
+function withoutLinkSecrets(link: object): object {
   const shown = Object.entries(link).map(([name, value]) => {
     if (name === 'headers' || name === 'body') return [name, hidden(value)];
     return [name, name === 'url' || name === 'jwksUrl' ? shownUrl(value) : value];

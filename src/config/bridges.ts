@@ -1,13 +1,11 @@
 import { z } from 'zod';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
+import { choice, file, flag, secret, text, whole, withFacts } from './values.js';
 
 /** Declares the keys inside `bridges`. docs/bridges.md explains them. */
 
-const text = z.string().min(1).max(4096);
 const optional = (meaning: string) => text.optional().describe(meaning);
-const whole = (initial: number, low: number, high: number) =>
-  z.number().int().min(low).max(high).default(initial);
 
 const URL_FAULT =
   'must be mqtt://, mqtts://, ws:// or wss:// with a host; a user name and a password have keys of their own';
@@ -54,14 +52,13 @@ const topic = z
   );
 
 const keys = z.strictObject({
-  url: z
-    .union([url.transform(one => [one]), z.array(url).min(1).max(16)], URL_FAULT)
-    .describe('the other broker: mqtt://, mqtts://, ws:// or wss://; NAME is any name in lower case'),
-  topics: z
-    .array(topic)
-    .min(1)
-    .max(256)
-    .describe('filters with direction, QoS and prefixes (docs/bridges.md)'),
+  url: withFacts(
+    { isSecret: true, holds: 'items' },
+    z.union([url.transform(one => [one]), z.array(url).min(1).max(16)], URL_FAULT),
+  ).describe('the other broker: mqtt://, mqtts://, ws:// or wss://; NAME is any name in lower case'),
+  topics: withFacts({ holds: 'items' }, z.array(topic).min(1).max(256)).describe(
+    'filters with direction, QoS and prefixes (docs/bridges.md)',
+  ),
   tenant: text.max(255).default('default').describe('tenant whose topics are bridged'),
   version: z
     .preprocess(String, z.enum(['5', '3.1.1']))
@@ -69,23 +66,24 @@ const keys = z.strictObject({
     .describe('version of MQTT; by default 5'),
   clientId: optional('client id at the other broker; by default node.name or cluster.env, a dot and NAME'),
   username: optional('user name at the other broker'),
-  password: optional('password at the other broker'),
-  passwordFile: optional('file holding that password'),
-  caFile: optional("authorities of the other broker's certificate, PEM; by default those of Node.js"),
-  caDir: optional('folder with further authorities under hashed names, such as /etc/ssl/certs'),
-  certFile: optional('client certificate, PEM'),
-  keyFile: optional('private key, PEM'),
-  passphraseFile: optional('file holding the passphrase of the private key'),
+  password: secret(optional('password at the other broker')),
+  passwordFile: file('file holding that password'),
+  caFile: file("authorities of the other broker's certificate, PEM; by default those of Node.js"),
+  caDir: file('folder with further authorities under hashed names, such as /etc/ssl/certs'),
+  certFile: file('client certificate, PEM'),
+  keyFile: file('private key, PEM'),
+  passphraseFile: file('file holding the passphrase of the private key'),
   serverName: optional("name for SNI and for the check of the certificate; by default the url's host"),
   alpn: text.max(255).optional().describe('protocol name that TLS offers'),
-  cleanStart: z.boolean().default(false).describe('keep no session at the other broker'),
-  sessionExpirySeconds: whole(604_800, 1, 0xffff_ffff).describe('expiry of that session (MQTT 5)'),
-  keepAliveSeconds: whole(30, 1, 65_535).describe('interval of pings'),
-  bridgeFlag: z.boolean().default(true).describe('tell the other broker that this client is a bridge'),
-  notifications: z
-    .enum(['off', 'local', 'both'])
-    .default('off')
-    .describe('the brokers at which the bridge publishes 1 while it is connected, and otherwise 0'),
+  cleanStart: flag(false, 'keep no session at the other broker'),
+  sessionExpirySeconds: whole(604_800, 1, 0xffff_ffff, 'expiry of that session (MQTT 5)'),
+  keepAliveSeconds: whole(30, 1, 65_535, 'interval of pings'),
+  bridgeFlag: flag(true, 'tell the other broker that this client is a bridge'),
+  notifications: choice(
+    ['off', 'local', 'both'],
+    'off',
+    'the brokers at which the bridge publishes 1 while it is connected, and otherwise 0',
+  ),
   notificationTopic: text
     .refine(
       value => checkTopicName(value, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid' && !isReserved(value),
@@ -93,20 +91,14 @@ const keys = z.strictObject({
     )
     .optional()
     .describe('topic of that state; by default $SYS/broker/connection/CLIENT_ID/state'),
-  inflightMax: whole(100, 1, 65_535).describe('unacknowledged messages in each direction'),
-  queueWhileDisconnected: z
-    .boolean()
-    .default(true)
-    .describe('keep outgoing messages while the other broker is away'),
-  queueMessagesMax: whole(1_000_000, 1, 10_000_000).describe('outgoing messages that may wait'),
-  queueBytesMax: whole(2 ** 30, 1024, 2 ** 36).describe('bytes of outgoing messages that may wait'),
-  queueDropPolicy: z
-    .enum(['newest', 'oldest'])
-    .default('newest')
-    .describe('the message that a full queue drops'),
-  packetBytesMax: whole(268_435_460, 128, 268_435_460).describe('larger outgoing packets are dropped'),
-  reconnectMinMs: whole(1_000, 10, 3_600_000).describe('shortest wait before a reconnect'),
-  reconnectMaxMs: whole(30_000, 10, 3_600_000).describe('longest wait before a reconnect'),
+  inflightMax: whole(100, 1, 65_535, 'unacknowledged messages in each direction'),
+  queueWhileDisconnected: flag(true, 'keep outgoing messages while the other broker is away'),
+  queueMessagesMax: whole(1_000_000, 1, 10_000_000, 'outgoing messages that may wait'),
+  queueBytesMax: whole(2 ** 30, 1024, 2 ** 36, 'bytes of outgoing messages that may wait'),
+  queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'the message that a full queue drops'),
+  packetBytesMax: whole(268_435_460, 128, 268_435_460, 'larger outgoing packets are dropped'),
+  reconnectMinMs: whole(1_000, 10, 3_600_000, 'shortest wait before a reconnect'),
+  reconnectMaxMs: whole(30_000, 10, 3_600_000, 'longest wait before a reconnect'),
 });
 
 const bridge = keys

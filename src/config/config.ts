@@ -5,24 +5,26 @@ import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
 import { QUEUE_LIMITS } from '../base/queue-limits.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
-import { linkFaults, withoutLinkSecrets } from './auth-links.js';
+import { linkFaults } from './auth-links.js';
 import { bridgeFaults } from './bridges.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
-import { allowedText, type ConfigLeaf, isSecret, leafOf, unknownKeyText } from './keys.js';
+import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
 import { resolveServices } from './services.js';
 import { type Given, readAssignments, readEnvironment, readValues, readYaml } from './sources.js';
+import type { KeyFacts } from './values.js';
 
 /**
  * Component `config` loads a node's configuration, and validates it before anything is opened.
  *
  * | file | contents |
  * | --- | --- |
- * | schema.ts | every key with its type, default and meaning; the only place where a key is added |
+ * | schema.ts, limits.ts | every key with its type, default and meaning; the only places where a key is added |
+ * | values.ts | the types of values, and the facts of a key: whether it is a path, is secret, or changes at a reload |
  * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | bridges.ts, bridge-filter.ts | the keys of a bridge |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
@@ -65,7 +67,6 @@ export interface ConfigInput {
   readonly values?: Readonly<Record<string, unknown>>;
 }
 
-const CHAIN_KEY = /\bauth\.(login|rights)$/;
 const FILE_BYTES_MAX = 1024 * 1024;
 
 /** Returns the configuration for printing, with `(not shown)` in place of each secret. */
@@ -74,8 +75,8 @@ export function withoutSecrets(config: Config): Config {
 }
 
 function hideSecrets(key: string, value: unknown): unknown {
-  if (isSecret(key))
-    return CHAIN_KEY.test(key) && Array.isArray(value) ? value.map(withoutLinkSecrets) : value && HIDDEN;
+  const { isSecret, redactItem } = factsOf(key);
+  if (isSecret) return redactItem && Array.isArray(value) ? value.map(redactItem) : value && HIDDEN;
   if (typeof value === 'string') return shownUrl(value);
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
   const prefix = key === '' ? '' : `${key}.`;
@@ -194,33 +195,29 @@ type Outcome = { kind: 'value'; value: unknown } | { kind: 'fault'; text: string
 
 /** Validates a value. Text can be read in several ways, and the first reading that the key accepts is used. */
 function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
+  const { isSecret, holds } = factsOf(leaf.key);
   for (const reading of readings) {
     const parsed = leaf.schema.safeParse(reading);
     if (!parsed.success) continue;
-    const fault = isSecret(leaf.key) ? undefined : textFault(leaf.key, String(reading));
+    const fault = isSecret ? undefined : textFault(holds, String(reading));
     if (fault !== undefined) return { kind: 'fault', text: `${leaf.key} (from ${source}) ${fault}` };
-    return { kind: 'value', value: isPath(leaf.key) ? pathOf(String(parsed.data)) : parsed.data };
+    return { kind: 'value', value: holds === 'path' ? pathOf(String(parsed.data)) : parsed.data };
   }
-  const isList = CHAIN_KEY.test(leaf.key) || /^bridges\..*\.(url|topics)$/.test(leaf.key);
-  const links = isList && readings.find(Array.isArray);
+  const links = holds === 'items' && readings.find(Array.isArray);
   if (links)
     return { kind: 'fault', text: linkFaults(leaf.key, source, leaf.schema.safeParse(links).error!) };
-  const shown = isSecret(leaf.key) ? HIDDEN : shownValue(value);
+  const shown = isSecret ? HIDDEN : shownValue(value);
   return { kind: 'fault', text: `${leaf.key} is ${shown} (from ${source}), allowed is ${allowedText(leaf)}` };
 }
 
 /** Finds a text that cannot work although its type is right. Later errors would quote it, with the secret that it holds. */
-function textFault(key: string, text: string): string | undefined {
+function textFault(holds: KeyFacts['holds'], text: string): string | undefined {
   if (text.includes(UNREADABLE)) return UNREADABLE_FAULT;
-  if (isPath(key) && text.includes('-----BEGIN ')) return 'holds PEM text, allowed is the name of a file';
-  if (key.endsWith('.host') && text.includes('@'))
+  if (holds === 'path' && text.includes('-----BEGIN '))
+    return 'holds PEM text, allowed is the name of a file';
+  if (holds === 'host' && text.includes('@'))
     return 'holds credentials, allowed is an address or a host name';
   return undefined;
-}
-
-/** Returns whether the key names a file or directory. */
-function isPath(key: string): boolean {
-  return /(File|\.dataDir|\.caDir|\.plugin)$/.test(key);
 }
 
 /** Strips quotes and expands `~`, which no shell does for a YAML file, `--set key=` or the environment. */

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { shownKey } from './redaction.js';
-import { configSchema, SECRET_KEYS } from './schema.js';
+import { configSchema } from './schema.js';
+import { type KeyFacts, statedFacts } from './values.js';
 
 /**
  * The keys of the configuration as a flat list, derived from the schema: for the table of docs/configuration.md, for
@@ -56,8 +57,7 @@ export function configLeaves(): ReadonlyMap<string, ConfigLeaf> {
 }
 
 function walk(prefix: string, schema: z.ZodType): ConfigLeaf[] {
-  const section = schema instanceof z.ZodPrefault ? (schema.unwrap() as z.ZodType) : schema;
-  const shape = shapeOf(section);
+  const shape = shapeOf(schema);
   if (shape === undefined) return [{ key: prefix, schema }];
   return Object.entries(shape).flatMap(([name, inner]) =>
     walk(prefix === '' ? name : `${prefix}.${name}`, inner),
@@ -66,6 +66,7 @@ function walk(prefix: string, schema: z.ZodType): ConfigLeaf[] {
 
 /** Returns the keys of a section, or undefined for a value. A section with several kinds has the keys of all of them. */
 function shapeOf(section: z.ZodType): Record<string, z.ZodType> | undefined {
+  if (section instanceof z.ZodPrefault) return shapeOf(section.unwrap() as z.ZodType);
   if (section instanceof z.ZodDiscriminatedUnion) {
     const shapes = (section.options as z.ZodObject[]).map(({ shape }) => shape);
     const kind = z.enum(shapes.map(shape => shape.kind.value)).describe(shapes[0]!.kind.description);
@@ -91,9 +92,17 @@ export function leafOf(key: string): ConfigLeaf | undefined {
   return leaf && { key, schema: leaf.schema };
 }
 
-/** Returns whether no message or command may show the key's value. */
-export function isSecret(key: string): boolean {
-  return SECRET_KEYS.has(key) || SECRET_KEYS.has(withAnyName(key));
+/** Returns the facts of a key or section. An unknown one has those of the section around it. */
+export function factsOf(key: string): KeyFacts {
+  let facts: KeyFacts = {};
+  let shape = shapeOf(configSchema);
+  for (const name of key.split('.')) {
+    const schema = shape?.[Object.hasOwn(shape, name) ? name : NAME];
+    if (schema === undefined) break;
+    facts = { ...facts, ...statedFacts(schema) };
+    shape = shapeOf(schema);
+  }
+  return facts;
 }
 
 /** The table of all keys. */

@@ -2,17 +2,11 @@ import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { ShoalError } from '../base/errors.js';
 import type { Config } from './config.js';
+import { factsOf } from './keys.js';
 import { authOf, type ListenerSettings, listenersOf } from './listeners.js';
 import { assertSecure, isLoopback } from './security.js';
 
 /** Decides which differences between two configurations a running node takes, and which wait for a restart. */
-
-/** These limits size memory or shape stored data when a thread starts. */
-const FIXED_LIMITS = /^limits\.(topic(Bytes|Level|Cache)|retained|sharedGroup|auth)/;
-/** The keys outside `listeners` that a running node can change, apart from the fixed limits. */
-const LIVE_KEYS = /^((auth|limits|features|bridges)\.|log\.level$)/;
-/** The keys of an open listener that do not concern its socket. */
-const LIVE_LISTENER_KEYS = /^(auth\.|tenant$|connectionsMax$)/;
 
 /** The keys that a reload has found changed. A whole section stands for one that was added or removed. */
 export interface ReloadReport {
@@ -35,12 +29,11 @@ export function planReload(running: Config, wanted: Config): ReloadPlan {
   const config = structuredClone(running);
   const applied: string[] = [];
   const needRestart: string[] = [];
-  const take = (key: string, isLive: boolean) => {
+  const take = (key: string, isLive = factsOf(key).isLive) => {
     (isLive ? applied : needRestart).push(key);
     if (isLive) copyKey(key, wanted, config);
   };
-  for (const key of changedKeys(running, wanted))
-    if (!key.startsWith('listeners.')) take(key, LIVE_KEYS.test(key) && !FIXED_LIMITS.test(key));
+  for (const key of changedKeys(running, wanted)) if (!key.startsWith('listeners.')) take(key);
   const [before, after] = [running, wanted].map(
     one => new Map(listenersOf(one).map(each => [each.name, each])),
   );
@@ -49,9 +42,7 @@ export function planReload(running: Config, wanted: Config): ReloadPlan {
   for (const name of new Set([...before!.keys(), ...after!.keys()])) {
     const [open, next] = [before!.get(name), after!.get(name)];
     if (open === undefined || next === undefined) take(`listeners.${name}`, isServing);
-    else
-      for (const key of changedKeys(open, next))
-        take(`listeners.${name}.${key}`, LIVE_LISTENER_KEYS.test(key));
+    else for (const key of changedKeys(open, next)) take(`listeners.${name}.${key}`);
   }
   for (const listener of listenersOf(config)) {
     const pending = needRestart.find(key => `${key}.`.startsWith(`listeners.${listener.name}.`));

@@ -2,55 +2,29 @@ import { z } from 'zod';
 import { TIMINGS } from '../base/timings.js';
 import { loginLinks, rightsLinks } from './auth-links.js';
 import { bridges } from './bridges.js';
+import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
+import { address, choice, file, flag, live, path, secret, text, whole, withFacts } from './values.js';
 
 /**
- * Declares every configuration key with its type, default and meaning. The `Config` type, the validation, the table in
+ * Declares every configuration key with its type, default, meaning and `KeyFacts`. The `Config` type, the validation, the table in
  * docs/configuration.md and `shoalmq config-keys` are all derived from it. A key's unit comes at the end of its name.
  * `config.ts` resolves `auto` values at load time, except under `threads`, which the node resolves for its machine.
  *
  * The schema holds only plain data, so that structured clone can pass a whole `Config` to a worker thread.
  */
 
-const flag = (initial: boolean, meaning: string) => z.boolean().default(initial).describe(meaning);
-const whole = (initial: number, low: number, high: number, meaning: string) =>
-  z.number().int().min(low).max(high).default(initial).describe(meaning);
-const choice = <const T extends [string, ...string[]]>(values: T, initial: T[number], meaning: string) =>
-  z
-    .enum(values)
-    .default(initial as never)
-    .describe(meaning);
-const text = z.string().min(1).max(4096);
 const threadCount = (meaning: string) =>
   z
     .union([z.literal('auto'), z.number().int().min(1).max(256)])
     .default('auto')
     .describe(meaning);
 
-const UINT32_MAX = 0xffff_ffff;
-
 const groupNames = z
   .array(z.string().regex(/^[a-z0-9_-]{1,32}$/))
   .max(16)
   .default([]);
 
-/** The keys whose values no message or command may show. */
-export const SECRET_KEYS: ReadonlySet<string> = new Set([
-  'cluster.key',
-  'cluster.previousKey',
-  'events.webhook.url',
-  'events.webhook.token',
-  'auth.login',
-  'auth.rights',
-  'bridges.NAME.url',
-  'bridges.NAME.password',
-  'listeners.NAME.auth.login',
-  'listeners.NAME.auth.rights',
-]);
-const KIB = 1024;
-const MIB = 1024 * KIB;
-const GIB = 1024 * MIB;
-
-const host = text
+const host = address
   .default('auto')
   .describe('address to bind; auto is 0.0.0.0 when authentication is configured, 127.0.0.1 otherwise');
 const port = (initial: number) => whole(initial, 0, 65_535, 'port; 0 takes any free one');
@@ -62,14 +36,14 @@ const stream = {
 };
 
 const identity = {
-  certFile: text.optional().describe('certificate chain, PEM'),
-  keyFile: text.optional().describe('private key, PEM'),
-  passphraseFile: text.optional().describe('file holding the passphrase of the private key'),
+  certFile: file('certificate chain, PEM'),
+  keyFile: file('private key, PEM'),
+  passphraseFile: file('file holding the passphrase of the private key'),
 };
 
 const clientIdentity = {
-  caFile: text.optional().describe('authorities that client certificates are checked against, PEM'),
-  crlFile: text.optional().describe('revocation lists of all those authorities, PEM'),
+  caFile: file('authorities that client certificates are checked against, PEM'),
+  crlFile: file('revocation lists of all those authorities, PEM'),
   clientCertificate: choice(['off', 'optional', 'required'], 'off', 'ask clients for a certificate'),
 };
 
@@ -96,29 +70,27 @@ const certificateLogin = z.enum(['fallback', 'always', 'never']);
 const widerSubscriptions = z.enum(['refuse', 'filter']);
 
 const access = {
-  connectionsMax: z
-    .number()
-    .int()
-    .min(1)
-    .max(100_000_000)
+  connectionsMax: live(z.number().int().min(1).max(100_000_000))
     .optional()
     .describe('open connections of this listener'),
-  tenant: text.max(255).optional().describe('the only tenant that this listener serves (docs/listeners.md)'),
-  auth: z
-    .strictObject({
+  tenant: live(text.max(255))
+    .optional()
+    .describe('the only tenant that this listener serves (docs/listeners.md)'),
+  auth: live(
+    z.strictObject({
       anonymous: z.boolean().optional().describe('auth.anonymous for this listener'),
-      passwordFile: text.optional().describe('replaces all sources of logins in auth'),
-      login: loginLinks.unwrap().optional().describe('replaces all sources of logins in auth'),
+      passwordFile: file('replaces all sources of logins in auth'),
+      login: loginLinks.optional().describe('replaces all sources of logins in auth'),
       certificateLogin: certificateLogin.optional().describe('auth.certificateLogin for this listener'),
-      aclFile: text.optional().describe('replaces all sources of access rules in auth'),
-      rights: rightsLinks.unwrap().optional().describe('replaces all sources of access rules in auth'),
+      aclFile: file('replaces all sources of access rules in auth'),
+      rights: rightsLinks.optional().describe('replaces all sources of access rules in auth'),
       widerSubscriptions: widerSubscriptions.optional().describe('auth.widerSubscriptions for this listener'),
-    })
-    .prefault({}),
+    }),
+  ).prefault({}),
 };
 
 const socket = {
-  socketFile: text.describe('path of the Unix socket'),
+  socketFile: path.describe('path of the Unix socket'),
   socketMode: z
     .string()
     .regex(/^0?[0-7]{3}$/)
@@ -176,7 +148,9 @@ const cluster = z.strictObject({
     .regex(/^[\w.-]{1,64}$/)
     .default('default')
     .describe('name of the cluster; hosts with another one are refused'),
-  host: text.default('127.0.0.1').describe('address to bind, UDP and TCP; anything but loopback needs a key'),
+  host: address
+    .default('127.0.0.1')
+    .describe('address to bind, UDP and TCP; anything but loopback needs a key'),
   port: whole(4800, 1, 65_535, 'port, UDP and TCP'),
   advertise: text
     .optional()
@@ -186,27 +160,23 @@ const cluster = z.strictObject({
     .max(256)
     .default([])
     .describe('hosts to join: host:port, a DNS name (all its addresses), or an SRV name (begins with _)'),
-  keyFile: text
-    .optional()
-    .describe(
-      'file holding the secret that all hosts share, which seals every packet; a second line may hold another secret that is also accepted; reread when it changes',
-    ),
-  previousKeyFile: text.optional().describe('file of a second secret that is accepted, for a rotation'),
-  key: text.optional().describe('the secret itself; better in keyFile, or in the environment'),
-  previousKey: text.optional().describe('the second secret itself'),
+  keyFile: file(
+    'file holding the secret that all hosts share, which seals every packet; a second line may hold another secret that is also accepted; reread when it changes',
+  ),
+  previousKeyFile: file('file of a second secret that is accepted, for a rotation'),
+  key: secret(text).optional().describe('the secret itself; better in keyFile, or in the environment'),
+  previousKey: secret(text).optional().describe('the second secret itself'),
   insecure: flag(
     false,
     'let anybody who reaches the port join; needed to serve other machines without a key',
   ),
   tls: z
     .strictObject({
-      certFile: text.optional().describe('certificate chain of this host, PEM; makes TCP between hosts TLS'),
-      keyFile: text.optional().describe('private key, PEM'),
-      caFile: text
-        .optional()
-        .describe(
-          "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
-        ),
+      certFile: file('certificate chain of this host, PEM; makes TCP between hosts TLS'),
+      keyFile: file('private key, PEM'),
+      caFile: file(
+        "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
+      ),
     })
     .prefault({}),
   probeIntervalMs: whole(
@@ -230,7 +200,7 @@ const cluster = z.strictObject({
 });
 
 const rpc = z.strictObject({
-  host: text
+  host: address
     .default('auto')
     .describe('address to bind; auto is cluster.host; anything but loopback needs rpc.tls with caFile'),
   port: port(4801),
@@ -239,15 +209,11 @@ const rpc = z.strictObject({
   ),
   tls: z
     .strictObject({
-      certFile: text
-        .optional()
-        .describe('certificate chain of this host, PEM; if no key of rpc.tls is set, cluster.tls is used'),
-      keyFile: text.optional().describe('private key, PEM'),
-      caFile: text
-        .optional()
-        .describe(
-          "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
-        ),
+      certFile: file('certificate chain of this host, PEM; if no key of rpc.tls is set, cluster.tls is used'),
+      keyFile: file('private key, PEM'),
+      caFile: file(
+        "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
+      ),
     })
     .prefault({}),
 });
@@ -262,139 +228,20 @@ const services = z.strictObject({
   api: module('serve the administration port if admin.enabled is true; false: never serve it'),
 });
 
-const limits = z.strictObject({
-  packetBytesMax: whole(MIB, 128, 268_435_460, 'largest MQTT packet, sent or received'),
-  connectBytesMax: whole(
-    128 * KIB,
-    128,
-    268_435_460,
-    'largest CONNECT packet, which is read before the client is authenticated',
-  ),
-  connectTimeoutMs: whole(20_000, 100, 600_000, 'time allowed from the opened socket to a complete CONNECT'),
-  connectRatePerSecondMax: whole(20_000, 1, 1_000_000, 'new connections per second, whole node'),
-  connectionsMax: whole(
-    1_000_000,
-    1,
-    100_000_000,
-    'open connections, whole node; fewer where the limit of open files is lower',
-  ),
-  keepAliveSecondsMax: whole(
-    65_535,
-    1,
-    65_535,
-    'longest keep-alive of MQTT 5 clients, sent to them as Server Keep Alive; MQTT 3 clients keep the one that they ask for',
-  ),
-  keepAliveSecondsDefault: whole(
-    0,
-    0,
-    65_535,
-    'keep-alive given to MQTT 5 clients that ask for none; 0 leaves it off',
-  ),
-  clientIdBytesMax: whole(
-    1024,
-    23,
-    65_535,
-    'longest client identifier, also for MQTT 3.1, whose own limit is 23',
-  ),
-  topicBytesMax: whole(4096, 16, 65_535, 'longest topic name or filter'),
-  topicLevelsMax: whole(32, 1, 1024, 'levels in a topic name or filter'),
-  topicLevelBytesMax: whole(1024, 16, 65_535, 'longest single level'),
-  subscriptionsPerSessionMax: whole(10_000, 1, 1_000_000, 'subscriptions of one session'),
-  filtersPerSubscribeMax: whole(
-    1024,
-    1,
-    65_535,
-    'filters of one SUBSCRIBE or UNSUBSCRIBE that are handled at once; the rest follows',
-  ),
-  inflightInboundMax: whole(1024, 1, 65_535, 'unacknowledged QoS 1 and 2 from one client (Receive Maximum)'),
-  inflightOutboundMax: whole(256, 1, 65_535, 'unacknowledged QoS 1 and 2 to one client'),
-  topicAliasMax: whole(32, 0, 65_535, 'topic aliases per connection and direction'),
-  qosMax: whole(2, 0, 2, 'highest QoS served (Maximum QoS)'),
-  sessionExpirySecondsMax: whole(
-    604_800,
-    0,
-    UINT32_MAX,
-    'longest time for which a session is kept without a connection',
-  ),
-  queueMessagesMax: whole(1000, 1, 10_000_000, 'messages queued for one session'),
-  queueBytesMax: whole(
-    16 * MIB,
-    KIB,
-    64 * GIB,
-    'bytes queued for one session; the default grows to fit a packet of the largest size',
-  ),
-  queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message is dropped when a queue is full'),
-  connectedQueuesBytesMax: whole(
-    256 * MIB,
-    0,
-    64 * GIB,
-    'bytes that all connected sessions of the node may queue, in place of the three settings above; 0 applies those, and is the default if one of them is set',
-  ),
-  connectionBufferBytesMax: whole(
-    MIB,
-    16 * KIB,
-    GIB,
-    'bytes waiting for a slow socket before QoS 0 is dropped',
-  ),
-  pendingPublishMax: whole(1024, 1, 1_000_000, 'messages of one publisher being routed before reading stops'),
-  pendingPublishBytesMax: whole(
-    4 * MIB,
-    KIB,
-    4 * GIB,
-    'bytes of one publisher being routed before reading stops',
-  ),
-  retainedMessagesMax: whole(10_000_000, 0, 1_000_000_000, 'retained messages, whole cluster'),
-  retainedBytesMax: whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages, whole cluster'),
-  willBytesMax: whole(65_535, 0, 65_535, 'largest will payload'),
-  clientMessagesPerSecondMax: whole(
-    0,
-    0,
-    1_000_000_000,
-    'messages per second from one client before it is read more slowly; 0 for no limit',
-  ),
-  clientBytesPerSecondMax: whole(
-    0,
-    0,
-    64 * GIB,
-    'bytes of PUBLISH packets per second from one client before it is read more slowly; 0 for no limit',
-  ),
-  topicCacheEntriesMax: whole(
-    65_536,
-    16,
-    16_777_216,
-    'combinations of receivers that are remembered, per mqtt thread; topics with the same receivers share one',
-  ),
-  topicCacheBytesMax: whole(64 * MIB, MIB, 64 * GIB, 'memory for the remembered receivers, per mqtt thread'),
-  sharedGroupMembersMax: whole(10_000, 1, 1_000_000, 'members of one shared subscription'),
-  authVerificationsMax: whole(2, 1, 64, 'passwords verified at the same time, per mqtt thread'),
-  authQueueMax: whole(
-    32_768,
-    1,
-    1_000_000,
-    'clients that wait for a verification before others are refused as busy',
-  ),
-  authCacheEntriesMax: whole(
-    16_384,
-    0,
-    1_000_000,
-    'users whose verified password is remembered, per mqtt thread',
-  ),
-  authCacheSeconds: whole(60, 0, 3600, 'how long a verified password is remembered'),
-});
-
-const features = z.strictObject({
-  mqtt31: flag(true, 'serve MQTT 3.1'),
-  mqtt311: flag(true, 'serve MQTT 3.1.1'),
-  mqtt5: flag(true, 'serve MQTT 5'),
-  retain: flag(true, 'retained messages'),
-  wildcards: flag(true, '+ and # in filters'),
-  sharedSubscriptions: flag(true, '$share and $oshare'),
-  subscriptionIdentifiers: flag(true, 'subscription identifiers (MQTT 5)'),
-  copyPerSubscription: flag(
-    true,
-    'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
-  ),
-});
+/** Converts the declarations of limits.ts. */
+function section<Keys extends Readonly<Record<string, Setting>>>(keys: Keys) {
+  const schemaOf = (key: Setting): z.ZodType => {
+    if ('min' in key) return whole(key.initial as number, key.min, key.max, key.meaning);
+    if (typeof key.initial === 'boolean') return flag(key.initial, key.meaning);
+    return choice(key.choices as readonly string[], key.initial as string, key.meaning);
+  };
+  const shape = Object.entries(keys).map(([name, key]) => [
+    name,
+    withFacts({ isLive: !key.isFixed }, schemaOf(key)),
+  ]);
+  type Shape = { -readonly [Name in keyof Keys]: z.ZodDefault<z.ZodType<Keys[Name]['initial']>> };
+  return z.strictObject(Object.fromEntries(shape) as Shape).prefault({} as never);
+}
 
 const EVENT_NAMES = [
   'connected',
@@ -413,12 +260,12 @@ const events = z.strictObject({
     .describe('the events to produce, for $SYS and for the webhook'),
   webhook: z
     .strictObject({
-      url: text
+      url: secret(text)
         .regex(/^https?:\/\/\S+$/, 'begins with http:// or https://')
         .refine(url => URL.canParse(url))
         .optional()
         .describe('post the events of clients to this URL, as JSON arrays'),
-      token: text
+      token: secret(text)
         .regex(/^[!-~]+$/, 'has only visible ASCII characters')
         .optional()
         .describe('sent with each request as "Authorization: Bearer"'),
@@ -433,7 +280,7 @@ export const configSchema = z.strictObject({
   node: z
     .strictObject({
       name: text.max(255).default('auto').describe('name of this node; auto is the host name'),
-      dataDir: text.default('./data').describe('directory of the databases; made if missing'),
+      dataDir: path.default('./data').describe('directory of the databases; made if missing'),
       zone: z
         .string()
         .max(128)
@@ -460,38 +307,42 @@ export const configSchema = z.strictObject({
     })
     .prefault({}),
   listeners: listeners.prefault({}),
-  auth: z
-    .strictObject({
+  auth: live(
+    z.strictObject({
       anonymous: z
         .boolean()
         .optional()
         .describe('let clients in without a user name; needed to serve other machines without passwords'),
-      passwordFile: text.optional().describe('users and password hashes, written by "shoalmq passwd"'),
+      passwordFile: file('users and password hashes, written by "shoalmq passwd"'),
       certificateLogin: certificateLogin
         .default('fallback')
         .describe(
           'when a client certificate logs in its common name: unless the client sends a user name for the password file (fallback), always, or never, so that a password is needed as well; ignored by an authenticator in auth.plugin',
         ),
-      aclFile: text.optional().describe('who may publish and subscribe where'),
+      aclFile: file('who may publish and subscribe where'),
       widerSubscriptions: widerSubscriptions
         .default('refuse')
         .describe(
           'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
         ),
-      plugin: text.optional().describe('JavaScript module with an authenticator or authorizer of your own'),
-      login: loginLinks.describe(
-        'sources of logins, tried in order; the first that knows the client decides (docs/logins.md)',
-      ),
-      rights: rightsLinks.describe(
-        'sources of access rules, tried in order; an action that none allows is denied (docs/logins.md)',
-      ),
+      plugin: file('JavaScript module with an authenticator or authorizer of your own'),
+      login: loginLinks
+        .default([])
+        .describe(
+          'sources of logins, tried in order; the first that knows the client decides (docs/logins.md)',
+        ),
+      rights: rightsLinks
+        .default([])
+        .describe(
+          'sources of access rules, tried in order; an action that none allows is denied (docs/logins.md)',
+        ),
       staleRecords: choice(
         ['auto', 'refuse', 'use'],
         'auto',
         'on a cluster node that reaches no majority: refuse new clients where stored users or rules decide (auto), refuse all, or admit them by the last known records',
       ),
-    })
-    .prefault({}),
+    }),
+  ).prefault({}),
   storage: z
     .strictObject({
       kind: choice(
@@ -515,7 +366,7 @@ export const configSchema = z.strictObject({
   metrics: z
     .strictObject({
       enabled: flag(true, 'serve /metrics, /healthz and /readyz'),
-      host: text.default('127.0.0.1').describe('address to bind'),
+      host: address.default('127.0.0.1').describe('address to bind'),
       port: port(9464),
       tenantsMax: whole(
         100,
@@ -536,18 +387,16 @@ export const configSchema = z.strictObject({
         .describe(
           'serve the HTTP API, the dashboard and the commands; auto is true, but with storage.kind memory only if another admin key is set',
         ),
-      host: text.default('127.0.0.1').describe('address to bind; beyond loopback, set admin.tls too'),
+      host: address.default('127.0.0.1').describe('address to bind; beyond loopback, set admin.tls too'),
       port: z
         .union([z.literal('auto'), z.number().int().min(0).max(65_535)])
         .default('auto')
         .describe('port; 0 takes any free one; auto is 9465, or a free one if that is in use'),
-      keysFile: text
-        .optional()
-        .describe('API keys, one KEY:SECRET:ROLE[:TENANT] per line; reread when it changes'),
+      keysFile: file('API keys, one KEY:SECRET:ROLE[:TENANT] per line; reread when it changes'),
       tls: z
         .strictObject({
-          certFile: text.optional().describe('certificate chain, PEM; makes the port speak HTTPS'),
-          keyFile: text.optional().describe('private key, PEM'),
+          certFile: file('certificate chain, PEM; makes the port speak HTTPS'),
+          keyFile: file('private key, PEM'),
         })
         .prefault({}),
     })
@@ -557,7 +406,7 @@ export const configSchema = z.strictObject({
       intervalSeconds: whole(10, 0, 3600, 'time between two rounds of $SYS topics; 0 for none'),
     })
     .prefault({}),
-  bridges: bridges.prefault({}),
+  bridges: live(bridges).prefault({}),
   events: events.prefault({}),
   shutdown: z
     .strictObject({
@@ -580,10 +429,10 @@ export const configSchema = z.strictObject({
     .prefault({}),
   log: z
     .strictObject({
-      level: choice(['debug', 'info', 'warn', 'error', 'silent'], 'info', 'least severe entry written'),
+      level: live(choice(['debug', 'info', 'warn', 'error', 'silent'], 'info', 'least severe entry written')),
       format: choice(['auto', 'pretty', 'json'], 'auto', 'auto is pretty on a terminal, json elsewhere'),
     })
     .prefault({}),
-  limits: limits.prefault({}),
-  features: features.prefault({}),
+  limits: section(LIMITS),
+  features: section(FEATURES),
 });

@@ -2,7 +2,7 @@ import { createRequire } from 'node:module';
 import type { Document, Node } from 'yaml';
 import { ShoalError } from '../base/errors.js';
 import { unquoted } from '../base/written-text.js';
-import { configLeaves, isSecret, leafOf, withAnyName } from './keys.js';
+import { configLeaves, factsOf, leafOf, withAnyName } from './keys.js';
 import { HIDDEN, shownValue, typeName } from './redaction.js';
 
 /** A value that somebody gave for a key, not yet checked. */
@@ -139,7 +139,7 @@ export function readEnvironment(env: NodeJS.ProcessEnv, faults: string[]): Given
     if (key !== undefined) {
       // Environment files from Windows leave a carriage return. A secret keeps it, because it may be part of the
       // secret.
-      const text = isSecret(key) ? value : value.replace(/\r$/, '');
+      const text = factsOf(key).isSecret ? value : value.replace(/\r$/, '');
       given.push({ key, value: text, readings: readingsOf(text), source: variable });
     } else {
       const meant = byLetters.get(rest.replaceAll('_', ''));

@@ -1,51 +1,16 @@
+import { type Domain, FEATURES, LIMITS } from '../config/limits.js';
 import { AMOUNTS, RATES, type Resource } from './tenants.js';
 
-const KIB = 1024;
-const GIB = KIB ** 3;
+export type { Domain };
+
 const QUOTA_MAX = 2 ** 50;
 
-/** The values that a setting takes: a range of whole numbers, some words, or true and false. */
-export type Domain =
-  | { readonly min: number; readonly max: number }
-  | { readonly choices: readonly (string | boolean)[] };
-
 const range = (min: number, max: number) => ({ min, max });
-const FLAG = { choices: [true, false] };
 
-/** The keys of `limits` that concern one client after its login. They have the ranges of config/schema.ts. */
-const LIMITS = {
-  packetBytesMax: range(128, 268_435_460),
-  keepAliveSecondsMax: range(1, 65_535),
-  keepAliveSecondsDefault: range(0, 65_535),
-  clientIdBytesMax: range(23, 65_535),
-  topicBytesMax: range(16, 65_535),
-  topicLevelsMax: range(1, 1024),
-  topicLevelBytesMax: range(16, 65_535),
-  subscriptionsPerSessionMax: range(1, 1_000_000),
-  inflightInboundMax: range(1, 65_535),
-  inflightOutboundMax: range(1, 65_535),
-  topicAliasMax: range(0, 65_535),
-  qosMax: range(0, 2),
-  sessionExpirySecondsMax: range(0, 0xffff_ffff),
-  queueMessagesMax: range(1, 10_000_000),
-  queueBytesMax: range(KIB, 64 * GIB),
-  queueDropPolicy: { choices: ['newest', 'oldest'] },
-  connectionBufferBytesMax: range(16 * KIB, GIB),
-  willBytesMax: range(0, 65_535),
-  clientMessagesPerSecondMax: range(0, 1_000_000_000),
-  clientBytesPerSecondMax: range(0, 64 * GIB),
-};
-
-const FEATURES = {
-  mqtt31: FLAG,
-  mqtt311: FLAG,
-  mqtt5: FLAG,
-  retain: FLAG,
-  wildcards: FLAG,
-  sharedSubscriptions: FLAG,
-  subscriptionIdentifiers: FLAG,
-  copyPerSubscription: FLAG,
-};
+type Limits = typeof LIMITS;
+type TenantLimit = {
+  [Key in keyof Limits]: Limits[Key] extends { isPerTenant: true } ? Key : never;
+}[keyof Limits];
 
 export type QuotaName = `${Resource}Max`;
 
@@ -59,7 +24,7 @@ export type Section = (typeof SECTIONS)[number];
 
 export const SETTINGS: Readonly<Record<Section, Readonly<Record<string, Domain>>>> = {
   quotas: QUOTAS,
-  limits: LIMITS,
+  limits: Object.fromEntries(Object.entries(LIMITS).filter(([, key]) => 'isPerTenant' in key)),
   features: FEATURES,
 };
 
@@ -76,9 +41,7 @@ export type Quotas = { readonly [Name in QuotaName]?: number };
 /** A tenant's own settings. An absent limit or feature is that of the node, and an absent quota means none. */
 export interface Settings {
   readonly quotas: Quotas;
-  readonly limits: {
-    readonly [Key in keyof typeof LIMITS]?: Key extends 'queueDropPolicy' ? 'newest' | 'oldest' : number;
-  };
+  readonly limits: { readonly [Key in TenantLimit]?: Limits[Key]['initial'] };
   readonly features: { readonly [Key in keyof typeof FEATURES]?: boolean };
 }
 

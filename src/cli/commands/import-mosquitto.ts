@@ -4,6 +4,7 @@ import { ShoalError } from '../../base/errors.js';
 import { withHome } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
 import { type Config, loadConfig, nest } from '../../config/config.js';
+import { factsOf } from '../../config/keys.js';
 import { authOf, listenersOf } from '../../config/listeners.js';
 import { type Translation, translate } from '../../config/mosquitto.js';
 import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mosquitto-conf.js';
@@ -74,7 +75,7 @@ async function importConf(main: ConfFile, { output, force, dataDir }: MosquittoO
   const settings = new Map([['node.dataDir', dataDir], ...result.settings]);
   // A service manager starts the broker in another directory.
   for (const [key, path] of settings)
-    if (/(File|\.dataDir|\.caDir)$/.test(key)) settings.set(key, resolve(withHome(String(path))));
+    if (factsOf(key).holds === 'path') settings.set(key, resolve(withHome(String(path))));
   await attempt(problems, `${output} cannot start as it is`, () => checkStart(settings, result));
   const { dynamicSecurity } = result;
   if (dynamicSecurity !== undefined)

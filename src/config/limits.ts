@@ -1,0 +1,169 @@
+/**
+ * Declares the keys of `limits` and `features`. They are plain data, because the threads that check the settings of
+ * tenants do not load zod. schema.ts makes them part of the configuration.
+ */
+
+export const KIB = 1024;
+export const MIB = 1024 * KIB;
+export const GIB = 1024 * MIB;
+
+/** The values that a setting takes: a range of whole numbers, some words, or true and false. */
+export type Domain =
+  | { readonly min: number; readonly max: number }
+  | { readonly choices: readonly (string | boolean)[] };
+
+export type Setting = Domain & {
+  readonly initial: number | string | boolean;
+  readonly meaning: string;
+  readonly isFixed?: true;
+};
+
+const whole = (initial: number, min: number, max: number, meaning: string) => ({
+  initial,
+  min,
+  max,
+  meaning,
+});
+const oneOf = <const T>(choices: readonly T[], initial: T, meaning: string) => ({
+  initial,
+  choices,
+  meaning,
+});
+const flag = (initial: boolean, meaning: string) => oneOf<boolean>([true, false], initial, meaning);
+/** The limit sizes memory or shapes stored data when a thread starts, so a reload does not change it. */
+const fixed = <Key>(key: Key) => ({ ...key, isFixed: true as const });
+/** The limit concerns one client after its login, so a tenant may have its own value. */
+const perTenant = <Key>(key: Key) => ({ ...key, isPerTenant: true as const });
+
+export const LIMITS = {
+  packetBytesMax: perTenant(whole(MIB, 128, 268_435_460, 'largest MQTT packet, sent or received')),
+  connectBytesMax: whole(
+    128 * KIB,
+    128,
+    268_435_460,
+    'largest CONNECT packet, which is read before the client is authenticated',
+  ),
+  connectTimeoutMs: whole(20_000, 100, 600_000, 'time allowed from the opened socket to a complete CONNECT'),
+  connectRatePerSecondMax: whole(20_000, 1, 1_000_000, 'new connections per second, whole node'),
+  connectionsMax: whole(
+    1_000_000,
+    1,
+    100_000_000,
+    'open connections, whole node; fewer where the limit of open files is lower',
+  ),
+  keepAliveSecondsMax: perTenant(
+    whole(
+      65_535,
+      1,
+      65_535,
+      'longest keep-alive of MQTT 5 clients, sent to them as Server Keep Alive; MQTT 3 clients keep the one that they ask for',
+    ),
+  ),
+  keepAliveSecondsDefault: perTenant(
+    whole(0, 0, 65_535, 'keep-alive given to MQTT 5 clients that ask for none; 0 leaves it off'),
+  ),
+  clientIdBytesMax: perTenant(
+    whole(1024, 23, 65_535, 'longest client identifier, also for MQTT 3.1, whose own limit is 23'),
+  ),
+  topicBytesMax: perTenant(fixed(whole(4096, 16, 65_535, 'longest topic name or filter'))),
+  topicLevelsMax: perTenant(fixed(whole(32, 1, 1024, 'levels in a topic name or filter'))),
+  topicLevelBytesMax: perTenant(fixed(whole(1024, 16, 65_535, 'longest single level'))),
+  subscriptionsPerSessionMax: perTenant(whole(10_000, 1, 1_000_000, 'subscriptions of one session')),
+  filtersPerSubscribeMax: whole(
+    1024,
+    1,
+    65_535,
+    'filters of one SUBSCRIBE or UNSUBSCRIBE that are handled at once; the rest follows',
+  ),
+  inflightInboundMax: perTenant(
+    whole(1024, 1, 65_535, 'unacknowledged QoS 1 and 2 from one client (Receive Maximum)'),
+  ),
+  inflightOutboundMax: perTenant(whole(256, 1, 65_535, 'unacknowledged QoS 1 and 2 to one client')),
+  topicAliasMax: perTenant(whole(32, 0, 65_535, 'topic aliases per connection and direction')),
+  qosMax: perTenant(whole(2, 0, 2, 'highest QoS served (Maximum QoS)')),
+  sessionExpirySecondsMax: perTenant(
+    whole(604_800, 0, 0xffff_ffff, 'longest time for which a session is kept without a connection'),
+  ),
+  queueMessagesMax: perTenant(whole(1000, 1, 10_000_000, 'messages queued for one session')),
+  queueBytesMax: perTenant(
+    whole(
+      16 * MIB,
+      KIB,
+      64 * GIB,
+      'bytes queued for one session; the default grows to fit a packet of the largest size',
+    ),
+  ),
+  queueDropPolicy: perTenant(
+    oneOf(['newest', 'oldest'], 'newest', 'which message is dropped when a queue is full'),
+  ),
+  connectedQueuesBytesMax: whole(
+    256 * MIB,
+    0,
+    64 * GIB,
+    'bytes that all connected sessions of the node may queue, in place of the three settings above; 0 applies those, and is the default if one of them is set',
+  ),
+  connectionBufferBytesMax: perTenant(
+    whole(MIB, 16 * KIB, GIB, 'bytes waiting for a slow socket before QoS 0 is dropped'),
+  ),
+  pendingPublishMax: whole(1024, 1, 1_000_000, 'messages of one publisher being routed before reading stops'),
+  pendingPublishBytesMax: whole(
+    4 * MIB,
+    KIB,
+    4 * GIB,
+    'bytes of one publisher being routed before reading stops',
+  ),
+  retainedMessagesMax: fixed(whole(10_000_000, 0, 1_000_000_000, 'retained messages, whole cluster')),
+  retainedBytesMax: fixed(whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages, whole cluster')),
+  willBytesMax: perTenant(whole(65_535, 0, 65_535, 'largest will payload')),
+  clientMessagesPerSecondMax: perTenant(
+    whole(
+      0,
+      0,
+      1_000_000_000,
+      'messages per second from one client before it is read more slowly; 0 for no limit',
+    ),
+  ),
+  clientBytesPerSecondMax: perTenant(
+    whole(
+      0,
+      0,
+      64 * GIB,
+      'bytes of PUBLISH packets per second from one client before it is read more slowly; 0 for no limit',
+    ),
+  ),
+  topicCacheEntriesMax: fixed(
+    whole(
+      65_536,
+      16,
+      16_777_216,
+      'combinations of receivers that are remembered, per mqtt thread; topics with the same receivers share one',
+    ),
+  ),
+  topicCacheBytesMax: fixed(
+    whole(64 * MIB, MIB, 64 * GIB, 'memory for the remembered receivers, per mqtt thread'),
+  ),
+  sharedGroupMembersMax: fixed(whole(10_000, 1, 1_000_000, 'members of one shared subscription')),
+  authVerificationsMax: fixed(whole(2, 1, 64, 'passwords verified at the same time, per mqtt thread')),
+  authQueueMax: fixed(
+    whole(32_768, 1, 1_000_000, 'clients that wait for a verification before others are refused as busy'),
+  ),
+  authCacheEntriesMax: fixed(
+    whole(16_384, 0, 1_000_000, 'users whose verified password is remembered, per mqtt thread'),
+  ),
+  authCacheSeconds: fixed(whole(60, 0, 3600, 'how long a verified password is remembered')),
+};
+
+/** A tenant may have its own value of each feature. */
+export const FEATURES = {
+  mqtt31: flag(true, 'serve MQTT 3.1'),
+  mqtt311: flag(true, 'serve MQTT 3.1.1'),
+  mqtt5: flag(true, 'serve MQTT 5'),
+  retain: flag(true, 'retained messages'),
+  wildcards: flag(true, '+ and # in filters'),
+  sharedSubscriptions: flag(true, '$share and $oshare'),
+  subscriptionIdentifiers: flag(true, 'subscription identifiers (MQTT 5)'),
+  copyPerSubscription: flag(
+    true,
+    'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
+  ),
+};

@@ -10,12 +10,10 @@ export interface Access {
 
 export interface LoginSources {
   readonly all: ReadonlySet<string>;
-  /** The source that the keys `passwordFile`, `plugin` and `anonymous` make, with its name for the log. */
-  readonly single: { readonly link: string; readonly source: string };
-  /** The source of the clients that `single` admits without a user name. */
+  /** The link that the keys `passwordFile`, `plugin` and `anonymous` make. It has admitted each client without a grant. */
+  readonly first: { readonly link: string; readonly source: string };
+  /** The source of the clients that `first` admits without a user name. */
   readonly anonymous: string;
-  /** True if the hooks are chains, which need a `Grant` in each identity. */
-  readonly areChains: boolean;
 }
 
 /**
@@ -29,10 +27,7 @@ export function identityAfterReload(
   { logins: now }: Access,
 ): Identity | undefined {
   if (before === undefined || now === undefined) return identity;
-  const { source } = identity.grant ?? before.single;
-  const isAnonymous = identity.user === '' && source === before.single.source;
-  if (!now.all.has(isAnonymous ? before.anonymous : source)) return undefined;
-  return identity.grant !== undefined || !now.areChains
-    ? identity
-    : { ...identity, grant: { ...before.single, peer } };
+  const grant = identity.grant ?? { ...before.first, peer };
+  const isAnonymous = identity.user === '' && grant.source === before.first.source;
+  return now.all.has(isAnonymous ? before.anonymous : grant.source) ? { ...identity, grant } : undefined;
 }

@@ -1,36 +1,10 @@
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import type { Access, LoginSources } from '../access.js';
-import { type CertificateLogin, withCertificateLogin } from '../certificate-login.js';
-import type { LoginSettings, RightsSettings } from '../chain/settings.js';
-import {
-  type Authenticator,
-  type Authorizer,
-  acceptAll,
-  acceptCertificates,
-  type Hooks,
-  type Observer,
-  permitAll,
-} from '../plugin.js';
-import type { PasswordAuthenticator } from './password.js';
+import type { Access } from '../access.js';
+import type { Hooks, Observer } from '../plugin.js';
+import { type AccessSettings, isShared, openAccess } from './chains.js';
 import type { PasswordCheck } from './password-hash.js';
 import { type AuthLimits, pluginFault, Sources, type StoredAccess } from './sources.js';
-
-/** The keys of `auth`, or those that apply to one listener (`authOf` in config/listeners.ts). */
-export interface AccessSettings {
-  readonly anonymous?: boolean | undefined;
-  readonly passwordFile?: string | undefined;
-  readonly certificateLogin?: CertificateLogin;
-  readonly aclFile?: string | undefined;
-  readonly widerSubscriptions?: 'refuse' | 'filter';
-  readonly plugin?: string | undefined;
-  readonly login?: readonly LoginSettings[];
-  readonly rights?: readonly RightsSettings[];
-  readonly tenant?: string | undefined;
-  /** The sections that name the sources. The hooks of `plugin` apply only where the section is `auth`. */
-  readonly loginSection?: string;
-  readonly rightsSection?: string;
-}
 
 /** The part of the configuration that decides who is let in. */
 export interface AuthSettings {
@@ -50,15 +24,6 @@ export interface Auth extends Access, Closable {
   /** Opens the hooks of another configuration, which share the unchanged sources with these. Both must be closed. */
   reopen(settings: AuthSettings): Promise<Auth>;
   close(): Promise<void>;
-}
-
-/** The result of the keys that name one source each, such as `auth.passwordFile`, without the chains. */
-export interface SingleSources {
-  readonly hooks: Hooks;
-  readonly passwords: PasswordAuthenticator | undefined;
-  readonly authenticator: Authenticator;
-  readonly authorizer: Authorizer;
-  readonly logins: LoginSources;
 }
 
 /**
@@ -96,60 +61,6 @@ export async function openAuth(
     await sources.close();
     throw error;
   }
-}
-
-/** Returns the same object for equal settings, so that a reload leaves the clients of an unchanged listener alone. */
-async function openAccess(settings: AccessSettings, hooks: Hooks, sources: Sources): Promise<Access> {
-  const single = await openSingleSources(settings, hooks, sources);
-  const { authenticator, authorizer, logins } = single;
-  const hasChains = Boolean(settings.login?.length || settings.rights?.length || settings.tenant);
-  const access = hasChains
-    ? await (await import('./chains.js')).openChains(settings, single, sources)
-    : { authenticator, authorizer, logins };
-  return sources.shared(['access', settings], () => access);
-}
-
-async function openSingleSources(
-  auth: AccessSettings,
-  plugin: Hooks,
-  sources: Sources,
-): Promise<SingleSources> {
-  const { passwordFile, aclFile, anonymous, certificateLogin, widerSubscriptions } = auth;
-  const hooks = {
-    ...(isShared(auth.loginSection) && plugin.authenticator && { authenticator: plugin.authenticator }),
-    ...(isShared(auth.rightsSection) && plugin.authorizer && { authorizer: plugin.authorizer }),
-  };
-  const passwords =
-    passwordFile === undefined ? undefined : await sources.passwordFile(passwordFile, anonymous);
-  const builtIn = passwords ?? (anonymous === false ? acceptCertificates : acceptAll);
-  const rules =
-    aclFile === undefined ? undefined : await sources.aclFile(aclFile, widerSubscriptions === 'filter');
-  return {
-    hooks,
-    passwords,
-    authenticator: hooks.authenticator ?? withCertificateLogin(builtIn, certificateLogin),
-    authorizer: rules ?? hooks.authorizer ?? permitAll,
-    logins: singleLogins(auth, hooks),
-  };
-}
-
-function isShared(section = 'auth'): boolean {
-  return section === 'auth';
-}
-
-function singleLogins(auth: AccessSettings, { authenticator }: Hooks): LoginSources {
-  const { tenant, plugin, passwordFile, anonymous, certificateLogin, loginSection = 'auth' } = auth;
-  const key = authenticator ? 'plugin' : passwordFile === undefined ? 'anonymous' : 'passwordFile';
-  const value = { plugin, anonymous: anonymous !== false, passwordFile }[key];
-  const source = JSON.stringify([tenant, key, value, authenticator ? '' : certificateLogin]);
-  const ofAnonymous = authenticator ? source : JSON.stringify([tenant, 'anonymous']);
-  const admitsAnonymous = key === 'anonymous' ? anonymous !== false : anonymous === true;
-  return {
-    all: new Set(admitsAnonymous ? [source, ofAnonymous] : [source]),
-    single: { link: `${loginSection}.${key}`, source },
-    anonymous: ofAnonymous,
-    areChains: false,
-  };
 }
 
 const ONE_SOURCE = 'Take that key out of the configuration, or the hook out of the plugin.';

@@ -1,6 +1,5 @@
-import type { Access } from '../access.js';
-import { AclAuthorizer } from '../acl.js';
-import type { CertificateLogin } from '../certificate-login.js';
+import type { Access, LoginSources } from '../access.js';
+import { type CertificateLogin, withCertificateLogin } from '../certificate-login.js';
 import {
   anonymously,
   byCertificate,
@@ -14,59 +13,95 @@ import { RightsChain, type RightsLink, type RightsSource } from '../chain/rights
 import { aclFileRights, loginRights, pluginRights } from '../chain/rights-sources.js';
 import type { LoginSettings, RightsSettings } from '../chain/settings.js';
 import { StoredRules } from '../chain/stored-rules.js';
-import { type Authenticator, type Authorizer, pass, permitAll } from '../plugin.js';
-import type { AccessSettings, SingleSources } from './auth.js';
+import {
+  type Authenticator,
+  type Authorizer,
+  acceptAll,
+  acceptCertificates,
+  type Hooks,
+  pass,
+  permitAll,
+} from '../plugin.js';
 import { pluginFault, type Sources } from './sources.js';
 
 /** These keys of a link do not change whom it admits. */
 const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale)/;
 
+/** The keys of `auth`, or those that apply to one listener (`authOf` in config/listeners.ts). */
+export interface AccessSettings {
+  readonly anonymous?: boolean | undefined;
+  readonly passwordFile?: string | undefined;
+  readonly certificateLogin?: CertificateLogin;
+  readonly aclFile?: string | undefined;
+  readonly widerSubscriptions?: 'refuse' | 'filter';
+  readonly plugin?: string | undefined;
+  readonly login?: readonly LoginSettings[];
+  readonly rights?: readonly RightsSettings[];
+  readonly tenant?: string | undefined;
+  /** The sections that name the sources. The hooks of `plugin` apply only where the section is `auth`. */
+  readonly loginSection?: string;
+  readonly rightsSection?: string;
+}
+
+/** Returns whether a section of access settings is the one that serves all listeners. */
+export function isShared(section = 'auth'): boolean {
+  return section === 'auth';
+}
+
 /**
- * Builds the chains of logins and rights for one listener. This file is loaded only if a chain is needed, and the code
- * of a kind of link only if a chain has it.
+ * Translates the access settings of a listener into its chains. The code of a kind of link is loaded only if a chain
+ * has it. Equal settings give the same object, so that a reload leaves the clients of an unchanged listener alone.
  */
-export async function openChains(
-  auth: AccessSettings,
-  single: SingleSources,
-  sources: Sources,
-): Promise<Access> {
-  const links = await loginLinks(auth, single, sources);
-  const all = auth.login?.length ? new Set(links.map(({ source }) => source)) : single.logins.all;
-  return {
-    authenticator: new LoginChain(links.map(link => ({ ...link, tenant: auth.tenant }))),
-    authorizer: await rightsChain(auth, single, sources),
-    logins: { ...single.logins, all, areChains: true },
-  };
+export async function openAccess(auth: AccessSettings, plugin: Hooks, sources: Sources): Promise<Access> {
+  const own = (section: string | undefined) => (isShared(section) ? plugin : {});
+  const { links, logins } = await loginLinks(auth, own(auth.loginSection).authenticator, sources);
+  const authorizer = await rightsChain(auth, own(auth.rightsSection).authorizer, sources);
+  // A link that decides alone needs no chain around it, unless a tenant or a chain of rights depends on its grants.
+  const isAlone = links[0]!.isFinal && auth.tenant === undefined && !(authorizer instanceof RightsChain);
+  const authenticator = isAlone
+    ? links[0]!.authenticator
+    : new LoginChain(links.map(link => ({ ...link, tenant: auth.tenant })));
+  return sources.shared(['access', auth], () => ({ authenticator, authorizer, logins }));
 }
 
 /** The sources that `passwordFile`, `plugin` and `certificateLogin` name are the first links. */
 async function loginLinks(
   auth: AccessSettings,
-  single: SingleSources,
+  plugin: Authenticator | undefined,
   sources: Sources,
-): Promise<LoginLink[]> {
-  const {
-    login = [],
-    certificateLogin = 'fallback',
-    anonymous,
-    tenant,
-    loginSection: section = 'auth',
-  } = auth;
-  const { hooks, passwords, authenticator, logins } = single;
-  const { link: name, source } = logins.single;
+): Promise<{ links: LoginLink[]; logins: LoginSources }> {
+  const { login = [], certificateLogin = 'fallback', loginSection: section = 'auth' } = auth;
+  const { passwordFile, anonymous, tenant } = auth;
+  const passwords =
+    passwordFile === undefined ? undefined : await sources.passwordFile(passwordFile, anonymous);
+  const builtIn = passwords ?? (anonymous === false ? acceptCertificates : acceptAll);
+  const authenticator = plugin ?? withCertificateLogin(builtIn, certificateLogin);
+  const key = plugin ? 'plugin' : passwords ? 'passwordFile' : 'anonymous';
+  const value = { plugin: auth.plugin, passwordFile, anonymous: anonymous !== false }[key];
+  const source = JSON.stringify([tenant, key, value, plugin ? '' : certificateLogin]);
+  const ofAnonymous = plugin ? source : JSON.stringify([tenant, 'anonymous']);
   // The sources in `auth` serve all listeners, so their default tenant is a tenant like any other.
-  const isShared = section === 'auth';
-  const hasUsers = hooks.authenticator !== undefined || passwords !== undefined;
-  const first = { name, source, authenticator, namesTenants: isShared && hasUsers };
-  if (login.length === 0) return [{ ...first, isFinal: true }];
+  const namesTenants = isShared(section);
+  const first = {
+    name: `${section}.${key}`,
+    source,
+    authenticator,
+    namesTenants: namesTenants && key !== 'anonymous',
+  };
+  const chainOf = (links: LoginLink[], ...more: string[]) => {
+    const all = new Set([...links.map(link => link.source), ...more]);
+    return { links, logins: { all, first: { link: first.name, source }, anonymous: ofAnonymous } };
+  };
+  if (login.length === 0)
+    return chainOf([{ ...first, isFinal: true }], (anonymous ?? key === 'anonymous') ? ofAnonymous : source);
   const links: LoginLink[] = [];
-  if (hooks.authenticator) links.push(first);
+  if (plugin) links.push(first);
   else if (certificateLogin === 'always' || (certificateLogin === 'fallback' && passwords))
     links.push({
       name: `${section}.certificateLogin`,
       source: passwords ? source : JSON.stringify([tenant, 'certificateLogin']),
       authenticator: forCertificates(authenticator, certificateLogin),
-      namesTenants: isShared,
+      namesTenants,
     });
   if (passwords) links.push({ ...first, authenticator: passwords });
   for (const [at, settings] of login.entries()) {
@@ -77,44 +112,38 @@ async function loginLinks(
       authenticator: await loginLink(name, settings, sources),
       verifiesTokens: settings.kind === 'jwt',
       namesTenants:
-        isShared || settings.kind === 'users' || 'tenantClaim' in settings || 'tenantField' in settings,
+        namesTenants || settings.kind === 'users' || 'tenantClaim' in settings || 'tenantField' in settings,
     });
   }
   if (anonymous === true)
-    links.push({ name: `${section}.anonymous`, source: logins.anonymous, authenticator: anonymously });
-  return links;
+    links.push({ name: `${section}.anonymous`, source: ofAnonymous, authenticator: anonymously });
+  return chainOf(links);
 }
 
 /** The rights that come with a login are the first link, and those of `aclFile` or `plugin` the second. */
 async function rightsChain(
   auth: AccessSettings,
-  { authorizer }: SingleSources,
+  hook: Authorizer | undefined,
   sources: Sources,
 ): Promise<Authorizer> {
-  const {
-    login = [],
-    rights = [],
-    aclFile,
-    plugin,
-    widerSubscriptions,
-    rightsSection: section = 'auth',
-  } = auth;
+  const { login = [], rights = [], aclFile, plugin, rightsSection: section = 'auth' } = auth;
+  const isFiltered = auth.widerSubscriptions === 'filter';
+  const acl = aclFile === undefined ? undefined : await sources.aclFile(aclFile, isFiltered);
   const bringsRights = login.some(({ kind }) => kind === 'jwt' || kind === 'http');
-  if (rights.length === 0 && !bringsRights) return authorizer;
+  if (rights.length === 0 && !bringsRights) return acl ?? hook ?? permitAll;
   const links: RightsLink[] = [];
-  if (authorizer instanceof AclAuthorizer)
-    links.push({ name: `${section}.aclFile`, source: aclFileRights(authorizer) });
-  else if (authorizer !== permitAll) {
+  if (acl) links.push({ name: `${section}.aclFile`, source: aclFileRights(acl) });
+  else if (hook) {
     if (rights.length > 0)
       throw pluginFault(plugin!, 'has an authorizer, so auth.rights would not be used', AS_LINK);
-    links.push({ name: 'auth.plugin', source: pluginRights(authorizer, 'deny') });
+    links.push({ name: 'auth.plugin', source: pluginRights(hook, 'deny') });
   }
   for (const [at, settings] of rights.entries()) {
     const name = `${section}.rights[${at}] (${settings.kind})`;
     links.push({ name, source: await rightsLink(name, settings, sources) });
   }
   if (bringsRights) links.unshift({ name: "the client's login", source: loginRights(links.length === 0) });
-  const takesWider = widerSubscriptions === 'filter' || authorizer.takesWider === true;
+  const takesWider = isFiltered || (acl ?? hook)?.takesWider === true;
   // A chain remembers the filters that a server has allowed, so a reload keeps it if its settings are the same.
   const settings = ['rights', section, rights, aclFile, plugin, bringsRights, takesWider];
   return sources.shared(settings, () => new RightsChain(links, takesWider));

@@ -1,3 +1,4 @@
+import { backoffMs } from '../base/backoff.js';
 import type { Env } from '../base/env.js';
 
 export interface BackoffSettings {
@@ -40,7 +41,7 @@ export class Backoff {
     const nowMs = this.env.clock.monotonicMs();
     if (nowMs - this.connectedAtMs >= STABLE_MS) this.reset();
     this.connectedAtMs = Number.POSITIVE_INFINITY;
-    const longestMs = Math.min(reconnectMaxMs, reconnectMinMs * 2 ** ++this.failures);
+    const longestMs = backoffMs(reconnectMinMs, reconnectMaxMs, ++this.failures);
     const share = 0.5 + this.env.random.u32() / 2 ** 33;
     this.dueMs = nowMs + Math.max(reconnectMinMs, longestMs * share);
   }

@@ -1,4 +1,5 @@
 import type { Clock } from '../base/env.js';
+import { partitionPoint } from '../base/search.js';
 
 export interface ClientKey {
   readonly tenant: string;
@@ -51,17 +52,6 @@ function rankOf(unit: number): number {
 
 export function compareClients(one: ClientKey, other: ClientKey): number {
   return compareText(one.tenant, other.tenant) || compareText(one.clientId, other.clientId);
-}
-
-/** Returns the index of the first element for which `isBefore` is false. The elements must be in that order. */
-export function partitionPoint<T>(elements: readonly T[], isBefore: (element: T) => boolean): number {
-  let low = 0;
-  for (let high = elements.length; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if (isBefore(elements[middle]!)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }
 
 /** Yields the clients of a thread in order, beginning with the first that is not below `key`. */

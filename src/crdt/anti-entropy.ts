@@ -1,4 +1,5 @@
 import { assert } from '../base/assert.js';
+import { backoffMs } from '../base/backoff.js';
 import type { Random } from '../base/env.js';
 import { ChangeLog } from './change-log.js';
 import { REPLICATOR_OPTIONS, type ReplicatorOptions } from './crdt.js';
@@ -343,7 +344,7 @@ export class Replicator {
         return;
       }
       outgoing.resends++;
-      const delayMs = Math.min(resendMaxMs, resendMs * 2 ** outgoing.resends);
+      const delayMs = backoffMs(resendMs, resendMaxMs, outgoing.resends);
       outgoing.dueMs = this.nowMs + delayMs * 0.75 + this.reconciliation.jitter(delayMs * 0.5);
       neighbour.resendDueMs = Math.min(neighbour.resendDueMs, outgoing.dueMs);
       this.resends++;

@@ -1,4 +1,5 @@
 import { hashNumber } from '../base/hash.js';
+import { lowerBound } from '../base/search.js';
 
 /**
  * The neighbours are chosen as in a skip graph without its search (Aspnes and Shah 2003). All hosts stand on a ring in
@@ -62,16 +63,4 @@ export function meshNeighbours(sortedIds: readonly number[], ownId: number): num
  */
 function levelCount(hosts: number): number {
   return Math.ceil(Math.log2(hosts) / DIGIT_BITS);
-}
-
-/** Index of the first id that is not below `id`. */
-function lowerBound(sortedIds: readonly number[], id: number): number {
-  let low = 0;
-  let high = sortedIds.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (sortedIds[middle]! < id) low = middle + 1;
-    else high = middle;
-  }
-  return low;
 }

@@ -1,3 +1,4 @@
+import { partitionPoint } from '../base/search.js';
 import type { Entry } from './message.js';
 import { rangesAdd, rangesCover } from './ranges.js';
 
@@ -62,14 +63,6 @@ export class Origin {
 
   /** Index of the first live dot whose counter is not below `counter`. */
   private position(counter: number): number {
-    const { dots } = this;
-    let low = 0;
-    let high = dots.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (dots[middle]!.entry.counter < counter) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return partitionPoint(this.dots, ({ entry }) => entry.counter < counter);
   }
 }

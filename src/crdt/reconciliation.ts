@@ -1,3 +1,4 @@
+import { backoffMs } from '../base/backoff.js';
 import type { Random } from '../base/env.js';
 import type { ReplicatorOptions } from './crdt.js';
 import {
@@ -191,7 +192,7 @@ export class Reconciliation {
     if (nowMs - neighbour.repairedMs > 2 * digestMs) neighbour.repairs = 0;
     neighbour.repairedMs = nowMs;
     neighbour.repairs = Math.min(neighbour.repairs + 1, 16);
-    const delayMs = Math.min(digestMs, repairMs * 2 ** neighbour.repairs);
+    const delayMs = backoffMs(repairMs, digestMs, neighbour.repairs);
     neighbour.rootDueMs = nowMs + delayMs * 0.75 + this.jitter(delayMs * 0.5);
     neighbour.isEager = true;
   }

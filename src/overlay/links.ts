@@ -1,3 +1,4 @@
+import { backoffMs } from '../base/backoff.js';
 import { jittered } from '../underlay/chance.js';
 import type { HostId, Path } from '../underlay/message.js';
 import type { AgentSent } from './agent.js';
@@ -113,7 +114,7 @@ export class Links {
   }
 
   private plan(link: OutLink, nowMs: number): void {
-    this.retryAfter(link, nowMs, Math.min(RETRY_MAX_MS, RETRY_MS * 2 ** link.retries));
+    this.retryAfter(link, nowMs, backoffMs(RETRY_MS, RETRY_MAX_MS, link.retries));
   }
 
   private retryAfter(link: OutLink, nowMs: number, delayMs: number): void {

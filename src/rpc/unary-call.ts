@@ -1,3 +1,4 @@
+import { backoffMs } from '../base/backoff.js';
 import { jittered } from '../underlay/chance.js';
 import type { Alarm, Task } from './agenda.js';
 import type { Context } from './context.js';
@@ -182,7 +183,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
       this.attempt(false);
       return;
     }
-    const pauseMs = Math.min(RETRY_MS * 2 ** Math.min(this.attempts, 10), RETRY_MS_MAX);
+    const pauseMs = backoffMs(RETRY_MS, RETRY_MS_MAX, this.attempts);
     agenda.at(this, Math.min(agenda.nowMs + jittered(context.random, pauseMs), this.deadlineAtMs));
   }
 

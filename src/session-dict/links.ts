@@ -1,3 +1,4 @@
+import { backoffMs } from '../base/backoff.js';
 import { NO_BYTES } from '../base/bytes.js';
 import {
   BATCH_VERSION,
@@ -263,7 +264,7 @@ export class HostLinks {
     link.isAwaitingResponse = false;
     const response = bytes === undefined ? undefined : decodeResponse(bytes);
     if (response === undefined) {
-      link.retryAtMs = this.nowMs + Math.min(RETRY_MS * 2 ** Math.min(link.failures++, 10), RETRY_MS_MAX);
+      link.retryAtMs = this.nowMs + backoffMs(RETRY_MS, RETRY_MS_MAX, link.failures++);
       return;
     }
     link.failures = 0;

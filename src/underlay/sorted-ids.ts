@@ -1,3 +1,4 @@
+import { lowerBound } from '../base/search.js';
 import type { HostId } from './message.js';
 
 /** Ids in ascending order, kept so change by change: the mesh needs that order, and sorting at each change would not do. */
@@ -5,23 +6,12 @@ export class SortedIds {
   readonly ids: HostId[] = [];
 
   add(id: HostId): void {
-    const at = this.lowerBound(id);
+    const at = lowerBound(this.ids, id);
     if (this.ids[at] !== id) this.ids.splice(at, 0, id);
   }
 
   delete(id: HostId): void {
-    const at = this.lowerBound(id);
+    const at = lowerBound(this.ids, id);
     if (this.ids[at] === id) this.ids.splice(at, 1);
-  }
-
-  private lowerBound(id: HostId): number {
-    let low = 0;
-    let high = this.ids.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.ids[middle]! < id) low = middle + 1;
-      else high = middle;
-    }
-    return low;
   }
 }

@@ -1,4 +1,5 @@
 import { hashText } from '../../base/hash.js';
+import { partitionPoint } from '../../base/search.js';
 import { latin1 } from '../../kv/keys.js';
 import type { Boundary } from '../../kv/kv.js';
 import { type Client, InboxKeys } from './keys.js';
@@ -53,13 +54,7 @@ export class ClientSample {
 
   /** Returns the number of sampled clients below a key. */
   private rankOf(key: string): number {
-    let [low, high] = [0, this.entries.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.entries[middle]!.key < key) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return partitionPoint(this.entries, entry => entry.key < key);
   }
 }
 

@@ -1,3 +1,4 @@
+import { partitionPoint } from '../../base/search.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { compareKeys, copyOf, kindAt } from '../../kv/keys.js';
 import { type Boundary, contains } from '../../kv/kv.js';
@@ -79,13 +80,7 @@ export class SubscriberChunks {
   }
 
   private placeOf(clientId: string): number {
-    let [low, high] = [0, this.bounds.length];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (clientId < this.bounds[middle]!) high = middle;
-      else low = middle + 1;
-    }
-    return low;
+    return partitionPoint(this.bounds, bound => bound <= clientId);
   }
 
   private sectionOf(subscription: string): string[] {

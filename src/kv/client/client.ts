@@ -1,3 +1,4 @@
+import { backoffMs } from '../../base/backoff.js';
 import type { Clock, Random } from '../../base/env.js';
 import { OUTCOME } from '../replicated/commands.js';
 import type { RangeCache, RangeLocation } from './range-cache.js';
@@ -265,8 +266,7 @@ export class KvClient {
   /** Schedules a retry with exponential back-off and jitter. The first retry follows almost at once. */
   private retry(call: Call): void {
     const { retryMinMs, retryMaxMs } = this.limits;
-    const waitMs = Math.min(retryMinMs * 2 ** Math.min(call.tries, 20), retryMaxMs);
-    call.tries++;
+    const waitMs = backoffMs(retryMinMs, retryMaxMs, call.tries++);
     call.dueMs = this.clock.monotonicMs() + waitMs * (0.5 + this.random.u32() / 0x2_0000_0000);
     this.wakeMs = Math.min(this.wakeMs, call.dueMs);
   }

@@ -1,3 +1,4 @@
+import { partitionPoint } from '../../base/search.js';
 import { type ClusterView, MEMBER, storesOf } from '../balance/cluster-view.js';
 import type { Boundary } from '../kv.js';
 
@@ -108,14 +109,7 @@ export class RangeCache {
 
   /** Returns the index of the last location that starts at or before `key`, or -1 if there is none. */
   private at(key: Uint8Array): number {
-    let low = 0;
-    let high = this.places.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (Buffer.compare(this.places[middle]!.boundary.start, key) <= 0) low = middle + 1;
-      else high = middle;
-    }
-    return low - 1;
+    return partitionPoint(this.places, ({ boundary }) => Buffer.compare(boundary.start, key) <= 0) - 1;
   }
 
   /** Recomputes the effective locations if anything has changed since the last lookup. */
@@ -179,14 +173,7 @@ function byPrecedence(one: RangeLocation, other: RangeLocation): number {
 }
 
 function indexFor(placed: readonly RangeLocation[], place: RangeLocation): number {
-  let low = 0;
-  let high = placed.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (Buffer.compare(placed[middle]!.boundary.start, place.boundary.start) < 0) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return partitionPoint(placed, ({ boundary }) => Buffer.compare(boundary.start, place.boundary.start) < 0);
 }
 
 function isSame(one: RangeLocation, other: RangeLocation): boolean {

@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { partitionPoint } from '../../base/search.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { ClusterView } from '../balance/cluster-view.js';
 import { placeOf } from '../client/attempts.js';
@@ -196,14 +197,7 @@ export function findAt<T>(
   key: Uint8Array,
   boundaryOf: (item: T) => Boundary,
 ): T | undefined {
-  let low = 0;
-  let high = items.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (compareKeys(boundaryOf(items[middle]!).end, key) <= 0) low = middle + 1;
-    else high = middle;
-  }
-  const item = items[low];
+  const item = items[partitionPoint(items, one => compareKeys(boundaryOf(one).end, key) <= 0)];
   return item !== undefined && compareKeys(boundaryOf(item).start, key) <= 0 ? item : undefined;
 }
 

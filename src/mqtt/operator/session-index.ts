@@ -1,4 +1,5 @@
-import { type ClientKey, compareClients, partitionPoint } from '../../clients/scan.js';
+import { partitionPoint } from '../../base/search.js';
+import { type ClientKey, compareClients } from '../../clients/scan.js';
 
 const CHUNK_MAX = 256;
 

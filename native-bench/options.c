@@ -31,7 +31,8 @@ static const char help[] =
     "  connect     connect, CONNACK, DISCONNECT, again: --window at a time, connections/s\n"
     "  idle        open -C connections (10000), one own subscription each: broker memory per connection\n"
     "  subscribe   --filters distinct filters (100000) over -C clients (10): acknowledged filters/s\n"
-    "  retained    set --retained messages (100000) by -P publishers, then read all by one wildcard\n"
+    "  retained    set --retained messages (100000) by -P publishers (10); -S subscribers (1) read all by a wildcard;\n"
+    "              then clear them, unless --keep is given\n"
     "\n"
     "Where to:\n"
     "  --host NAME (127.0.0.1)   name or IPv4 address\n"
@@ -63,7 +64,7 @@ static const char help[] =
     "\n"
     "Time, in seconds:\n"
     "  --warmup (2)  --seconds (5)  --drain (10: give up when nothing came for so long)\n"
-    "  --settle (3: before memory is read)  --stall (1: write off what is missing and send on)\n"
+    "  --settle (3: before memory or retained messages are read)  --stall (1: write off what is missing and send on)\n"
     "\n"
     "What is counted: every payload carries run, publisher, sequence number and time. Of all messages sent in\n"
     "the whole run, 'lost' did not arrive until the end, 'duplicates' came again, 'disordered' came after a later one\n"
@@ -79,7 +80,7 @@ enum {
   OPTION_HOST = 256, OPTION_PORT, OPTION_TLS, OPTION_KEEP_ALIVE, OPTION_WS, OPTION_WS_BATCH, OPTION_WS_PATH, OPTION_VERSION, OPTION_USER, OPTION_PASSWORD, OPTION_PID, OPTION_SUBSCRIBER_PORT,
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
-  OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_CHURN,
+  OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_KEEP, OPTION_CHURN,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -117,6 +118,7 @@ static const struct option long_options[] = {
     {"persistent-publishers", 0, 0, OPTION_PERSISTENT_PUBLISHERS},
     {"topics", 1, 0, OPTION_TOPICS},
     {"once", 0, 0, OPTION_ONCE},
+    {"keep", 0, 0, OPTION_KEEP},
     {"churn", 1, 0, OPTION_CHURN},
     {"warmup", 1, 0, OPTION_WARMUP},
     {"seconds", 1, 0, OPTION_SECONDS},
@@ -193,6 +195,7 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_PERSISTENT_PUBLISHERS: o->persistent_publishers = true; break;
     case OPTION_TOPICS: o->topics = whole(name, optarg, 1, 100000000); break;
     case OPTION_ONCE: o->once = true; break;
+    case OPTION_KEEP: o->keep = true; break;
     case OPTION_CHURN: o->churn = decimal(name, optarg, 1e6); break;
     case OPTION_WARMUP: o->warmup_s = decimal(name, optarg, 86400); break;
     case OPTION_SECONDS: o->seconds = decimal(name, optarg, 86400); break;

@@ -15,12 +15,12 @@ enum phase { PHASE_SET, PHASE_READ, PHASE_CLEAR };
 static struct {
   const struct options *options;
   struct loop loop;
-  struct client *clients, reader;
+  struct client *clients, *readers;
   enum phase phase;
   uint32_t *next, *in_flight; /* by publisher: the next topic to set, packets not yet acknowledged */
   uint32_t acked, received, refused, cleared;
   uint64_t duplicates, stray, not_retained;
-  struct flow seen, gone;
+  struct flow *seen, *gone; /* by reader */
   bool sending;
 } retaining;
 
@@ -70,18 +70,18 @@ static uint32_t topic_number(const struct mqtt_publish *publish) {
   return run_id == o->run_id && number < o->retained ? number : UINT32_MAX;
 }
 
-/* The reader's subscription is still there when the topics are cleared, so it is sent the empty messages that do it. */
-static void on_cleared(const struct mqtt_publish *publish) {
+/* A reader's subscription is still there when the topics are cleared, so it is sent the empty messages that do it. */
+static void on_cleared(uint32_t reader, const struct mqtt_publish *publish) {
   uint32_t number = topic_number(publish);
   if (publish->payload_length > 0 || publish->retain || number == UINT32_MAX) retaining.stray++;
-  else if (flow_record(&retaining.gone, number) == FLOW_DUPLICATE) retaining.duplicates++;
+  else if (flow_record(&retaining.gone[reader], number) == FLOW_DUPLICATE) retaining.duplicates++;
   else retaining.cleared++;
 }
 
 static void on_publish(struct client *client, const struct mqtt_publish *publish) {
-  (void)client;
+  uint32_t reader = (uint32_t)(client - retaining.readers);
   if (retaining.phase == PHASE_CLEAR) {
-    on_cleared(publish);
+    on_cleared(reader, publish);
     return;
   }
   struct stamp stamp;
@@ -95,7 +95,7 @@ static void on_publish(struct client *client, const struct mqtt_publish *publish
     return;
   }
   if (!publish->retain) retaining.not_retained++;
-  if (flow_record(&retaining.seen, stamp.sequence) == FLOW_DUPLICATE) retaining.duplicates++;
+  if (flow_record(&retaining.seen[reader], stamp.sequence) == FLOW_DUPLICATE) retaining.duplicates++;
   else retaining.received++;
 }
 
@@ -119,7 +119,7 @@ static double await_all(const uint32_t *count, uint64_t from_ns) {
   const struct options *o = retaining.options;
   uint64_t moved_ns = from_ns;
   uint32_t last = 0;
-  while (*count < o->retained) {
+  while (*count < o->retained * o->subscribers) {
     loop_turn(&retaining.loop, retaining.loop.now_ns + NANOSECONDS / 10);
     if (*count != last) moved_ns = retaining.loop.now_ns;
     last = *count;
@@ -128,50 +128,60 @@ static double await_all(const uint32_t *count, uint64_t from_ns) {
   return (double)(moved_ns - from_ns) / (double)NANOSECONDS;
 }
 
-/* Subscribes and takes all. */
+/* Each reader subscribes and takes all. */
 static double read_all(void) {
   const struct options *o = retaining.options;
   char filter[64];
   snprintf(filter, sizeof filter, "r/%08x/+", o->run_id);
   retaining.phase = PHASE_READ;
   uint64_t from_ns = clock_ns();
-  client_subscribe(&retaining.reader, 1, filter, o->subscriber_qos);
+  for (uint32_t i = 0; i < o->subscribers; i++) client_subscribe(&retaining.readers[i], 1, filter, o->subscriber_qos);
   return await_all(&retaining.received, from_ns);
 }
 
 void retained_run(const struct options *options) {
   retaining.options = options;
   if (options->qos != 1) die("retained: only --qos 1, whose acknowledgements tell when all are set");
+  if (options->retained > UINT32_MAX / options->subscribers) die("retained: too many messages for so many readers");
   loop_start(&retaining.loop, options, &handler);
   retaining.clients = fleet_allocate(options->publishers);
   retaining.next = allocate(options->publishers, sizeof *retaining.next);
   retaining.in_flight = allocate(options->publishers, sizeof *retaining.in_flight);
+  retaining.readers = fleet_allocate(options->subscribers);
+  retaining.seen = allocate(options->subscribers, sizeof *retaining.seen);
+  retaining.gone = allocate(options->subscribers, sizeof *retaining.gone);
   fleet_open(&retaining.loop, retaining.clients, options->publishers, 0, false);
-  fleet_open(&retaining.loop, &retaining.reader, 1, options->publishers, false);
-  struct usage_span usage;
-  usage_begin(&usage, options);
-  double set_s = publish_all(PHASE_SET), read_s = read_all();
-  usage_end(&usage, options, set_s + read_s);
-  double clear_s = publish_all(PHASE_CLEAR);
-  await_all(&retaining.cleared, clock_ns());
+  fleet_open(&retaining.loop, retaining.readers, options->subscribers, options->publishers, false);
+  struct usage_span setting, reading;
+  usage_begin(&setting, options);
+  double set_s = publish_all(PHASE_SET);
+  usage_end(&setting, options, set_s);
+  loop_run(&retaining.loop, clock_ns() + (uint64_t)(options->settle_s * (double)NANOSECONDS));
+  usage_begin(&reading, options);
+  double read_s = read_all();
+  usage_end(&reading, options, read_s);
+  double clear_s = options->keep ? 0 : publish_all(PHASE_CLEAR);
+  if (!options->keep) await_all(&retaining.cleared, clock_ns());
 
   report_begin(options);
   report_count("retained", options->retained);
   report_number("setsPerSecond", options->retained / set_s);
   report_number("readSeconds", read_s);
   report_number("readsPerSecond", retaining.received / read_s);
-  report_number("clearsPerSecond", options->retained / clear_s);
+  if (reading.known && retaining.received)
+    report_number("cpuUsPerRead", (reading.broker_to.cpu_s - reading.broker_from.cpu_s) * 1e6 / retaining.received);
+  if (!options->keep) report_number("clearsPerSecond", options->retained / clear_s);
   report_open("accounts");
   report_count("received", retaining.received);
-  report_count("lost", options->retained - retaining.received);
+  report_count("lost", options->retained * options->subscribers - retaining.received);
   report_count("clearsReceived", retaining.cleared);
   report_count("duplicates", retaining.duplicates);
   report_count("stray", retaining.stray);
   report_count("withoutRetainFlag", retaining.not_retained);
   report_count("refused", retaining.refused);
   report_close();
-  report_usage(&usage, options->retained);
+  report_usage(&setting, options->retained);
   report_end();
   fleet_close(retaining.clients, options->publishers, true);
-  client_close(&retaining.reader, true);
+  fleet_close(retaining.readers, options->subscribers, true);
 }

@@ -1,4 +1,4 @@
-/* Set many retained messages, read them all through one wildcard, clear them again. */
+/* Set many retained messages, read them all through one wildcard, clear them again. `broker` in the report is of the setting. */
 #ifndef RETAINED_H
 #define RETAINED_H
 

@@ -118,7 +118,7 @@ export class ClusterNode {
   }
 }
 
-/** Starts a cluster whose first node takes the publishers of a load, and whose other nodes take the subscribers. */
+/** Starts a cluster, and waits until each node sees all others. */
 export async function startCluster(count: number, root?: string): Promise<Running> {
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-cluster-'));
   const nodes = await ClusterNode.make(directory, count, undefined, root);
@@ -129,12 +129,17 @@ export async function startCluster(count: number, root?: string): Promise<Runnin
   try {
     await Promise.all(nodes.map(node => node.start()));
     await Promise.all(nodes.map(node => node.whenMet(count)));
-    await sleep(MEET_MS);
   } catch (error) {
     await stop();
     throw error;
   }
-  const [first, ...others] = nodes.map(({ port }) => port);
-  const loadArguments = ['--subscriber-port', others.join()];
-  return { pids: nodes.map(({ pid }) => pid), tcpPort: first!, wsPort: 0, loadArguments, stop };
+  const [first, ...otherPorts] = nodes.map(({ port }) => port);
+  return {
+    pids: nodes.map(({ pid }) => pid),
+    tcpPort: first!,
+    wsPort: 0,
+    otherPorts,
+    loadArguments: [],
+    stop,
+  };
 }

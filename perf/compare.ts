@@ -18,29 +18,34 @@ interface Options {
   readonly secured: boolean;
 }
 
-/** Returns the figure of the row's first goal. A run that loses or repeats a message has no figure. */
-async function figureOf(row: Row, variant: Variant, { warmup, seconds }: Options): Promise<number> {
+/** Returns the generator's result. A run that loses or repeats a message has none. */
+async function resultOf(row: Row, variant: Variant, { warmup, seconds }: Options): Promise<unknown> {
   const run = await measure(row, 'shoalmq', { warmupSeconds: warmup, seconds }, variant);
-  if (run.kind === 'measured' && faults(run.result) === 0) return metric(run.result, row.goals[0]!.metric)!;
+  if (run.kind === 'measured' && faults(run.result) === 0) return run.result;
   const reason = run.kind === 'failed' ? run.reason : `${faults(run.result)} faults`;
   process.stderr.write(`${row.name} on ${variant.root ?? ROOT}: ${reason}\n`);
-  return Number.NaN;
+  return undefined;
 }
 
-async function compareRow(row: Row, options: Options): Promise<string[]> {
+/** Returns one line of the table for each figure that the row's goals judge. */
+async function compareRow(row: Row, options: Options): Promise<string[][]> {
   const sides = [{ isSecured: options.secured }, { root: path.resolve(options.with) }].map(variant => ({
     variant,
-    figures: [] as number[],
+    results: [] as unknown[],
   }));
   for (let round = 0; round < options.rounds; round++) {
     process.stderr.write(`${row.name}, pair ${round + 1} of ${options.rounds}\n`);
-    for (const { variant, figures } of round % 2 === 0 ? sides : sides.toReversed())
-      figures.push(await figureOf(row, variant, options));
+    for (const { variant, results } of round % 2 === 0 ? sides : sides.toReversed())
+      results.push(await resultOf(row, variant, options));
   }
-  const [own, other] = sides.map(({ figures }) => figures) as [number[], number[]];
-  const ratios = own.map((figure, at) => figure / other[at]!);
-  const spread = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map(ratio => ratio.toFixed(2));
-  return [row.name, row.goals[0]!.label, ...[own, other].map(all => formatNumber(median(all))), ...spread];
+  return Array.from(new Map(row.goals.map(goal => [goal.metric, goal.label])), ([name, label]) => {
+    const figuresOf = (side: number) =>
+      sides[side]!.results.map(result => metric(result, name) ?? Number.NaN);
+    const [own, other] = [figuresOf(0), figuresOf(1)];
+    const ratios = own.map((figure, at) => figure / other[at]!);
+    const spread = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map(ratio => ratio.toFixed(2));
+    return [row.name, label, ...[own, other].map(all => formatNumber(median(all))), ...spread];
+  });
 }
 
 export async function compareBuilds(args: readonly string[]): Promise<void> {
@@ -57,7 +62,7 @@ export async function compareBuilds(args: readonly string[]): Promise<void> {
   buildNative();
   const machine = machineLine(describeMachine());
   const rows: string[][] = [];
-  for (const row of options.only) rows.push(await compareRow(row, options));
+  for (const row of options.only) rows.push(...(await compareRow(row, options)));
   const head = ['row', 'unit', 'this', 'other', 'median ratio', 'lowest', 'highest'];
   process.stdout.write(`${machine}\n\n${alignedTable(head, [0, 1], rows)}\n`);
 }

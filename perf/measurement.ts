@@ -2,9 +2,13 @@ import { execFile } from 'node:child_process';
 import { startCluster } from './cluster-node.js';
 import type { Row, TargetName } from './scenarios.js';
 import { metric } from './statistics.js';
-import { LOAD, startTarget, type Variant } from './targets.js';
+import { LOAD, type Running, startTarget, type Variant } from './targets.js';
 
 const LOAD_TIMEOUT_MS = 180_000;
+/** A short load whose persistent subscribers need the stores and the links of all nodes. */
+const PROBE =
+  'pairs -P 16 --rate 20 --qos 1 --sub-qos 0 --persistent-subscribers --warmup 0 --seconds 0.5 --drain 1';
+const PROBES_MAX = 20;
 
 /** One run of one row on one target: the load generator's JSON, or why there is none. */
 export type Measurement =
@@ -28,6 +32,24 @@ export function runLoad(args: readonly string[]): Promise<unknown> {
   });
 }
 
+/** Returns the generator's arguments for publishers on the first node of a cluster, and subscribers on the others. */
+function apart({ tcpPort, otherPorts }: Running): string[] {
+  return ['--port', String(tcpPort), '--subscriber-port', otherPorts.join()];
+}
+
+function addressOf(row: Row, server: Running): string[] {
+  if (row.transport === 'ws') return ['--ws', '--port', String(server.wsPort)];
+  return row.isApart ? apart(server) : ['--port', [server.tcpPort, ...server.otherPorts].join()];
+}
+
+/** Waits until messages pass between the nodes. Nodes see each other before their links and stores are ready. */
+async function whenLinked(cluster: Running): Promise<void> {
+  const isClean = (result: unknown) => faults(result) === 0;
+  for (let probes = 0; probes < PROBES_MAX; probes++)
+    if (await runLoad([...PROBE.split(' '), ...apart(cluster)]).then(isClean, () => false)) return;
+  throw new Error('the nodes do not pass messages to each other');
+}
+
 /** Starts a new server for the measurement, so that no row sees the state of another, and stops it afterwards. */
 export async function measure(
   row: Row,
@@ -40,13 +62,11 @@ export async function measure(
       ? startTarget(target, { ...variant, rules: row.rules })
       : startCluster(row.nodes, variant.root));
     try {
-      const port = row.transport === 'ws' ? server.wsPort : server.tcpPort;
+      if (row.nodes !== undefined) await whenLinked(server);
       const result = await runLoad([
         ...row.load,
         ...server.loadArguments,
-        ...(row.transport === 'ws' ? ['--ws'] : []),
-        '--port',
-        String(port),
+        ...addressOf(row, server),
         '--pid',
         server.pids.join(),
         '--warmup',

@@ -171,7 +171,7 @@ function settingLine(setting: Setting): string {
   const versions = Object.entries(setting.versions).map(([name, version]) => `${name} ${version}`);
   return (
     `${setting.date}; ${setting.rounds} rounds alternating, ${setting.seconds} s each after ` +
-    `${setting.warmupSeconds} s of warm-up, medians, 64-byte payload; ${versions.join(', ')}`
+    `${setting.warmupSeconds} s of warm-up, medians, payloads of 64 bytes unless stated; ${versions.join(', ')}`
   );
 }
 

@@ -98,7 +98,7 @@ function parse(): Options {
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
     .option('--warmup <s>', 'seconds before them', positive, 2)
     .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
-    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(21)}${row.title}`).join('\n')}`)
+    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(22)}${row.title}`).join('\n')}`)
     .parse()
     .opts<Options>();
 }

@@ -26,8 +26,10 @@ export interface Row {
   readonly transport: 'tcp' | 'ws';
   /** The lines of ShoalMQ's ACL file. */
   readonly rules?: readonly string[];
-  /** The size of a cluster of ShoalMQ. The publishers are on its first node, and the subscribers on the others. */
+  /** The size of a cluster of ShoalMQ. */
   readonly nodes?: number;
+  /** True if the publishers are on the first node, and the subscribers on the others. Otherwise clients use all nodes. */
+  readonly isApart?: boolean;
   readonly targets: readonly TargetName[];
   readonly goals: readonly Goal[];
 }
@@ -129,9 +131,11 @@ function topics(name: string, title: string, load: string, goal: Goal, more: Par
 }
 
 const LIKE_EXACT = cpuOfRow('topics-exact', 2);
-const THREE_NODES = { nodes: 3, targets: ['shoalmq'], warmupMin: 8 } as const;
+const THREE_NODES = { nodes: 3, isApart: true, targets: ['shoalmq'], warmupMin: 8 } as const;
 const PERSISTENT = '--qos 1 --window 16 --window-by both --persistent-subscribers';
 const ALONE = { targets: ['shoalmq'], warmupMin: 8 } as const;
+/** With a smaller window the brokers would mostly wait for the generator, and pay for waking up. */
+const ONE_PUBLISHER = '-P 1 -S 20 --window 2000';
 const SLOW = { warmupMin: 12 };
 const RULES = { rules: ['pattern write t/%c/#', 'pattern read t/#'], targets: ['shoalmq'] } as const;
 
@@ -142,10 +146,15 @@ const TOPIC_ROWS: readonly Row[] = [
   topics(
     'one-exact',
     'one publisher, 200,000 topics, exact filters',
-    '-P 1 -S 20',
+    ONE_PUBLISHER,
     cpuOfTarget('flashmq', 1.3),
   ),
-  topics('one-wild', 'the same with wildcard filters', '-P 1 -S 20 --wild 100', cpuOfTarget('flashmq', 1.3)),
+  topics(
+    'one-wild',
+    'the same with wildcard filters',
+    `${ONE_PUBLISHER} --wild 100`,
+    cpuOfTarget('flashmq', 1.3),
+  ),
   topics('few', '200 publishers, 1,000 topics', '--topics 1000', cpuOfTarget('flashmq', 1)),
   topics(
     'million',
@@ -192,6 +201,40 @@ const TOPIC_ROWS: readonly Row[] = [
   },
 ];
 
+const PAYLOAD_LOADS = [
+  ['pairs', '100 pairs', 'pairs -P 100 --window 8'],
+  ['fan-in', 'fan-in 100 → 1', 'fan-in -P 100 --window 2'],
+  ['fan-out', 'fan-out 1 → 100', 'fan-out -S 100 --window 8'],
+] as const;
+
+const PAYLOAD_ROWS: readonly Row[] = PAYLOAD_LOADS.flatMap(([name, title, load]) =>
+  [4, 16, 64].map(kib => ({
+    name: `payload-${name}-${kib}k`,
+    title: `${title}, QoS 1, payloads of ${kib} KiB`,
+    load: `${load} --qos 1 --window-by both --payload ${kib * 1024}`.split(' '),
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [cpuOfTarget('flashmq', 1)],
+  })),
+);
+
+/** Only ShoalMQ has a retained message on disk when it acknowledges it. The subscribers come when none is fresh. */
+function retained(name: string, count: number, readers: number): Row {
+  const rate = (metric: string, label: string, value: number): Goal => ({
+    ...overMosquitto(value),
+    metric,
+    label,
+  });
+  return {
+    name: `retained-${name}`,
+    title: `10 clients set ${count.toLocaleString('en-US')} retained messages, and ${readers} read all at QoS 0`,
+    load: `retained --retained ${count} -S ${readers} --sub-qos 0 --settle 1 --keep`.split(' '),
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [rate('setsPerSecond', 'set/s', 0.5), rate('readsPerSecond', 'delivered/s', 2)],
+  };
+}
+
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
 /** The rows that `npm run perf` measures, in the order of its table. */
@@ -220,6 +263,7 @@ export const ROWS: readonly Row[] = [
   fanIn(100),
   fanIn(200),
   ...TOPIC_ROWS,
+  ...PAYLOAD_ROWS,
   {
     name: 'pairs-200-rate',
     title: '200 pairs at 100 messages/s each, QoS 0, after 12 s',
@@ -285,14 +329,25 @@ export const ROWS: readonly Row[] = [
     load: ['subscribe', '--filters', '100000', '-C', '10'],
     transport: 'tcp',
     targets: BROKERS,
+    goals: [{ ...overMosquitto(1), metric: 'filtersPerSecond', label: 'filters/s' }],
+  },
+  {
+    name: 'connect-nodes',
+    title: '8,000 clients connect to three new nodes at 2,000/s, subscribe and stay',
+    load: ['idle', '-C', '8000', '--rate', '2000', '--qos', '1', '--settle', '0.2'],
+    transport: 'tcp',
+    nodes: 3,
+    targets: ['shoalmq'],
     goals: [
       {
-        metric: 'filtersPerSecond',
-        label: 'filters/s',
+        ...CPU,
+        metric: 'cpuUsPerConnection',
+        label: 'CPU µs/client',
         against: { kind: 'number' },
-        bound: 'at-least',
-        value: 30_000,
+        value: 600,
       },
     ],
   },
+  retained('100k', 100_000, 10),
+  retained('million', 1_000_000, 1),
 ];

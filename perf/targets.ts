@@ -20,7 +20,9 @@ export interface Running {
   readonly pids: readonly number[];
   readonly tcpPort: number;
   readonly wsPort: number;
-  /** The arguments with which the load generator logs in, or finds other nodes. */
+  /** The TCP ports of the other nodes of a cluster. */
+  readonly otherPorts: readonly number[];
+  /** The arguments with which the load generator logs in. */
   readonly loadArguments: readonly string[];
   stop(): Promise<void>;
 }
@@ -222,6 +224,7 @@ export async function startTarget(name: TargetName, variant: Variant = {}): Prom
     pids: [server.pid],
     tcpPort: ports.tcp,
     wsPort: ports.ws,
+    otherPorts: [],
     loadArguments: security?.loadArguments ?? [],
     stop: () => server.stop().finally(() => security?.close()),
   };

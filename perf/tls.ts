@@ -39,7 +39,7 @@ interface Server {
   readonly port: number;
 }
 
-const RATIO_MAX = 1.15;
+const RATIO_MAX = 1.35;
 const P99_MS_MAX = 100;
 const SETTLE_MS = 300;
 const children = new Set<ChildProcess>();

@@ -188,7 +188,7 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', { tags: 'long
     await new Promise<void>(resolve => server!.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as AddressInfo;
     const to = ['--port', String(port)];
-    const { accounts } = await run(['retained', '--retained', '300', '-P', '3', '--qos', '1', ...to]);
+    const { accounts } = await run(['retained', '--retained', '300', '-P', '3', '--settle', '0', ...to]);
     expect(accounts).toMatchObject({ received: 300, clearsReceived: 300, lost: 0, duplicates: 0, stray: 1 });
   });
 });

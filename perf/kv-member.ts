@@ -6,9 +6,9 @@ import { changedRules, DEFAULT_RULES, type Rules } from '../src/kv/balance/rules
 import { StoreStatuses } from '../src/kv/balance/store-statuses.js';
 import { LmdbEngine } from '../src/kv/io/lmdb-engine.js';
 import type { Boundary, Coprocessor } from '../src/kv/kv.js';
-import { RpcHost } from '../src/node/cluster/rpc-host.js';
 import type { AgentOutput } from '../src/overlay/agent.js';
 import { Overlay } from '../src/overlay/overlay.js';
+import { RpcHost } from '../src/rpc/io/rpc-host.js';
 import { KvAccess, KvMap } from '../src/store/relay/access.js';
 import { UnderlayDriver } from '../src/underlay/io/driver.js';
 import { DEFAULT_TIMING } from '../src/underlay/timing.js';

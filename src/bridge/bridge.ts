@@ -16,7 +16,7 @@
  * | io/batch.ts | joins the packets of a turn into one write |
  * | io/remote-stream.ts, io/secrets.ts | TCP, TLS and WebSocket; the files with passwords and keys |
  *
- * ops/bridges/bridges.ts chooses the node and the thread that run a bridge, and config/bridges.ts declares its settings.
+ * ops/bridges/feature.ts chooses the node and the thread that run a bridge, and config/bridges.ts declares its settings.
  *
  * **A bridge stores no messages.** It has a persistent session at each broker, and these are its queues. A message keeps
  * its packet id, and PUBACK, PUBREC, PUBREL and PUBCOMP are passed through, so the two brokers in effect shake hands

@@ -135,7 +135,7 @@ async function checkConfig(options: ConfigOptions): Promise<void> {
   readTls(config, 'rpc');
   const { checkListenerFiles } = await import('../node/threads/listeners.js');
   await checkListenerFiles(config);
-  await (await import('../ops/bridges/bridges.js')).checkBridgeFiles(config);
+  await (await import('../ops/bridges/feature.js')).checkBridgeFiles(config);
   const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
   const log = createLog(config.log, 'main');
   await (await import('../node/admin-port.js')).checkAdminFiles(config, log);

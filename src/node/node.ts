@@ -61,7 +61,7 @@ import { authSettingsOf } from '../config/listeners.js';
 import type { ReloadReport } from '../config/reload.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
-import { checkBridgeFiles } from '../ops/bridges/bridges.js';
+import { checkBridgeFiles } from '../ops/bridges/feature.js';
 import { announceSys } from '../ops/monitor/sys-topics.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';

@@ -1,7 +1,7 @@
 import { getHeapStatistics } from 'node:v8';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { AgentOutput } from '../../overlay/agent.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import { BATCH_VERSION } from '../../session-dict/messages.js';

@@ -6,10 +6,11 @@ import { packageVersion } from '../../base/io/version.js';
 import { type Closable, Scope } from '../../base/scope.js';
 import { isWildcard, readClusterKeys, readTls } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { Finding } from '../../control/finding.js';
 import type { CollectedMetric } from '../../control/metrics.js';
 import { isUnreachable, type Peers } from '../../ops/members/calls-doctor.js';
+import { CommonSettings } from '../../ops/members/common-settings.js';
 import type { LinkHealth } from '../../ops/members/links-doctor.js';
 import { diagnose, type LocalKnowledge } from '../../ops/members/members-doctor.js';
 import { clusterMetrics } from '../../ops/members/metrics.js';
@@ -39,6 +40,7 @@ import { Overlay } from '../../overlay/overlay.js';
 import { WatchedFile } from '../../plugin/io/watched-file.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
+import { RpcHost } from '../../rpc/io/rpc-host.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import type { Directive } from '../../rpc/traffic.js';
 import type { ClusterStores } from '../../store/relay/store-groups.js';
@@ -50,11 +52,9 @@ import { type HostEvent, Underlay, type UnderlayTiming } from '../../underlay/un
 import type { PersistentClock } from '../process/persistent-clock.js';
 import { advertisedAddress } from './address.js';
 import { BootstrapGate } from './bootstrap-gate.js';
-import { CommonSettings } from './common-settings.js';
 import { ConflictWatch } from './conflict-watch.js';
 import { logHostEvent } from './host-events.js';
 import type { MembersFile } from './members-file.js';
-import { RpcHost } from './rpc-host.js';
 import type { StoredData } from './stored-data.js';
 
 /** The load of this process, as reported to other nodes. */

@@ -15,7 +15,7 @@ import {
   SOLE_THREAD,
   type StoreGroup,
 } from '../../contract/hosts.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { LinkState } from '../../deliverer/deliverer.js';
 import type { BrokenLink, LateHost } from '../../ops/members/links-doctor.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';

@@ -6,7 +6,7 @@ import type { DrainCluster, DrainDecider, NodeName } from './drain-decision.js';
 import { type Drain, excesses, type MaintenanceOrder, type Phase } from './plan.js';
 import type { MaintenanceReport } from './service.js';
 
-/** The interface through which the maintenance commands reach the cluster. ops/maintenance/maintenance.ts implements it. */
+/** The interface through which the maintenance commands reach the cluster. ops/maintenance/feature.ts implements it. */
 export interface MaintenanceSource extends DrainCluster {
   readonly decider: DrainDecider;
 }

@@ -12,7 +12,7 @@ export interface NodeName {
   readonly name: string;
 }
 
-/** One node's access to the others. ops/maintenance/maintenance.ts implements it. */
+/** One node's access to the others. ops/maintenance/feature.ts implements it. */
 export interface DrainCluster {
   /** The id of this host, or undefined if it is in no cluster. */
   readonly self: HostId | undefined;

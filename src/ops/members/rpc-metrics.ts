@@ -1,6 +1,6 @@
 import type { CollectedMetric } from '../../control/metrics.js';
-import type { RpcHost } from '../../node/cluster/rpc-host.js';
 import type { Overlay } from '../../overlay/overlay.js';
+import type { RpcHost } from '../../rpc/io/rpc-host.js';
 import { collected, type Values } from './metrics.js';
 import { SERVER_STATES, serverState } from './services.js';
 

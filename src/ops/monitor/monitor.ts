@@ -17,13 +17,13 @@
  *
  * The main thread of each node reads the counters of its threads once a second (ops/monitor/sampler.ts). It keeps the
  * history and checks the alarms. The node that an operator asks collects the state of all nodes by RPC
- * (ops/monitor/stats.ts), so nodes exchange nothing while nobody asks.
+ * (ops/monitor/feature.ts), so nodes exchange nothing while nobody asks.
  *
  * A trace reaches the other nodes by reliable overlay messages, and their mqtt threads over the control ports. The
  * threads select and describe the events (mqtt/monitor/), and report them ten times a second on the same way back.
  *
  * An mqtt thread publishes the events of its clients on `$SYS` itself, and the main thread posts them to the webhook
- * (ops/events/events.ts). The end of a stored session is reported by the store that leads the sessions.
+ * (ops/events/feature.ts). The end of a stored session is reported by the store that leads the sessions.
  *
  * Invariants
  * - Figures add nothing to the path of a message, because they come from the counters in shared memory.

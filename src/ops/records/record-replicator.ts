@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import { mapKeyFault } from '../../kv/map/map-codec.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import { Announcements } from '../../records/announcements.js';

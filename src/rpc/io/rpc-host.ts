@@ -2,14 +2,14 @@ import { assert } from '../../base/assert.js';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { AgentOutput } from '../../overlay/agent.js';
-import { GrpcServer } from '../../rpc/io/grpc-server.js';
-import { GrpcTls } from '../../rpc/io/grpc-tls.js';
-import { GrpcTransport } from '../../rpc/io/grpc-transport.js';
-import { type AgentHost, Rpc, type RunningServer } from '../../rpc/rpc.js';
-import type { RpcEndpoint, RpcTransport } from '../../rpc/transport.js';
 import { formatAddress } from '../../underlay/io/address.js';
 import type { StreamTls } from '../../underlay/io/stream-tls.js';
 import type { HostId } from '../../underlay/message.js';
+import { type AgentHost, Rpc, type RunningServer } from '../rpc.js';
+import type { RpcEndpoint, RpcTransport } from '../transport.js';
+import { GrpcServer } from './grpc-server.js';
+import { GrpcTls } from './grpc-tls.js';
+import { GrpcTransport } from './grpc-transport.js';
 
 export interface RpcHostOptions {
   readonly self: HostId;

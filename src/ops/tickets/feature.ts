@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { OpenListener } from '../../node/threads/listeners.js';
 import type { Thread } from '../../node/threads/threads.js';
 import type { Reply } from '../../rpc/handler.js';

@@ -9,7 +9,7 @@ import {
   timeoutMsOf,
 } from '../../clients/questions.js';
 import type { Config } from '../../config/config.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { ThreadQuestions } from '../../node/threads/questions.js';
 import type { Thread } from '../../node/threads/threads.js';
 import { rpcFailure } from '../../rpc/failure.js';

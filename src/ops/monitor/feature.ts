@@ -25,7 +25,7 @@ import {
 import type { Closable } from '../../base/scope.js';
 import type { BridgeStatus } from '../../contract/bridges.js';
 import type { FullQueue } from '../../contract/events.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { Reply } from '../../rpc/handler.js';
 import type { Rpc } from '../../rpc/rpc.js';

@@ -2,7 +2,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { Thread } from '../../node/threads/threads.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import type { HostId } from '../../underlay/message.js';

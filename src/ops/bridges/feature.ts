@@ -6,7 +6,7 @@ import type { Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { type BridgeStatus, noFlowCounts, shownUrl } from '../../contract/bridges.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { Thread } from '../../node/threads/threads.js';
 import type { Agent, AgentMember } from '../../overlay/agent.js';
 

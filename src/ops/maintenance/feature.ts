@@ -1,7 +1,7 @@
 import type { Env } from '../../base/env.js';
 import { SESSIONS, total } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import { type Departure, departure, sumDepartures, withDraining } from '../../kv/balance/departure.js';
 import { type DrainMode, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
 import type { Thread } from '../../node/threads/threads.js';

@@ -1,7 +1,7 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { Thread } from '../../node/threads/threads.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import { isNodeReport, type NodeReport, UsageExchange } from '../../tenants/exchange.js';

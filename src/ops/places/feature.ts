@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { type HostList, MODULE } from '../../contract/hosts.js';
-import type { ClusterContext, ClusterPart } from '../../control/feature.js';
+import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import { clean, list } from '../../control/finding.js';
 import { kvService } from '../../kv/client/service.js';
 import type { StorePeers } from '../../mqtt/peers/thread-peers.js';

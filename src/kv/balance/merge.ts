@@ -23,7 +23,7 @@ import { isLoadFixed, SPREAD_SHARE_MIN, sessionSize, sessionWork } from './split
 /**
  * Merges two adjacent ranges whose combined load is low. The upper range's leader first moves it to the lower range's
  * stores and transfers leadership to the lower range's leader, which then merges the two. This balancer runs before
- * leader-spread.ts and placement.ts, so that they cannot undo one step before the next is taken.
+ * leader-spread.ts, so that it cannot undo one step before the next is taken.
  */
 export const merge: Balancer = {
   name: 'merge',
@@ -53,9 +53,14 @@ export function mergeStep(input: BalancerInput, timeOf: MergeTime): Decision {
   return decision;
 }
 
-export function isDueToMerge(input: BalancerInput, lower: ReplicaStatus, upper: ReplicaStatus): boolean {
-  const atMs = coldFrom(input, lower, upper);
-  return atMs !== undefined && atMs <= input.nowMs;
+/** Returns whether a range is to merge with a neighbour now. Its replicas must then stay, or the neighbour would chase them. */
+export function isDueToMerge(input: BalancerInput, replica: ReplicaStatus): boolean {
+  const upper = neighbour(input, replica, 'upper');
+  const lower = neighbour(input, replica, 'lower');
+  return [
+    upper && coldFrom(input, replica, upper.replica),
+    lower && coldFrom(input, lower.replica, replica),
+  ].some(atMs => atMs !== undefined && atMs <= input.nowMs);
 }
 
 /** Returns the leader of the adjacent range, if that range has the same service and genesis and is not changing. */

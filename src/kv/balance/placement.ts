@@ -11,6 +11,7 @@ import {
   storesOf,
 } from './cluster-view.js';
 import { mayMove } from './failure-domains.js';
+import { isDueToMerge } from './merge.js';
 
 /**
  * Moves one replica at a time from the eligible store with the highest cost to the one with the lowest, if the gap
@@ -20,7 +21,9 @@ import { mayMove } from './failure-domains.js';
 export const placement: Balancer = {
   name: 'placement',
   decide(input): Decision {
-    const own = ledBy(input.view, input.self).filter(replica => serviceOf(replica) !== SERVICE.SESSIONS);
+    const own = ledBy(input.view, input.self).filter(
+      replica => serviceOf(replica) !== SERVICE.SESSIONS && !isDueToMerge(input, replica),
+    );
     for (const service of new Set(own.map(serviceOf))) {
       const change = moved(
         input,

@@ -43,14 +43,11 @@ export const spread: Balancer = {
     if (ranges.some(({ replica }) => isChangeUnderWay(view, replica))) return NO_ACTION;
     const atMs = Math.max(...ranges.map(({ replica }) => replica.load.epochSinceMs)) + MEASURING_MS;
     if (nowMs < atMs) return { kind: 'later', atMs };
-    const isMerging = (at: number) =>
-      at > 0 && at < ranges.length && isDueToMerge(input, ranges[at - 1]!.replica, ranges[at]!.replica);
     const free = ranges.filter(
-      ({ replica }, at) =>
+      ({ replica }) =>
         !replica.changing &&
         replica.members.every(({ store }) => shares.fair.has(store)) &&
-        !isMerging(at) &&
-        !isMerging(at + 1),
+        !isDueToMerge(input, replica),
     );
     const step = bestMove(input, shares, free) ?? bestSplit(input, shares, free);
     if (step?.leader !== self) return NO_ACTION;

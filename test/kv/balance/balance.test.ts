@@ -436,6 +436,14 @@ describe('all balancers together', () => {
     queryMicros: fc.integer({ min: 0, max: 900 }),
   });
 
+  it('merge two ranges although placement would even out the stores by moving the lower one', () => {
+    const model = new Model(4);
+    model.addRange('a', 'am', [2, 1, 3], { queriesPerSecond: 5000 });
+    model.addRange('am', 'b', [1, 2, 3], { queriesPerSecond: 5000 });
+    model.settle(DEFAULT_RULES.settleMs * 2);
+    expect(model.ranges).toHaveLength(1);
+  });
+
   it('converge from any view to the wanted voters, with the whole key space covered', () => {
     fc.assert(
       fc.property(

@@ -1,5 +1,6 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { isVoter, NOBODY } from './configuration.js';
+import { encodeConfiguration } from './configuration-codec.js';
 import { type Core, ROLE } from './core.js';
 import {
   MESSAGE,
@@ -73,9 +74,19 @@ function becomeLeader(core: Core, needsRestoredVotes: boolean): void {
   core.beginLeadership();
   core.mayLackCommitted ||= needsRestoredVotes;
   core.termStartIndex = core.log.lastIndex + 1;
-  appendOwn(core, ENTRY.EMPTY, 0, 0, NO_BYTES);
+  if (needsRestoredVotes) removeLearners(core);
+  else appendOwn(core, ENTRY.EMPTY, 0, 0, NO_BYTES);
   core.startRound();
   core.logger.debug({ replica: core.id, term: core.term }, 'became leader of its Raft group');
+}
+
+/**
+ * Begins a term with a configuration without learners. They had no vote, so they may have applied entries that this
+ * leader lacks, even under the indexes and terms of its own. The quorum does not change, so no joint configuration is needed.
+ */
+function removeLearners(core: Core): void {
+  const configuration = { ...core.log.configurations.current, learners: [] };
+  core.alignProgress(appendOwn(core, ENTRY.CONFIGURATION, 0, 0, encodeConfiguration(configuration)));
 }
 
 /**

@@ -9,8 +9,8 @@ import { wake } from './quiescence.js';
  * lacks committed entries. Until its driver reports that it has caught up, these rules hold:
  * - It does not campaign.
  * - Its vote counts only in a unanimous election (election.ts). The winner then has the longest log that is left, so a
- *   group with several restored voters can continue. It may lack committed entries then, and tells its driver. A group
- *   whose voters are all restored needs a forced recovery.
+ *   group with several restored voters can continue. It may lack committed entries then, so it removes the learners and
+ *   tells its driver. A group whose voters are all restored needs a forced recovery.
  * - It tells the leader where its log ends, so that the leader sends the lost entries again.
  */
 export function markRestored(core: Core): void {

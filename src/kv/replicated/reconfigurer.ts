@@ -1,5 +1,4 @@
-import type { ReplicaId } from '../raft/configuration.js';
-import { isJoint } from '../raft/configuration.js';
+import { isJoint, members, type ReplicaId } from '../raft/configuration.js';
 import { FEED } from '../raft/progress.js';
 import type { Raft } from '../raft/raft.js';
 import {
@@ -104,7 +103,10 @@ export class Reconfigurer {
     const { state, rangeId } = replica;
     const isOurs = state !== undefined && replica.isLeader && !replica.isDestroyed;
     // Lost entries may have split the range or changed its members, and other stores remember that.
-    if (isOurs && replica.raft.takeMayLackCommitted())
+    if (
+      isOurs &&
+      (replica.raft.takeMayLackCommitted() || (!this.recovering.has(rangeId) && lacksMembers(state)))
+    )
       this.recovering.set(rangeId, { epoch: state.descriptor.epoch });
     const isWanted =
       isOurs &&
@@ -279,4 +281,9 @@ function everyoneHas({ raft, id, log }: Replica, index: number): boolean {
   if (log.lastIndex < index) return false;
   for (const [follower, { match }] of raft.progress) if (follower !== id && match < index) return false;
   return true;
+}
+
+/** Returns whether an earlier leader has removed learners from the configuration, and has not completed the recovery. */
+function lacksMembers({ descriptor, configuration }: RangeState): boolean {
+  return !descriptor.changing && descriptor.members.length > members(configuration).length;
 }

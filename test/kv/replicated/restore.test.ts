@@ -62,6 +62,27 @@ describe('a store that is put back to an older copy', () => {
     expectAllToHold(cluster, 'first', 'second', 'third');
   });
 
+  it('replaces a learner that has applied the entries which a restored majority has lost', () => {
+    const cluster = new Cluster({ stores: 4 });
+    cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 3));
+    const roles = [ROLE.VOTER, ROLE.VOTER, ROLE.VOTER, ROLE.LEARNER];
+    configure(cluster, roles);
+    write(cluster, 'first');
+    const copies = [0, 1].map(index => copyOf(cluster.hosts[index]!));
+    cluster.cut(2);
+    cluster.run(5_000);
+    write(cluster, 'lost');
+    cluster.run(5_000);
+    expect(cluster.held(cluster.hosts[3]!)).toContain('lost=x');
+    for (const index of [0, 1]) cluster.restart(index, copies[index]);
+    cluster.cuts.clear();
+    cluster.run(20_000);
+    write(cluster, 'second');
+    // The balancer of a real store adds the learner again.
+    configure(cluster, roles);
+    expectAllToHold(cluster, 'first', 'second');
+  });
+
   it.each([
     ['the log', {}],
     ['a snapshot', { limits: { logBytesMax: 100, tailBytesMax: 50 } }],

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { ok, refusal } from '../control/answer.js';
-import { type ApiRequest, type Reply, type Route, route } from '../control/route.js';
+import { type ApiRequest, type Reply, route } from '../control/route.js';
 
 /** A file of the built dashboard. */
 export interface DashboardFile {
@@ -19,7 +19,7 @@ export interface DashboardSource {
 }
 
 /** Returns the routes that serve the dashboard. Its files hold no data, so they need no login. */
-export function dashboardRoutes(source: DashboardSource): Route[] {
+export function dashboardRoutes(source: DashboardSource) {
   const file = { method: 'GET', role: 'public', scope: 'none' } as const;
   const serve = async (name: string, { headers }: ApiRequest) =>
     reply((await source.files()).get(name), headers);

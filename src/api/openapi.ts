@@ -15,22 +15,18 @@ export function isEmqxPath(path: string): boolean {
   return path.startsWith('/api/v5/');
 }
 
-/** Returns `routes` together with the route that serves their document. */
-export function withOpenApi(routes: readonly Route[], version: string): readonly Route[] {
+/** Returns the route that serves the document of `table`, which includes that route. */
+export function openApiRoute(table: () => readonly Route[], version: string) {
   let document: object | undefined;
-  const all: readonly Route[] = [
-    ...routes,
-    route({
-      method: 'GET',
-      path: '/api/v1/openapi.json',
-      summary: 'Get this document',
-      role: 'any',
-      scope: 'none',
-      response: z.unknown(),
-      handle: () => ok((document ??= openApiDocument(all, version))),
-    }),
-  ];
-  return all;
+  return route({
+    method: 'GET',
+    path: '/api/v1/openapi.json',
+    summary: 'Get this document',
+    role: 'any',
+    scope: 'none',
+    response: z.unknown(),
+    handle: () => ok((document ??= openApiDocument(table(), version))),
+  });
 }
 
 export function openApiDocument(routes: readonly Route[], version: string): object {

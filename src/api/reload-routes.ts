@@ -2,12 +2,12 @@ import { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import type { ReloadReport } from '../config/reload.js';
 import { ok, refusal } from '../control/answer.js';
-import { type Route, route } from '../control/route.js';
+import { route } from '../control/route.js';
 
 export type Reload = () => Promise<ReloadReport>;
 
 /** Returns the route behind `shoalmq reload`. */
-export function reloadRoutes(reload: Reload): Route[] {
+export function reloadRoutes(reload: Reload) {
   return [
     route({
       method: 'POST',

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Log } from '../base/env.js';
 import { ok, refusal } from '../control/answer.js';
-import { type Caller, ROLES, type Route, route } from '../control/route.js';
+import { type Caller, ROLES, route } from '../control/route.js';
 import { type Gate, LINK_SECONDS } from './io/gate.js';
 
 const identity = z.object({ name: z.string(), role: z.enum(ROLES), tenant: z.string().optional() });
@@ -17,7 +17,7 @@ const credentials = z.union(
 const LOGIN_BYTES_MAX = 4_096;
 
 /** Returns the routes with which the dashboard logs in and out. */
-export function sessionRoutes(gate: Gate, env: { readonly log: Log }): Route[] {
+export function sessionRoutes(gate: Gate, env: { readonly log: Log }) {
   const session = { path: '/api/v1/session', scope: 'none' } as const;
   return [
     route({

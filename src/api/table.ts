@@ -6,6 +6,7 @@
  * | --- | --- |
  * | table.ts | the table, which joins the routes of all features (`ops/`) with those of this folder |
  * | emqx/ | the routes under /api/v5, for programs that were written for EMQX |
+ * | calls.ts | the types of all calls, which the commands and the dashboard take from the table |
  * | openapi.ts | generates the OpenAPI document |
  * | audit.ts | the log line for each change and each forbidden request |
  * | io/ | the fastify application; login links and sessions (io/gate.ts); the token and the client of the commands |
@@ -57,7 +58,7 @@ import { emqxPublishRoutes, emqxRetainerRoutes } from './emqx/messages.js';
 import { emqxNodeRoutes } from './emqx/nodes.js';
 import { emqxSubscriptionRoutes } from './emqx/subscriptions.js';
 import type { Gate } from './io/gate.js';
-import { withOpenApi } from './openapi.js';
+import { openApiRoute } from './openapi.js';
 import { type Reload, reloadRoutes } from './reload-routes.js';
 import { sessionRoutes } from './session-routes.js';
 
@@ -88,7 +89,7 @@ export interface ApiSources {
 }
 
 /** Returns all routes of the administration port. */
-export function routeTable(sources: ApiSources): readonly Route[] {
+export function routeTable(sources: ApiSources) {
   const routes = [
     ...clusterRoutes(sources.cluster, sources.examine, sources.self),
     ...serviceRoutes(sources.cluster),
@@ -115,6 +116,7 @@ export function routeTable(sources: ApiSources): readonly Route[] {
     ...emqxRetainerRoutes(sources.clients),
     ...emqxBanRoutes(sources),
     ...emqxNodeRoutes(sources.stats),
+    openApiRoute((): readonly Route[] => routes, sources.version),
   ];
-  return withOpenApi(routes, sources.version);
+  return routes;
 }

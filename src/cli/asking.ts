@@ -1,9 +1,9 @@
 import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import type { AdminPort } from '../api/io/client.js';
-import { askAdmin, findAdmin, withQuery } from '../api/io/client.js';
-import type { Config } from '../config/config.js';
+import { findAdmin } from '../api/io/client.js';
+import { type Config, loadConfig } from '../config/config.js';
 import { DEFAULT_GROUP } from '../config/services.js';
 
 /** Holds the options and helpers that are shared by all commands that query a running node. */
@@ -16,14 +16,25 @@ export interface AskingOptions {
   group?: string;
 }
 
-/** The functions with which `command-line.ts` adds the configuration options and loads the configuration. */
-export interface ConfigReader {
-  readonly withConfig: (command: Command) => Command;
-  readonly configOf: (options: AskingOptions) => Config;
+export type ConfigOptions = Pick<AskingOptions, 'config' | 'set'>;
+
+export function withConfig(command: Command): Command {
+  return command
+    .addOption(new Option('-c, --config <file>', 'YAML configuration file').env('SHOALMQ_CONFIG'))
+    .option(
+      '-s, --set <key=value>',
+      'set one key; can be repeated',
+      (entry: string, all: string[]) => [...all, entry],
+      [],
+    );
+}
+
+export function configOf({ config, set }: ConfigOptions): Config {
+  return loadConfig({ file: config, set, env: process.env });
 }
 
 /** Adds the options that select a node to a command. */
-export function asking(command: Command, { withConfig }: ConfigReader): Command {
+export function asking(command: Command): Command {
   return withConfig(command)
     .option('--url <url>', 'administration port of the node; default: found in its data directory')
     .option(
@@ -33,7 +44,7 @@ export function asking(command: Command, { withConfig }: ConfigReader): Command 
 }
 
 /** Returns the administration port that the options select. */
-export function portOf(options: AskingOptions, { configOf }: ConfigReader): AdminPort {
+export function portOf(options: AskingOptions): AdminPort {
   const port = findAdmin(configOf(options), options);
   return options.group === undefined ? port : ofGroup(port, options.group);
 }
@@ -45,8 +56,8 @@ export function ofGroup(port: AdminPort, group: string): AdminPort {
 }
 
 /** Adds the options that select a node and a store group to a command. */
-export function askingStores(command: Command, reader: ConfigReader): Command {
-  return asking(command, reader).option(
+export function askingStores(command: Command): Command {
+  return asking(command).option(
     '--group <name>',
     'about the stores of this group of tenants (storage.groups)',
   );
@@ -54,6 +65,15 @@ export function askingStores(command: Command, reader: ConfigReader): Command {
 
 export function print(text: string): void {
   process.stdout.write(`${text}\n`);
+}
+
+/** Prints a node's answer as it is for `--json`, and otherwise for people. */
+export function printReport<Report>(
+  { json }: { readonly json?: true },
+  report: Report,
+  textOf: (report: Report) => string,
+): void {
+  print(json ? JSON.stringify(report) : textOf(report));
 }
 
 /** Asks a yes/no question on the terminal. The end of input counts as no, and Ctrl-C ends the command. */
@@ -66,23 +86,4 @@ export async function agrees(question: string): Promise<boolean> {
   } finally {
     terminal.close();
   }
-}
-
-/** Returns the items of all pages of a list. */
-export async function allPages<Item>(
-  port: AdminPort,
-  path: string,
-  tenant: string | undefined,
-): Promise<Item[]> {
-  const items: Item[] = [];
-  for (let cursor: string | undefined = ''; cursor !== undefined; ) {
-    const page: { items: Item[]; cursor?: string } = await askAdmin(
-      port,
-      'GET',
-      withQuery(path, { tenant, cursor, limit: 1_000 }),
-    );
-    items.push(...page.items);
-    cursor = page.cursor;
-  }
-  return items;
 }

@@ -1,5 +1,5 @@
 import { performance } from 'node:perf_hooks';
-import { Command, Option } from 'commander';
+import { Command } from 'commander';
 import { ShoalError } from '../base/errors.js';
 import { packageVersion } from '../base/io/version.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../config/cluster.js';
@@ -7,7 +7,6 @@ import {
   type Config,
   configReader,
   ignoredValues,
-  loadConfig,
   overriddenDataDir,
   withoutSecrets,
 } from '../config/config.js';
@@ -20,7 +19,7 @@ import { createLog } from '../node/process/log.js';
 import { SystemdNotifier } from '../node/process/systemd.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { announce } from './announcement.js';
-import { print } from './asking.js';
+import { type ConfigOptions, configOf, print, withConfig } from './asking.js';
 import { addAccessCommands } from './commands/access.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBanCommands } from './commands/ban.js';
@@ -62,31 +61,11 @@ To make a cluster, give every node the same secret, a certificate of the cluster
 
 "shoalmq config-keys" lists every key, "shoalmq check-config" shows what is in effect.`;
 
-interface ConfigOptions {
-  config?: string;
-  set: string[];
-}
-
-function withConfig(command: Command): Command {
-  return command
-    .addOption(new Option('-c, --config <file>', 'YAML configuration file').env('SHOALMQ_CONFIG'))
-    .option(
-      '-s, --set <key=value>',
-      'set one key; can be repeated',
-      (entry: string, all: string[]) => [...all, entry],
-      [],
-    );
-}
-
 /** Appends a "did you mean" hint to an error message of commander. */
 function withSuggestion(complaint: string, write: (text: string) => void): void {
   const meant = suggestionFor(complaint, process.argv.slice(2));
   const shown = withoutOptionValue(complaint);
   write(meant === undefined ? shown : `${shown.replace(/\.?\n$/, '')}; did you mean ${meant}?\n`);
-}
-
-function configOf({ config, set }: ConfigOptions): Config {
-  return loadConfig({ file: config, set, env: process.env });
 }
 
 function warningsOf({ config: file }: ConfigOptions, config: Config): string[] {
@@ -210,21 +189,21 @@ export function commandLine(): Command {
     .description('list every configuration key with its default and meaning')
     .option('--markdown', 'as the table of docs/configuration.md')
     .action(configKeys);
-  addClientCommands(program, { withConfig, configOf });
-  addMessageCommands(program, { withConfig, configOf });
-  addTraceCommand(program, { withConfig, configOf });
-  addClusterCommands(program, { withConfig, configOf });
-  addServiceCommands(program, { withConfig, configOf });
-  addKvCommands(program, { withConfig, configOf });
-  addNodeCommands(program, { withConfig, configOf });
-  addReloadCommand(program, { withConfig, configOf });
-  addBackupCommands(program, { withConfig, configOf });
-  addImportCommand(program, { withConfig, configOf });
-  addBridgesCommand(program, { withConfig, configOf });
-  addTenantCommands(program, { withConfig, configOf });
-  addBanCommands(program, { withConfig, configOf });
-  addUserCommands(program, { withConfig, configOf });
-  addAccessCommands(program, { withConfig, configOf });
+  addClientCommands(program);
+  addMessageCommands(program);
+  addTraceCommand(program);
+  addClusterCommands(program);
+  addServiceCommands(program);
+  addKvCommands(program);
+  addNodeCommands(program);
+  addReloadCommand(program);
+  addBackupCommands(program);
+  addImportCommand(program);
+  addBridgesCommand(program);
+  addTenantCommands(program);
+  addBanCommands(program);
+  addUserCommands(program);
+  addAccessCommands(program);
   addCompletionCommands(program);
   program
     .command('passwd <file> <user>')

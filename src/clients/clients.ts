@@ -215,7 +215,7 @@ export interface Traffic {
   readonly bytes: number;
   readonly packets: number;
   /** The PUBLISH packets at QoS 0, 1 and 2. */
-  readonly messages: readonly [number, number, number];
+  readonly messages: readonly number[];
   /** The messages that the broker refused from the client, or dropped instead of sending them. */
   readonly dropped: number;
 }
@@ -373,7 +373,7 @@ export interface ExplainRequest extends ClientName, TopicName {
 export interface Explanation {
   /** `later` means that the message would be queued, and `maybe` that the outcome cannot be foreseen. */
   readonly verdict: 'yes' | 'later' | 'maybe' | 'no';
-  readonly reason: ExplainReason;
+  readonly reason: string;
   /** The answer in one sentence. */
   readonly summary: string;
   /** The facts that lead to the answer, one sentence each. */

@@ -91,14 +91,58 @@ export function isChange({ method, isReadOnly }: Route): boolean {
   return method !== 'GET' && !isReadOnly;
 }
 
-/** Infers a handler's types from the route's schemas, and returns the route as a row of the table. */
-export function route<Params, Query, Body, Result = never>(
-  definition: Route<Params, Query, Body, Result>,
-): Route {
-  return definition as Route;
+/** A row of the table whose type also says what a client sends and gets. No row has the field `types` at run time. */
+export interface TypedRoute<Name extends string, Input, Result> extends Route {
+  readonly types: { readonly name: Name; readonly input: Input; readonly result: Result };
 }
+
+/** The parts of a definition from which the types of a client's call are inferred. */
+export interface Signature<Verb, Path, QueryInput, BodyInput> {
+  readonly method: Verb;
+  readonly path: Path;
+
+  readonly query?: z.ZodType<unknown, QueryInput>;
+  readonly body?: z.ZodType<unknown, BodyInput>;
+}
+
+/**
+ * Infers the types of the handler and of a client's call from the route's schemas, and returns the route as a row of the
+ * table. A function that returns routes has no return type, because `Route[]` would discard these types.
+ */
+export function route<
+  Verb extends Method,
+  Path extends `/${string}`,
+  Scope extends Route['scope'],
+  Params,
+  Query,
+  QueryInput,
+  Body,
+  BodyInput,
+  Result = never,
+>(
+  definition: Route<Params, Query, Body, Result> &
+    Signature<Verb, Path, QueryInput, BodyInput> & { readonly scope: Scope },
+): TypedRoute<
+  `${Verb} ${Path}`,
+  Params & QueryOf<Query, QueryInput> & TenantOf<Scope> & BodyOf<BodyInput>,
+  Frozen<Result>
+> {
+  return definition as never;
+}
+
+/** A client gives the values of a query as the handler gets them, and may leave out those that have a default. */
+type QueryOf<Query, Input> = {
+  readonly [Key in keyof Input]:
+    | Query[Key & keyof Query]
+    | (undefined extends Input[Key] ? undefined : never);
+};
+type TenantOf<Scope> = Scope extends 'tenant' ? { readonly tenant?: string | undefined } : unknown;
+export type BodyOf<Input> = unknown extends Input ? unknown : { readonly body: Frozen<Input> };
+
+/** The read-only type of the values that a schema describes. */
+export type Data<Schema extends z.ZodType> = Frozen<z.output<Schema>>;
 
 type Awaitable<T> = T | Promise<T>;
 
 /** Makes a schema's type deeply read-only, so that handlers may return read-only reports. */
-type Frozen<T> = T extends object ? { readonly [Key in keyof T]: Frozen<T[Key]> } : T;
+export type Frozen<T> = T extends object ? { readonly [Key in keyof T]: Frozen<T[Key]> } : T;

@@ -1,4 +1,12 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
+import {
+  type InputOf,
+  type ItemOf,
+  type ListName,
+  type ResultOf,
+  type RouteName,
+  requestOf,
+} from '../api/calls.js';
 import type { Page } from '../clients/clients.js';
 import { messageOf, type RequestError, request, stream, withQuery } from './requests.js';
 
@@ -121,4 +129,32 @@ export function useStream<T>(path: string | undefined, onItems: (items: readonly
     setStatus({ state: 'ended' });
   };
   return { ...status, restart: () => setRound(count => count + 1), stop };
+}
+
+/** Loads a route with the types of the API's table, unless `input` is undefined. */
+export function useCall<Name extends RouteName & `GET ${string}`>(
+  name: Name,
+  input: InputOf<Name> | undefined,
+  refreshMs?: number,
+): Loaded<ResultOf<Name>> {
+  return useLoad(input === undefined ? undefined : requestOf(name, input).path, refreshMs);
+}
+
+/** Loads a list with the types of the API's table, in pages of `limit` items. */
+export function useList<Name extends ListName>(
+  name: Name,
+  input: InputOf<Name>,
+  limit: number,
+  refreshMs?: number,
+): Paged<ItemOf<Name>> {
+  return usePages(requestOf(name, input).path, limit, refreshMs);
+}
+
+/** Follows a stream with the types of the API's table, unless `input` is undefined. */
+export function useFollow<Name extends RouteName>(
+  name: Name,
+  input: InputOf<Name> | undefined,
+  onItems: (items: readonly ResultOf<Name>[]) => void,
+): Streaming {
+  return useStream(input === undefined ? undefined : requestOf(name, input).path, onItems);
 }

@@ -1,3 +1,4 @@
+import { type InputArguments, type ResultOf, type RouteName, requestOf } from '../api/calls.js';
 import type { Caller, Method } from '../control/route.js';
 
 export type Query = Readonly<Record<string, string | number | boolean | undefined>>;
@@ -57,6 +58,15 @@ export async function request<T>(
   return response.status === 204 ? (undefined as T) : response.json();
 }
 
+/** Calls a route with the types of the API's table, as in `call('POST /api/v1/clients/:id/kick', { id, tenant, body })`. */
+export function call<Name extends RouteName>(
+  name: Name,
+  ...[input]: InputArguments<Name>
+): Promise<ResultOf<Name>> {
+  const { method, path, body } = requestOf(name, input);
+  return request(method, path, body);
+}
+
 /** Yields the items of a streamed response, in the batches in which they arrive. */
 export async function* stream<T>(path: string, signal: AbortSignal): AsyncIterable<T[]> {
   const response = await send('GET', path, undefined, signal);
@@ -72,13 +82,9 @@ export async function* stream<T>(path: string, signal: AbortSignal): AsyncIterab
 export async function logIn(
   credentials: { code: string } | { key: string; secret: string },
 ): Promise<Caller> {
-  const { csrfToken, ...caller } = await request<Caller & { csrfToken: string }>(
-    'POST',
-    SESSION,
-    credentials,
-  );
+  const { csrfToken, name, role, tenant } = await call('POST /api/v1/session', { body: credentials });
   localStorage.setItem(CSRF_TOKEN, csrfToken);
-  return caller;
+  return { name, role, tenant };
 }
 
 export async function currentCaller(): Promise<Caller | undefined> {
@@ -87,7 +93,7 @@ export async function currentCaller(): Promise<Caller | undefined> {
 }
 
 export async function logOut(): Promise<void> {
-  await request('DELETE', SESSION).catch(() => undefined);
+  await call('DELETE /api/v1/session').catch(() => undefined);
   localStorage.removeItem(CSRF_TOKEN);
   loggedOut();
 }

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../control/answer.js';
-import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, route } from '../../control/route.js';
 import { addBan, type BanSources, listBans, removeBan } from '../../ops/access/ban-commands.js';
 import { banNote, banned } from '../../ops/access/ban-routes.js';
 import { type Ban, banIdPrefix } from '../../records/bans.js';
@@ -39,10 +39,10 @@ const filters = z.object({
 
 type Row = z.infer<typeof row>;
 
-export function emqxBanRoutes(sources: BanSources): Route[] {
+export function emqxBanRoutes(sources: BanSources) {
   // A row has no tenant, so a request without one sees only the bans for all tenants.
   const bansOf = (tenant: string | undefined) => [...listBans(sources, banIdPrefix(tenant))];
-  const all = { ...CHANGING, path: '/api/v5/banned' };
+  const all = { ...CHANGING, path: '/api/v5/banned' } as const;
   return [
     route({
       ...all,

@@ -7,7 +7,7 @@ import {
   type Traffic,
 } from '../../clients/clients.js';
 import { ok } from '../../control/answer.js';
-import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, route } from '../../control/route.js';
 import { timeIn, timeText } from '../io/rfc3339.js';
 import {
   CHANGING,
@@ -84,7 +84,7 @@ const client = z
 
 type Row = z.infer<typeof client>;
 
-export function emqxClientRoutes(clients: Clients): Route[] {
+export function emqxClientRoutes(clients: Clients) {
   return [
     route({
       ...VIEWING,
@@ -208,7 +208,7 @@ function rowOf(one: Client): Row {
 }
 
 function trafficOf(direction: string, { bytes, packets, messages, dropped }: Traffic): object {
-  const values = [bytes, packets, messages[0] + messages[1] + messages[2], ...messages, dropped];
+  const values = [bytes, packets, messages.reduce((sum, count) => sum + count), ...messages, dropped];
   return Object.fromEntries(TRAFFIC_FIELDS.map((field, at) => [`${direction}_${field}`, values[at]]));
 }
 

@@ -8,7 +8,7 @@ import {
   type PublishResult,
 } from '../../clients/clients.js';
 import { ok } from '../../control/answer.js';
-import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseNodeTopic } from '../../ops/clients/node-topics.js';
 import { refusalFor } from '../../ops/clients/schemas.js';
 import { timeText } from '../io/rfc3339.js';
@@ -46,7 +46,7 @@ const FAILURES = {
   failed: { status: 503, body: { reason_code: 0x83, message: 'failed_to_dispatch' } },
 } as const;
 
-export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>): Route[] {
+export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
   const publishing = {
     method: 'POST',
     role: 'publisher',
@@ -121,8 +121,11 @@ const retained = z.object({
   from_username: z.string().describe('Always empty.'),
 });
 
-export function emqxRetainerRoutes(clients: Clients): Route[] {
-  const one = { path: '/api/v5/mqtt/retainer/message/:topic', params: z.object({ topic: z.string() }) };
+export function emqxRetainerRoutes(clients: Clients) {
+  const one = {
+    path: '/api/v5/mqtt/retainer/message/:topic',
+    params: z.object({ topic: z.string() }),
+  } as const;
   return [
     route({
       ...VIEWING,

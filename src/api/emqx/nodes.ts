@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { ok, refusal } from '../../control/answer.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import type { NodeStats, StatsSource } from '../../ops/monitor/stats-service.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
@@ -15,7 +15,7 @@ const node = z.object({
 
 const figures = z.record(z.string(), z.union([z.number(), z.string()]));
 
-export function emqxNodeRoutes(source: StatsSource): Route[] {
+export function emqxNodeRoutes(source: StatsSource) {
   const nodes = async () => (await source.all()).map(({ name, answer }) => rowOf(name, answer));
   return [
     route({
@@ -76,7 +76,7 @@ function rowOf(name: string, stats: NodeStats | undefined): z.infer<typeof node>
   };
 }
 
-function figuresRoute(source: StatsSource, kind: 'stats' | 'metrics', summary: string): Route {
+function figuresRoute<Kind extends 'stats' | 'metrics'>(source: StatsSource, kind: Kind, summary: string) {
   return route({
     ...VIEWING,
     path: `/api/v5/${kind}`,

@@ -8,7 +8,7 @@ import {
   type Subscription,
 } from '../../clients/clients.js';
 import { ok } from '../../control/answer.js';
-import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, route } from '../../control/route.js';
 import { clientParams } from './clients.js';
 import {
   CHANGING,
@@ -43,11 +43,11 @@ const subscription = topic.extend({
 
 type Row = z.infer<typeof subscription>;
 
-export function emqxSubscriptionRoutes(clients: Clients): Route[] {
+export function emqxSubscriptionRoutes(clients: Clients) {
   return [...listingRoutes(clients), ...changingRoutes(clients)];
 }
 
-function listingRoutes(clients: Clients): Route[] {
+function listingRoutes(clients: Clients) {
   return [
     route({
       ...VIEWING,
@@ -88,7 +88,7 @@ function listingRoutes(clients: Clients): Route[] {
   ];
 }
 
-function changingRoutes(clients: Clients): Route[] {
+function changingRoutes(clients: Clients) {
   const change = { ...CHANGING, method: 'POST', params: clientParams } as const;
   const nameOf = (request: { tenant: string | undefined; params: { clientid: string } }) => ({
     tenant: request.tenant,

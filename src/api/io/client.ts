@@ -3,6 +3,18 @@ import { text as textOf } from 'node:stream/consumers';
 import { ShoalError } from '../../base/errors.js';
 import type { Config } from '../../config/config.js';
 import { shownUrl } from '../../config/redaction.js';
+import type { Method } from '../../control/route.js';
+import {
+  type InputArguments,
+  type InputOf,
+  type ItemOf,
+  type ListName,
+  type Pages,
+  type ResultOf,
+  type RouteName,
+  readPages,
+  requestOf,
+} from '../calls.js';
 import { announcedCertificate, announcedUrl, readToken, tokenFile } from './token.js';
 
 /** The address and token with which a command reaches a node's administration port. */
@@ -44,25 +56,30 @@ export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
   return { url, token: readToken(options.tokenFile ?? tokenFile(node.dataDir)), certificate };
 }
 
-type Method = 'GET' | 'POST' | 'PUT' | 'DELETE';
-
-/** Appends the defined values of `query` to a path. */
-export function withQuery(
-  path: string,
-  query: Readonly<Record<string, string | number | boolean | undefined>>,
-): string {
-  const search = new URLSearchParams();
-  for (const [name, value] of Object.entries(query))
-    if (value !== undefined) search.append(name, String(value));
-  return search.size === 0 ? path : `${path}?${search}`;
-}
-
 /**
- * Sends a request to the administration port, and returns the parsed response, or undefined for status 204. Names in
- * `path` must be percent-encoded.
+ * Calls a route of the administration port.
  *
  * @throws ShoalError SHOAL_ADMIN_UNREACHABLE, or SHOAL_ADMIN_REFUSED with the node's error message.
  */
+export function call<Name extends RouteName>(
+  port: AdminPort,
+  name: Name,
+  ...[input]: InputArguments<Name>
+): Promise<ResultOf<Name>> {
+  const { method, path, body } = requestOf(name, input);
+  return askAdmin(port, method, path, body);
+}
+
+/** Calls a route that answers with a page, until the list has `input.limit` items or ends. */
+export function callPages<Name extends ListName>(
+  port: AdminPort,
+  name: Name,
+  input: InputOf<Name>,
+): Promise<Pages<ItemOf<Name>>> {
+  return readPages(name, input, ({ method, path }) => askAdmin(port, method, path));
+}
+
+/** Sends a request whose path is percent-encoded, and returns the parsed response, or undefined for status 204. */
 export async function askAdmin<T>(port: AdminPort, method: Method, path: string, body?: object): Promise<T> {
   const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS);
   let status: number;

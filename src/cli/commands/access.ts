@@ -1,9 +1,8 @@
 import { type Command, Option } from 'commander';
-import { askAdmin } from '../../api/io/client.js';
+import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { ROLES, type Role } from '../../control/route.js';
-import type { KeyRow } from '../../ops/access/key-routes.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { complain } from '../report.js';
 import { keysText } from '../tables/access.js';
 
@@ -21,18 +20,17 @@ nothing of other tenants or of the cluster. Commands use a key if --token-file n
 
 type Options = AskingOptions & { json?: true; role: Role; tenant?: string };
 
-export function addAccessCommands(program: Command, reader: ConfigReader): void {
+export function addAccessCommands(program: Command): void {
   const keys = program
     .command('keys')
     .description('manage the keys of the HTTP API')
     .addHelpText('after', KEYS_HELP);
   const ask = (usage: string, description: string) =>
-    asking(keys.command(usage).description(description), reader).addHelpText('after', KEYS_HELP);
+    asking(keys.command(usage).description(description)).addHelpText('after', KEYS_HELP);
   ask('list', 'list the keys, without their secrets')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
-      const page = await askAdmin<{ items: KeyRow[] }>(portOf(options, reader), 'GET', '/api/v1/keys');
-      print(options.json ? JSON.stringify(page) : keysText(page.items));
+      printReport(options, await call(portOf(options), 'GET /api/v1/keys'), ({ items }) => keysText(items));
     });
   ask('create <name>', 'create a key, and print it as KEY:SECRET')
     .addOption(new Option('--role <role>', 'what the key may do').choices(ROLES).default('viewer'))
@@ -40,31 +38,22 @@ export function addAccessCommands(program: Command, reader: ConfigReader): void 
     .option('--json', 'print JSON')
     .action(async (name: string, options: Options) => {
       const body = { name, role: options.role, tenant: options.tenant };
-      const key = await askAdmin<KeyRow & { secret: string }>(
-        portOf(options, reader),
-        'POST',
-        '/api/v1/keys',
-        body,
-      );
+      const key = await call(portOf(options), 'POST /api/v1/keys', { body });
       if (options.json) return print(JSON.stringify(key));
       print(`${key.name}:${key.secret}`);
       complain(`the key has the role ${key.role}; its secret cannot be shown again`);
     });
   ask('delete <name>', 'delete a key, and end its dashboard sessions').action(
     async (name: string, options: Options) => {
-      await askAdmin(portOf(options, reader), 'DELETE', `/api/v1/keys/${encodeURIComponent(name)}`);
+      await call(portOf(options), 'DELETE /api/v1/keys/:name', { name });
       print(`the key ${clean(name)} is deleted`);
     },
   );
-  asking(program.command('dashboard').description('print a link that logs in to the dashboard once'), reader)
+  asking(program.command('dashboard').description('print a link that logs in to the dashboard once'))
     .option('--json', 'print JSON')
     .action(async (options: Options) => {
-      const port = portOf(options, reader);
-      const { path, validSeconds } = await askAdmin<{ path: string; validSeconds: number }>(
-        port,
-        'POST',
-        '/api/v1/login-links',
-      );
+      const port = portOf(options);
+      const { path, validSeconds } = await call(port, 'POST /api/v1/login-links');
       const url = new URL(path, port.url).href;
       if (options.json) return print(JSON.stringify({ url, validSeconds }));
       print(url);

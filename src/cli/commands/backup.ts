@@ -6,7 +6,7 @@ import { RecordReader, writeRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
-import { type AskingOptions, asking, type ConfigReader, ofGroup, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, ofGroup, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import {
   type Backup,
@@ -31,24 +31,22 @@ Exit code 0: all is done. 1: it is not; a line says why.`;
 
 const PROGRESS_INTERVAL_MS = 5_000;
 
-export function addBackupCommands(program: Command, reader: ConfigReader): void {
+export function addBackupCommands(program: Command): void {
   asking(
     program
       .command('backup <file>')
       .description('write everything that the running cluster stores into one file'),
-    reader,
   )
     .addHelpText('after', HELP)
     .option('--partial', 'leave out the keys of which no running node has a replica, and list them')
     .action((file: string, options: AskingOptions & { partial?: true }) =>
-      backup(file, portOf(options, reader), options.partial === true),
+      backup(file, portOf(options), options.partial === true),
     );
   asking(
     program.command('restore <file>').description('restore a backup into a running cluster that is empty'),
-    reader,
   )
     .addHelpText('after', HELP)
-    .action((file: string, options: AskingOptions) => restore(file, portOf(options, reader)));
+    .action((file: string, options: AskingOptions) => restore(file, portOf(options)));
 }
 
 async function backup(file: string, port: AdminPort, isPartial: boolean): Promise<void> {

@@ -1,8 +1,8 @@
 import { Argument, type Command } from 'commander';
-import { askAdmin, withQuery } from '../../api/io/client.js';
-import type { Ban, BanKind } from '../../records/bans.js';
+import { call, callPages } from '../../api/io/client.js';
+import type { BanKind } from '../../records/bans.js';
 import { durationSeconds } from '../arguments.js';
-import { type AskingOptions, allPages, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { bansText, banText, targetText } from '../tables/access.js';
 
 /** Defines the commands `shoalmq ban …`. */
@@ -20,18 +20,17 @@ const KINDS = { client: 'clientId', user: 'user', address: 'address' } as const 
   string,
   BanKind
 >;
-const PATH = '/api/v1/bans';
 
 type Kind = keyof typeof KINDS;
 type Options = AskingOptions & { json?: true; tenant?: string; for?: number; reason?: string };
 
-export function addBanCommands(program: Command, reader: ConfigReader): void {
+export function addBanCommands(program: Command): void {
   const ban = program
     .command('ban')
     .description('ban client ids, users and addresses')
     .addHelpText('after', HELP);
   const ask = (name: string, description: string) =>
-    asking(ban.command(name).description(description), reader)
+    asking(ban.command(name).description(description))
       .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
       .addHelpText('after', HELP);
   const targeted = (command: Command) =>
@@ -47,19 +46,17 @@ export function addBanCommands(program: Command, reader: ConfigReader): void {
     .action(async (kind: Kind, who: string, options: Options) => {
       const { tenant, reason, for: seconds } = options;
       const body = { kind: KINDS[kind], who, seconds, reason };
-      const added = await askAdmin<Ban>(portOf(options, reader), 'POST', withQuery(PATH, { tenant }), body);
-      print(options.json ? JSON.stringify(added) : banText(added));
+      printReport(options, await call(portOf(options), 'POST /api/v1/bans', { tenant, body }), banText);
     });
   ask('list', 'list the bans that are in force')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
-      const items = await allPages<Ban>(portOf(options, reader), PATH, options.tenant);
-      print(options.json ? JSON.stringify({ items }) : bansText(items));
+      const { items } = await callPages(portOf(options), 'GET /api/v1/bans', { tenant: options.tenant });
+      printReport(options, { items }, () => bansText(items));
     });
   targeted(ask('remove', 'end a ban')).action(async (kind: Kind, who: string, options: Options) => {
-    const { tenant } = options;
-    const path = withQuery(`${PATH}/${KINDS[kind]}/${encodeURIComponent(who)}`, { tenant });
-    await askAdmin(portOf(options, reader), 'DELETE', path);
-    print(`the ban of ${targetText({ kind: KINDS[kind], who, tenant })} is removed`);
+    const target = { kind: KINDS[kind], who, tenant: options.tenant };
+    await call(portOf(options), 'DELETE /api/v1/bans/:kind/:who', target);
+    print(`the ban of ${targetText(target)} is removed`);
   });
 }

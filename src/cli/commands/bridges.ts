@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
-import { askAdmin, withQuery } from '../../api/io/client.js';
+import { call } from '../../api/io/client.js';
 import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
 import { bridgeFindings } from '../../ops/bridges/report.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, printReport } from '../asking.js';
 import { alignedTable } from '../tables/cluster.js';
 
 /** Defines the command `shoalmq bridges`. */
@@ -11,14 +11,13 @@ const HEADINGS = ['BRIDGE', 'TENANT', 'URL', 'NODE', 'STATE', 'BACKLOG', 'OUT', 
 const NUMBER_COLUMNS = new Set([5, 6, 7, 8]);
 const CELL_MAX = 80;
 
-export function addBridgesCommand(program: Command, reader: ConfigReader): void {
-  asking(program.command('bridges').description('show the state and the backlog of each bridge'), reader)
+export function addBridgesCommand(program: Command): void {
+  asking(program.command('bridges').description('show the state and the backlog of each bridge'))
     .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: AskingOptions & { json?: true; tenant?: string }) => {
-      const path = withQuery('/api/v1/bridges', { tenant: options.tenant });
-      const report = await askAdmin<BridgesReport>(portOf(options, reader), 'GET', path);
-      print(options.json ? JSON.stringify(report) : bridgesText(report));
+      const report = await call(portOf(options), 'GET /api/v1/bridges', { tenant: options.tenant });
+      printReport(options, report, bridgesText);
     });
 }
 

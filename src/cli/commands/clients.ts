@@ -1,15 +1,7 @@
 import { type Command, Option } from 'commander';
-import type {
-  Client,
-  ClientDetails,
-  Explanation,
-  Kicked,
-  Page,
-  Subscription,
-} from '../../clients/clients.js';
 import { clean } from '../../control/finding.js';
 import { wholeNumber } from '../arguments.js';
-import { type ConfigReader, print } from '../asking.js';
+import { printReport } from '../asking.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -46,15 +38,15 @@ interface KickOptions extends TenantOptions {
   readonly reason?: string;
 }
 
-export function addClientCommands(program: Command, reader: ConfigReader): void {
-  const requests = new TenantRequests(reader, HELP, REMEDY);
+export function addClientCommands(program: Command): void {
+  const requests = new TenantRequests(HELP, REMEDY);
   const clients = program.command('clients').description('list, inspect and kick clients and their sessions');
   clients.addHelpText('after', HELP);
   addList(clients, requests);
   requests
     .command(clients, 'show <id>', 'show a client with its counters, subscriptions and queue')
     .action(async (id: string, options: TenantOptions) =>
-      printResult(options, await requests.ask<ClientDetails>(options, `GET ${pathOf(id)}`), detailsText),
+      printResult(options, await requests.ask(options, 'GET /api/v1/clients/:id', { id }), detailsText),
     );
   requests
     .command(clients, 'kick <id>', 'disconnect a client')
@@ -70,11 +62,7 @@ export function addClientCommands(program: Command, reader: ConfigReader): void 
   requests
     .listCommand(clients, 'receivers <topic>', 'list the subscriptions that would receive a topic')
     .action(async (topic: string, options: PageOptions) =>
-      printResult(
-        options,
-        await requests.list<Subscription>(options, '/receivers', { topic }),
-        receiversText,
-      ),
+      printResult(options, await requests.list(options, 'GET /api/v1/receivers', { topic }), receiversText),
     );
   requests
     .command(program, 'explain <id> <topic>', 'say whether a client would get a message and, if not, why')
@@ -83,9 +71,12 @@ export function addClientCommands(program: Command, reader: ConfigReader): void 
     )
     .option('--bytes <number>', 'the size of its payload', wholeNumber)
     .action(async (id: string, topic: string, options: TenantOptions & { qos: string; bytes?: number }) => {
-      const query = { topic, qos: options.qos, payloadBytes: options.bytes };
-      const explanation = await requests.ask<Explanation>(options, `GET ${pathOf(id)}/explain`, query);
-      print(options.json ? JSON.stringify(explanation) : explanationText(explanation));
+      const input = { id, topic, qos: Number(options.qos), payloadBytes: options.bytes };
+      printReport(
+        options,
+        await requests.ask(options, 'GET /api/v1/clients/:id/explain', input),
+        explanationText,
+      );
     });
 }
 
@@ -119,33 +110,24 @@ function addList(clients: Command, requests: TenantRequests): void {
     if (!largestQueues && !slowest) {
       const connected = options.connected ?? (options.disconnected && false);
       const query = { prefix, contains, connected, user, address, node };
-      const page = await requests.list<Client>(options, '/clients', query);
+      const page = await requests.list(options, 'GET /api/v1/clients', query);
       const isSearch = Object.values({ ...query, tenant: options.tenant }).some(value => value !== undefined);
       const none = isSearch ? 'No client matches.' : 'No client is connected, and no session is stored.';
       return printResult(options, page, ({ items }) => clientsText(items, none));
     }
     if (prefix !== undefined) list.error('error: --largest-queues and --slowest take no prefix');
-    const path = slowest ? '/slowest-subscribers' : '/largest-queues';
-    const page = await requests.ask<Page<Client>>(options, `GET ${path}`, { limit });
+    const name = slowest ? 'GET /api/v1/slowest-subscribers' : 'GET /api/v1/largest-queues';
+    const page = await requests.ask(options, name, { limit });
     printResult(options, page, ({ items }) => clientsText(items, 'No message is waiting.'));
   });
 }
 
-function pathOf(id: string): `/${string}` {
-  return `/clients/${encodeURIComponent(id)}`;
-}
-
 async function kick(requests: TenantRequests, id: string, options: KickOptions): Promise<void> {
   if (options.endSession) {
-    await requests.ask(options, `DELETE ${pathOf(id)}/session`);
+    await requests.ask(options, 'DELETE /api/v1/clients/:id/session', { id });
     return printResult(options, { ended: true }, () => `the session of ${clean(id)} is ended`);
   }
-  const { serverReference, reason } = options;
-  const kicked = await requests.ask<Kicked>(
-    options,
-    `POST ${pathOf(id)}/kick`,
-    {},
-    { serverReference, reason },
-  );
-  print(options.json ? JSON.stringify(kicked) : `${clean(id)} is disconnected; it may connect again`);
+  const body = { serverReference: options.serverReference, reason: options.reason };
+  const kicked = await requests.ask(options, 'POST /api/v1/clients/:id/kick', { id, body });
+  printReport(options, kicked, () => `${clean(id)} is disconnected; it may connect again`);
 }

@@ -1,10 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import { type AdminPort, askAdmin } from '../../api/io/client.js';
+import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
-import type { Finding } from '../../control/finding.js';
-import type { HostName, MembersReport } from '../../ops/members/report.js';
-import { type AskingOptions, agrees, asking, type ConfigReader, portOf, print } from '../asking.js';
+import type { HostName } from '../../ops/members/report.js';
+import { type AskingOptions, agrees, asking, portOf, print } from '../asking.js';
 import { report } from '../report.js';
 import { findingsText, membersText } from '../tables/cluster.js';
 
@@ -27,21 +26,19 @@ With three nodes on one machine:
 const WATCH_MS = 1_000;
 const CLEAR_SCREEN = '\u001b[H\u001b[2J\u001b[3J';
 
-export function addClusterCommands(program: Command, reader: ConfigReader): void {
+export function addClusterCommands(program: Command): void {
   const cluster = program
     .command('cluster')
     .description('show and change the cluster that a running node is in')
     .addHelpText('after', CLUSTER_HELP);
-  const ask = (command: Command) => asking(command, reader).addHelpText('after', CLUSTER_HELP);
+  const ask = (command: Command) => asking(command).addHelpText('after', CLUSTER_HELP);
   ask(cluster.command('members').description('list the hosts that the node sees, including lost ones'))
     .option('-w, --watch', 'repeat every second until Ctrl-C')
     .option('--json', 'as JSON, one line each time')
-    .action((options: MembersOptions) => members(portOf(options, reader), options));
+    .action((options: MembersOptions) => members(portOf(options), options));
   ask(cluster.command('doctor').description('explain what looks wrong; exit with 1 if anything does'))
     .option('--json', 'as JSON')
-    .action((options: AskingOptions & { json?: true }) =>
-      doctor(portOf(options, reader), options.json === true),
-    );
+    .action((options: AskingOptions & { json?: true }) => doctor(portOf(options), options.json === true));
   ask(
     cluster
       .command('evict <host>')
@@ -51,13 +48,13 @@ export function addClusterCommands(program: Command, reader: ConfigReader): void
   )
     .option('-y, --yes', 'do not ask for confirmation')
     .action((host: string, options: AskingOptions & { yes?: true }) => {
-      return evict(portOf(options, reader), host, options.yes === true);
+      return evict(portOf(options), host, options.yes === true);
     });
   ask(
     cluster
       .command('leave')
       .description('let the node leave the cluster; it continues to serve its clients alone'),
-  ).action((options: AskingOptions) => leave(portOf(options, reader)));
+  ).action((options: AskingOptions) => leave(portOf(options)));
 }
 
 // -- members -----------------------------------------------------------------------------------------------
@@ -66,7 +63,7 @@ type MembersOptions = AskingOptions & { watch?: true; json?: true };
 
 async function members(port: AdminPort, { watch, json }: MembersOptions): Promise<void> {
   const fetchText = async () => {
-    const found = await askMembers(port);
+    const found = await call(port, 'GET /cluster/members');
     return json ? JSON.stringify(found) : membersText(found);
   };
   if (!watch) return print(await fetchText());
@@ -82,18 +79,10 @@ async function members(port: AdminPort, { watch, json }: MembersOptions): Promis
   }
 }
 
-function askMembers(port: AdminPort): Promise<MembersReport> {
-  return askAdmin<MembersReport>(port, 'GET', '/cluster/members');
-}
-
 // -- doctor ------------------------------------------------------------------------------------------------
 
 async function doctor(port: AdminPort, isJson: boolean): Promise<void> {
-  const answer = await askAdmin<{ self: { name: string; address: string }; findings: Finding[] }>(
-    port,
-    'GET',
-    '/cluster/doctor',
-  );
+  const answer = await call(port, 'GET /cluster/doctor');
   const { self, findings } = answer;
   print(isJson ? JSON.stringify(answer) : findingsText(self.name, findings, self.address === ''));
   if (findings.some(({ severity }) => severity === 'wrong')) process.exitCode = 1;
@@ -102,7 +91,7 @@ async function doctor(port: AdminPort, isJson: boolean): Promise<void> {
 // -- evict, leave ------------------------------------------------------------------------------------------
 
 async function evict(port: AdminPort, wanted: string, isSure: boolean): Promise<void> {
-  const { members: running, lost, self } = await askMembers(port);
+  const { members: running, lost, self } = await call(port, 'GET /cluster/members');
   const lostOnly = lost.filter(({ name }) => !running.some(one => one.name === name));
   const host = theHost([...running, ...lostOnly], wanted);
   const words = `${host.name} (${host.address}, id ${host.id})`;
@@ -115,7 +104,7 @@ async function evict(port: AdminPort, wanted: string, isSure: boolean): Promise<
       return;
     }
   }
-  await askAdmin(port, 'POST', '/cluster/evict', { id: host.id });
+  await call(port, 'POST /cluster/evict', { body: { id: host.id } });
   print(`evicted ${words}`);
 }
 
@@ -136,6 +125,6 @@ function theHost(all: readonly HostName[], wanted: string): HostName {
 }
 
 async function leave(port: AdminPort): Promise<void> {
-  const { left } = await askAdmin<{ left: { name: string } }>(port, 'POST', '/cluster/leave');
+  const { left } = await call(port, 'POST /cluster/leave');
   print(`${left.name} has left the cluster and continues alone; restart it to let it join again`);
 }

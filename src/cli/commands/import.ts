@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { AdminPort } from '../../api/io/client.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import type { Counts } from '../state/backup-file.js';
 import { importRecords } from '../state/cluster-state.js';
@@ -36,19 +36,19 @@ interface ImportOptions extends AskingOptions {
   force?: true;
 }
 
-export function addImportCommand(program: Command, reader: ConfigReader): void {
+export function addImportCommand(program: Command): void {
   const command = program
     .command('import <file> [directories...]')
     .description(
       'import the configuration and data of mosquitto, or the data directory of another ShoalMQ node',
     );
-  asking(command, reader)
+  asking(command)
     .option('-o, --output <file>', 'from mosquitto: configuration to write', 'shoalmq.yaml')
     .option('--data-dir <directory>', 'from mosquitto: node.dataDir of the new configuration', './data')
     .option('--force', 'overwrite an existing configuration')
     .addHelpText('after', HELP)
     .action((file: string, more: string[], options: ImportOptions) => {
-      if (isDirectory(file)) return importDirectories([file, ...more], portOf(options, reader));
+      if (isDirectory(file)) return importDirectories([file, ...more], portOf(options));
       if (more.length > 0) command.error('error: only data directories can be imported together');
       const isGiven = (name: string) => command.getOptionValueSource(name) === 'cli';
       return importFromMosquitto(file, {

@@ -1,9 +1,8 @@
 import { Argument, type Command } from 'commander';
-import { askAdmin } from '../../api/io/client.js';
-import type { RangesReport, StoresReport } from '../../ops/storage/ranges.js';
-import type { BalancersReport, OrderReport, RulesReport } from '../../ops/storage/ranges-commands.js';
+import type { InputOf, ResultOf, RouteName } from '../../api/calls.js';
+import { call } from '../../api/io/client.js';
 import { addRule } from '../arguments.js';
-import { type AskingOptions, askingStores, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, askingStores, portOf, print, printReport } from '../asking.js';
 import { balancersText, rangesText, rulesText, storesText } from '../tables/kv.js';
 import { addMapCommands } from './map.js';
 import { addRecoveryCommands, NOT_FINISHED } from './recovery.js';
@@ -46,65 +45,64 @@ const BALANCERS_HELP = `
   $ shoalmq kv balancers stop merge                      # on all nodes, until you start it again
   $ shoalmq kv balancers start merge`;
 
+type Report = Extract<RouteName, `GET /kv/${string}`>;
+type Order = `POST /kv/${'transfer' | 'split' | 'merge' | 'move'}`;
 type Options = AskingOptions & { json?: true };
 
-export function addKvCommands(program: Command, reader: ConfigReader): void {
+export function addKvCommands(program: Command): void {
   const kv = program
     .command('kv')
     .enablePositionalOptions()
     .description('show and control the replicated storage; store small values in it')
     .addHelpText('after', KV_HELP);
-  const ask = (command: Command, help = KV_HELP) => askingStores(command, reader).addHelpText('after', help);
-  const show = <T extends object>(
+  const ask = (command: Command, help = KV_HELP) => askingStores(command).addHelpText('after', help);
+  const show = <Name extends Report>(
     command: Command,
-    path: string,
-    text: (report: T) => string,
+    name: Name,
+    text: (report: ResultOf<Name>) => string,
     help?: string,
   ) =>
     ask(command, help)
       .option('--json', 'as JSON')
-      .action(async (options: Options) => {
-        const found = await askAdmin<T>(portOf(options, reader), 'GET', path);
-        print(options.json ? JSON.stringify(found) : text(found));
-      });
-  show<RangesReport>(
+      .action(async (options: Options) =>
+        printReport(options, (await call<Report>(portOf(options), name)) as ResultOf<Name>, text),
+      );
+  show(
     kv.command('ranges').description('list the ranges with their leaders, replicas and state'),
-    '/kv/ranges',
+    'GET /kv/ranges',
     rangesText,
   );
-  show<StoresReport>(
+  show(
     kv.command('stores').description('list the stores, including lost ones'),
-    '/kv/stores',
+    'GET /kv/stores',
     storesText,
   );
-  addRangeOrders(kv, reader);
-  addRecoveryCommands(kv, reader);
+  addRangeOrders(kv);
+  addRecoveryCommands(kv);
   const balancers = kv
     .command('balancers')
     .enablePositionalOptions()
     .description('list the balancers, which place, split and merge ranges');
-  show<BalancersReport>(balancers, '/kv/balancers', balancersText, BALANCERS_HELP);
+  show(balancers, 'GET /kv/balancers', balancersText, BALANCERS_HELP);
   for (const [word, running] of Object.entries({ stop: false, start: true }))
     ask(balancers.command(`${word} <name>`), BALANCERS_HELP)
       .description(`${word} a balancer on all nodes`)
       .action(async (name: string, options: Options) => {
-        await askAdmin(portOf(options, reader), 'POST', '/kv/balancers', { name, running });
+        await call(portOf(options), 'POST /kv/balancers', { body: { name, running } });
         print(`${name} is ${running ? 'started' : 'stopped'} on all nodes`);
       });
   const rules = kv
     .command('rules')
     .enablePositionalOptions()
     .description('list the rules that the balancers follow');
-  show<RulesReport>(rules, '/kv/rules', rulesText, RULES_HELP);
-  addRules(ask(rules.command('set'), RULES_HELP), ask(rules.command('unset'), RULES_HELP), reader);
-  addMapCommands(kv, reader);
+  show(rules, 'GET /kv/rules', rulesText, RULES_HELP);
+  addRules(ask(rules.command('set'), RULES_HELP), ask(rules.command('unset'), RULES_HELP));
+  addMapCommands(kv);
 }
 
-function addRules(set: Command, unset: Command, reader: ConfigReader): void {
-  const change = async (body: object, options: Options) => {
-    const changed = await askAdmin<RulesReport>(portOf(options, reader), 'POST', '/kv/rules', body);
-    print(rulesText(changed));
-  };
+function addRules(set: Command, unset: Command): void {
+  const change = async (body: InputOf<'POST /kv/rules'>['body'], options: Options) =>
+    print(rulesText(await call(portOf(options), 'POST /kv/rules', { body })));
   set
     .description('change rules on all nodes')
     .addArgument(new Argument('<rule=number...>', 'names as in "shoalmq kv rules"').argParser(addRule))
@@ -117,26 +115,36 @@ function addRules(set: Command, unset: Command, reader: ConfigReader): void {
 
 // -- Orders --------------------------------------------------------------------------------------------------
 
-function addRangeOrders(kv: Command, reader: ConfigReader): void {
+function addRangeOrders(kv: Command): void {
   const steer = (usage: string, description: string) =>
-    askingStores(kv.command(usage).description(description), reader).addHelpText('after', ORDERS_HELP);
-  const give = async (path: string, body: object, options: Options, done: string) => {
-    const { state } = await askAdmin<OrderReport>(portOf(options, reader), 'POST', path, body);
+    askingStores(kv.command(usage).description(description)).addHelpText('after', ORDERS_HELP);
+  const give = async <Name extends Order>(
+    name: Name,
+    input: InputOf<Name>,
+    options: Options,
+    done: string,
+  ) => {
+    const { state } = await call<Order>(portOf(options), name, input);
     print(state === 'done' ? done : NOT_FINISHED);
   };
   steer('transfer <range> <store>', 'make another voter the leader of a range').action(
     (range: string, to: string, options: Options) =>
-      give('/kv/transfer', { range, to }, options, `${to} leads range ${range}`),
+      give('POST /kv/transfer', { body: { range, to } }, options, `${to} leads range ${range}`),
   );
   steer('split <range> [key]', 'split a range in two').action(
     (range: string, key: string | undefined, options: Options) =>
-      give('/kv/split', key === undefined ? { range } : { range, key }, options, `range ${range} is split`),
+      give('POST /kv/split', { body: { range, key } }, options, `range ${range} is split`),
   );
   steer('merge <range>', 'merge a range with the next one').action((range: string, options: Options) =>
-    give('/kv/merge', { range }, options, `range ${range} is merged with the next one`),
+    give('POST /kv/merge', { body: { range } }, options, `range ${range} is merged with the next one`),
   );
   steer('move <range> <from> <to>', 'move a replica of a range to another store').action(
     (range: string, from: string, to: string, options: Options) =>
-      give('/kv/move', { range, from, to }, options, `${to} holds range ${range} instead of ${from}`),
+      give(
+        'POST /kv/move',
+        { body: { range, from, to } },
+        options,
+        `${to} holds range ${range} instead of ${from}`,
+      ),
   );
 }

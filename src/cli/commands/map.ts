@@ -1,16 +1,10 @@
 import type { Command } from 'commander';
-import { askAdmin } from '../../api/io/client.js';
+import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
-import {
-  LISTED_MAX,
-  type MapFound,
-  type MapListed,
-  type MapOutcome,
-  TIMEOUT_MS,
-} from '../../ops/storage/map-commands.js';
+import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/storage/map-commands.js';
 import { readAll, wholeNumber } from '../arguments.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, print } from '../asking.js';
 import { complain } from '../report.js';
 import { listedText } from '../tables/kv.js';
 
@@ -42,13 +36,12 @@ type Options = AskingOptions & {
   after?: string;
 };
 
-export function addMapCommands(kv: Command, reader: ConfigReader): void {
+export function addMapCommands(kv: Command): void {
   const one = (usage: string, description: string) =>
-    asking(kv.command(usage).description(description), reader)
+    asking(kv.command(usage).description(description))
       .option('--timeout <ms>', 'give up after so many milliseconds', wholeNumber, TIMEOUT_MS)
       .addHelpText('after', MAP_HELP);
-  const post = <T>(path: string, body: object, options: Options) =>
-    askAdmin<T>(portOf(options, reader), 'POST', path, { ...body, timeoutMs: options.timeout });
+
   const expecting = (command: Command) =>
     command.option(
       '--expect <revision>',
@@ -59,13 +52,19 @@ export function addMapCommands(kv: Command, reader: ConfigReader): void {
   expecting(one('put <key> <value>', 'store a value; - reads it from standard input')).action(
     async (key: string, value: string, options: Options) => {
       const bytes = value === '-' ? await readAll(process.stdin, MAP_VALUE_BYTES_MAX) : Buffer.from(value);
-      const body = { key, value: bytes.toString('base64'), ...expectation(options) };
-      const outcome = await post<MapOutcome>('/kv/map/put', body, options);
+      const body = {
+        key,
+        value: bytes.toString('base64'),
+        expected: options.expect,
+        timeoutMs: options.timeout,
+      };
+      const outcome = await call(portOf(options), 'POST /kv/map/put', { body });
       printOutcome(outcome, revision => `done, revision ${revision}`);
     },
   );
   expecting(one('delete <key>', 'remove a key')).action(async (key: string, options: Options) => {
-    const outcome = await post<MapOutcome>('/kv/map/delete', { key, ...expectation(options) }, options);
+    const body = { key, expected: options.expect, timeoutMs: options.timeout };
+    const outcome = await call(portOf(options), 'POST /kv/map/delete', { body });
     printOutcome(outcome, revision =>
       revision === 0 ? 'it was not there' : `done, it had revision ${revision}`,
     );
@@ -73,24 +72,20 @@ export function addMapCommands(kv: Command, reader: ConfigReader): void {
   one('get <key>', 'print the value of a key')
     .option('--json', 'as JSON with the revision; the value is in Base64')
     .action(async (key: string, options: Options) => {
-      show(await post<MapFound>('/kv/map/get', { key }, options), key, options.json === true);
+      const body = { key, timeoutMs: options.timeout };
+      show(await call(portOf(options), 'POST /kv/map/get', { body }), key, options.json === true);
     });
   one('list [prefix]', 'list the keys, or those that begin with a prefix')
     .option('--after <key>', 'only keys after this one')
     .option('--limit <number>', `how many keys, up to ${LISTED_MAX}`, wholeNumber, 1_000)
     .option('--json', 'as JSON')
     .action(async (prefix: string | undefined, options: Options) => {
-      const after = options.after === undefined ? {} : { after: options.after };
-      const body = { prefix: prefix ?? '', entriesMax: options.limit, ...after };
-      const found = await post<MapListed>('/kv/map/list', body, options);
+      const body = { prefix, after: options.after, entriesMax: options.limit, timeoutMs: options.timeout };
+      const found = await call(portOf(options), 'POST /kv/map/list', { body });
       if (options.json) print(JSON.stringify(found));
       else if (found.outcome === 'listed') print(listedText(found));
       if (found.outcome === 'not-done') notDone(found.why);
     });
-}
-
-function expectation({ expect }: Options): { readonly expected?: number } {
-  return expect === undefined ? {} : { expected: expect };
 }
 
 function printOutcome(outcome: MapOutcome, words: (revision: number) => string): void {

@@ -1,10 +1,10 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { ShoalError } from '../../base/errors.js';
-import { type MessageView, PUBLISH_BODY_BYTES_MAX, type PublishResult } from '../../clients/clients.js';
+import { PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { readAll, wholeNumber } from '../arguments.js';
-import { agrees, type ConfigReader, print } from '../asking.js';
+import { agrees, print } from '../asking.js';
 import { payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -40,8 +40,8 @@ interface PublishOptions extends TenantOptions {
   readonly property?: readonly (readonly [string, string])[];
 }
 
-export function addMessageCommands(program: Command, reader: ConfigReader): void {
-  const requests = new TenantRequests(reader, PUBLISH_HELP, '"shoalmq publish --help" has examples.');
+export function addMessageCommands(program: Command): void {
+  const requests = new TenantRequests(PUBLISH_HELP, '"shoalmq publish --help" has examples.');
   requests
     .command(
       program,
@@ -60,7 +60,7 @@ export function addMessageCommands(program: Command, reader: ConfigReader): void
     );
   addRetained(
     program,
-    new TenantRequests(reader, RETAINED_HELP, '"shoalmq retained list" shows the retained topics.'),
+    new TenantRequests(RETAINED_HELP, '"shoalmq retained list" shows the retained topics.'),
   );
 }
 
@@ -85,13 +85,8 @@ async function publish(
     correlationDataBase64: correlationData && Buffer.from(correlationData).toString('base64'),
     userProperties: options.property,
   };
-  const message = { topic, payloadBase64: bytes.toString('base64'), qos: Number(qos), retain, properties };
-  const answer = await requests.ask<{ readonly result: PublishResult }>(
-    options,
-    'POST /publish',
-    {},
-    message,
-  );
+  const body = { topic, payloadBase64: bytes.toString('base64'), qos: Number(qos), retain, properties };
+  const answer = await requests.ask(options, 'POST /api/v1/publish', { body });
   const retained =
     bytes.length === 0 ? 'published, and the retained message is deleted' : 'published and retained';
   const unheard = answer.result === 'no-subscribers' ? '; no client receives it now' : '';
@@ -104,12 +99,12 @@ function addRetained(program: Command, requests: TenantRequests): void {
   requests
     .listCommand(retained, 'list [filter]', 'list the retained messages, or those that match a filter')
     .action(async (filter: string | undefined, options: PageOptions) =>
-      printResult(options, await requests.list<MessageView>(options, '/retained', { filter }), retainedText),
+      printResult(options, await requests.list(options, 'GET /api/v1/retained', { filter }), retainedText),
     );
   requests
     .command(retained, 'get <topic>', 'print the payload of a retained message')
     .action(async (topic: string, options: TenantOptions) => {
-      const message = await requests.ask<MessageView>(options, 'GET /retained/message', { topic });
+      const message = await requests.ask(options, 'GET /api/v1/retained/message', { topic });
       if (options.json) print(JSON.stringify(message));
       // Any client may have chosen the payload, so a terminal gets no control characters from it.
       else if (process.stdout.isTTY) print(payloadText(message));
@@ -124,9 +119,7 @@ function addRetained(program: Command, requests: TenantRequests): void {
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
     .action(async (filter: string, options: TenantOptions & { readonly yes?: true }) => {
       if (/[+#]/.test(filter) && !options.yes) await confirmDeletion(filter);
-      const answer = await requests.ask<{ readonly deleted: number }>(options, 'DELETE /retained', {
-        filter,
-      });
+      const answer = await requests.ask(options, 'DELETE /api/v1/retained', { filter });
       printResult(options, answer, ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`);
     });
 }

@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import { type AdminPort, askAdmin } from '../../api/io/client.js';
+import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
-import type { NodeRow, NodesReport, RebalanceReport } from '../../ops/maintenance/commands.js';
+import type { NodeRow } from '../../ops/maintenance/commands.js';
 import { wholeNumber } from '../arguments.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, print } from '../asking.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';
 
 /** Defines the commands `shoalmq node …`, which drain nodes and rebalance clients. */
@@ -32,13 +32,13 @@ const NOTICE_SECONDS = 10;
 
 type Options = AskingOptions & { rate: number; notice: number; forGood?: true; force?: true };
 
-export function addNodeCommands(program: Command, reader: ConfigReader): void {
+export function addNodeCommands(program: Command): void {
   const node = program
     .command('node')
     .description('empty a node before it is stopped, and spread clients over all of them')
     .addHelpText('after', NODE_HELP);
   const ask = (usage: string, description: string) =>
-    asking(node.command(usage).description(description), reader).addHelpText('after', NODE_HELP);
+    asking(node.command(usage).description(description)).addHelpText('after', NODE_HELP);
   const paced = (command: Command) =>
     command.option('--rate <clients>', 'how many clients each node sends away a second', wholeNumber, RATE);
   paced(
@@ -55,22 +55,22 @@ export function addNodeCommands(program: Command, reader: ConfigReader): void {
     )
     .option('--for-good', 'the node will not come back: remove it as a voter of all ranges')
     .option('--force', 'even if it is the last node, or needed for a majority')
-    .action((name: string | undefined, options: Options) => drain(portOf(options, reader), name, options));
+    .action((name: string | undefined, options: Options) => drain(portOf(options), name, options));
   ask('undrain [name]', 'let a drained node serve again').action(
     async (name: string | undefined, options: Options) => {
-      const row = await askAdmin<NodeRow>(portOf(options, reader), 'POST', '/node/undrain', { node: name });
+      const row = await call(portOf(options), 'POST /node/undrain', { body: { node: name } });
       print(`${clean(row.name)} serves again`);
     },
   );
   paced(ask('rebalance', 'move clients away from nodes that have more than their share')).action(
-    (options: Options) => rebalance(portOf(options, reader), options),
+    (options: Options) => rebalance(portOf(options), options),
   );
 }
 
 async function drain(port: AdminPort, name: string | undefined, options: Options): Promise<void> {
   const { rate: clientsPerSecond, notice: noticeSeconds, forGood = false, force: forced = false } = options;
-  const order = { node: name, clientsPerSecond, noticeSeconds, forGood, forced };
-  let row = await askAdmin<NodeRow>(port, 'POST', '/node/drain', order);
+  const body = { node: name, clientsPerSecond, noticeSeconds, forGood, forced };
+  let row = await call(port, 'POST /node/drain', { body });
   for (let printed = ''; row.phase !== 'drained'; row = await refreshRow(port, row)) {
     const text = drainingText(row);
     if (text !== printed) process.stderr.write(`${text}\n`);
@@ -84,7 +84,7 @@ async function drain(port: AdminPort, name: string | undefined, options: Options
 
 /** Fetches the current state of a node that is being drained. */
 async function refreshRow(port: AdminPort, before: NodeRow): Promise<NodeRow> {
-  const { nodes } = await askAdmin<NodesReport>(port, 'GET', '/node/maintenance');
+  const { nodes } = await call(port, 'GET /node/maintenance');
   const row = nodes.find(({ id }) => id === before.id);
   const name = clean(before.name);
   if (row === undefined)
@@ -96,10 +96,10 @@ async function refreshRow(port: AdminPort, before: NodeRow): Promise<NodeRow> {
 }
 
 async function rebalance(port: AdminPort, { rate: clientsPerSecond }: Options): Promise<void> {
-  const report = await askAdmin<RebalanceReport>(port, 'POST', '/node/rebalance', { clientsPerSecond });
+  const report = await call(port, 'POST /node/rebalance', { body: { clientsPerSecond } });
   process.stderr.write(`${givingText(report)}\n`);
   for (;;) {
-    const { nodes } = await askAdmin<NodesReport>(port, 'GET', '/node/maintenance');
+    const { nodes } = await call(port, 'GET /node/maintenance');
     if (!nodes.some(({ shedding }) => shedding)) return print(spreadText(nodes));
     await sleep(POLL_MS);
   }

@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
-import { type AdminPort, askAdmin } from '../../api/io/client.js';
+import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { DEFAULT_GROUP } from '../../config/services.js';
 import { clean } from '../../control/finding.js';
-import { groupWords, type PlacesReport } from '../../ops/places/places.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { groupWords } from '../../ops/places/places.js';
+import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { complain } from '../report.js';
 import { placesText } from '../tables/services.js';
 
@@ -28,27 +28,26 @@ const PROGRESS_INTERVAL_MS = 5_000;
 
 type Options = AskingOptions & { json?: true };
 
-export function addPlaceCommands(traffic: Command, reader: ConfigReader): void {
-  const ask = (command: Command) => asking(command, reader).addHelpText('after', HELP);
+export function addPlaceCommands(traffic: Command): void {
+  const ask = (command: Command) => asking(command).addHelpText('after', HELP);
   ask(
     traffic
       .command('place <tenant> <group>')
       .description('move the sessions and retained messages of a tenant to a group of stores'),
   ).action((tenant: string, group: string, options: Options) =>
-    place(portOf(options, reader), tenant, group === DEFAULT_GROUP ? '' : group),
+    place(portOf(options), tenant, group === DEFAULT_GROUP ? '' : group),
   );
   ask(traffic.command('places').description('list the tenants that are placed in a group'))
     .option('--json', 'as JSON')
-    .action(async (options: Options) => {
-      const found = await askAdmin<PlacesReport>(portOf(options, reader), 'GET', '/traffic/places');
-      print(options.json ? JSON.stringify(found) : placesText(found));
-    });
+    .action(async (options: Options) =>
+      printReport(options, await call(portOf(options), 'GET /traffic/places'), placesText),
+    );
 }
 
 async function place(port: AdminPort, tenant: string, group: string): Promise<void> {
-  await askAdmin(port, 'POST', '/traffic/place', { tenant, group });
+  await call(port, 'POST /traffic/place', { body: { tenant, group } });
   for (let printedMs = performance.now(); ; await sleep(POLL_MS)) {
-    const { places } = await askAdmin<PlacesReport>(port, 'GET', '/traffic/places');
+    const { places } = await call(port, 'GET /traffic/places');
     const { group: now = '', to, copied = 0 } = places.find(one => one.tenant === tenant) ?? {};
     if (to === undefined && now === group) break;
     if (to !== group)

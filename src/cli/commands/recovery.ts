@@ -1,12 +1,10 @@
 import type { Command } from 'commander';
-import { type AdminPort, askAdmin } from '../../api/io/client.js';
+import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { clean, list } from '../../control/finding.js';
 import { affectedWords, holeWords } from '../../ops/storage/holes.js';
-import type { RangesReport } from '../../ops/storage/ranges.js';
-import type { OrderReport } from '../../ops/storage/ranges-commands.js';
-import type { AffectedReport, RecreateReport } from '../../ops/storage/recovery-commands.js';
-import { type AskingOptions, agrees, askingStores, type ConfigReader, portOf, print } from '../asking.js';
+import type { AffectedReport } from '../../ops/storage/recovery-commands.js';
+import { type AskingOptions, agrees, askingStores, portOf, print } from '../asking.js';
 
 /** Defines the commands `shoalmq kv recover`, `recreate` and `forget`, which give up data after a loss. */
 
@@ -41,9 +39,9 @@ export const NOT_FINISHED = 'started, not finished yet; "shoalmq kv ranges" show
 
 type Options = AskingOptions & { yes?: true; force?: true };
 
-export function addRecoveryCommands(kv: Command, reader: ConfigReader): void {
+export function addRecoveryCommands(kv: Command): void {
   const confirmed = (usage: string, description: string, help: string) =>
-    askingStores(kv.command(usage), reader)
+    askingStores(kv.command(usage))
       .description(description)
       .addHelpText('after', help)
       .option('-y, --yes', 'do not ask for confirmation');
@@ -54,24 +52,24 @@ export function addRecoveryCommands(kv: Command, reader: ConfigReader): void {
   )
     .option('--force', 'even if the range has a leader, or could elect one')
     .action((range: string, store: string, options: Options) =>
-      recover(portOf(options, reader), range, store, options),
+      recover(portOf(options), range, store, options),
     );
   confirmed(
     'recreate <service> <store>',
     'LOSES DATA: create empty ranges in place of those that have lost all their replicas',
     RECREATE_HELP,
   ).action((service: string, store: string, options: Options) =>
-    recreate(portOf(options, reader), service, store, options.yes === true),
+    recreate(portOf(options), service, store, options.yes === true),
   );
   confirmed(
     'forget <store>',
     'remove a lost store from the lists, because it is gone for good',
     FORGET_HELP,
-  ).action((store: string, options: Options) => forget(portOf(options, reader), store, options.yes === true));
+  ).action((store: string, options: Options) => forget(portOf(options), store, options.yes === true));
 }
 
 async function recover(port: AdminPort, range: string, store: string, options: Options): Promise<void> {
-  const { ranges } = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
+  const { ranges } = await call(port, 'GET /kv/ranges');
   const found = ranges.find(({ id }) => id === range);
   const others = (found?.members ?? []).filter(({ name, id }) => name !== store && id !== store);
   const names = clean(others.map(({ name }) => name).join(', ')) || 'all others';
@@ -87,7 +85,7 @@ async function recover(port: AdminPort, range: string, store: string, options: O
   ].join('\n');
   if (!(await isConfirmed(options.yes === true, question))) return;
   const body = { range, store, forced: options.force === true };
-  const { state } = await askAdmin<OrderReport>(port, 'POST', '/kv/recover', body);
+  const { state } = await call(port, 'POST /kv/recover', { body });
   print(
     state === 'done' ? `${store} leads range ${range} alone; the balancers add new replicas` : NOT_FINISHED,
   );
@@ -101,7 +99,7 @@ async function affectedBy(
   store: string,
 ): Promise<AffectedReport | undefined> {
   try {
-    return await askAdmin<AffectedReport>(port, 'POST', '/kv/affected', { range, store });
+    return await call(port, 'POST /kv/affected', { body: { range, store } });
   } catch (error) {
     if (error instanceof ShoalError && error.code === 'SHOAL_ADMIN_REFUSED') return undefined;
     throw error;
@@ -120,7 +118,7 @@ function affectedLines(report: AffectedReport): string[] {
 }
 
 async function recreate(port: AdminPort, service: string, store: string, isSure: boolean): Promise<void> {
-  const { holes = [] } = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
+  const { holes = [] } = await call(port, 'GET /kv/ranges');
   const lost = holes.filter(hole => hole.service === service);
   if (lost.length === 0)
     throw new ShoalError('SHOAL_ADMIN_REFUSED', `no keys of ${clean(service)} have lost all their replicas`, {
@@ -135,7 +133,7 @@ async function recreate(port: AdminPort, service: string, store: string, isSure:
     'Create the empty ranges? [y/N] ',
   ].join('\n');
   if (!(await isConfirmed(isSure, question))) return;
-  const report = await askAdmin<RecreateReport>(port, 'POST', '/kv/recreate', { service, store });
+  const report = await call(port, 'POST /kv/recreate', { body: { service, store } });
   print(
     report.state === 'done'
       ? `${store} has created the empty ranges; the balancers add new replicas`
@@ -145,14 +143,14 @@ async function recreate(port: AdminPort, service: string, store: string, isSure:
 }
 
 async function forget(port: AdminPort, store: string, isSure: boolean): Promise<void> {
-  const { ranges } = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
+  const { ranges } = await call(port, 'GET /kv/ranges');
   const held = ranges.filter(({ members }) =>
     members.some(({ name, id, alive }) => !alive && (name === store || id === store)),
   ).length;
   const replaced = held === 0 ? '' : ` It has replicas of ${held} ranges, which are replaced where possible.`;
   const question = `Forget ${clean(store)}? Its data is then given up.${replaced} [y/N] `;
   if (!(await isConfirmed(isSure, question))) return;
-  await askAdmin(port, 'POST', '/kv/forget', { store });
+  await call(port, 'POST /kv/forget', { body: { store } });
   print(`${store} is forgotten`);
 }
 

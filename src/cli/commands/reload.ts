@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import { askAdmin } from '../../api/io/client.js';
+import { call } from '../../api/io/client.js';
 import type { ReloadReport } from '../../config/reload.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, printReport } from '../asking.js';
 
 const HELP = `
   $ shoalmq reload --config shoalmq.yaml
@@ -10,17 +10,13 @@ The node reads the file with which it was started; --config only finds the node.
 Each node of a cluster is reloaded by itself. A file with a mistake changes nothing, and the command exits with 1.`;
 
 /** Defines the command `shoalmq reload`. */
-export function addReloadCommand(program: Command, reader: ConfigReader): void {
-  asking(
-    program.command('reload').description("apply the changes of a running node's configuration file"),
-    reader,
-  )
+export function addReloadCommand(program: Command): void {
+  asking(program.command('reload').description("apply the changes of a running node's configuration file"))
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
-    .action(async (options: AskingOptions & { json?: true }) => {
-      const report = await askAdmin<ReloadReport>(portOf(options, reader), 'POST', '/api/v1/config/reload');
-      print(options.json ? JSON.stringify(report) : reportText(report));
-    });
+    .action(async (options: AskingOptions & { json?: true }) =>
+      printReport(options, await call(portOf(options), 'POST /api/v1/config/reload'), reportText),
+    );
 }
 
 function reportText({ applied, needRestart }: ReloadReport): string {

@@ -1,10 +1,10 @@
 import { Argument, type Command } from 'commander';
-import { askAdmin } from '../../api/io/client.js';
+import type { ResultOf } from '../../api/calls.js';
+import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
-import type { ServicesReport } from '../../ops/members/services.js';
 import type { TrafficReport } from '../../ops/members/traffic.js';
 import type { Directive } from '../../rpc/traffic.js';
-import { type AskingOptions, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { addWeight, servicesText, trafficText } from '../tables/services.js';
 import { addPlaceCommands } from './places.js';
 
@@ -29,15 +29,14 @@ steer the calls between nodes: each of those calls is addressed to one particula
 
 type Options = AskingOptions & { json?: true; service?: string };
 
-export function addServiceCommands(program: Command, reader: ConfigReader): void {
-  const ask = (command: Command, help: string) => asking(command, reader).addHelpText('after', help);
+export function addServiceCommands(program: Command): void {
+  const ask = (command: Command, help: string) => asking(command).addHelpText('after', help);
   ask(program.command('services'), SERVICES_HELP)
     .description('list the services that nodes offer each other, and the state of their servers')
     .option('--json', 'as JSON')
-    .action(async (options: Options) => {
-      const found = await askAdmin<ServicesReport>(portOf(options, reader), 'GET', '/services');
-      print(options.json ? JSON.stringify(found) : servicesText(found));
-    });
+    .action(async (options: Options) =>
+      printReport(options, await call(portOf(options), 'GET /services'), servicesText),
+    );
   const traffic = program
     .command('traffic')
     .description('show and change which group of stores keeps the data of which tenants')
@@ -47,15 +46,19 @@ export function addServiceCommands(program: Command, reader: ConfigReader): void
       '--service <name>',
       'only for this service; default: all that the node knows',
     );
-  addPlaceCommands(traffic, reader);
+  addPlaceCommands(traffic);
   one(traffic.command('set').description('make or replace a directive'))
     .argument('<prefix>', 'how the tenant ids begin')
     .addArgument(new Argument('<group=weight...>', 'weight of each group').argParser(addWeight))
-    .action((prefix: string, weights: Directive['weights'], options: Options) =>
-      change(reader, '/traffic/set', { prefix, weights }, options),
-    );
+    .action(async (prefix: string, weights: Directive['weights'], options: Options) => {
+      const body = { prefix, weights, service: options.service };
+      printChange(await call(portOf(options), 'POST /traffic/set', { body }));
+    });
   one(traffic.command('unset <prefix>').description('remove a directive')).action(
-    (prefix: string, options: Options) => change(reader, '/traffic/unset', { prefix }, options),
+    async (prefix: string, options: Options) => {
+      const body = { prefix, service: options.service };
+      printChange(await call(portOf(options), 'POST /traffic/unset', { body }));
+    },
   );
   one(
     traffic
@@ -64,7 +67,7 @@ export function addServiceCommands(program: Command, reader: ConfigReader): void
   )
     .option('--json', 'as JSON')
     .action(async (prefix: string | undefined, options: Options) => {
-      const all = await askAdmin<TrafficReport>(portOf(options, reader), 'GET', '/traffic');
+      const all = await call(portOf(options), 'GET /traffic');
       const { service } = options;
       const services = all.services.filter(({ name }) => service === undefined || name === service);
       print(options.json ? trafficJson(services, prefix ?? '') : trafficText({ services }, prefix ?? ''));
@@ -78,9 +81,6 @@ function trafficJson(services: TrafficReport['services'], prefix: string): strin
   return JSON.stringify({ services: wanted });
 }
 
-async function change(reader: ConfigReader, path: string, body: object, options: Options): Promise<void> {
-  const { service } = options;
-  const full = service === undefined ? body : { ...body, service };
-  const { services } = await askAdmin<{ services: string[] }>(portOf(options, reader), 'POST', path, full);
+function printChange({ services }: ResultOf<'POST /traffic/set'>): void {
   print(`done for ${clean(services.join(', '))}`);
 }

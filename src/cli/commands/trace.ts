@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
-import { streamAdmin, withQuery } from '../../api/io/client.js';
-import type { TraceEvent } from '../../contract/trace.js';
+import { type ResultOf, requestOf } from '../../api/calls.js';
+import { streamAdmin } from '../../api/io/client.js';
 import { TRACE_SECONDS_DEFAULT } from '../../contract/trace.js';
 import { durationSeconds } from '../arguments.js';
-import { type ConfigReader, portOf, print } from '../asking.js';
+import { portOf, printReport } from '../asking.js';
 import { traceLine } from '../tables/trace.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -18,6 +18,8 @@ The trace runs on all nodes until its time is over or you press Ctrl-C. An event
   $ shoalmq trace --address 10.1.0.0/16 --json
   $ shoalmq trace --topic '#' --published                 # only the messages that enter the broker`;
 
+const TRACE = 'GET /api/v1/trace';
+
 interface TraceOptions extends TenantOptions {
   readonly topic?: string;
   readonly address?: string;
@@ -25,8 +27,8 @@ interface TraceOptions extends TenantOptions {
   readonly for?: number;
 }
 
-export function addTraceCommand(program: Command, reader: ConfigReader): void {
-  new TenantRequests(reader, HELP, '"shoalmq trace --help" has examples.')
+export function addTraceCommand(program: Command): void {
+  new TenantRequests(HELP, '"shoalmq trace --help" has examples.')
     .command(
       program,
       'trace [client-id]',
@@ -41,17 +43,10 @@ export function addTraceCommand(program: Command, reader: ConfigReader): void {
       durationSeconds,
     )
     .action(async (clientId: string | undefined, options: TraceOptions) => {
-      const { tenant, topic, address, published, json } = options;
-      const query = {
-        tenant,
-        clientId,
-        topic,
-        address,
-        packets: published && 'published',
-        seconds: options.for,
-      };
-      const path = withQuery('/api/v1/trace', query);
-      for await (const event of streamAdmin<TraceEvent>(portOf(options, reader), 'GET', path))
-        print(json ? JSON.stringify(event) : traceLine(event));
+      const { tenant, topic, address, published } = options;
+      const packets = published && 'published';
+      const { path } = requestOf(TRACE, { tenant, clientId, topic, address, packets, seconds: options.for });
+      for await (const event of streamAdmin<ResultOf<typeof TRACE>>(portOf(options), 'GET', path))
+        printReport(options, event, traceLine);
     });
 }

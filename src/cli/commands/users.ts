@@ -1,9 +1,8 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { askAdmin, withQuery } from '../../api/io/client.js';
+import type { InputOf } from '../../api/calls.js';
+import { call, callPages } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
-import type { UserRow } from '../../ops/access/routes.js';
-import type { RuleList } from '../../records/access.js';
-import { type AskingOptions, allPages, asking, type ConfigReader, portOf, print } from '../asking.js';
+import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { askTwice, readLine } from '../prompt.js';
 import { rulesText, usersText } from '../tables/access.js';
 
@@ -26,9 +25,7 @@ const ACL_HELP = `
 A rule is allow or deny, then publish, subscribe or all, then a filter. The first rule that matches decides: those of
 the client id, then those of the user, then those for all. They apply where auth.rights has the link { kind: rules }.`;
 
-const USERS = '/api/v1/users';
-const RULES = '/api/v1/access-rules';
-
+type Rule = InputOf<'PUT /api/v1/access-rules/all'>['body']['rules'][number];
 type Options = AskingOptions & {
   json?: true;
   tenant?: string;
@@ -38,43 +35,35 @@ type Options = AskingOptions & {
   client?: string;
 };
 
-export function addUserCommands(program: Command, reader: ConfigReader): void {
-  const ask = group(program, reader, 'users', 'manage the users that are stored in the cluster', USERS_HELP);
-  const pathOf = (name: string, { tenant }: Options) =>
-    withQuery(`${USERS}/${encodeURIComponent(name)}`, { tenant });
+export function addUserCommands(program: Command): void {
+  const ask = group(program, 'users', 'manage the users that are stored in the cluster', USERS_HELP);
+
   ask('set <name>', 'add a user, or set its password')
     .option('--stdin', 'read the password from standard input instead of asking twice')
     .option('--scram', 'let the user log in by SCRAM-SHA-256 too')
     .action(async (name: string, options: Options) => {
-      const port = portOf(options, reader);
+      const port = portOf(options);
       const password = options.stdin ? await readLine(process.stdin) : await askTwice(name);
-      print(
-        usersText([await askAdmin(port, 'PUT', pathOf(name, options), { password, scram: options.scram })]),
-      );
+      const input = { name, tenant: options.tenant, body: { password, scram: options.scram } };
+      print(usersText([await call(port, 'PUT /api/v1/users/:name', input)]));
     });
   ask('list', 'list the users')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
-      const items = await allPages<UserRow>(portOf(options, reader), USERS, options.tenant);
-      print(options.json ? JSON.stringify({ items }) : usersText(items));
+      const { items } = await callPages(portOf(options), 'GET /api/v1/users', { tenant: options.tenant });
+      printReport(options, { items }, () => usersText(items));
     });
   ask('delete <name>', 'delete a user, and disconnect its clients').action(
     async (name: string, options: Options) => {
-      await askAdmin(portOf(options, reader), 'DELETE', pathOf(name, options));
+      await call(portOf(options), 'DELETE /api/v1/users/:name', { name, tenant: options.tenant });
       print('the user is deleted');
     },
   );
-  addAclCommands(program, reader);
+  addAclCommands(program);
 }
 
-function addAclCommands(program: Command, reader: ConfigReader): void {
-  const ask = group(
-    program,
-    reader,
-    'acl',
-    'manage the access rules that are stored in the cluster',
-    ACL_HELP,
-  );
+function addAclCommands(program: Command): void {
+  const ask = group(program, 'acl', 'manage the access rules that are stored in the cluster', ACL_HELP);
   const targeted = (command: Command) =>
     command
       .option('--user <name>', 'the rules of this user; default: those for all clients of the tenant', named)
@@ -83,33 +72,34 @@ function addAclCommands(program: Command, reader: ConfigReader): void {
       );
   targeted(ask('set', 'replace the rules of a user, a client id or all clients'))
     .argument('<rules...>', 'rules such as "allow publish home/#"', withRule)
-    .action(async (rules: object[], options: Options) => {
-      const port = portOf(options, reader);
-      const list = await askAdmin<RuleList & { warnings?: string[] }>(port, 'PUT', rulesPath(options), {
-        rules,
-      });
+    .action(async (rules: Rule[], options: Options) => {
+      const [path, subject] = subjectOf(options);
+      const list = await call(portOf(options), `PUT ${path}`, { ...subject, body: { rules } });
       print(rulesText([list]));
       for (const warning of list.warnings ?? []) process.stderr.write(`warning: ${clean(warning)}\n`);
     });
   ask('list', 'list the rules')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
-      const items = await allPages<RuleList>(portOf(options, reader), RULES, options.tenant);
-      print(options.json ? JSON.stringify({ items }) : rulesText(items));
+      const { items } = await callPages(portOf(options), 'GET /api/v1/access-rules', {
+        tenant: options.tenant,
+      });
+      printReport(options, { items }, () => rulesText(items));
     });
   targeted(ask('delete', 'delete the rules of a user, a client id or all clients')).action(
     async (options: Options) => {
-      await askAdmin(portOf(options, reader), 'DELETE', rulesPath(options));
+      const [path, subject] = subjectOf(options);
+      await call(portOf(options), `DELETE ${path}`, subject);
       print('the rules are deleted');
     },
   );
 }
 
 /** Adds a group of commands, and returns a function that adds a command to it. */
-function group(program: Command, reader: ConfigReader, name: string, purpose: string, help: string) {
+function group(program: Command, name: string, purpose: string, help: string) {
   const parent = program.command(name).description(purpose).addHelpText('after', help);
   return (usage: string, description: string): Command =>
-    asking(parent.command(usage).description(description), reader)
+    asking(parent.command(usage).description(description))
       .option('--tenant <tenant>', usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"')
       .addHelpText('after', help);
 }
@@ -120,15 +110,18 @@ function named(text: string): string {
   return text;
 }
 
-function rulesPath({ user, client, tenant }: Options): string {
-  const name = encodeURIComponent(user ?? client ?? '');
-  const subject = name === '' ? 'all' : `${user === undefined ? 'clients' : 'users'}/${name}`;
-  return withQuery(`${RULES}/${subject}`, { tenant });
+function subjectOf({ user, client, tenant }: Options) {
+  const name = user ?? client;
+  if (name === undefined) return ['/api/v1/access-rules/all', { tenant }] as const;
+  return [
+    `/api/v1/access-rules/${user === undefined ? 'clients' : 'users'}/:name`,
+    { tenant, name },
+  ] as const;
 }
 
-function withRule(text: string, earlier: object[] = []): object[] {
+function withRule(text: string, earlier: Rule[] = []): Rule[] {
   const [, permission, action, topic] = /^(allow|deny) +(publish|subscribe|all) +(.+)$/s.exec(text) ?? [];
   if (topic === undefined)
     throw new InvalidArgumentError('Write a rule in quotes, such as "allow publish home/#".');
-  return [...earlier, { permission, action, topic }];
+  return [...earlier, { permission, action, topic } as Rule];
 }

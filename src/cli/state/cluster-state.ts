@@ -1,12 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type AdminPort, askAdmin } from '../../api/io/client.js';
+import type { InputOf } from '../../api/calls.js';
+import { type AdminPort, call } from '../../api/io/client.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';
 import { holeWords } from '../../ops/storage/holes.js';
-import type { MapFound, MapOutcome } from '../../ops/storage/map-commands.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
-import type { RulesReport } from '../../ops/storage/ranges-commands.js';
 import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../ops/storage/state-commands.js';
 import { RECORD_PREFIX } from '../../records/records.js';
 import { ofGroup } from '../asking.js';
@@ -15,7 +14,8 @@ import { PlacementSnapshot } from './placement-snapshot.js';
 
 /** Reads the cluster's stored state through any node, and imports state through any node. */
 
-export type Service = 'retained' | 'sessions' | 'map';
+export type Service = ImportedService | 'map';
+type ImportedService = 'retained' | 'sessions';
 
 const PAUSE_MS = 10;
 const PAUSE_MS_MAX = 250;
@@ -54,14 +54,11 @@ export async function* readState(
   skip?: (hole: HoleRow) => void,
 ): AsyncGenerator<Buffer> {
   const backoff = new Backoff();
-  let asked: object = { service };
+  let body: InputOf<'POST /kv/state/read'>['body'] = { service, partial: skip !== undefined };
   for (let isLast = false; !isLast; ) {
-    const page = await askAdmin<StateRead>(port, 'POST', '/kv/state/read', {
-      ...asked,
-      ...(skip && { partial: true }),
-    });
+    const page: StateRead = await call(port, 'POST /kv/state/read', { body });
     const { state, store, reader, after, piece, last, holes = [] } = page;
-    if (reader > 0 || after !== '') asked = { service, reader, after, ...(store > 0 ? { store } : {}) };
+    if (reader > 0 || after !== '') body = { ...body, reader, after, store: store || undefined };
     if (state === 'later' && holes.length > 0)
       await backoff.wait(`no running store has had ${holeWords(holes[0]!)}`, HOLE_REMEDY);
     else if (state === 'later') await backoff.wait(unavailable(service));
@@ -76,7 +73,7 @@ export async function* readState(
 
 /** Returns the cluster's rules that differ from their defaults. */
 export async function readRules(port: AdminPort): Promise<Record<string, number>> {
-  const { rules } = await askAdmin<RulesReport>(port, 'GET', '/kv/rules');
+  const { rules } = await call(port, 'GET /kv/rules');
   const changed = rules.filter(({ value, initial }) => value !== initial);
   return Object.fromEntries(changed.map(({ name, value }) => [name, value]));
 }
@@ -84,11 +81,11 @@ export async function readRules(port: AdminPort): Promise<Record<string, number>
 /** Returns how much data of a service the cluster holds, and how many records of `source` it has imported. */
 export async function importStatus(
   port: AdminPort,
-  service: Service,
+  service: ImportedService,
   source: number,
 ): Promise<StateImported> {
   for (const backoff = new Backoff(); ; ) {
-    const found = await askAdmin<StateImported>(port, 'POST', '/kv/state/adopt', { service, source });
+    const found = await call(port, 'POST /kv/state/adopt', { body: { service, source } });
     if (found.state === 'taken') return found;
     await backoff.wait(unavailable(service));
   }
@@ -96,7 +93,7 @@ export async function importStatus(
 
 /** Streams the records of one service to a node for import. */
 class Feed {
-  readonly service: Service;
+  readonly service: ImportedService;
   private readonly port: AdminPort;
   private readonly source: number;
   private readonly backoff = new Backoff();
@@ -106,7 +103,7 @@ class Feed {
   private steps = 0;
   private store: number | undefined;
 
-  constructor(port: AdminPort, service: Service, source: number) {
+  constructor(port: AdminPort, service: ImportedService, source: number) {
     this.port = port;
     this.service = service;
     this.source = source;
@@ -131,10 +128,10 @@ class Feed {
     }
   }
 
-  private async ask(given: object): Promise<StateImported> {
+  private async ask(given: { readonly at?: number; readonly piece?: string }): Promise<StateImported> {
     const { service, source, store } = this;
-    const asked = { service, source, ...given, ...(store === undefined ? {} : { store }) };
-    const imported = await askAdmin<StateImported>(this.port, 'POST', '/kv/state/adopt', asked);
+    const body = { service, source, store, ...given };
+    const imported = await call(this.port, 'POST /kv/state/adopt', { body });
     if (imported.store > 0) this.store = imported.store;
     if (imported.steps > this.steps || imported.taken > this.at) this.backoff.reset();
     this.steps = Math.max(this.steps, imported.steps);
@@ -216,7 +213,7 @@ class Entries {
     const value = Buffer.from(reader.blob()).toString('base64');
     if (this.underWay.length >= ENTRIES_AT_ONCE) await this.finish();
     if (key.startsWith(RECORD_PREFIX))
-      await askAdmin(this.port, 'POST', '/api/v1/records/import', { key, value });
+      await call(this.port, 'POST /api/v1/records/import', { body: { key, value } });
     else if (!this.isRefused) this.underWay.push(this.putOne(key, value));
   }
 
@@ -224,11 +221,11 @@ class Entries {
     const backoff = new Backoff();
     try {
       for (;;) {
-        const put = { key, value, expected: 0 };
-        const { outcome } = await askAdmin<MapOutcome>(this.port, 'POST', '/kv/map/put', put);
+        const body = { key, value, expected: 0 };
+        const { outcome } = await call(this.port, 'POST /kv/map/put', { body });
         if (outcome === 'done') return;
         // The key may have existed already, or this put may have succeeded without an answer.
-        const found = await askAdmin<MapFound>(this.port, 'POST', '/kv/map/get', { key });
+        const found = await call(this.port, 'POST /kv/map/get', { body: { key } });
         if (found.outcome === 'found') return;
         await backoff.wait(`the map did not take ${JSON.stringify(key)}`);
       }
@@ -246,12 +243,12 @@ class Entries {
 
 /** Restores rules, except for any that an operator has already changed in this cluster. */
 async function setRules(port: AdminPort, wanted: Record<string, number>, remark: Remark): Promise<void> {
-  const { rules } = await askAdmin<RulesReport>(port, 'GET', '/kv/rules');
+  const { rules } = await call(port, 'GET /kv/rules');
   const free = rules.filter(({ name, value, initial }) => value === initial && Object.hasOwn(wanted, name));
   if (free.length === 0) return;
   const set = Object.fromEntries(free.map(({ name }) => [name, wanted[name]!]));
   try {
-    await askAdmin(port, 'POST', '/kv/rules', { set });
+    await call(port, 'POST /kv/rules', { body: { set } });
   } catch (error) {
     if (!(error instanceof ShoalError) || error.code !== 'SHOAL_ADMIN_REFUSED') throw error;
     remark(`the rules are left as they are: ${error.message}`);

@@ -1,4 +1,4 @@
-import { type AdminPort, askAdmin } from '../../api/io/client.js';
+import { type AdminPort, call } from '../../api/io/client.js';
 import { ByteReader } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { StateRecord } from '../../contract/state.js';
@@ -24,7 +24,7 @@ export class PlacementSnapshot {
 
   /** @throws ShoalError SHOAL_ADMIN_REFUSED while a tenant is being moved. */
   static async ask(port: AdminPort): Promise<PlacementSnapshot> {
-    const report = await askAdmin<PlacesReport>(port, 'GET', '/traffic/places');
+    const report = await call(port, 'GET /traffic/places');
     const moving = report.places.find(({ to }) => to !== undefined);
     if (moving !== undefined) throw disturbed(`the tenant ${clean(moving.tenant)} is being moved`);
     return new PlacementSnapshot(port, report);

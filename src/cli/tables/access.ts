@@ -1,7 +1,6 @@
 import { clean } from '../../control/finding.js';
 import type { KeyRow } from '../../ops/access/key-routes.js';
-import type { UserRow } from '../../ops/access/routes.js';
-import type { RuleList } from '../../records/access.js';
+import type { RuleRow, UserRow } from '../../ops/access/routes.js';
 import type { Ban, BanTarget } from '../../records/bans.js';
 import { alignedTable } from './cluster.js';
 
@@ -34,7 +33,7 @@ export function usersText(users: readonly UserRow[]): string {
   return table(['USER', 'TENANT', 'SCRAM', 'CHANGED'], rows);
 }
 
-export function rulesText(lists: readonly RuleList[]): string {
+export function rulesText(lists: readonly RuleRow[]): string {
   const rows = lists.flatMap(({ tenant, kind, name, rules }) =>
     rules.map(({ permission, action, topic = '', qos, retain }) => [
       tenant,

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../control/answer.js';
-import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, route } from '../../control/route.js';
 import { BAN_KINDS, type Ban, banId, banIdPrefix } from '../../records/bans.js';
 import { addBan, type BanSources, listBans, removeBan } from './ban-commands.js';
 
@@ -24,7 +24,7 @@ const ban = target.extend({
 });
 
 /** Returns the routes for bans. A request that names no tenant concerns all tenants. */
-export function banRoutes(sources: BanSources): Route[] {
+export function banRoutes(sources: BanSources) {
   return [
     route({
       method: 'GET',

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Env } from '../../base/env.js';
 import { ok, refusal } from '../../control/answer.js';
 import { tenantId } from '../../control/invoke.js';
-import { NO_CONTENT, ROLES, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, ROLES, route } from '../../control/route.js';
 import type { ApiKey, ApiKeys } from './keys.js';
 
 const name = z
@@ -27,7 +27,7 @@ const keyRow = z.object({
 export type KeyRow = z.infer<typeof keyRow>;
 
 /** Returns the routes that manage API keys. Names are cluster-wide, so a key that is bound to a tenant may not call them. */
-export function keyRoutes(keys: ApiKeys, env: Pick<Env, 'clock'>): Route[] {
+export function keyRoutes(keys: ApiKeys, env: Pick<Env, 'clock'>) {
   const access = { role: 'administrator', scope: 'cluster' } as const;
   return [
     route({

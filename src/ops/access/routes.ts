@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Env } from '../../base/env.js';
 import { ok, type Refusal, refusal } from '../../control/answer.js';
-import { type ApiRequest, NO_CONTENT, type Route, route } from '../../control/route.js';
+import { type ApiRequest, type Data, NO_CONTENT, route } from '../../control/route.js';
 import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
 import { splitLogin } from '../../plugin/credentials.js';
@@ -44,7 +44,7 @@ const pageOf = <Item extends z.ZodType>(item: Item) =>
 
 const user = z.object({ tenant: z.string(), name: z.string(), scram: z.boolean(), changedAtMs: z.number() });
 
-export type UserRow = z.infer<typeof user>;
+export type UserRow = Data<typeof user>;
 
 const rule = z.strictObject({
   permission: z.enum(['allow', 'deny']),
@@ -65,7 +65,9 @@ const ruleList = z.object({
   changedAtMs: z.number(),
 });
 
-export function userRoutes(sources: AccessSources): Route[] {
+export type RuleRow = Data<typeof ruleList>;
+
+export function userRoutes(sources: AccessSources) {
   const shown = ({ tenant, name, scram, changedAtMs }: User) => ({
     tenant,
     name,
@@ -132,7 +134,7 @@ export function userRoutes(sources: AccessSources): Route[] {
   ];
 }
 
-export function ruleRoutes(sources: AccessSources): Route[] {
+export function ruleRoutes(sources: AccessSources) {
   return [
     route({
       method: 'GET',
@@ -144,23 +146,29 @@ export function ruleRoutes(sources: AccessSources): Route[] {
       response: pageOf(ruleList),
       handle: request => ok(list(sources.records, RULE_LIST, ruleListId, request)),
     }),
-    ...subjectRoutes(sources, 'client', 'clients/:name', 'a client id'),
-    ...subjectRoutes(sources, 'user', 'users/:name', 'a user'),
-    ...subjectRoutes(sources, 'all', 'all', 'all clients of a tenant'),
+    ...subjectRoutes(sources, 'client', 'clients/:name', z.object({ name }), 'a client id'),
+    ...subjectRoutes(sources, 'user', 'users/:name', z.object({ name }), 'a user'),
+    ...subjectRoutes<'all', object>(sources, 'all', 'all', z.object({}), 'all clients of a tenant'),
   ];
 }
 
-function subjectRoutes(sources: AccessSources, kind: Subject['kind'], path: string, whom: string): Route[] {
+function subjectRoutes<Path extends string, Params extends object>(
+  sources: AccessSources,
+  kind: Subject['kind'],
+  path: Path,
+  params: z.ZodType<Params>,
+  whom: string,
+) {
   const common = {
     path: `/api/v1/access-rules/${path}`,
     role: 'administrator',
     scope: 'tenant',
-    ...(kind !== 'all' && { params: z.object({ name }) }),
+    params,
   } as const;
-  const subjectOf = ({ params, tenant = DEFAULT_TENANT }: ApiRequest<{ name: string }>): Subject => ({
+  const subjectOf = ({ params, tenant = DEFAULT_TENANT }: ApiRequest<{ name?: string }>): Subject => ({
     tenant,
     kind,
-    name: kind === 'all' ? '' : params.name,
+    name: params.name ?? '',
   });
   return [
     route({

@@ -1,11 +1,11 @@
 import { z } from 'zod';
 import { BRIDGE_DROPS, BRIDGE_STATES } from '../../contract/bridges.js';
 import { ok } from '../../control/answer.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import { type BridgeSources, reportBridges } from './report.js';
 
 const flow = z
-  .object({ forwarded: z.number(), dropped: z.partialRecord(z.enum(BRIDGE_DROPS), z.number()) })
+  .object({ forwarded: z.number(), dropped: z.record(z.enum(BRIDGE_DROPS), z.number()) })
   .describe('The messages since the bridge started on its present node.');
 
 const bridge = z.object({
@@ -25,7 +25,7 @@ const bridge = z.object({
     .describe('The outgoing queue, and the messages that it has lost because it was full.'),
 });
 
-export function bridgeRoutes(sources: BridgeSources): Route[] {
+export function bridgeRoutes(sources: BridgeSources) {
   return [
     route({
       method: 'GET',

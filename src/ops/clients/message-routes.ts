@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { type Clients, type NewMessage, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { ok, refusal } from '../../control/answer.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import { refuseNodeTopic } from './node-topics.js';
 import {
   answered,
@@ -22,7 +22,7 @@ const PUBLISHING = {
   bodyBytesMax: PUBLISH_BODY_BYTES_MAX,
 } as const;
 
-export function messageRoutes(clients: Clients): Route[] {
+export function messageRoutes(clients: Clients) {
   return [...publishRoutes(clients), ...retainedRoutes(clients)];
 }
 
@@ -52,7 +52,7 @@ const FAILURES = {
   failed: 'a thread or node was lost, or the disk is full',
 } as const;
 
-function publishRoutes(clients: Clients): Route[] {
+function publishRoutes(clients: Clients) {
   return [
     route({
       ...PUBLISHING,
@@ -91,7 +91,7 @@ function publishRoutes(clients: Clients): Route[] {
   ];
 }
 
-function retainedRoutes(clients: Clients): Route[] {
+function retainedRoutes(clients: Clients) {
   const level = z.object({
     topic: z.string(),
     name: z.string(),

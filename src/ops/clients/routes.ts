@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { ClientName, Clients, KickOptions } from '../../clients/clients.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { ok, refusal } from '../../control/answer.js';
-import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, route } from '../../control/route.js';
 import { tenantIn } from './inquiry.js';
 import {
   answered,
@@ -21,7 +21,7 @@ const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const STEERING = { method: 'POST', role: 'administrator', scope: 'tenant' } as const;
 const params = z.object({ id: z.string().describe('The client id, percent-encoded.') });
 
-export function clientRoutes(clients: Clients): Route[] {
+export function clientRoutes(clients: Clients) {
   return [
     ...listRoutes(clients),
     ...detailRoutes(clients),
@@ -54,7 +54,7 @@ function listOf(value: string | string[] | undefined): string[] | undefined {
   return typeof value === 'string' ? [value] : value;
 }
 
-function listRoutes(clients: Clients): Route[] {
+function listRoutes(clients: Clients) {
   const ranking = { ...VIEWING, query: z.object({ limit: whole.optional() }), response: pageOf(client) };
   return [
     route({
@@ -106,7 +106,7 @@ const explanation = z.object({
   missing,
 });
 
-function detailRoutes(clients: Clients): Route[] {
+function detailRoutes(clients: Clients) {
   return [
     route({
       ...VIEWING,
@@ -177,7 +177,7 @@ const kickFilter = z
   })
   .refine(filter => Object.keys(filter).length > 0, 'give a condition, or "all": true');
 
-function kickRoutes(clients: Clients): Route[] {
+function kickRoutes(clients: Clients) {
   return [
     route({
       ...STEERING,
@@ -219,7 +219,7 @@ const newSubscription = z.strictObject({
   retainHandling: z.number().optional(),
 });
 
-function sessionRoutes(clients: Clients): Route[] {
+function sessionRoutes(clients: Clients) {
   const result = z.object({ filter: z.string(), reasonCode: z.number(), reason: z.string() });
   const changing = { ...STEERING, params, response: z.object({ results: z.array(result) }) };
   const withResults = <T>(change: Promise<T>) => answered(change.then(results => ({ results })));

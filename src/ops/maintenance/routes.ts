@@ -1,8 +1,9 @@
 import { z } from 'zod';
 import { type Answer, ok, refusal } from '../../control/answer.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import { NO_CLUSTER } from '../members/routes.js';
 import { drain, type MaintenanceSource, nodesReport, rebalance, undrain } from './commands.js';
+import { PHASES } from './plan.js';
 
 const SECONDS_MAX = 3_600;
 const RATE_MAX = 1_000_000;
@@ -13,7 +14,7 @@ const clientsPerSecond = z.int().min(1).max(RATE_MAX);
 const nodeRow = z.object({
   id: z.number(),
   name: z.string(),
-  phase: z.string().nullable().describe('The drain phase, or null if the node did not answer.'),
+  phase: z.enum(PHASES).nullable().describe('The drain phase, or null if the node did not answer.'),
   takesClients: z.boolean(),
   clients: z.number(),
   shedding: z.boolean(),
@@ -31,7 +32,7 @@ const rebalanceReport = z.object({
 });
 
 /** Returns the routes for draining and rebalancing nodes. */
-export function maintenanceRoutes(source: MaintenanceSource): Route[] {
+export function maintenanceRoutes(source: MaintenanceSource) {
   const inCluster = <T>(run: () => Answer<T> | Promise<Answer<T>>) =>
     source.self === undefined ? refusal(409, NO_CLUSTER) : run();
   const change = { method: 'POST', role: 'administrator', scope: 'cluster' } as const;

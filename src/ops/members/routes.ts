@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean, type Finding } from '../../control/finding.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import type { Evicted, HostName, MembersReport, WantedHost } from './report.js';
 
 /** The membership operations that a node offers to its operator. */
@@ -73,7 +73,7 @@ export function clusterRoutes(
   cluster: Membership | undefined,
   examine: () => Promise<readonly Finding[]>,
   self: Pick<HostName, 'id' | 'name'>,
-): Route[] {
+) {
   const none = refusal(409, NO_CLUSTER);
   return [
     route({

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import {
   DIRECTIVE_GROUPS_MAX,
   type Directive,
@@ -61,7 +61,7 @@ const service = z.object({
 });
 
 /** Returns the routes for services and traffic directives. `cluster` is undefined on a node without a cluster. */
-export function serviceRoutes(cluster: ServiceControl | undefined): Route[] {
+export function serviceRoutes(cluster: ServiceControl | undefined) {
   const none = refusal(409, NO_CLUSTER);
   return [
     route({

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../control/answer.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import { ALARM_NAMES } from './alarms.js';
 import { HISTORY_SECONDS_MAX } from './history.js';
 import { eachFigure } from './meter.js';
@@ -51,7 +51,7 @@ const alarm = z.object({
   remedy: z.string(),
 });
 
-export function monitorRoutes(monitor: Monitor): Route[] {
+export function monitorRoutes(monitor: Monitor) {
   return [
     route({
       ...VIEWING,

@@ -25,9 +25,9 @@ export interface TenantPlace {
   /** The number of moves that the tenant has completed. */
   readonly moves: number;
   /** The destination group, while the tenant is being moved. */
-  readonly to?: string;
+  readonly to?: string | undefined;
   /** The number of records that have reached the destination group so far. */
-  readonly copied?: number;
+  readonly copied?: number | undefined;
 }
 
 /** The response of `GET /traffic/places`. */

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import { tenantId } from '../../control/invoke.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import type { Places } from './places.js';
 
 const placement = z.object({
@@ -11,7 +11,7 @@ const placement = z.object({
 });
 type Placement = z.infer<typeof placement>;
 
-export function placeRoutes(places: Places): Route[] {
+export function placeRoutes(places: Places) {
   return [
     route({
       method: 'GET',

@@ -1,9 +1,9 @@
 import { z } from 'zod';
-import { NO_CONTENT, type Route, route } from '../../control/route.js';
+import { NO_CONTENT, route } from '../../control/route.js';
 import type { Records } from '../../records/records.js';
 
 /** Returns the route through which `shoalmq restore` and `import` add the records of a backup. */
-export function recordRoutes(records: Records): Route[] {
+export function recordRoutes(records: Records) {
   return [
     route({
       method: 'POST',

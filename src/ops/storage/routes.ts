@@ -10,8 +10,9 @@ import { STATE_ROUTES } from './state-routes.js';
 import { holes, keysRow, type StoreSources, storeRoute } from './store-route.js';
 
 /** Returns the routes of the replicated storage. */
-export function kvRoutes(sources: StoreSources): Route[] {
-  return [...KV_ROUTES, ...MAP_ROUTES, ...STATE_ROUTES].flatMap(rows => rows(sources));
+export function kvRoutes(sources: StoreSources) {
+  const all = [...KV_ROUTES, ...MAP_ROUTES, ...STATE_ROUTES];
+  return all.flatMap<Route>(rows => rows(sources)) as ReturnType<(typeof all)[number]>[number][];
 }
 
 const range = z.string().describe('The id of a range.');
@@ -20,6 +21,7 @@ const storeName = z.object({ id: z.string(), name: z.string() });
 
 const rangeRow = keysRow.extend({
   id: z.string(),
+  sole: z.literal(false),
   state: z.enum(RANGE_STATES),
   epoch: z.number(),
   level: z.number(),
@@ -44,6 +46,7 @@ const storeRow = storeName.extend({
   leads: z.number(),
   replicas: z.number(),
   bytes: z.number(),
+  sole: z.literal(0),
   zone: z.string(),
   sessions: z.number(),
 });

@@ -35,7 +35,7 @@ export interface StateRead {
   readonly piece: string;
   readonly last: boolean;
   /** The holes that a partial read has skipped, or the one for which another read waits. */
-  readonly holes?: readonly HoleRow[];
+  readonly holes?: readonly HoleRow[] | undefined;
 }
 
 /** The response of `POST /kv/state/adopt`, which imports records. */

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Clock } from '../../base/env.js';
 import { refusal } from '../../control/answer.js';
-import type { Route } from '../../control/route.js';
+import type { BodyOf, Frozen, Method, Route, Signature, TypedRoute } from '../../control/route.js';
 import type { Records } from '../../records/records.js';
 import type { KvContext, KvSource, Timers } from './ranges-commands.js';
 
@@ -20,9 +20,6 @@ interface StoreRoute<Body, Result> extends Omit<Route<unknown, unknown, Body, Re
   ): ReturnType<Route<unknown, unknown, Body, Result>['handle']>;
 }
 
-/** Returns a route's two rows for the table: one for the default group, and one under `/groups/:group`. */
-export type StoreRows = (sources: StoreSources) => Route[];
-
 export const keysRow = z.object({
   service: z.string(),
   from: z.string(),
@@ -36,8 +33,11 @@ export const holes = z
 
 const GROUP = z.object({ group: z.string().min(1).describe('A name from storage.groups.') });
 
-export function storeRoute<Body, Result>(definition: StoreRoute<Body, Result>): StoreRows {
-  return sources => {
+/** Returns a route's two rows for the table: one for the default group, and one under `/groups/:group`. */
+export function storeRoute<Verb extends Method, Path extends `/${string}`, Body, BodyInput, Result>(
+  definition: StoreRoute<Body, Result> & Signature<Verb, Path, unknown, BodyInput>,
+) {
+  return (sources: StoreSources) => {
     const handle: Route['handle'] = ({ params, body }) => {
       const { env, timers, records, groups } = sources;
       const kv = groups.get((params as z.infer<typeof GROUP> | undefined)?.group ?? '');
@@ -45,6 +45,7 @@ export function storeRoute<Body, Result>(definition: StoreRoute<Body, Result>): 
       return definition.handle({ kv, clock: env.clock, timers, records }, body as Body);
     };
     const row: Route = { ...definition, scope: 'cluster', handle };
-    return [row, { ...row, path: `/groups/:group${row.path}`, params: GROUP }];
+    const rows: Route[] = [row, { ...row, path: `/groups/:group${row.path}`, params: GROUP }];
+    return rows as TypedRoute<`${Verb} ${Path}`, BodyOf<BodyInput>, Frozen<Result>>[];
   };
 }

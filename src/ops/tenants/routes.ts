@@ -3,7 +3,7 @@ import type { Env } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import { ok, refusal } from '../../control/answer.js';
 import { tenantId } from '../../control/invoke.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import { RULE_LIST, USER } from '../../records/access.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
@@ -48,14 +48,14 @@ const tenant = z.object({
 
 export type TenantRow = z.infer<typeof tenant>;
 
-const named = { path: '/api/v1/tenants/:name', params: z.object({ name: tenantId }) };
+const named = { path: '/api/v1/tenants/:name', params: z.object({ name: tenantId }) } as const;
 const NOT_FOUND = refusal(404, 'this tenant has no settings, users, clients or stored data');
 
-export function tenantRoutes(sources: TenantSources): Route[] {
+export function tenantRoutes(sources: TenantSources) {
   return [...readingRoutes(sources), changeRoute(sources), deletionRoute(sources)];
 }
 
-function readingRoutes(sources: TenantSources): Route[] {
+function readingRoutes(sources: TenantSources) {
   const access = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
   return [
     route({
@@ -93,7 +93,7 @@ function readingRoutes(sources: TenantSources): Route[] {
   ];
 }
 
-function changeRoute(sources: TenantSources): Route {
+function changeRoute(sources: TenantSources) {
   return route({
     ...named,
     method: 'PUT',
@@ -127,7 +127,7 @@ function changeRoute(sources: TenantSources): Route {
   });
 }
 
-function deletionRoute(sources: TenantSources): Route {
+function deletionRoute(sources: TenantSources) {
   const { records, timers, env } = sources;
   /** The deletions that this node runs. Each resolves to its failure, or to an empty text. */
   const running = new Map<string, Promise<string>>();

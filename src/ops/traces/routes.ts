@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { TRACE_SECONDS_DEFAULT, TRACE_SECONDS_MAX, type Traces } from '../../contract/trace.js';
 import { refusal } from '../../control/answer.js';
 import { checkedText } from '../../control/invoke.js';
-import { type Route, route } from '../../control/route.js';
+import { route } from '../../control/route.js';
 import { parseRange } from '../../records/address.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 
@@ -45,7 +45,7 @@ const event = z.object({
   detail: z.string().describe("The packet's other fields, or the reason, in words."),
 });
 
-export function traceRoutes(traces: Traces): Route[] {
+export function traceRoutes(traces: Traces) {
   return [
     route({
       method: 'GET',

@@ -1,0 +1,86 @@
+import type { Method } from '../control/route.js';
+import type { routeTable } from './table.js';
+
+/**
+ * The types of all calls, as the table of routes declares them, and the parts of a client that need no transport. The
+ * commands and the dashboard build on this file. It loads no schema, so it also runs in a browser.
+ */
+
+type Calls = { [Row in ReturnType<typeof routeTable>[number] as Row['types']['name']]: Row['types'] };
+
+/** The method and path of a route, such as `GET /api/v1/clients/:id`. */
+export type RouteName = keyof Calls;
+/** The parameters of a route's path and query by name, and its body as `body`. */
+export type InputOf<Name extends RouteName> = Calls[Name]['input'];
+/** The response of a route, or one item of its stream. */
+export type ResultOf<Name extends RouteName> = [Calls[Name]['result']] extends [never]
+  ? undefined
+  : Calls[Name]['result'];
+
+/** The last arguments of a call. The input may be left out if the route requires none. */
+export type InputArguments<Name extends RouteName> =
+  Record<never, never> extends InputOf<Name> ? [input?: InputOf<Name>] : [input: InputOf<Name>];
+
+/** The routes that answer with a page of a list. */
+export type ListName = {
+  [Name in RouteName]: 'cursor' extends keyof InputOf<Name> ? Name : never;
+}[RouteName];
+export type ItemOf<Name extends RouteName> =
+  ResultOf<Name> extends { readonly items: readonly (infer Item)[] } ? Item : never;
+
+export interface HttpRequest {
+  readonly method: Method;
+  /** The percent-encoded path, with its query. */
+  readonly path: string;
+  readonly body: object | undefined;
+}
+
+/** Puts the input of a call into the path, the query and the body of a request. */
+export function requestOf<Name extends RouteName>(name: Name, input?: InputOf<Name>): HttpRequest {
+  const [method, pattern] = name.split(' ') as [Method, string];
+  const { body, ...query } = (input ?? {}) as Record<string, unknown>;
+  const path = pattern.replace(/:(\w+)/g, (_, parameter: string) => {
+    const value = query[parameter];
+    query[parameter] = undefined;
+    return encodeURIComponent(String(value));
+  });
+  return { method, path: withQuery(path, query), body: body as object | undefined };
+}
+
+/** Appends the defined values of `query` to a path. A list repeats its parameter. */
+export function withQuery(path: string, query: Readonly<Record<string, unknown>>): string {
+  const search = new URLSearchParams();
+  for (const [name, values] of Object.entries(query))
+    for (const value of [values].flat()) if (value !== undefined) search.append(name, String(value));
+  return search.size === 0 ? path : `${path}?${search}`;
+}
+
+/** The joined pages of a list. `cursor` continues it, and `missing` names the nodes that did not answer. */
+export interface Pages<Item> {
+  readonly items: readonly Item[];
+  readonly cursor?: string | undefined;
+  readonly missing: readonly string[];
+}
+
+/** A longer list is fetched in pages of this size, so that no answer keeps the node's main thread busy. */
+const PAGE_ITEMS = 500;
+
+/** Follows the cursors of a list until it has `input.limit` items or ends. A search that finds little has short pages. */
+export async function readPages<Name extends ListName>(
+  name: Name,
+  input: InputOf<Name>,
+  send: (request: HttpRequest) => Promise<Partial<Pages<ItemOf<Name>>>>,
+): Promise<Pages<ItemOf<Name>>> {
+  let { limit = Number.POSITIVE_INFINITY, cursor } = input as { limit?: number; cursor?: string | undefined };
+  const items: ItemOf<Name>[] = [];
+  const missing = new Set<string>();
+  do {
+    const page = await send(
+      requestOf(name, { ...input, cursor, limit: Math.min(limit - items.length, PAGE_ITEMS) }),
+    );
+    items.push(...page.items!);
+    for (const node of page.missing ?? []) missing.add(node);
+    cursor = page.cursor;
+  } while (cursor !== undefined && items.length < limit);
+  return { items, cursor, missing: [...missing] };
+}

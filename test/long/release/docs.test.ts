@@ -36,6 +36,15 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).toMatch(/^shoalmq_deliveries/m);
   });
 
+  it('tutorial: a broker gets TLS and a user, and grows to three nodes', async () => {
+    const [start, talk, ...rest] = blocks('docs/tutorial.md');
+    expect(await paste(`(${start}) >broker.log 2>&1 &\nup\n${talk}`)).toMatch(/^it works$/m);
+    // The page stops jobs as an interactive shell does, with their child processes.
+    const output = await paste(`set -m\n${rest.join('\n')}`);
+    expect(output).toMatch(/^home\/lamp on$.*^3 hosts.*^home\/lamp\/set off$/ms);
+    expect(output).toContain('Publish 1 failed: Not authorized');
+  });
+
   it('cluster, maintenance, storage: three nodes are one broker, one is drained, and all are inspected', async () => {
     const [nodes, steer, stop] = blocks('docs/cluster.md');
     const stored = blocks('docs/storage.md', 'console')[0]!.match(/(?<=^\$ ).*/gm)!;

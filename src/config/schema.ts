@@ -205,7 +205,7 @@ const rpc = z.strictObject({
     .describe('address to bind; auto is cluster.host; anything but loopback needs rpc.tls with caFile'),
   port: port(4801),
   groups: groupNames.describe(
-    'labels of this node that "shoalmq services" shows; they steer no calls and place no tenants (see storage.groups)',
+    'labels of this node that "shoalmq services" shows; "shoalmq traffic" can send the API requests of a tenant to them. They place no data (see storage.groups)',
   ),
   tls: z
     .strictObject({

@@ -5,12 +5,14 @@ import { encodeAck } from '../../src/mqtt/codec/encoder.js';
 import { PUBACK } from '../../src/mqtt/codec/packet.js';
 import { OutgoingPublish, publishLength, writePublish } from '../../src/mqtt/codec/publish-encoder.js';
 import type { PublishView } from '../../src/mqtt/codec/publish-view.js';
+import { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js';
 
 const CHUNK_BYTES = 65_536;
 const TOPIC = 'site/17/m/temp';
 
 /** Reads the fields of each PUBLISH that every session has to read. */
 class CountingSink implements PacketSink {
+  readonly memory = new ReceiveMemory();
   readonly stopped: boolean = false;
   count = 0;
   bytes = 0;

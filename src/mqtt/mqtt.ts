@@ -168,8 +168,11 @@ export interface ShardOptions {
   readonly reads?: ReadScope;
 }
 
-/** Encloses the handling of one read, and then either calls `flushTurn` at once or schedules it. */
+/** Lets a read for which the event loop has called end its turn. */
 export interface ReadScope {
+  /** Calls `flushTurn` at once. */
+  flush(): void;
+  /** `begin` and `end` enclose the handling of a short read, and then either call `flushTurn` at once or schedule it. */
   begin(): void;
   /** `beganMs` is the monotonic time at which the read's bytes were handed over. */
   end(beganMs: number): void;

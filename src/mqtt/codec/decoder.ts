@@ -16,6 +16,7 @@ import {
   type Violation,
 } from './packet.js';
 import { PublishView } from './publish-view.js';
+import { SPARE_BYTES_MAX, SpareBuffers } from './spare-buffers.js';
 
 /**
  * Decodes the bytes of one connection into calls on its sink.
@@ -25,7 +26,8 @@ import { PublishView } from './publish-view.js';
  * - Bytes given to `receive` lie in memory that is reused unless it is kept (connection/receive-memory.ts). The sink
  *   must keep it for the bytes that it holds on to, and also while the decoder's `holds` is true.
  * - Only a packet that does not end in its chunk is copied. Its buffer grows with the bytes that have arrived, not with
- *   the length that the header claims, and each byte is copied a bounded number of times.
+ *   the length that the header claims, and each byte is copied a bounded number of times. The sink never sees a buffer
+ *   that the decoder reuses: the whole packet is put into the sink's memory or, if it is very large, keeps its buffer.
  * - After a violation, or after a CONNECT of an unknown version, nothing more is ever decoded.
  * - While the sink is stopped, nothing is decoded, and all input is kept for `resume`. The transport should stop
  *   reading then; `bufferedBytes` shows whether it did.
@@ -36,6 +38,12 @@ import { PublishView } from './publish-view.js';
  */
 
 export interface PacketSink {
+  /** The memory in which a packet that arrived in parts is put together. */
+  readonly memory: {
+    readonly bytes: Buffer;
+    /** Allocates at most `SPARE_BYTES_MAX` bytes in `bytes`, which it may replace, and returns their offset. */
+    reserve(length: number): number;
+  };
   /** One PUBLISH; the view is reused and is valid during the call. */
   onPublish(publish: PublishView): void;
   /** PUBACK, PUBREC, PUBREL or PUBCOMP, by its packet type number; the reason code is 0 before MQTT 5. */
@@ -62,6 +70,8 @@ export interface DecoderLimits {
 const PARTIAL_BYTES_FIRST = 16 * 1024;
 /** A fixed header has at most one type byte and four length bytes (MQTT 5, 2.1.4). */
 const HEADER_BYTES_MAX = 5;
+/** All decoders of a thread share the buffers for partial packets. */
+const SPARE = new SpareBuffers();
 
 export class Decoder {
   /** The connection's protocol version, or 0 until a CONNECT was decoded. */
@@ -157,7 +167,7 @@ export class Decoder {
   private beginPartial(chunk: Buffer, start: number, end: number): void {
     const have = end - start;
     const expected = this.partialTotal === 0 ? HEADER_BYTES_MAX : this.partialTotal;
-    this.partial = Buffer.allocUnsafe(Math.max(have, Math.min(expected, PARTIAL_BYTES_FIRST)));
+    this.partial = SPARE.take(Math.max(have, Math.min(expected, PARTIAL_BYTES_FIRST)));
     chunk.copy(this.partial, 0, start, end);
     this.partialBytes = have;
   }
@@ -183,16 +193,27 @@ export class Decoder {
     const total = this.partialTotal;
     const count = Math.min(total - this.partialBytes, end - at);
     const have = this.partialBytes + count;
+    if (have === total && total <= SPARE_BYTES_MAX) {
+      const { memory } = sink;
+      const packetAt = memory.reserve(total);
+      partial.copy(memory.bytes, packetAt, 0, this.partialBytes);
+      chunk.copy(memory.bytes, packetAt + this.partialBytes, at, at + count);
+      SPARE.give(partial);
+      this.decodeCompleted(memory.bytes, packetAt, sink);
+      return at + count;
+    }
     const packet = have > partial.length ? this.growPartial(partial, have, total) : partial;
     chunk.copy(packet, this.partialBytes, at, at + count);
     this.partialBytes = have;
-    if (have === total) {
-      this.partial = null;
-      this.partialBytes = 0;
-      this.partialTotal = 0;
-      this.decode(packet, 0, total, sink);
-    }
+    if (have === total) this.decodeCompleted(packet, 0, sink);
     return at + count;
+  }
+
+  private decodeCompleted(buffer: Buffer, start: number, sink: PacketSink): void {
+    const end = start + this.partialTotal;
+    this.partial = null;
+    this.partialBytes = this.partialTotal = 0;
+    this.decode(buffer, start, end, sink);
   }
 
   /**
@@ -200,12 +221,10 @@ export class Decoder {
    * received.
    */
   private growPartial(partial: Buffer, have: number, total: number): Buffer {
-    const grown = Buffer.allocUnsafe(
-      Math.min(total, Math.max(have, PARTIAL_BYTES_FIRST, partial.length * 2)),
-    );
+    const grown = SPARE.take(Math.min(total, Math.max(have, PARTIAL_BYTES_FIRST, partial.length * 2)));
     partial.copy(grown, 0, 0, this.partialBytes);
-    this.partial = grown;
-    return grown;
+    SPARE.give(partial);
+    return (this.partial = grown);
   }
 
   /** Decodes whole packets of [start, end); returns where it ended: stopped, refused, or short of bytes. */

@@ -65,6 +65,8 @@ const PAUSE = {
 const CONTROLS_MAX = 64;
 /** Deliveries stop at connectionBufferBytesMax; answers to the client's own packets may add as much again. */
 const BUFFERS_MAX = 2;
+/** A longer read probably holds a burst, which gains more from sharing a turn than from ending its own at once. */
+const BURST_BYTES_MIN = 256;
 
 const UNEXPLAINED: DisconnectReason = Object.freeze({
   by: 'server',
@@ -154,7 +156,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   onData(bytes: Buffer, start: number, end: number, mayEndTurn = false): void {
     if (this.peer === null) return;
     const reads = mayEndTurn ? this.shard.reads : undefined;
-    reads?.begin();
+    const isShort = end - start < BURST_BYTES_MIN;
+    if (isShort) reads?.begin();
     const nowMs = this.shard.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.
     if (this.session !== null) this.lastReceivedMs = nowMs;
@@ -163,7 +166,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.decoder.receive(bytes, this, start, end);
     if (this.decoder.holds) this.memory.keep();
     this.afterInput();
-    reads?.end(nowMs);
+    if (isShort) reads?.end(nowMs);
+    else if (this.shard.outbox.isDue) reads?.flush();
   }
 
   onGathering(gatherer: Gatherer): void {
@@ -272,6 +276,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (this.pauseReasons !== 0 || this.peer === null) return;
     this.stopped = false;
     this.peer.resume();
+    // During a flush, the output of a packet that is put together now would outlast this turn's memory.
+    if (this.decoder.holds) this.memory.keep();
     this.decoder.resume(this);
     this.afterInput();
   }

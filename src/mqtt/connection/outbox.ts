@@ -42,6 +42,12 @@ export class Extent {
  */
 const REUSED_EXTENTS = 32;
 
+/** A turn ends early when it has this much input, and enough of it for an average write that is worth its system call. */
+const TURN_BYTES = 256 * 1024;
+const WRITE_BYTES = 2 * 1024;
+/** If the extents of an output have this size on average, a write for each costs less than joining them. */
+const LARGE_BYTES = 16 * 1024;
+
 /** A connection's output. `peer` is null once the connection is closed, and appended bytes are then discarded. */
 export interface Writer {
   peer: Peer | null;
@@ -76,6 +82,12 @@ export class Outbox {
   /** `schedule` asks for `flush` at the end of the turn; it is called once per turn at most. */
   constructor(schedule: () => void) {
     this.schedule = schedule;
+  }
+
+  /** True if the output should be written now, while its bytes are in the CPU's cache and in memory that is reused. */
+  get isDue(): boolean {
+    const { turnBytes } = this.received;
+    return turnBytes >= TURN_BYTES && turnBytes >= this.dirtyCount * WRITE_BYTES;
   }
 
   /** Appends bytes that will not change until written. */
@@ -120,7 +132,7 @@ export class Outbox {
     this.write(writer, writer.peer, tail.joined);
   }
 
-  /** Ends the turn with one write per connection that has output. */
+  /** Ends the turn with one write per connection that has output, or one for each extent if these are large. */
   flush(): void {
     if (this.dirtyCount > 0) this.writeAll();
     this.received.endTurn();
@@ -137,9 +149,10 @@ export class Outbox {
       const tail = writer.tail!;
       writer.tail = null;
       if (tail.previous === null || writer.peer === null) continue;
+      if (tail.joined === null && !tail.shared && hasLargeExtents(tail))
+        this.writeEach(writer, writer.peer, tail);
       // Output for a blocked socket gets its own buffer, because it would pin a whole arena.
-      if (tail.joined === null) tail.joined = join(tail, writer.blocked ? null : this.arena);
-      this.write(writer, writer.peer, tail.joined);
+      else this.write(writer, writer.peer, (tail.joined ??= join(tail, writer.blocked ? null : this.arena)));
     }
     this.arena.endTurn();
     this.spare = dirty;
@@ -148,16 +161,39 @@ export class Outbox {
     while (this.reusedCount > 0) this.reused[--this.reusedCount]!.clear();
   }
 
+  /** Writes the extents of a path one by one, without copying them. */
+  private writeEach(writer: Writer, peer: Peer, tail: Extent): void {
+    const parts: Buffer[] = [];
+    for (let extent = tail; extent.previous !== null; extent = extent.previous)
+      parts.push(extent.buffer.subarray(extent.start, extent.end));
+    while (parts.length > 1) this.send(peer, parts.pop()!);
+    this.write(writer, peer, parts[0]!);
+  }
+
   private write(writer: Writer, peer: Peer, bytes: Buffer): void {
+    const pending = this.send(peer, bytes);
+    if (pending > 0) writer.onBlocked(pending);
+    else if (writer.starved) writer.onWritable();
+  }
+
+  /** Passes bytes to a peer, and protects them if the kernel has not taken all. Returns the peer's pending bytes. */
+  private send(peer: Peer, bytes: Buffer): number {
     this.writes++;
     this.bytes += bytes.length;
     const pending = peer.write(bytes);
     if (pending > 0) {
       this.arena.pin(bytes);
       this.received.pin(bytes);
-      writer.onBlocked(pending);
-    } else if (writer.starved) writer.onWritable();
+    }
+    return pending;
   }
+}
+
+function hasLargeExtents(tail: Extent): boolean {
+  let left = tail.total;
+  for (let extent = tail; extent.previous !== null && left >= 0; extent = extent.previous)
+    left -= LARGE_BYTES;
+  return left >= 0;
 }
 
 function join(tail: Extent, arena: JoinArena | null): Buffer {

@@ -40,6 +40,8 @@ export class ReceiveMemory {
    * Changes whenever `bytes` is replaced or may be overwritten. A remembered offset is valid only for the same page.
    */
   page = 0;
+  /** The bytes that this turn has taken. */
+  turnBytes = 0;
   private used = 0;
   /** The slab and offset at which this turn began. `filled` lists the other slabs that the turn has filled. */
   private first: Buffer = this.bytes;
@@ -69,11 +71,13 @@ export class ReceiveMemory {
     return used;
   }
 
-  private reserve(length: number): number {
+  /** Allocates `length` bytes (at most 256 KiB) in `bytes` for this turn, and returns their offset. */
+  reserve(length: number): number {
     assert(length <= SLAB_BYTES, 'a read is smaller than a slab');
     if (this.used + length > SLAB_BYTES) this.nextSlab();
     const { used } = this;
     this.used = used + length;
+    this.turnBytes += length;
     return used;
   }
 
@@ -121,6 +125,7 @@ export class ReceiveMemory {
   endTurn(): void {
     const { filled, spare } = this;
     this.page++;
+    this.turnBytes = 0;
     if (this.isKept || this.isLent) {
       this.retire(this.first);
       for (const slab of filled) this.retire(slab);

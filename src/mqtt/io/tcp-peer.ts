@@ -18,9 +18,6 @@ import { ProxyHeaderParser } from './proxy-protocol.js';
 import { loadTcpBinding, type PeerHandle, type SocketName, type WriteRequest } from './tcp-binding.js';
 import type { HandleListener } from './tcp-handle.js';
 
-/** A longer read probably holds a burst, which gains more from sharing a turn than from ending its own at once. */
-const BURST_BYTES_MIN = 256;
-
 const UV_EOF = -4095;
 const READ_BYTES = 64 * 1024;
 
@@ -248,7 +245,7 @@ export class HandlePeer implements Peer {
     const handler = this.handler!;
     const { memory } = handler;
     const start = memory.take(readBuffer, length);
-    handler.onData(memory.bytes, start, start + length, length < BURST_BYTES_MIN);
+    handler.onData(memory.bytes, start, start + length, true);
   }
 
   #rejectsHttp(bytes: Buffer, length: number): boolean {

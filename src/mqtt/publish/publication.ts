@@ -13,6 +13,8 @@ const COPY_SLAB = new Slab(2048);
 
 /** The approximate memory of the objects around a queued message. */
 const OBJECT_BYTES = 256;
+/** The copy of a payload of this size includes the header of its packet. */
+const PASSED_BYTES_MIN = 8 * 1024;
 
 /**
  * One message inside the shard, from any source: a client's PUBLISH, a will, another shard, the retained store or an
@@ -184,21 +186,33 @@ export class Publication {
     return Math.max(0, this.expirySeconds - elapsed);
   }
 
-  /** Returns a copy in a small slab, so that a queued message never keeps a whole receive buffer alive. */
+  /**
+   * Returns a copy in a small slab, so that a queued message never keeps a whole receive buffer alive. A large message is
+   * copied with its header, so that it can be passed on without being copied again.
+   */
   compactCopy(): Publication {
     if (this.cachedCopy !== null) return this.cachedCopy;
     const { propertiesStart, propertiesEnd, payloadStart, payloadEnd } = this;
-    const at = COPY_SLAB.reserve(propertiesEnd - propertiesStart + payloadEnd - payloadStart);
+    const isPassed = this.passEnd > 0 && this.payloadBytes >= PASSED_BYTES_MIN;
+    const start = isPassed ? this.passStart : payloadStart;
+    const at = COPY_SLAB.reserve(propertiesEnd - propertiesStart + payloadEnd - start);
     const bytes = COPY_SLAB.buffer;
-    const payloadAt = at + propertiesEnd - propertiesStart;
+    const shift = at + propertiesEnd - propertiesStart - start;
     copyPart(this.properties, propertiesStart, propertiesEnd, bytes, at);
-    copyPart(this.buffer, payloadStart, payloadEnd, bytes, payloadAt);
+    copyPart(this.buffer, start, payloadEnd, bytes, start + shift);
     const copy = new Publication();
     copy.topicBytes = (this.topic ?? this).topicBytes;
     copy.buffer = copy.properties = bytes;
     copy.propertiesStart = at;
-    copy.propertiesEnd = copy.payloadStart = payloadAt;
-    copy.payloadEnd = payloadAt + payloadEnd - payloadStart;
+    copy.propertiesEnd = start + shift;
+    copy.payloadStart = payloadStart + shift;
+    copy.payloadEnd = payloadEnd + shift;
+    if (isPassed) {
+      copy.passStart = start + shift;
+      copy.passEnd = copy.payloadEnd;
+      copy.passIdAt = this.passIdAt === 0 ? 0 : this.passIdAt + shift;
+      copy.passIsV5 = this.passIsV5;
+    }
     copy.copyAttributes(this);
     copy.cachedCopy = copy;
     this.cachedCopy = copy;

@@ -268,7 +268,7 @@ class MqttWorker {
       sharedUsage: this.admission,
       onFullQueue: queue => this.post({ kind: 'full-queue', queue }),
       schedule: () => this.loop.schedule(),
-      reads: { begin: () => this.loop.beginRead(), end: this.endRead },
+      reads: { begin: () => this.loop.beginRead(), end: this.endRead, flush: () => this.loop.flush() },
     });
     if (input.remote !== undefined) this.shard.recordsGate = openRecordsGate(input.origin);
     this.shard.willRights.hooksOf = null;

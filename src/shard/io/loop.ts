@@ -52,10 +52,15 @@ export class TurnLoop {
     if (this.readsSinceSleep === EAGER_READS_MAX) return this.schedule();
     this.readsSinceSleep++;
     // The mesh still sleeps, so a peer that has sent frames rings the bell, and no poll is needed.
+    this.flush();
+    this.endedMs = monotonicMs();
+  }
+
+  /** Writes what the turn has gathered so far. Only a callback of the event loop may call it, at its end. */
+  flush(): void {
     this.flushTurn();
     this.mesh.flush();
     if (this.mesh.congested) this.schedule();
-    this.endedMs = monotonicMs();
   }
 
   /** Stops turning; does not close the mesh. */

@@ -1,6 +1,9 @@
 import { Decoder, type DecoderLimits, type PacketSink } from '../../../src/mqtt/codec/decoder.js';
 import type { ControlPacket, Violation } from '../../../src/mqtt/codec/packet.js';
 import type { PublishView } from '../../../src/mqtt/codec/publish-view.js';
+import { ReceiveMemory } from '../../../src/mqtt/connection/receive-memory.js';
+
+const MEMORY = new ReceiveMemory();
 
 export type Recorded =
   | {
@@ -27,6 +30,12 @@ export type Recorded =
 export class RecordingSink implements PacketSink {
   readonly events: Recorded[] = [];
   stopAfter = Number.POSITIVE_INFINITY;
+
+  /** The sink copies what it is told, so each packet may overwrite the one before. */
+  get memory(): ReceiveMemory {
+    MEMORY.endTurn();
+    return MEMORY;
+  }
 
   get stopped(): boolean {
     return this.events.length >= this.stopAfter;

@@ -1,0 +1,118 @@
+/** The harness overwrites all receive memory that is free after each turn, and `FakePeer` checks pending writes. */
+import { createHash } from 'node:crypto';
+import fc from 'fast-check';
+import { generate } from 'mqtt-packet';
+import { describe, expect, it } from 'vitest';
+import { permitAll } from '../../../src/plugin/plugin.js';
+import { cases } from '../../seed.js';
+import { Broker } from '../harness.js';
+import type { TestClient } from '../test-client.js';
+
+const PUBLISHERS = 3;
+
+const digest = (payload: string): string => createHash('md5').update(payload).digest('hex');
+const digests = (payloads: readonly string[]): string[] => payloads.map(digest).sort();
+
+function payloadOf(number: number, length: number): string {
+  return Buffer.alloc(length, `${number},`).toString();
+}
+
+function publishBytes(number: number, payload: string, qos: 0 | 1 = 1): Buffer {
+  const packet = { topic: `t/${number}`, payload, qos, messageId: number + 1, retain: true, dup: false };
+  return generate({ cmd: 'publish', ...packet }, { protocolVersion: 5 });
+}
+
+function subscriber(broker: Broker, filter: string, options: Parameters<Broker['connect']>[0]): TestClient {
+  const client = broker.connect(options);
+  client.subscribe(filter, { qos: 1 });
+  return client;
+}
+
+function receiveAll(client: TestClient): string[] {
+  client.peer.drain();
+  client.broker.pump();
+  return digests(client.receive());
+}
+
+describe('messages that arrive in parts', () => {
+  const lengths = fc.array(
+    fc.oneof(fc.integer({ min: 1, max: 600 }), fc.integer({ min: 8000, max: 300_000 })),
+    {
+      minLength: 4,
+      maxLength: 10,
+    },
+  );
+  const reads = fc.array(
+    fc.record({
+      from: fc.nat(PUBLISHERS - 1),
+      bytes: fc.integer({ min: 1, max: 70_000 }),
+      endsTurn: fc.boolean(),
+    }),
+    { maxLength: 60, size: 'max' },
+  );
+
+  it('stay intact in queues, groups, stores, slow sockets and before a plugin', async () => {
+    const property = fc.asyncProperty(lengths, reads, fc.boolean(), async (lengths, reads, isAsked) => {
+      const decide = (_: unknown, action: string) => action !== 'publish' || Promise.resolve(true);
+      const observed: string[] = [];
+      const broker = new Broker({
+        shards: 2,
+        limits: { connectionBufferBytesMax: 100_000 },
+        authorizer: isAsked ? { ...permitAll, decide } : permitAll,
+        observer: { published: (_identity, _topic, payload) => void observed.push(String(payload)) },
+      });
+      const one = { properties: { receiveMaximum: 1 } };
+      const slow = subscriber(broker, 't/+', {});
+      const leaving = subscriber(broker, '$share/g/t/+', {});
+      const others = [{}, one, one, { version: 4 as const }, { shard: 1 }, { expiry: 60 }].map(options =>
+        subscriber(broker, 't/+', options),
+      );
+      slow.peer.stalled = true;
+      const payloads = lengths.map((length, number) => payloadOf(number, length));
+      const packets = payloads.map((payload, number) => publishBytes(number, payload));
+      const streams = Array.from({ length: PUBLISHERS }, (_, at) => ({
+        peer: broker.connect().peer,
+        rest: Buffer.concat(packets.filter((_, number) => number % PUBLISHERS === at)),
+      }));
+      for (const { from, bytes, endsTurn } of reads) {
+        const stream = streams[from]!;
+        stream.peer.send(stream.rest.subarray(0, bytes));
+        stream.rest = stream.rest.subarray(bytes);
+        if (endsTurn) await broker.settle();
+      }
+      for (const { peer, rest } of streams) peer.send(rest);
+      for (let left = payloads.length; left > 0; left--) await broker.settle();
+      const member = subscriber(broker, '$share/g/t/+', {});
+      leaving.cut();
+      const late = subscriber(broker, 't/+', {});
+      for (const client of [slow, member, late, ...others])
+        expect(receiveAll(client)).toEqual(digests(payloads));
+      expect(digests(observed)).toEqual(digests(payloads));
+      broker.close();
+    });
+    await fc.assert(property, { numRuns: cases(6) });
+  });
+
+  it('stay intact if their last part is decoded while the turn is being written', () => {
+    const broker = new Broker({ limits: { connectionBufferBytesMax: 16_384 } });
+    const [watcher, client] = [broker.connect(), broker.connect()];
+    watcher.subscribe('t/1');
+    client.subscribe('t/0');
+    for (const topic of ['t/0', 't/1']) client.publish(topic, 'routed');
+    watcher.messages();
+    const payload = payloadOf(1, 3000);
+    const plain = (number: number, text: string) => publishBytes(number, text, 0).fill(0x30, 0, 1);
+    const packet = plain(1, payload);
+    // The client's own message fills its output, so that the rest of its input waits until that is written.
+    client.peer.stalled = true;
+    client.peer.send(Buffer.concat([plain(0, payloadOf(0, 40_000)), packet.subarray(0, 100)]));
+    expect(client.peer.paused).toBe(true);
+    client.peer.handler!.onData(packet, 100, packet.length);
+    broker.pump();
+    // The kernel has taken the output, and a write finds that out before the transport reports it.
+    Object.assign(client.peer, { stalled: false, pendingBytes: 0 });
+    watcher.publish('t/0', 'next');
+    expect(digests(watcher.payloads())).toEqual([digest(payload)]);
+    broker.close();
+  });
+});

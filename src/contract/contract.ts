@@ -22,7 +22,7 @@
  * | ROUTES_LOAD | mqtt → match | | u8 STATUS, the next part of the table (contract/route-table.ts) |
  * | ROUTES_CHANGED | match → each mqtt that has sent ROUTES_LOAD | changes of the table | u8 STATUS |
  * | ROUTES_SYNCED | mqtt → match | | |
- * | ROUTES_STORED | inbox → match | u8 STORED_PART, Changes | |
+ * | ROUTES_STORED | inbox → match | key space (routes.ts) | |
  * | ROUTES_RANGE | inbox ↔ match | see contract/range-sets.ts | |
  * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
@@ -32,7 +32,7 @@
  * | KV_OPEN … | main ↔ stores | see contract/kv-relay.ts | |
  * | STORE_FRAME … | store ↔ store of another node | see contract/stores.ts | |
  * | PROXY_OPEN … | store of a node without a module ↔ store that serves it | see contract/store-proxy.ts | |
- * | BACKEND_LOST | store → mqtt, match | u8 module (MODULE in contract/hosts.ts) | mqtt: u8 STATUS |
+ * | BACKEND_LOST | store → mqtt | u8 module (MODULE in contract/hosts.ts) | u8 STATUS |
  */
 export const OP = {
   REPLY: 1,
@@ -47,10 +47,7 @@ export const OP = {
    * An mqtt thread asks the match thread whether its table is still current. The reply comes as soon as it is.
    */
   ROUTES_CONFIRM: 15,
-  /**
-   * The inbox tells a match thread which filters stored sessions subscribe to (STORED_PART in routes.ts). There is no
-   * reply.
-   */
+  /** A store tells a match thread which key space its sessions belong to. There is no reply. */
   ROUTES_STORED: 16,
   ROUTES_LOAD: 17,
 

@@ -35,8 +35,8 @@ export const WANTS = {
   /** The node has live subscribers that must have QoS 1 and 2 messages queued before the publisher is acknowledged. */
   QUEUED: 2,
   /**
-   * Stored sessions subscribe, so QoS 1 and 2 messages must also go to the cluster's session ranges. The bit of a live
-   * route counts only below range version 7 (routes/stored.ts).
+   * Stored sessions subscribe, so QoS 1 and 2 messages must also go to the cluster's session ranges. In a live route,
+   * only a node of 0.3.0 heeds the bit, until it has learned that all ranges are converted.
    */
   STORED: 4,
   /** Marks the interest of a shared group. The bit appears only in frames. */

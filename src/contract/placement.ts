@@ -58,9 +58,3 @@ export function comparePlacement(
 ): number {
   return found === undefined ? -1 : found.move - wanted.move || found.phase - wanted.phase;
 }
-
-/**
- * A pseudo-filter in ROUTES_STORED, to which no client can subscribe. Its wants tell whether the store serves a moved
- * tenant (WANTS.STORED) or not (0).
- */
-export const PLACEMENT_FILTER = '\0';

@@ -76,15 +76,18 @@ export interface HostRoute {
 /** The pseudo-host of a route to stored sessions. */
 export const STORE_HOST = 0;
 
-/** The flag bits that precede the Changes (contract/interest.ts) in a ROUTES_STORED frame. */
-export const STORED_PART = {
-  /** The frame starts a full set, which replaces all filters announced earlier. */
-  FIRST: 1,
-  /** The set is complete, so no stored session wants an unannounced filter. Until then every topic may be wanted. */
-  COMPLETE: 2,
-  /** The store reports no more, because range sets are in use. The u53 genesis of its ranges follows, and no Changes. */
-  RANGE_SETS: 4,
-} as const;
+/** The first byte of ROUTES_STORED. A store of 0.3.0 sends other values until its ranges are converted. */
+const KEY_SPACE = 4;
+
+/** Writes the body of ROUTES_STORED: the genesis of the ranges of sessions that a store serves. */
+export function writeKeySpace(writer: ByteWriter, genesis: number): ByteWriter {
+  return writer.u8(KEY_SPACE).u53(genesis);
+}
+
+/** Returns 0 if the frame names no key space. */
+export function readKeySpace(reader: ByteReader): number {
+  return reader.u8() === KEY_SPACE ? reader.u53() : 0;
+}
 
 function writeHostRoute(writer: ByteWriter, route: HostRoute): void {
   writer.u32(route.host).u8(route.wants).text(route.group);

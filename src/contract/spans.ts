@@ -7,7 +7,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * ranges split or merge. They may include too much, because a range matches the message again.
  *
  * A list without spans means the whole tenant. A tenant in one range has that list unless the topic has many
- * subscribers, and so has every tenant below range version 7.
+ * subscribers.
  *
  * Spans   u32 n, n × (blob start, blob end, u32 weight)
  *

@@ -117,8 +117,6 @@ export const STATE = {
   LOST: 3,
   /** The imported stream contains a malformed record. */
   MALFORMED: 4,
-  /** The range's version is too low for the request. */
-  OLD: 5,
 } as const;
 
 export interface ReadRequest {

@@ -16,12 +16,8 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import {
-  BACKLOG_VERSION,
-  QUEUE_LIMITS_VERSION,
-  SPLIT_NEEDS_UPGRADE,
-  SPLIT_VERSION,
-} from '../kv/replicated/records.js';
+import { BACKLOG_VERSION } from '../kv/replicated/records.js';
+import { replayOf } from '../kv/replicated/replay.js';
 import { INBOX_COMMAND } from './state/commands.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
@@ -74,11 +70,10 @@ import { RangeTally } from './state/tallies.js';
  * | service/publisher-lines.ts | the order of a publisher's commands during those steps |
  * | service/group-members.ts | drawing a stored member of a shared group from several ranges |
  * | service/note-sweep.ts | deleting the QoS 2 notes that no release has removed |
- * | service/replicated-delivery.ts | the steps of such a message below range version 7 |
  * | service/dispatcher.ts, service/pull-server.ts | pushing queued messages to local connections and to other gateways |
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
- * | service/stored-filters.ts | reporting all filters from a store that holds all ranges |
+ * | service/key-space-reports.ts | telling match threads whose range sets they need |
  * | service/session-reader.ts | an operator's questions about sessions |
  * | service/backlog-budget.ts | how far the queues of connected sessions may exceed the queue limits |
  * | service/gauges.ts | the metrics of stored sessions |
@@ -234,7 +229,7 @@ export class InboxCoprocessor implements Coprocessor {
       writer.put(key, sessions.value.reset().u8(options).u32(subscriptionId).view());
       sessions.subscribed(session, subscription);
     }
-    if (input.remaining === 0 || this.meta.version < QUEUE_LIMITS_VERSION) return;
+    if (input.remaining === 0 || this.meta.replay) return;
     session.queueLimits = readQueueLimits(input);
     if (input.remaining > 0 && this.meta.version >= BACKLOG_VERSION) session.isStalled = input.u8() === 1;
     sessions.touch(session);
@@ -291,19 +286,14 @@ export class InboxCoprocessor implements Coprocessor {
 
   setLevel(version: number): void {
     this.meta.version = version;
-  }
-
-  /** Reports every filter and tenant placement of the store to the filter sink, as if each were new. */
-  announceFilters(): void {
-    for (const { subscribers } of this.sessions.tenantStates.values()) subscribers?.announceAll();
-    for (const placement of this.placements.since(0)) this.sessions.announcePlacement(placement);
+    this.meta.replay = replayOf(version);
   }
 
   // -- Splits and merges ---------------------------------------------------------------------------------------
 
   hints(): RangeHints {
     const { tally, lastHints } = this;
-    const hints = hintsOf(this.meta, tally, this.sessions.sample);
+    const hints = hintsOf(this.meta.boundary, tally, this.sessions.sample);
     const isSame = hints.bytes === lastHints.bytes && hints.sessions === lastHints.sessions;
     // Callers poll until they get the same object twice, so an unfinished count returns a new one.
     if (!tally.isExact || !isSame || compareKeys(lastHints.splitKey, hints.splitKey) !== 0)
@@ -312,7 +302,6 @@ export class InboxCoprocessor implements Coprocessor {
   }
 
   checkSplit(key: Uint8Array, reader: KvReader): string | undefined {
-    if (this.meta.version < SPLIT_VERSION) return SPLIT_NEEDS_UPGRADE;
     const at = kindAt(key);
     if (at === 0 || at === key.length) return undefined;
     if (key[at] !== KIND.CLIENTS || key.includes(0, at)) return 'name a tenant, or TENANT/CLIENT';
@@ -339,8 +328,6 @@ export class InboxCoprocessor implements Coprocessor {
 
 /** Receives the events that occur on a node while its replicas apply inbox commands. */
 export interface ApplyListener extends LifecycleListener, QueueListener {
-  /**
-   * Reports that a range was reloaded from storage. Derived state must be dropped, and all filters are announced again.
-   */
+  /** Reports that a range was reloaded from storage. Derived state must be dropped. */
   reset(): void;
 }

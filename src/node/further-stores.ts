@@ -1,9 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Log } from '../base/env.js';
 import type { Config } from '../config/config.js';
-import { SPREAD_VERSION, serviceOf } from '../kv/balance/cluster-view.js';
-import type { StoreStatuses } from '../kv/balance/store-statuses.js';
-import { SERVICE } from '../kv/keys.js';
 import { modulesOf } from './modules.js';
 import { furtherStoresIn, storeFolder } from './store-folders.js';
 import { cpuShare } from './threads/cpus.js';
@@ -51,15 +47,11 @@ export function configOfFurther(config: Config, { number, isRetiring }: FurtherS
   };
 }
 
-/** A new cluster or a lone node raises its range version within about two seconds. */
-const VERSION_MS_MAX = 5_000;
 const STORED_MS_MAX = 10_000;
-const CHECK_MS = 50;
 
 /**
- * Decides whether the mqtt threads are divided among the stores. Below {@link SPREAD_VERSION} only `apply-0` can serve
- * sessions, and a thread cannot change its store without disconnecting them. So this is decided once, before the
- * listeners open.
+ * Divides the mqtt threads among the stores. A thread cannot change its store without disconnecting its sessions, so
+ * this is done once, before the listeners open.
  */
 export class Gateways {
   /** The mesh indexes of the stores among which the mqtt threads are divided. It is empty while all use `apply-0`. */
@@ -80,15 +72,8 @@ export class Gateways {
   }
 
   /** Call this once `apply-0` can serve. */
-  async assign(statuses: StoreStatuses, mqtt: readonly Thread[], log: Log): Promise<void> {
+  async assign(mqtt: readonly Thread[]): Promise<void> {
     if (this.threads.length < 2 || mqtt.length < 2) return;
-    const endMs = performance.now() + VERSION_MS_MAX;
-    while (!hasVersion(statuses) && performance.now() < endMs) await sleep(CHECK_MS);
-    if (!hasVersion(statuses))
-      return log.info(
-        {},
-        'all mqtt threads use the store apply-0, because the cluster is not upgraded yet; restart this node afterwards to divide them among its stores',
-      );
     await Promise.race([this.stored, sleep(STORED_MS_MAX, undefined, { ref: false })]);
     this.peers = this.threads.map(({ peer }) => peer);
     for (const thread of mqtt) thread.send({ kind: 'gateway', peer: this.of(thread.index)! });
@@ -98,12 +83,4 @@ export class Gateways {
   of(shard: number): number | undefined {
     return this.peers[shard % this.peers.length];
   }
-}
-
-function hasVersion(statuses: StoreStatuses): boolean {
-  const alive = statuses.view().stores.filter(status => status.alive);
-  const sessions = alive
-    .flatMap(({ replicas }) => replicas)
-    .filter(one => serviceOf(one) === SERVICE.SESSIONS);
-  return sessions.length > 0 && sessions.every(({ level }) => level >= SPREAD_VERSION);
 }

@@ -300,7 +300,7 @@ class Node {
     await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
     await this.unlessDead(stored);
-    await this.gateways.assign(control.groups.all[0]!.statuses, this.threadsOf('mqtt'), log);
+    await this.gateways.assign(this.threadsOf('mqtt'));
     await this.unlessDead(control.tenantMover.start());
     await control.bridges.start();
     await scope.own(this.listeners).bind(config);

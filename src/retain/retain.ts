@@ -33,7 +33,7 @@ import {
   type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
-import { ONCE_VERSION, SPLIT_NEEDS_UPGRADE, SPLIT_VERSION } from '../kv/replicated/records.js';
+import { type Replay, replayOf } from '../kv/replicated/replay.js';
 import { Scan } from './scan.js';
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
@@ -107,7 +107,7 @@ export class RetainCoprocessor implements Coprocessor {
   readonly tenants = new TenantTotals();
   private countsDirty = false;
   private boundary = wholeService(SERVICE.RETAINED);
-  private version = 0;
+  private replay: Replay | undefined;
   private readonly sample = new KeySample([BY_TENANT, BY_KEY]);
   private readonly due = new Writer(256);
   private readonly key = new Writer(256);
@@ -191,7 +191,7 @@ export class RetainCoprocessor implements Coprocessor {
    * client.
    */
   private isRepeated(will: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
-    if (will === 0 || this.version < ONCE_VERSION) return false;
+    if (will === 0 || this.replay?.ignoresWillNumbers) return false;
     if (this.wills.get(will, writer) !== undefined) return true;
     this.wills.put(will, publishedAtMs, NO_BYTES, writer);
     return false;
@@ -307,16 +307,11 @@ export class RetainCoprocessor implements Coprocessor {
   }
 
   setLevel(version: number): void {
-    this.version = version;
+    this.replay = replayOf(version);
   }
 
   hints(reader: KvReader): RangeHints {
-    const hints = this.sample.hints(reader, this.bytes);
-    return this.version < SPLIT_VERSION ? { ...hints, splitKey: NO_BYTES } : hints;
-  }
-
-  checkSplit(): string | undefined {
-    return this.version < SPLIT_VERSION ? SPLIT_NEEDS_UPGRADE : undefined;
+    return this.sample.hints(reader, this.bytes);
   }
 
   mergeFingerprint(reader: KvReader): number {

@@ -83,9 +83,9 @@ export class RangeSets {
     this.trie = trie;
   }
 
-  /** Returns whether each key of a key space has been in a complete set. From now on, its other keys are unknown. */
-  isKnown(genesis: number): boolean {
-    return this.spaceOf(genesis).unknown.length === 0;
+  /** Makes the keys of a key space unknown until they have been in a complete set. */
+  expect(genesis: number): void {
+    this.spaceOf(genesis);
   }
 
   private spaceOf(genesis: number): KeySpace {

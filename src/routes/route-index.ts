@@ -1,5 +1,4 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { WANTS } from '../contract/interest.js';
 import { type HostRoute, readMatch, writeMatched } from '../contract/routes.js';
 import type { HashKeys } from '../topic/hash.js';
 import { isLocal, isReserved } from '../topic/topic.js';
@@ -13,7 +12,7 @@ export interface IndexOptions {
   /** The hash keys of the node. The mqtt threads must have the same. */
   readonly keys: HashKeys;
   readonly groupMembersMax: number;
-  /** The mesh peers of the store threads that report the filters of stored sessions (stored.ts). */
+  /** The mesh peers of the store threads that name the key spaces of stored sessions (stored.ts). */
   readonly storePeers: readonly number[];
 }
 
@@ -40,9 +39,8 @@ export class RouteIndex {
     const signature = this.table.signatureOf(tenant, topic);
     const routes = this.routes.match(tenant, signature);
     const hosts: HostRoute[] = [];
-    let wants = routes.reduce((all, route) => all | route.wants, 0);
-    if (!isLocal(topic)) wants |= this.hosts.match(tenant, signature, hosts);
-    if (!isReserved(topic)) this.stored.match(tenant, signature, (wants & WANTS.STORED) !== 0, hosts);
+    if (!isLocal(topic)) this.hosts.match(tenant, signature, hosts);
+    if (!isReserved(topic)) this.stored.match(tenant, signature, hosts);
     writeMatched(reply, { signature, routes, hosts, hasAllGroups: this.stored.knowsAllOf(tenant) });
   }
 

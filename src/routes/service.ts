@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import type { HostList } from '../contract/hosts.js';
+import { readKeySpace } from '../contract/routes.js';
 import { FrameBatch, type FrameSender } from '../kv/coprocessor/frame-batch.js';
 import { Interest, type InterestCaches, type InterestOptions, type RangeIndex } from './interest.js';
 import { OwnRanges } from './own-ranges.js';
@@ -115,8 +116,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
         return this.onStored(peer, body);
       case OP.ROUTES_RANGE:
         return this.ownRanges.handle(peer, body);
-      case OP.BACKEND_LOST:
-        return this.reportLost(peer);
     }
   }
 
@@ -165,9 +164,9 @@ export class RoutesService implements InterestCaches, RangeIndex {
     this.adds.requests.push({ peer, callId, reply, requiredSeq: isAdding ? (origin?.requiredSeq ?? 0) : 0 });
   }
 
-  /** Applies a store's report. A subscriber waits for its filters through its own thread's route change. */
   private onStored(store: number, body: ByteReader): void {
-    if (this.needsRanges && this.index.stored.takeReport(store, body)) this.feed.forgetAnswers();
+    if (this.needsRanges && this.index.stored.setKeySpace(store, readKeySpace(body)))
+      this.feed.forgetAnswers();
   }
 
   takeRange(source: number, part: ByteReader, done: () => void): void {
@@ -247,17 +246,10 @@ export class RoutesService implements InterestCaches, RangeIndex {
     if (this.isOpen) this.openSeconds++;
   }
 
-  /** Marks the report of a lost store as incomplete until its replacement has reported again. */
-  private reportLost(store: number): void {
-    if (this.index.stored.lost(store)) this.feed.forgetAnswers();
-  }
-
   /** Handles the death of another thread. */
   peerLost(peer: number): void {
-    if (!this.options.shardPeers.includes(peer)) {
-      this.ownRanges.storeLost(peer);
-      this.reportLost(peer);
-    } else this.shardLost(peer);
+    if (this.options.shardPeers.includes(peer)) this.shardLost(peer);
+    else this.ownRanges.storeLost(peer);
   }
 
   /** Removes the routes of an mqtt thread that died, before its replacement reports any. */

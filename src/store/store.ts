@@ -11,7 +11,7 @@ import { SessionReader } from '../inbox/service/session-reader.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import type { InboxLimits } from '../inbox/state/queue.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
-import { upgradeAlone } from '../kv/balance/lone-upgrade.js';
+import { convertAlone } from '../kv/balance/conversion.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
@@ -32,7 +32,6 @@ import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import { RaftStore } from '../kv/replicated/raft-store.js';
-import { GATEWAY_VERSION, RANGE_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import { RetainCoprocessor, type RetainLimits } from '../retain/retain.js';
@@ -65,7 +64,7 @@ import { Survey } from './transfer/survey.js';
  * - No reply or push leaves before its command is committed by a majority and applied by the serving replica. That is
  *   the local replica if there is one, and otherwise the leader (kv/propose/range-directory.ts).
  * - A store that keeps retained messages has a replica of all their ranges, so lookups are local. `WriteBarrier` delays
- *   a lookup until those replicas are recent enough. Below GATEWAY_VERSION, sessions are on every store too.
+ *   a lookup until those replicas are recent enough.
  * - Memory is bounded. Under a large backlog the thread stops reading its rings (`isBehind`), and above a limit it
  *   refuses requests. Commands that record facts, such as acknowledgements and DETACH, are never dropped.
  */
@@ -110,7 +109,7 @@ export interface StoreRangesOptions {
   readonly isLone: boolean;
   /** True if other stores of this node share the ranges of sessions with this one. */
   readonly hasSiblings?: boolean;
-  /** True for a store besides its group's first, which creates the first ranges and reports the stored filters. */
+  /** True for a store besides its group's first, which creates the first ranges and reports their key space. */
   readonly isFurther?: boolean;
   /** Overrides of timings and limits. A node sets only those of the journal. */
   readonly tuning?: StoreTuning;
@@ -137,8 +136,8 @@ export class StoreRanges {
   private readonly readBarrier: ReadBarrier;
   private readonly reader = new ByteReader();
   /** The proposal session under which range versions are raised, and its last sequence number. */
-  private readonly upgradeSession: number;
-  private upgradeSequence = 0;
+  private readonly conversionSession: number;
+  private conversionSequence = 0;
 
   /** Opens the store, and throws the same errors as the `RaftStore` constructor. */
   constructor(options: StoreRangesOptions) {
@@ -150,7 +149,7 @@ export class StoreRanges {
       env.clock.monotonicMs(),
     );
     const seed = env.random.u32();
-    this.upgradeSession = randomU53(env.random) || 1;
+    this.conversionSession = randomU53(env.random) || 1;
     // The inbox must exist before the store opens and loads its ranges.
     this.inbox = new InboxService({
       ...options,
@@ -178,7 +177,7 @@ export class StoreRanges {
       sink: this.sink,
       journal: this.journal,
       cache: this.inbox.memory.loader,
-      reportsOutputsOf: ({ service, level }) => service === SERVICE.SESSIONS && level >= GATEWAY_VERSION,
+      reportsOutputsOf: ({ service }) => service === SERVICE.SESSIONS,
       ...tuning,
       coprocessors: (service, range) => this.coprocessorOf(service, range),
     });
@@ -194,8 +193,8 @@ export class StoreRanges {
     this.proposers = [sessions, retained];
     const { services = TENANT_SERVICES } = options;
     // Without the service, another node's store reports to the match thread through the proxy.
-    const reportsFilters = services.has(SERVICE.SESSIONS) && !options.isFurther;
-    if (matchPeer !== undefined && reportsFilters) this.inbox.filters.join(matchPeer);
+    const reportsKeySpace = services.has(SERVICE.SESSIONS) && !options.isFurther;
+    if (matchPeer !== undefined && reportsKeySpace) this.inbox.keySpaceReports.join(matchPeer);
     this.replicated = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
@@ -232,11 +231,7 @@ export class StoreRanges {
     // After the first start, the siblings may hold all sessions.
     if (options.hasSiblings && held.size > 0) return;
     for (const service of TENANT_SERVICES)
-      if (!held.has(service))
-        raft.bootstrap({
-          ...firstRange(wholeService(service), raft.id, options.env.random),
-          level: RANGE_VERSION,
-        });
+      if (!held.has(service)) raft.bootstrap(firstRange(wholeService(service), raft.id, options.env.random));
   }
 
   private readonly sink: RangeSink = {
@@ -284,7 +279,7 @@ export class StoreRanges {
     return (
       this.raft.restoredRanges.size === 0 &&
       (inbox.isComplete || !replicated.includes(inbox.proposer)) &&
-      (retain.proposer.hasAllRanges || !replicated.includes(retain.proposer))
+      (retain.proposer.directory.ranges.length > 0 || !replicated.includes(retain.proposer))
     );
   }
 
@@ -379,9 +374,14 @@ export class StoreRanges {
     this.writeBarrier.tick();
   }
 
+  /** Takes the next step of a lone node's conversion. In a cluster, a balancer does that. */
+  convert(): void {
+    if (this.options.isLone) convertAlone(this.raft, this.conversionSession, () => ++this.conversionSequence);
+  }
+
   /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
-    if (this.options.isLone) upgradeAlone(this.raft, this.upgradeSession, () => ++this.upgradeSequence);
+    this.convert();
     this.journal.second();
     this.inbox.second();
     this.retain.tick(this.options.nowMs());
@@ -392,7 +392,7 @@ export class StoreRanges {
     const { inbox } = this;
     // A restarted match thread needs all stored filters again.
     inbox.rangeFilters.peerLost(peer);
-    if (inbox.filters.has(peer)) inbox.filters.join(peer);
+    if (inbox.keySpaceReports.has(peer)) inbox.keySpaceReports.join(peer);
     else inbox.peerLost(peer);
     this.retain.peerLost(peer);
     for (const proposer of this.proposers) proposer.forget(peer);

@@ -1,8 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { SessionReader } from '../../src/inbox/service/session-reader.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { raiseCommand } from '../../src/kv/replicated/commands.js';
-import { SPLIT_VERSION } from '../../src/kv/replicated/records.js';
 import { attach, detach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
@@ -57,12 +55,10 @@ describe("a store's answers about sessions", () => {
   });
 
   it('join the key layouts of two releases in one order, and leave out expired sessions', () => {
-    const [store] = new StoreCluster(1, SPLIT_VERSION - 1).stores;
+    const cluster = new StoreCluster(1, 2);
+    const [store] = cluster.stores;
     add(store, 'ann', 'max');
-    const [range] = store.ranges.inbox.proposer.ranges;
-    range.proposeCommand(9, 1, raiseCommand(1, SPLIT_VERSION));
-    store.ranges.raft.touch(range);
-    store.settle();
+    cluster.convert();
     add(store, 'bob', 'zoe');
     expect(store.ranges.inbox.memory.tenantStates.get(TENANT).byInstance).toBe(2);
     const reader = store.ranges.sessionReader;

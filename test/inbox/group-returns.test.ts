@@ -208,7 +208,7 @@ it('a returned message waits while the node does not know the groups of stored s
   join(broker, stored('old')).cut();
   const texts = publish(broker, 3);
   join(broker, stored('heir')).cut();
-  const lostReport = vi.spyOn(StoredSubscriptions.prototype, 'takeReport').mockReturnValue(false);
+  const lostReport = vi.spyOn(StoredSubscriptions.prototype, 'setKeySpace').mockReturnValue(false);
   replaceMatchThread();
   broker.connect({ clientId: 'old' });
   broker.advance(3000);

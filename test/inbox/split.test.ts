@@ -3,8 +3,6 @@ import { OP, STATUS } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { entriesIn } from '../../src/kv/kv.js';
-import { raiseCommand } from '../../src/kv/replicated/commands.js';
-import { SPLIT_VERSION } from '../../src/kv/replicated/records.js';
 import { localSpan } from '../../src/kv/replicated/spans.js';
 import { keyOf, keyWords } from '../../src/ops/storage/ranges.js';
 import { CURRENT_LAYOUT, StoredState } from '../../src/store/transfer/reader.js';
@@ -230,7 +228,7 @@ describe('a range of sessions', () => {
   });
 
   it('converts the keys of an older release without loss, and splits only afterwards', () => {
-    const cluster = new StoreCluster(1, SPLIT_VERSION - 1);
+    const cluster = new StoreCluster(1, 2);
     let [store] = cluster.stores;
     for (let at = 100; at < 200; at++) {
       const { attachment } = attach(store, {
@@ -249,12 +247,9 @@ describe('a range of sessions', () => {
     cluster.restart(0);
     cluster.pass(2000);
     [store] = cluster.stores;
-    const { ranges, coprocessors } = store.ranges.inbox.proposer;
+    const { coprocessors } = store.ranges.inbox.proposer;
     const objection = () => coprocessors[0].checkSplit(keyOf(SESSIONS, 'acme/c150'), store.engine);
-    expect(objection()).toMatch(/all nodes must run this release/);
-    ranges[0].proposeCommand(9, 1, raiseCommand(1, SPLIT_VERSION));
-    store.ranges.raft.touch(ranges[0]);
-    store.settle();
+    cluster.convert();
     expect(objection()).toMatch(/try again later/);
     store.pass(15_000);
     split(store, 'acme/c150');

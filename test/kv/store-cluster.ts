@@ -2,8 +2,9 @@ import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { OwnStatus } from '../../src/kv/balance/own-status.js';
 import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../src/kv/kv.js';
+import { raiseCommand } from '../../src/kv/replicated/commands.js';
 import { type Descriptor, firstRange, ROLE } from '../../src/kv/replicated/descriptor.js';
-import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../src/kv/replicated/records.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { stateSpans } from '../../src/kv/replicated/spans.js';
 import { FullEngine } from './full-engine.js';
@@ -31,10 +32,14 @@ export class StoreCluster {
   private view: ClusterView | undefined;
   private readonly frames: { readonly from: number; readonly to: number; readonly arrive: () => void }[] = [];
 
-  /** These stores are the voters of the sessions and retained messages. */
+  /**
+   * These stores are the voters of the sessions and retained messages. Until their restart, they serve an old `level` as
+   * the gateways of an older release did.
+   */
   constructor(voters: number, level = RANGE_VERSION) {
     for (let index = 0; index < voters; index++) this.add();
     for (const service of TENANT_SERVICES) {
+      if (level < RANGE_VERSION_MIN) for (const store of this.stores) serveUnconverted(store, service);
       const first = firstRange(wholeService(service), 0, { u32: () => service });
       const members = this.stores.map(({ ranges }, at) => ({
         replica: at + 1,
@@ -125,6 +130,17 @@ export class StoreCluster {
     this.stores[index] = this.stores[index]!.restarted();
   }
 
+  /** Raises all ranges that have a leader, as the balancer `conversion` does. */
+  convert(): void {
+    for (const { ranges } of this.stores)
+      for (const replica of ranges.raft.replicas) {
+        if (!replica.isLeader) continue;
+        replica.proposeCommand(9, 1, raiseCommand(replica.descriptor!.epoch, RANGE_VERSION_MIN));
+        ranges.raft.touch(replica);
+      }
+    this.settle();
+  }
+
   /** Makes the store one that learns what the range has. */
   join(service: number, { ranges }: StoreHarness): void {
     const isThere = (): boolean =>
@@ -161,4 +177,9 @@ export class StoreCluster {
       return entries;
     });
   }
+}
+
+function serveUnconverted({ ranges }: StoreHarness, service: number): void {
+  Object.assign(ranges.serviceOf(service).proposer.directory, { noteVersion: () => RANGE_VERSION_MIN });
+  ranges.inbox.rangeFilters.whenInEffect = (_peer, _client, _subscriptions, done) => done(true);
 }

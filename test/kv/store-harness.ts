@@ -100,6 +100,7 @@ export class StoreHarness {
   private open(): void {
     for (let turns = 0; !this.ranges.isStored; turns++) {
       if (turns === OPENING_TURNS_MAX) throw new Error('the store does not open');
+      this.ranges.convert();
       this.ranges.turn();
       this.engine.flush?.();
     }

@@ -5,14 +5,14 @@ import { OP } from '../../src/contract/contract.js';
 import { FRAME_VERSION, HOST_PEER, MODULE } from '../../src/contract/hosts.js';
 import { ChangesWriter, WANTS, Want } from '../../src/contract/interest.js';
 import { RANGE_EVENT, type RangeSetId, writeRangeSetId } from '../../src/contract/range-sets.js';
-import { STORE_HOST, STORED_PART } from '../../src/contract/routes.js';
+import { STORE_HOST, writeKeySpace } from '../../src/contract/routes.js';
 import { readSpans } from '../../src/contract/spans.js';
 import { RangeAnnouncer } from '../../src/inbox/service/range-announcer.js';
 import { InboxKeys } from '../../src/inbox/state/keys.js';
 import { Subscribers } from '../../src/inbox/state/subscribers.js';
 import { Origin } from '../../src/routes/origin.js';
 import { ALL_SESSIONS, keysOf } from '../../src/routes/range-sets.js';
-import { KEYS, MatchThread, STORE_PEER, shardRoute, TENANT } from './route-calls.js';
+import { KEYS, MatchThread, STORE_PEER, TENANT } from './route-calls.js';
 
 const GENESIS = 5;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
@@ -32,7 +32,7 @@ class Node {
   /** The frames for the other node, if there is one, and whether the link to it is full. */
   readonly outgoing: Buffer[] = [];
   isLinkFull = false;
-  readonly subscribers = new Subscribers(TENANT, KEYS, new Want(), () => undefined);
+  readonly subscribers = new Subscribers(KEYS);
   isConfirming = true;
   /** True once the mqtt threads were told to forget their answers. */
   hasForgotten = false;
@@ -67,7 +67,7 @@ class Node {
   }
 
   nameKeySpace(genesis = GENESIS): void {
-    this.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writer.u8(STORED_PART.RANGE_SETS).u53(genesis));
+    this.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writeKeySpace(writer, genesis));
   }
 
   lead(...ids: RangeSetId[]): void {
@@ -299,28 +299,12 @@ describe('a barrier in a cluster', () => {
   });
 });
 
-describe('the change-over from the report of a store', () => {
-  beforeEach(() => {
-    node.thread.store(STORED_PART.FIRST | STORED_PART.COMPLETE, { filter: 'old', group: 'g' });
-    node.thread.add(shardRoute('live', 0, { wants: WANTS.ONLINE | WANTS.STORED }));
-    node.subscribe('$share/g/old', ['d']);
-    node.subscribe('live', ['x']);
-  });
-
-  it('keeps every topic and group until all ranges have announced theirs', () => {
-    const spans = () => [node.spans('old', 'g'), node.spans('live'), node.spans('other')];
-    expect(spans()).toEqual(['whole tenant', 'whole tenant', undefined]);
+describe('a store of 0.3.0 whose ranges are not converted', () => {
+  it('leaves every topic stored until it names its key space', () => {
+    node.lead(...THREE);
+    node.thread.ask(STORE_PEER, OP.ROUTES_STORED, writer => writer.u8(3));
+    expect(node.spans('other')).toBe('whole tenant');
     node.nameKeySpace();
-    expect(spans()).toEqual(['whole tenant', 'whole tenant', 'whole tenant']);
-    node.lead(...THREE);
-    expect(spans()).toEqual(['c-m 1', 'm- 1', undefined]);
-  });
-
-  it('counts a range set on a node whose store has not seen the new version yet', () => {
-    node.lead(THREE[1]!);
-    node.subscribe('new', ['d']);
-    expect(node.spans('new')).toBe('whole tenant');
-    node.lead(...THREE);
-    expect([node.spans('new'), node.spans('live')]).toEqual(['c-m 1', 'whole tenant']);
+    expect(node.spans('other')).toBeUndefined();
   });
 });

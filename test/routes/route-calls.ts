@@ -1,7 +1,7 @@
 import { expect } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { ChangesWriter, WANTS, Want } from '../../src/contract/interest.js';
+import { WANTS } from '../../src/contract/interest.js';
 import { readTableChanges } from '../../src/contract/route-table.js';
 import {
   type Matched,
@@ -142,16 +142,5 @@ export class MatchThread {
     const reply = this.reply(this.ask(1, OP.ROUTES_MATCH, writer => writeMatch(writer, tenant, topic)))!;
     expect(reply.u8()).toBe(STATUS.OK);
     return readMatched(reply);
-  }
-
-  /** The store says what is stored, in one turn; `part`: bits of STORED_PART. */
-  store(part: number, ...wants: readonly (Partial<Want> & { readonly filter: string })[]): void {
-    this.hand(STORE_PEER, OP.ROUTES_STORED, 0, writer => {
-      const changes = new ChangesWriter(writer.u8(part));
-      changes.begin();
-      for (const want of wants) changes.add(TENANT, Object.assign(new Want(), { wants: WANTS.STORED }, want));
-      changes.end();
-    });
-    this.service.endTurn();
   }
 }

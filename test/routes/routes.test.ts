@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { WANTS } from '../../src/contract/interest.js';
-import { ROUTE_RESULT, STORED_PART, writeRouteChange } from '../../src/contract/routes.js';
+import { ROUTE_RESULT, writeRouteChange } from '../../src/contract/routes.js';
 import { Classes, ClassTable } from '../../src/routes/classes.js';
 import { RouteTable } from '../../src/routes/route-table.js';
 import { cases } from '../seed.js';
@@ -170,7 +170,8 @@ describe('a change of the table', () => {
   it('is confirmed only after all earlier ones, also if it is empty', () => {
     const thread = new MatchThread();
     const ended: string[] = [];
-    thread.store(STORED_PART.FIRST | STORED_PART.COMPLETE, { filter: 'a' });
+    thread.askToAdd(1, shardRoute('a', 0));
+    thread.service.endTurn();
     for (const name of ['first', 'second']) thread.service.whenApplied(() => ended.push(name));
     expect(ended).toEqual([]);
     thread.confirmChanges();

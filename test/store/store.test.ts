@@ -8,7 +8,7 @@ import { writeMessage } from '../../src/contract/message.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
-import { RANGE_VERSION, RANGE_VERSION_FIRST } from '../../src/kv/replicated/records.js';
+import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import { RetainCoprocessor } from '../../src/retain/retain.js';
 import {
   acked,
@@ -306,12 +306,12 @@ describe('a store that is opened', () => {
       ...oldCluster.descriptor(5, '', '', oldCluster.hosts),
       boundary: wholeService(SERVICE.RETAINED),
     };
-    oldCluster.hosts[0].store.bootstrap(range);
+    oldCluster.hosts[0].store.bootstrap({ ...range, level: 2 });
     oldCluster.run(1000);
     const store = new StoreHarness({ engine: oldCluster.hosts[0].engine });
-    const versions = () => [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level).sort();
-    expect(versions()).toEqual([RANGE_VERSION_FIRST, RANGE_VERSION]);
-    store.pass(3000);
-    expect(versions()).toEqual([RANGE_VERSION, RANGE_VERSION]);
+    expect([...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level)).toEqual([
+      RANGE_VERSION,
+      RANGE_VERSION,
+    ]);
   });
 });

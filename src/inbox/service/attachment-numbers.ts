@@ -4,7 +4,6 @@ import { SERVICE } from '../../kv/keys.js';
 import { onlyKey, wholeService } from '../../kv/kv.js';
 import type { CommandEncoder, RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import { randomU53 } from '../../kv/replicated/identity.js';
-import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import { INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
 import { InboxKeys } from '../state/keys.js';
 
@@ -38,8 +37,7 @@ export class AttachmentNumbers {
 
   route(request: RangeRequest): void {
     const { proposer } = this;
-    if (proposer.countIn(ALL) === 1 && (this.isOnlyStore || proposer.version < SPLIT_VERSION))
-      return proposer.forward(request, ALL.start);
+    if (proposer.countIn(ALL) === 1 && this.isOnlyStore) return proposer.forward(request, ALL.start);
     const attachment = ++this.last;
     const names = new ByteReader(request.command, 1 + OWNER_BYTES);
     const key = onlyKey(this.keys.client(names.text(), names.text()));

@@ -62,16 +62,12 @@ export interface ChunkedFanoutOptions {
   readonly reads: () => RangeReads;
   /** Returns the boundaries of the ranges that overlap `span`, in key order. */
   readonly boundariesIn: (span: Boundary) => readonly Boundary[];
-  /** Returns the sessions of the local replicas, or undefined if the ranges do not understand chunks. */
-  readonly sessions: () => Sessions | undefined;
+  /** Returns the sessions of the local replicas. */
+  readonly sessions: () => Sessions;
   /**
    * Proposes the request for the client ids in [from, to), where '' is an open end. `applied` or `timedOut` follows.
    */
   readonly propose: (number: number, from: string, to: string, body: Uint8Array) => void;
-  /**
-   * Returns true if ranges record the progress of a chunked QoS 2 message. Otherwise the message must be one log entry.
-   */
-  readonly tracksChunks: () => boolean;
   /** Returns true if a request must not time out (patience.ts). */
   readonly waits: (body: Uint8Array) => boolean;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
@@ -156,14 +152,13 @@ export class ChunkedFanout {
     const mayBeWide =
       spans.length > 0
         ? spans.some(span => this.isWide(span))
-        : options.sessions()?.subscribersOf(tenant)?.mayReach(chunkSessions) === true;
+        : options.sessions().subscribersOf(tenant)?.mayReach(chunkSessions) === true;
     if (!mayBeWide && this.lines.size === 0) return false;
     const { topic } = insert;
     const isBehind = this.lines.get(tenant)?.some(({ topics }) => topics.has(topic)) === true;
-    const isChunked = isForAll && (packetId === 0 || options.tracksChunks());
-    if (!isBehind && !(mayBeWide && isChunked)) return false;
-    let shares: readonly Share[] = [{ ...EVERYBODY, keys: undefined, bounds: isChunked ? undefined : NONE }];
-    if (isChunked && spans.length > 0) shares = this.sharesOf(tenant, spans);
+    if (!isBehind && !(mayBeWide && isForAll)) return false;
+    let shares: readonly Share[] = [{ ...EVERYBODY, keys: undefined, bounds: isForAll ? undefined : NONE }];
+    if (isForAll && spans.length > 0) shares = this.sharesOf(tenant, spans);
     else if (!isBehind) {
       const bounds = this.localBounds(tenant, topic);
       if (bounds.length === 0) return false;
@@ -180,7 +175,7 @@ export class ChunkedFanout {
   }
 
   private localBounds(tenant: string, topic: string): readonly string[] {
-    return this.options.sessions()?.subscribersOf(tenant)?.chunkBounds(topic, this.chunkSessions) ?? NONE;
+    return this.options.sessions().subscribersOf(tenant)?.chunkBounds(topic, this.chunkSessions) ?? NONE;
   }
 
   /** Divides a tenant's clients at the boundaries of its ranges, and returns the shares that overlap the spans. */

@@ -146,7 +146,7 @@ export class Claims {
     const { attachment, sessionPresent, subscriptions } =
       output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
     const reply = output.bytes.subarray(start, attachment === 0 ? output.end : output.position);
-    const mustWait = subscriptions.length > 0 && context.rangeFilters.isInUse;
+    const mustWait = subscriptions.length > 0;
     if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
     if (attachment === 0) return;
     const connection = {

@@ -49,8 +49,8 @@ const ADVANCE_COUNTER = new ByteWriter(8)
   .copy();
 
 /**
- * Brings one message to the ranges that overlap its spans or hold its addressees, from range version 7 on. It uses only
- * commands and READs, so the store needs no replica of any range.
+ * Brings one message to the ranges that overlap its spans or hold its addressees. It uses only commands and READs,
+ * so the store needs no replica of any range.
  *
  * 1. A member is drawn for each shared group that has no addressee yet (group-members.ts).
  * 2. BEGIN writes a partial mark with a new number and the members into the session of a QoS 2 publisher. A repeat gets

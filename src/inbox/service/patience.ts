@@ -21,5 +21,5 @@ export function waitsForRanges(body: ByteReader, proposer: RangeProposer, attach
   }
   if (reader.remaining !== 1 || (insert.source !== 0 && !attachments.isConnected(insert.source)))
     return false;
-  return proposer.directory.isGateway && proposer.countIn(KEYS.ofTenant(insert.tenant)) > 1;
+  return proposer.countIn(KEYS.ofTenant(insert.tenant)) > 1;
 }

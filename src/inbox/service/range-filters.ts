@@ -5,7 +5,6 @@ import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
-import { GATEWAY_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { type Client, InboxKeys } from '../state/keys.js';
 import type { Sessions } from '../state/sessions.js';
@@ -13,8 +12,6 @@ import { RangeAnnouncer } from './range-announcer.js';
 import { READ } from './read-kinds.js';
 
 export interface RangeFiltersOptions {
-  /** True for the only store of a node without a cluster. It uses no range sets, and reports instead (stored-filters.ts). */
-  readonly isOnlyStore: boolean;
   /** This node's primary match thread, or undefined if it has none. */
   readonly matchPeer: number | undefined;
   /** Sends a frame to another thread of this node. */
@@ -59,17 +56,11 @@ export class RangeFilters {
       tenants: () => sessions().tenantStates,
       confirm: (id, done) => this.confirm(id, done),
     });
-    if (!options.isOnlyStore)
-      memory.onSubscription = (client, filter, by) => this.announcer.changed(client, filter, by);
+    memory.onSubscription = (client, filter, by) => this.announcer.changed(client, filter, by);
     reads.serve(READ.ANNOUNCE, read => this.serveBarrier(read));
     reads.serve(READ.LEADER, ({ replica, answer }) =>
       answer(writeRangeSetId(this.writer.reset(), idOf(replica)).view()),
     );
-  }
-
-  /** The key space whose range sets are in use, or 0 while they are not. */
-  get genesis(): number {
-    return this.options.isOnlyStore || !this.directory.isGateway ? 0 : this.directory.genesis;
   }
 
   // -- The gateway ---------------------------------------------------------------------------------------------
@@ -89,7 +80,7 @@ export class RangeFilters {
       .filter(({ options }) => (options & OPTION.QOS) > 0)
       .map(({ filter }) => filter);
     const span = onlyKey(this.keys.client(tenant, clientId));
-    if (filters.length === 0 || !this.isAnnounced(span.start)) return done(true);
+    if (filters.length === 0) return done(true);
     writeFilters(this.writer.reset().text(tenant), filters);
     const named = this.writer.length > NAMED_BYTES_MAX ? {} : { body: this.writer.copy() };
     const deaths = this.deaths.get(peer);
@@ -98,21 +89,8 @@ export class RangeFilters {
     });
   }
 
-  /** True if `whenInEffect` may have to wait. */
-  get isInUse(): boolean {
-    const { options, directory } = this;
-    return !options.isOnlyStore && (directory.isGateway || directory.replicas.some(hasRangeSet));
-  }
-
-  /** The range's own version decides, because other nodes may already know that all ranges have been raised. */
-  private isAnnounced(key: Uint8Array): boolean {
-    const replica = this.directory.replicaAt(key);
-    return this.isInUse && (replica === undefined || this.directory.isGateway || hasRangeSet(replica));
-  }
-
   /** Calls `done` with true when all nodes have all filters of the ranges in `span`, and with false after a time-out. */
   announceAll(span: Boundary, done: (isDone: boolean) => void): void {
-    if (!this.isInUse) return done(true);
     const request = { kind: READ.ANNOUNCE, span, atLeader: true, timeoutMs: ANNOUNCE_ALL_MS };
     this.reads.askEach(
       request,
@@ -124,7 +102,6 @@ export class RangeFilters {
   // -- The leader ----------------------------------------------------------------------------------------------
 
   private serveBarrier({ replica, body, answer }: ServedRead): void {
-    if (!hasRangeSet(replica)) return answer();
     this.followLeadership();
     const reader = new ByteReader(body);
     const tenant = body.length === 0 ? '' : reader.text();
@@ -148,10 +125,10 @@ export class RangeFilters {
    * filters. A range that is being merged takes no commands, so its last set stays true.
    */
   private followLeadership(): void {
-    if (this.options.isOnlyStore || this.options.matchPeer === undefined) return;
+    if (this.options.matchPeer === undefined) return;
     this.seenChanges = this.directory.changes;
     const led = this.directory.replicas.filter(
-      one => one.isLeader && !one.isDestroyed && hasRangeSet(one) && one.descriptor!.merging === undefined,
+      one => this.directory.leads(one) && !one.isDestroyed && one.descriptor!.merging === undefined,
     );
     this.announcer.lead(led.map(idOf));
   }
@@ -189,10 +166,6 @@ export class RangeFilters {
 
 /** The leaders wait at most a minute for a node that takes their sets slowly (routes/own-ranges.ts). */
 const ANNOUNCE_ALL_MS = 70_000;
-
-function hasRangeSet({ descriptor }: Replica): boolean {
-  return descriptor !== undefined && descriptor.level >= GATEWAY_VERSION;
-}
 
 function idOf({ descriptor, raft }: Replica): RangeSetId {
   const { genesis, epoch, boundary } = descriptor!;

@@ -9,7 +9,6 @@ import { type Boundary, contains, onlyKey, wholeService } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { Outputs, RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
-import { NUMBERED_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
@@ -21,7 +20,6 @@ import type { Attachments, Connection } from './attachments.js';
 import { Delivery, type DeliveryContext } from './delivery.js';
 import { sweepPublishers } from './note-sweep.js';
 import { KeyCommand, PublisherLines } from './publisher-lines.js';
-import { ReplicatedDelivery } from './replicated-delivery.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 /** The commands of a connection that must not overtake its messages. */
@@ -63,13 +61,11 @@ export class RangeRouter {
   /** The connections whose further messages are refused, because they have detached or are about to be closed. */
   private readonly closed = new WeakSet<Connection>();
   private readonly deliveryContext: DeliveryContext;
-  private readonly replicated: ReplicatedDelivery;
 
   constructor(proposer: RangeProposer<InboxCoprocessor>, sessions: Sessions, context: RouterContext) {
     this.proposer = proposer;
     this.sessions = sessions;
     this.context = context;
-    this.replicated = new ReplicatedDelivery(proposer, context.engine, () => this.loadedSessions);
     this.deliveryContext = {
       proposer,
       reads: context.reads,
@@ -83,17 +79,6 @@ export class RangeRouter {
   /** True if commands must be routed even with a single range, because earlier ones are in their publishers' lines. */
   get hasLines(): boolean {
     return !this.lines.isEmpty;
-  }
-
-  private get isNumbered(): boolean {
-    return this.proposer.directory.version >= NUMBERED_VERSION;
-  }
-
-  /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
-  get loadedSessions(): Sessions | undefined {
-    if (!this.proposer.hasAllRanges) return undefined;
-    this.sessions.refresh(this.context.engine);
-    return this.sessions;
   }
 
   route(routed: RangeRequest): void {
@@ -149,26 +134,18 @@ export class RangeRouter {
     if (session === undefined) {
       if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return this.end(routed, STATUS.GONE);
       // The connection has attached through another store, and nobody retries a DETACH or an ACKED.
-      return this.broadcast(routed, ALL);
+      return this.broadcast(routed);
     }
-    const { tenant, clientId, attachment } = session;
-    const span = this.spanOf(tenant);
-    const isSplit = proposer.countIn(span) > 1;
-    if (this.isNumbered) {
-      if (IN_ORDER.has(kind!) && this.sendInOrder(routed, session, isSplit)) return;
-    } else if (kind === INBOX_COMMAND.RELEASED && isSplit) {
-      const from = { request: routed, tenant, tenantSpan: span, stamp: this.stampOf(session) };
-      return this.replicated.release(from, attachment, body.u16());
-    } else if (kind === INBOX_COMMAND.DETACH && this.replicated.hasOpen(attachment))
-      return this.replicated.afterOpen(routed, span, () => this.broadcast(routed, span));
-    proposer.forward(routed, this.keys.client(tenant, clientId));
+    if (IN_ORDER.has(kind!) && this.sendInOrder(routed, session)) return;
+    proposer.forward(routed, this.keys.client(session.tenant, session.clientId));
   }
 
   /** Sends a command behind its connection's messages. Returns false if forwarding it keeps that order anyway. */
-  private sendInOrder(routed: RangeRequest, connection: Connection, isSplit: boolean): boolean {
+  private sendInOrder(routed: RangeRequest, connection: Connection): boolean {
     const { tenant, clientId, attachment } = connection;
     const name = nameOf(tenant, clientId);
     const isDetach = routed.command[0] === INBOX_COMMAND.DETACH;
+    const isSplit = this.proposer.countIn(this.spanOf(tenant)) > 1;
     const known = this.lines.find(name);
     if (!isSplit && (isDetach ? known === undefined : !known?.hasWaiting)) return false;
     if (isDetach) this.closed.add(connection);
@@ -185,11 +162,11 @@ export class RangeRouter {
     this.proposer.scatter(routed, key, writer => writer.raw(routed.command), done);
   }
 
-  /** Sends a command unchanged to all ranges in `span`. It succeeds unless all of them answer GONE. */
-  private broadcast(routed: RangeRequest, span: Boundary): void {
+  /** Sends a command unchanged to all ranges. It succeeds unless all of them answer GONE. */
+  private broadcast(routed: RangeRequest): void {
     const done = (outputs: Outputs) =>
       this.end(routed, outputs.every(output => output?.[0] === STATUS.GONE) ? STATUS.GONE : STATUS.OK);
-    this.proposer.scatter(routed, span, writer => writer.raw(routed.command), done);
+    this.proposer.scatter(routed, ALL, writer => writer.raw(routed.command), done);
   }
 
   // -- Messages ------------------------------------------------------------------------------------------------
@@ -211,7 +188,6 @@ export class RangeRouter {
     const name = nameOf(tenant, session?.clientId ?? body.publisher);
     if (isInOneRange && !lines.find(name)?.hasWaiting) return proposer.forward(request, tenantSpan.start);
     const insert = { request, bodyAt, chunk, tenant, tenantSpan, stamp: session && this.stampOf(session) };
-    if (!this.isNumbered) return this.replicated.insert(insert);
     body.readRest();
     const spans = readInsertSpans(this.reader);
     // The wills that sweepers publish name no publisher, and need no order among themselves.

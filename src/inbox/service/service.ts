@@ -26,7 +26,6 @@ import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/p
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { ONCE_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
@@ -47,6 +46,7 @@ import { FullRanges } from './full-ranges.js';
 import { measureSessions } from './gauges.js';
 import { serveMember } from './group-members.js';
 import { GroupReturns } from './group-returns.js';
+import { KeySpaceReports } from './key-space-reports.js';
 import { serveNote } from './note-sweep.js';
 import { waitsForRanges } from './patience.js';
 import { PullServer } from './pull-server.js';
@@ -54,11 +54,12 @@ import { RangeFilters, type RangeFiltersOptions } from './range-filters.js';
 import { RangeRouter } from './range-router.js';
 import { READ } from './read-kinds.js';
 import { Restart } from './restart.js';
-import { StoredFilters } from './stored-filters.js';
 import { Sweeper } from './sweeper.js';
 import { ThreadCalls } from './thread-calls.js';
 
 export interface InboxServiceOptions extends RangeFiltersOptions {
+  /** True for the only store of a node without a cluster. */
+  readonly isOnlyStore: boolean;
   /** The storage engine that holds the local replicas. */
   readonly engine: SnapshotEngine;
   readonly journal: QueueJournal;
@@ -90,8 +91,6 @@ export interface InboxServiceOptions extends RangeFiltersOptions {
 
 /** The peer number of a command that the store proposed itself, or whose caller is gone. */
 const SELF = -1;
-/** From this range version on (RANGE_VERSION in kv/replicated/records.ts), all replicas understand INSERT_CHUNK. */
-const CHUNKS_VERSION = 3;
 const EXPIRY_LINES_PER_SECOND_MAX = 20;
 
 /** The parts of the store that exist only once it is open. */
@@ -129,8 +128,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   readonly memory: Sessions;
   private readonly options: InboxServiceOptions;
   private readonly dispatcher: Dispatcher;
-  /** Tells match threads which filters the stored sessions subscribe to. */
-  readonly filters: StoredFilters;
+  readonly keySpaceReports: KeySpaceReports;
   private readonly fanout: ChunkedFanout;
   private readonly fullRanges = new FullRanges();
   private readonly out = new FrameBatch();
@@ -160,13 +158,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { limits, send, congested } = options;
     this.options = options;
     this.threads = new ThreadCalls(options.mqttPeers, options.seed, this.out);
-    this.memory = new Sessions(
-      options.journal,
-      options.hashKeys,
-      (tenant, want) => this.filters.changed(tenant, want),
-      () => this.reset(),
-      options.stored,
-    );
+    this.memory = new Sessions(options.journal, options.hashKeys, () => this.reset(), options.stored);
     this.dispatcher = new Dispatcher({
       send: (peer, bytes, start, end) =>
         peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end),
@@ -178,7 +170,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
         this.proposer.submitIn(onlyKey(this.memory.keys.client(tenant, clientId)), command.view(), true);
       },
     });
-    this.filters = new StoredFilters(send);
+    this.keySpaceReports = new KeySpaceReports(send);
     const warn = (fields: object, message: string) => options.log.warn(fields, message);
     this.expiryLog = new LimitedLog(warn, EXPIRY_LINES_PER_SECOND_MAX, options.monotonicMs);
     this.fanout = new ChunkedFanout({
@@ -188,10 +180,9 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
         this.proposer.end();
       },
       waits: body => waitsForRanges(new ByteReader(body), this.proposer, this.attachments),
-      tracksChunks: () => this.proposer.directory.version >= ONCE_VERSION,
       reads: () => this.reads,
       boundariesIn: span => this.proposer.boundariesIn(span),
-      sessions: () => (this.proposer.directory.version >= CHUNKS_VERSION ? this.localSessions : undefined),
+      sessions: () => this.localSessions,
       refuseLater: (peer, callId) => this.refuseLater(peer, callId),
       reply: (peer, callId, body) => this.replyWith(peer, callId, body),
     });
@@ -263,22 +254,15 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     return this.router.hasLines;
   }
 
-  /**
-   * True once the store can serve its threads. A store that has all ranges waits until they have caught up, because it
-   * reports their filters.
-   */
+  /** True once the store can serve its threads. A store that has all ranges waits until they have caught up. */
   get isComplete(): boolean {
-    return this.isCaughtUp || (this.proposer.directory.isGateway && !this.proposer.hasAllRanges);
+    const { directory, hasAllRanges } = this.proposer;
+    return this.isCaughtUp || (directory.ranges.length > 0 && !hasAllRanges);
   }
 
   /** True if the sessions of this thread's earlier incarnations are detached in all ranges. */
   get hasDetachedEarlier(): boolean {
     return this.hasStarted && this.restart.isSettled;
-  }
-
-  /** Returns the up-to-date sessions, or undefined while a range has no local replica. */
-  get sessions(): Sessions | undefined {
-    return this.router.loadedSessions;
   }
 
   /** Returns the up-to-date sessions of the local replicas, whichever there are. */
@@ -309,9 +293,9 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.proposer.submitTo(key, command.u53(this.options.nowMs()).view());
   }
 
-  /** Returns the number of sessions that the cluster stores. */
+  /** Returns the number of sessions in the local replicas. */
   get storedCount(): number {
-    return this.sessions?.count ?? 0;
+    return this.localSessions.count;
   }
 
   /** Returns the number of import steps from the source `store` that all ranges have applied. */
@@ -382,7 +366,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { bytes, position, end } = output;
     // The tenant is moving, or has moved, to another store group.
     if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
-    else if (kind === INBOX_COMMAND.SUBSCRIBE && bytes[position] === STATUS.OK && this.rangeFilters.isInUse)
+    else if (kind === INBOX_COMMAND.SUBSCRIBE && bytes[position] === STATUS.OK)
       this.subscribed(peer, callId, command, copyOf(bytes, position, end));
     else this.out.reply(peer, callId, bytes, position, end);
   }
@@ -477,7 +461,6 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   reset(): void {
     this.dispatcher.reset();
-    this.filters.begin();
   }
 
   /** Sends the replies, pushes and wills that a turn has produced. Call it after each turn of the store. */
@@ -492,7 +475,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.claims.turned(sessions);
     this.sweeper.publish(sessions, options.engine);
     this.groupReturns.turned();
-    this.filters.flush(this.proposer.coprocessors[0], this.rangeFilters.genesis);
+    this.keySpaceReports.flush(this.proposer.directory.genesis);
     this.rangeFilters.turned();
     if (out.count > 0) out.sendAll(options.send);
     // A connection must have the reply to its ATTACH before it can understand this.
@@ -516,13 +499,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.restart.begin();
   }
 
-  /** Completes the stored filters once all ranges are local and have applied all earlier commits. */
+  /** Notes when all ranges are local and have applied all earlier commits. */
   private catchUp(): void {
     if (this.isCatchingUp || !this.proposer.hasAllRanges) return;
     this.isCatchingUp = true;
     this.readBarrier.after(() => {
       this.isCaughtUp = true;
-      this.filters.complete();
       this.memory.refresh(this.options.engine);
       this.options.stored?.complete();
     }, Number.POSITIVE_INFINITY);

@@ -5,7 +5,6 @@ import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
@@ -47,7 +46,7 @@ const VISITS_PER_TURN = 512;
 /**
  * Runs the background work of the ranges that this store leads, about once a second. It expires sessions, deletes their
  * entries, detaches those of gateways that are gone, and has an mqtt thread publish their wills, on the same node if
- * possible. Below GATEWAY_VERSION, the leader of the first range does this for all ranges.
+ * possible.
  *
  * Receivers drop a will that a previous leader has already published (contract/will.ts), but shared groups of clean
  * sessions cannot. For their sake a new leader gives its predecessor time to report the wills that it has published.
@@ -73,14 +72,8 @@ export class Sweeper {
     this.context = context;
   }
 
-  /** Returns the replica whose leader does the background work for the range of `replica`. */
-  private inCharge(replica: Replica | undefined): Replica | undefined {
-    const { proposer } = this.context;
-    return proposer.directory.isGateway ? replica : proposer.ranges[0];
-  }
-
   sweeps(replica: Replica | undefined): boolean {
-    return this.inCharge(replica)?.isLeader === true;
+    return this.context.proposer.directory.leads(replica);
   }
 
   replicaOf({ tenant, clientId }: Client): Replica | undefined {
@@ -93,7 +86,7 @@ export class Sweeper {
     this.ticks++;
     if (!directory.replicas.some(replica => this.sweeps(replica))) return this.absentTicks.clear();
     let work = 0;
-    let rekeys = directory.version < SPLIT_VERSION ? 0 : REKEYS_PER_TICK;
+    let rekeys = REKEYS_PER_TICK;
     for (
       let left = Math.min(TENANTS_PER_TICK, sessions.tenantStates.size);
       left > 0 && work < DUE_PER_TICK;
@@ -225,7 +218,7 @@ export class Sweeper {
 
   /** Returns true if this store leads a client's range, and its predecessor has had time to finish. */
   publishesFor(client: Client, nowMs = this.context.monotonicMs()): boolean {
-    const leader = this.inCharge(this.replicaOf(client));
+    const leader = this.replicaOf(client);
     const led = leader && this.led.get(leader);
     return led !== undefined && nowMs >= led.publishesMs;
   }

@@ -1,5 +1,4 @@
-import { ByteWriter } from '../../base/bytes.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP } from '../../contract/contract.js';
 
 /**
  * The commands of a session range. Unless its comment says otherwise, a command is this byte followed by the body of
@@ -96,8 +95,6 @@ export const INBOX_COMMAND = {
 
 /** The size of the ATTACH fields before the request: store, incarnation, claim and newest known number. */
 export const OWNER_BYTES = 8 + 8 + 4 + 8;
-/** The output that is assumed for a successful INSERT whose real output was lost. */
-export const INSERTED = new ByteWriter(16).u8(STATUS.OK).u32(1).u32(0).u8(0).copy();
 
 /** Commands that express a request and may be refused or dropped. All others record facts and must be applied. */
 export const CANCELLABLE: ReadonlySet<number> = new Set([

@@ -71,7 +71,7 @@ export function hasServed({ named }: DeliveredSet, { group }: Addressee): boolea
 }
 
 /**
- * Returns the targets whose shared group has not received the message yet. Below ONCE_VERSION members are recorded
+ * Returns the targets whose shared group has not received the message yet. Old entries recorded members
  * without their groups, so they can only be counted.
  */
 export function unserved(delivered: DeliveredSet, all: readonly Addressee[]): readonly Addressee[] {

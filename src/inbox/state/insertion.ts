@@ -4,7 +4,6 @@ import { INSERT_RESULT } from '../../contract/inbox.js';
 import { type Addressee, InsertOutcome, InsertReader, isToBeDrawn } from '../../contract/inbox-messages.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
-import { COPIES_VERSION } from '../../kv/replicated/records.js';
 import { type DeliveredSet, hasServed, join, memberName, NO_RECEIVERS, unserved } from './delivered-set.js';
 import {
   addMembers,
@@ -45,7 +44,9 @@ export class Insertion {
    * neither addressees nor chunks.
    */
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
-    const { source, tenant, packetId, will } = this.request.over(input).readRest(this.meta.hasOnceVersion);
+    const { source, tenant, packetId, will } = this.request
+      .over(input)
+      .readRest(!this.meta.replay?.ignoresWillNumbers);
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.meta, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
@@ -142,7 +143,7 @@ export class Insertion {
     const chunk = { from: input.text(), to: input.text() };
     const { tenant, packetId, isForAll, will, addressees } = this.request
       .over(input)
-      .readRest(meta.hasOnceVersion);
+      .readRest(!meta.replay?.ignoresWillNumbers);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
     if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
@@ -151,8 +152,8 @@ export class Insertion {
       isMarked ? input.raw(input.remaining) : will === 0 ? undefined : meta.wills.get(will, writer),
     );
     const { number } = before;
-    // A gateway that has not learned of version 7 would leave a note that no PUBREL removes.
-    if (isMarked && number === 0 && meta.hasNumberedVersion) return outcome.end(STATUS.UNAVAILABLE);
+    // A gateway of 0.3.0 that has not learned of the conversion would leave a note that no PUBREL removes.
+    if (isMarked && number === 0 && !meta.replay) return outcome.end(STATUS.UNAVAILABLE);
     const note = isMarked ? publishers.noteOf(stamp, packetId, writer) : NO_PROGRESS;
     if (note.number > number) return outcome.end(STATUS.GONE);
     const delivered = join(before.delivered, deliveredIn(note, number));
@@ -187,7 +188,7 @@ export class Insertion {
 
   private toSubscribers(tenant: string, chunk: Chunk, clientFilter: ClientFilter, writer: KvWriter): void {
     const { request } = this;
-    const hasCopies = this.meta.version >= COPIES_VERSION;
+    const hasCopies = !this.meta.replay;
     const matched = this.sessions.subscribersOf(tenant)?.match(request, chunk, hasCopies, clientFilter);
     for (const wanted of matched ?? NONE) {
       if (wanted.session?.isCached !== true)
@@ -222,7 +223,7 @@ export class Insertion {
  * Chooses a member for each shared group among the addressees. If a group has no member, the client id stays empty and
  * the range reports GONE for it.
  */
-export function withMembers(
+function withMembers(
   all: readonly Addressee[],
   subscribers: Subscribers | undefined,
   { message: { qos, retain } }: InsertReader,

@@ -30,7 +30,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | g 0 instance | text client id, u53 sentSeq | the same, and messages of shared groups among them to be returned |
  * | h number | as `q` | a message that was returned to its shared group (group-messages.ts) |
  *
- * Sessions that were created below SPLIT_VERSION are keyed by instance until rekey.ts converts them. Their keys have
+ * Sessions that were created below range version 5 are keyed by instance until rekey.ts converts them. Their keys have
  * the same endings directly after `s tenant 0`, and the client id follows the `s` of the record. That layout also had
  * an index, `n instance`, of which entries may remain.
  */

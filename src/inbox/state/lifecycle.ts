@@ -373,7 +373,7 @@ export class SessionLifecycle {
     if (will === undefined) return;
     const key = this.willKey(KIND.FIRED_WILL, will);
     // A previous leader may report an earlier will of the same session, so compare the will numbers.
-    const number = this.meta.hasOnceVersion ? readWillNumber(input) : 0;
+    const number = !this.meta.replay?.ignoresWillNumbers ? readWillNumber(input) : 0;
     if (number !== 0 && number !== numberOfWill(writer.get(key)!)) return;
     writer.remove(key);
     this.sessions.dropFiredWill(will);
@@ -420,7 +420,6 @@ export class SessionLifecycle {
     if (phase === PHASE.LEAVING) this.detachTenant(tenant, nowMs, writer);
     if (phase === PHASE.GONE && !this.clear(tenant, writer)) return;
     this.meta.placements.set(placement, writer);
-    if (this.meta.isFirst) this.sessions.announcePlacement(placement);
   }
 
   /**

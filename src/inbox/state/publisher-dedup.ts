@@ -132,14 +132,10 @@ export class PublisherDedup {
    * later split would not know that connection otherwise.
    */
   fence(session: Session, nowMs: number, writer: KvWriter): void {
-    if (!this.meta.hasNumberedVersion) return;
+    if (this.meta.replay) return;
     const value = this.value.reset().u53(session.lastAttachment + 1);
     writer.put(this.keyOf(session).view(), value.u53(nowMs).view());
     this.mayHaveAny = true;
-  }
-
-  knowsLater(stamp: Stamp, reader: KvReader): boolean {
-    return lastOf(reader.get(this.keyOf(stamp).view())) > stamp.lastAttachment;
   }
 
   noteOf(publisher: SessionInstance, packetId: number, reader: KvReader): Note {
@@ -210,7 +206,7 @@ export class PublisherDedup {
 
   split({ lower, upper, child }: RangeSplit, writer: KvWriter): void {
     const isInTenant = kindAt(upper.start) > 0 && kindAt(upper.start) < upper.start.length;
-    if (isInTenant && this.meta.hasNumberedVersion) this.fold(tenantOf(upper.start), spanOf(child), writer);
+    if (isInTenant && !this.meta.replay) this.fold(tenantOf(upper.start), spanOf(child), writer);
     this.narrow(this.span, lower, writer);
     this.narrow(spanOf(child), upper, writer);
   }

@@ -13,7 +13,7 @@ import {
 import { isReturnedNumber } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
-import { BACKLOG_VERSION, COPIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { BACKLOG_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { returnableTo } from './group-messages.js';
 import { type Client, DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
@@ -114,7 +114,7 @@ export class Queue {
     const { clientId, group, qos, retain, ids } = addressee;
     const { sessions, meta } = this;
     const session = sessions.load(tenant, clientId, writer);
-    if (group === '' || clientId === '' || meta.version < COPIES_VERSION)
+    if (group === '' || clientId === '' || meta.replay)
       return this.enqueue(session, addressee, request, writer);
     const isReturnable = meta.version >= RETURNS_VERSION;
     const value = writeTargetPart(sessions.value.reset(), qos, retain, ids, true, isReturnable ? group : '');

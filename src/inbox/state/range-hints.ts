@@ -1,36 +1,25 @@
-import { SPREAD_VERSION } from '../../kv/balance/cluster-view.js';
 import { compareKeys } from '../../kv/keys.js';
-import { NO_HINTS, type RangeHints } from '../../kv/kv.js';
-import { SPLIT_VERSION } from '../../kv/replicated/records.js';
+import { type Boundary, NO_HINTS, type RangeHints } from '../../kv/kv.js';
 import type { ClientSample } from './client-sample.js';
 import { InboxKeys } from './keys.js';
-import type { RangeMeta } from './range-meta.js';
 import type { RangeTally, Tally } from './tallies.js';
 
 /** The approximate size of a session record with one subscription. */
 const SESSION_BYTES = 200;
 const SAMPLES = 64;
-/** A split between tenants needs this many samples on its smaller side, or the second number if no other is allowed. */
-const SAMPLES_GOOD = (SAMPLES * 3) / 8;
-const SAMPLES_MIN = SAMPLES / 8;
+/** A split between tenants needs this many samples on its smaller side. */
+const SAMPLES_MIN = (SAMPLES * 3) / 8;
 const KEYS = new InboxKeys();
 
 /**
  * Returns a range's size and proposes a split key. A key between two tenants is preferred, because a tenant in one
  * range needs fewer commands for QoS 2. Failing that, the key is that of the median client.
  */
-export function hintsOf(
-  { version, boundary }: RangeMeta,
-  tally: RangeTally,
-  clients: ClientSample,
-): RangeHints {
+export function hintsOf(boundary: Boundary, tally: RangeTally, clients: ClientSample): RangeHints {
   const { total, byTenant, isExact } = tally;
   const hints = { ...NO_HINTS, bytes: bytesOf(total), sessions: total.sessions };
-  if (!isExact || version < SPLIT_VERSION) return hints;
-  const splitKey =
-    version < SPREAD_VERSION
-      ? betweenTenants(byTenant, hints.bytes, SAMPLES_MIN)
-      : (betweenTenants(byTenant, hints.bytes, SAMPLES_GOOD) ?? clients.medianOf(boundary));
+  if (!isExact) return hints;
+  const splitKey = betweenTenants(byTenant, hints.bytes) ?? clients.medianOf(boundary);
   return splitKey === undefined ? hints : { ...hints, splitKey };
 }
 
@@ -39,11 +28,7 @@ function bytesOf({ bytes, sessions }: Tally): number {
 }
 
 /** Returns the first key of the tenant that is nearest to the middle of the bytes. Only a sample of them is sorted. */
-function betweenTenants(
-  byTenant: ReadonlyMap<string, Tally>,
-  bytes: number,
-  samplesMin: number,
-): Uint8Array | undefined {
+function betweenTenants(byTenant: ReadonlyMap<string, Tally>, bytes: number): Uint8Array | undefined {
   const sample: Uint8Array[] = [];
   let below = 0;
   for (const [tenant, tally] of byTenant) {
@@ -52,7 +37,7 @@ function betweenTenants(
     while (sample.length * bytes < below * SAMPLES) sample.push((start ??= KEYS.ofTenant(tenant).start));
   }
   sample.sort(compareKeys);
-  for (let lesser = SAMPLES / 2; lesser >= samplesMin; lesser--)
+  for (let lesser = SAMPLES / 2; lesser >= SAMPLES_MIN; lesser--)
     for (const at of [lesser, SAMPLES - lesser]) if (sample[at] !== sample[at - 1]) return sample[at];
   return undefined;
 }

@@ -4,7 +4,7 @@ import { WillDedup } from '../../kv/coprocessor/will-dedup.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
-import { NUMBERED_VERSION, ONCE_VERSION } from '../../kv/replicated/records.js';
+import type { Replay } from '../../kv/replicated/replay.js';
 import { type Client, InboxKeys } from './keys.js';
 import { joinProgress, progressBytes, readProgress } from './progress.js';
 
@@ -24,6 +24,8 @@ export class RangeMeta {
   readonly wills: WillDedup;
   boundary = ALL;
   version = 0;
+  /** Set only until the range is converted. */
+  replay: Replay | undefined;
   /** The last number that the counter has allocated. */
   newest = 0;
   private isOnly = true;
@@ -36,14 +38,6 @@ export class RangeMeta {
     this.rangeId = rangeId;
     this.placements = new Placements(SERVICE.SESSIONS, rangeId);
     this.wills = new WillDedup(SERVICE.SESSIONS, rangeId);
-  }
-
-  get hasOnceVersion(): boolean {
-    return this.version >= ONCE_VERSION;
-  }
-
-  get hasNumberedVersion(): boolean {
-    return this.version >= NUMBERED_VERSION;
   }
 
   get isFirst(): boolean {

@@ -1,14 +1,11 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
-import { WANTS, Want } from '../../contract/interest.js';
-import { PHASE, PLACEMENT_FILTER, type Placement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { prefixEnd, tenantOf } from '../../kv/keys.js';
 import { type Boundary, entriesIn, intersection, overlap } from '../../kv/kv.js';
-import { SPLIT_VERSION } from '../../kv/replicated/records.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { ClientSample } from './client-sample.js';
 import { recordsByClient } from './client-walk.js';
@@ -18,7 +15,7 @@ import { type Client, DATA, InboxKeys, KIND, nameOf, type SessionAddress } from 
 import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
 import { type EntryVisitor, SessionLoader } from './session-loader.js';
-import { type FilterSink, Subscribers } from './subscribers.js';
+import { Subscribers } from './subscribers.js';
 import { Tallies } from './tallies.js';
 import { TenantState } from './tenant-state.js';
 
@@ -57,25 +54,16 @@ export class Sessions {
   count = 0;
   messages = 0;
   private readonly hashKeys: HashKeys;
-  private readonly onFilter: FilterSink;
   private readonly stored: StoredClients | undefined;
-  private readonly want = new Want();
   private dirty: Session[] = [];
   /** The number of sessions that were loaded since the cache was last trimmed. */
   private loaded = 0;
 
   /** `onCleared` is called after `clear`. `stored` is given only to the only store of a node without a cluster. */
-  constructor(
-    journal: QueueJournal,
-    hashKeys: HashKeys,
-    onFilter: FilterSink,
-    onCleared: () => void,
-    stored?: StoredClients,
-  ) {
+  constructor(journal: QueueJournal, hashKeys: HashKeys, onCleared: () => void, stored?: StoredClients) {
     this.journal = journal;
     this.tallies = new Tallies(journal);
     this.hashKeys = hashKeys;
-    this.onFilter = onFilter;
     this.loader = new SessionLoader(this, onCleared);
     this.stored = stored;
     stored?.clear();
@@ -146,7 +134,7 @@ export class Sessions {
   create(tenant: string, clientId: string, range: RangeMeta): Session {
     const session = new Session(tenant, clientId);
     session.instance = range.nextNumber();
-    session.isByClient = range.version >= SPLIT_VERSION;
+    session.isByClient = !range.replay?.keysByInstance;
     this.countSession(session, 1);
     return this.cache(session);
   }
@@ -272,7 +260,7 @@ export class Sessions {
     const { tenant, clientId } = session;
     this.tallies.of(session).subscriptions++;
     const tenantState = this.tenantStateOf(tenant);
-    tenantState.subscribers ??= new Subscribers(tenant, this.hashKeys, this.want, this.onFilter);
+    tenantState.subscribers ??= new Subscribers(this.hashKeys);
     tenantState.subscribers.add(clientId, subscription);
     this.onSubscription?.(session, subscription.filter, 1);
   }
@@ -288,11 +276,6 @@ export class Sessions {
 
   subscribersOf(tenant: string): Subscribers | undefined {
     return this.tenantStates.get(tenant)?.subscribers;
-  }
-
-  announcePlacement({ tenant, phase }: Placement): void {
-    const wants = phase === PHASE.HERE ? WANTS.STORED : 0;
-    this.onFilter(tenant, Object.assign(new Want(), { filter: PLACEMENT_FILTER, wants }));
   }
 
   // -- Wills that are being published --------------------------------------------------------------------------

@@ -1,6 +1,5 @@
 import { hashText } from '../../base/hash.js';
 import type { InsertReader } from '../../contract/inbox-messages.js';
-import { WANTS, type Want } from '../../contract/interest.js';
 import { OPTION, type Subscription } from '../../contract/subscription.js';
 import type { HashKeys } from '../../topic/hash.js';
 import {
@@ -57,21 +56,14 @@ const IDS_MAX = 255;
  * subscriptions, and a set compares strings by value.
  */
 export class Subscribers {
-  private readonly tenant: string;
   private readonly trie: TopicTrie<string>;
   private readonly groups = new Map<string, Group>();
   /** The cached matches of each topic whose message is between its first and its last chunk. */
   private matchCache: Map<string, SubscriberChunks> | undefined;
   private recent: RecentMatches<readonly MatchedSession[]> | undefined;
-  private readonly changed: FilterSink;
-  private readonly want: Want;
 
-  /** `changed` is called when a filter gains its first subscription or loses its last. */
-  constructor(tenant: string, keys: HashKeys, want: Want, changed: FilterSink) {
-    this.tenant = tenant;
+  constructor(keys: HashKeys) {
     this.trie = new TopicTrie(keys);
-    this.want = want;
-    this.changed = changed;
   }
 
   get isEmpty(): boolean {
@@ -83,10 +75,8 @@ export class Subscribers {
     if (parsed.kind === 'invalid') return;
     const text = textOf(clientId, subscription);
     if (parsed.kind === 'shared') return this.join(parsed, clientId, text);
-    const { sizeFilters } = this.trie;
     if (this.trie.add(parsed.filter, text))
       for (const cached of this.cachedMatchesOf(parsed.filter)) cached.add(text);
-    if (this.trie.sizeFilters > sizeFilters) this.announce(parsed.filter, WANTS.STORED);
   }
 
   /** Removes a subscription. Its options and identifier must equal those with which it was added. */
@@ -94,11 +84,9 @@ export class Subscribers {
     const parsed = parseFilter(subscription.filter, PROTOCOL_TOPIC_LIMITS);
     if (parsed.kind === 'invalid') return;
     if (parsed.kind === 'shared') return this.leave(parsed, clientId);
-    const { sizeFilters } = this.trie;
     const text = textOf(clientId, subscription);
     if (this.trie.remove(parsed.filter, text))
       for (const cached of this.cachedMatchesOf(parsed.filter)) cached.remove(text);
-    if (this.trie.sizeFilters < sizeFilters) this.announce(parsed.filter, 0);
   }
 
   private cachedMatchesOf(filter: string): readonly SubscriberChunks[] {
@@ -109,10 +97,7 @@ export class Subscribers {
   private join(shared: Shared, clientId: string, text: string): void {
     const key = groupKey(shared.group, shared.ordered, shared.filter);
     let group = this.groups.get(key);
-    if (group === undefined) {
-      this.groups.set(key, (group = { ...shared, members: new Map() }));
-      this.announce(shared.filter, WANTS.STORED, shared);
-    }
+    if (group === undefined) this.groups.set(key, (group = { ...shared, members: new Map() }));
     group.members.set(clientId, text);
   }
 
@@ -121,23 +106,6 @@ export class Subscribers {
     const group = this.groups.get(key);
     if (group === undefined || !group.members.delete(clientId) || group.members.size > 0) return;
     this.groups.delete(key);
-    this.announce(shared.filter, 0, shared);
-  }
-
-  private announce(filter: string, wants: number, shared?: Shared): void {
-    const { want } = this;
-    want.filter = filter;
-    want.wants = wants;
-    want.group = shared?.group ?? '';
-    want.ordered = shared?.ordered ?? false;
-    this.changed(this.tenant, want);
-  }
-
-  /** Reports every filter to the filter sink, as if each were new. */
-  announceAll(): void {
-    for (const [filter] of this.trie.entries()) this.announce(filter, WANTS.STORED);
-    for (const { filter, group, ordered } of this.groups.values())
-      this.announce(filter, WANTS.STORED, { kind: 'shared', filter, group, ordered });
   }
 
   /** A measure of the work of listing all filters. */
@@ -199,7 +167,7 @@ export class Subscribers {
 
   /**
    * Returns each session in `chunk` whose ordinary subscriptions match the message, once for each copy that it gets. If
-   * `hasCopies` is false, OPTION.OWN_COPY is ignored, as replicas of older releases ignore it.
+   * `hasCopies` is false, OPTION.OWN_COPY is ignored, as in the entries of an unconverted range.
    */
   match(
     insert: InsertReader,
@@ -293,9 +261,6 @@ function boundsOf(texts: readonly string[], count: number): readonly string[] {
     if (sample[i] !== (bounds.at(-1) ?? '')) bounds.push(sample[i]!);
   return bounds;
 }
-
-/** Receives a change in the stored sessions' interest in a filter. `want` is valid only during the call. */
-export type FilterSink = (tenant: string, want: Want) => void;
 
 export type ClientTest = (clientId: string) => boolean;
 

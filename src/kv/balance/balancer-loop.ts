@@ -1,6 +1,7 @@
 import { TIMINGS } from '../../base/timings.js';
 import type { Balancer, BalancerInput, Command } from './balancer.js';
 import { bootstrap } from './bootstrap.js';
+import { conversion } from './conversion.js';
 import { deadReplica } from './dead-replica.js';
 import { leaderSpread } from './leader-spread.js';
 import { merge } from './merge.js';
@@ -15,6 +16,7 @@ import { upgrade } from './upgrade.js';
 export const BALANCERS: readonly Balancer[] = [
   bootstrap,
   redundant,
+  conversion,
   deadReplica,
   replicaCount,
   upgrade,
@@ -52,7 +54,7 @@ export class BalancerLoop {
   private nextMs = 0;
   private restingUntilMs = 0;
   /** The input of the last poll, which produced nothing to do before `nextMs`. */
-  private seen: Pick<BalancerInput, 'view' | 'rules' | 'hostsLevel'> | undefined;
+  private seen: Pick<BalancerInput, 'view' | 'rules' | 'areHostsCurrent'> | undefined;
 
   constructor(balancers: readonly Balancer[] = BALANCERS) {
     this.slots = balancers.map(balancer => ({
@@ -76,11 +78,11 @@ export class BalancerLoop {
   decide(seen: BalancerInput): Command | undefined {
     const { nowMs } = seen;
     if (this.active !== undefined || nowMs < this.restingUntilMs) return undefined;
-    const { view, rules, hostsLevel } = seen;
+    const { view, rules, areHostsCurrent } = seen;
     const isSeen =
-      view === this.seen?.view && rules === this.seen.rules && hostsLevel === this.seen.hostsLevel;
+      view === this.seen?.view && rules === this.seen.rules && areHostsCurrent === this.seen.areHostsCurrent;
     if (isSeen && nowMs < this.nextMs) return undefined;
-    this.seen = { view, rules, hostsLevel };
+    this.seen = { view, rules, areHostsCurrent };
     this.nextMs = nowMs + RECHECK_MS;
     for (const slot of this.slots) {
       if (!slot.running) continue;

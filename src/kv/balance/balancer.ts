@@ -17,7 +17,8 @@ import type { Rules } from './rules.js';
  * | spread.ts | moves and splits ranges of sessions until no store has much more than its share (shares.ts) |
  * | split.ts | splits a range that is too large, too busy or too slow, or has too large a fan-out |
  * | merge.ts | merges cold neighbours, after moving them to the same stores and the same leader |
- * | upgrade.ts | raises a range's version once all nodes support the next one; lone-upgrade.ts does so without a cluster |
+ * | upgrade.ts | raises a range's version once all nodes support the next one |
+ * | conversion.ts | converts the ranges of older releases, also on a node without a cluster |
  * | redundant.ts | retires obsolete replicas, and discards empty ranges of a duplicate bootstrap |
  *
  * store-statuses.ts builds the view from the statuses that stores publish (own-status.ts, status-codec.ts) and the
@@ -60,8 +61,8 @@ export interface BalancerInput {
   readonly nowMs: number;
   /** The boundaries of all services, which ranges must cover. */
   readonly services: readonly Boundary[];
-  /** The highest range version that all nodes can follow, including those without a store. */
-  readonly hostsLevel: number;
+  /** False while a node, with a store or without, may run a release that is too old. */
+  readonly areHostsCurrent: boolean;
   /** A random number in [0, 1), fixed for this store and process, that staggers the delays of different stores. */
   readonly jitter: number;
 }

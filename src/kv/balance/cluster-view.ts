@@ -269,19 +269,9 @@ export function serviceOf({ boundary }: Pick<ReplicaStatus, 'boundary'>): number
   return boundary.start[0]!;
 }
 
-/** From this range version on, a store serves the sessions of ranges that it does not hold. */
-export const SPREAD_VERSION = 7;
-
 /** Returns whether every node needs a replica of the range, because it reads only its own. */
-export function isEverywhere(replica: Pick<ReplicaStatus, 'boundary' | 'level'>): boolean {
-  const service = serviceOf(replica);
-  return service === SERVICE.RETAINED || (service === SERVICE.SESSIONS && replica.level < SPREAD_VERSION);
-}
-
-/** Returns whether all ranges of sessions have reached {@link SPREAD_VERSION}, as far as their leaders are known. */
-export function isSpreadVersion(view: ClusterView): boolean {
-  const { sessions } = leadersOf(view);
-  return sessions.length > 0 && !sessions.some(({ replica }) => isEverywhere(replica));
+export function isEverywhere(replica: Pick<ReplicaStatus, 'boundary'>): boolean {
+  return serviceOf(replica) === SERVICE.RETAINED;
 }
 
 /** Returns the sorted stores of the members that have the given role. */

@@ -1,5 +1,6 @@
 import type { Descriptor } from '../replicated/descriptor.js';
 import type { RaftStore } from '../replicated/raft-store.js';
+import { isConverted } from '../replicated/replay.js';
 import type { Replica } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import {
@@ -99,6 +100,7 @@ function split(
   const { start, end } = descriptor.boundary;
   const key = wanted ?? context.splitKeyOf(range);
   const name = formatRange(range);
+  if (!isConverted(descriptor)) return refused(`range ${name} is still being converted: try again later`);
   if (key.length === 0)
     return refused(
       `range ${name} has no suitable split key, because it holds too little: name a key to split it at`,

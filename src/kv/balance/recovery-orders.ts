@@ -7,6 +7,7 @@ import { RECOVERY_STEP } from '../replicated/transitions.js';
 import { type ClusterView, eligible, statusOf } from './cluster-view.js';
 import { holesIn, knownReplicas } from './holes.js';
 import { type OrderAnswer, refused, TENANTS_MAX } from './order-codec.js';
+import { levelOfNewRange } from './upgrade.js';
 
 /**
  * Creates an empty range on this store in place of a hole. The keys must be a hole in the store's own view too, so that
@@ -16,12 +17,7 @@ import { type OrderAnswer, refused, TENANTS_MAX } from './order-codec.js';
  * recovery, although their last epochs may be unknown. So gateways move their commands to it, and a lost replica that
  * returns is removed (redundant.ts).
  */
-export function recreate(
-  hole: Boundary,
-  store: RaftStore,
-  view: ClusterView,
-  hostsLevel: number,
-): OrderAnswer {
+export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): OrderAnswer {
   const service = hole.start[0]!;
   const name = statusOf(view, store.id)?.name;
   if (!eligible(view, service).some(status => status.store === store.id))
@@ -37,10 +33,7 @@ export function recreate(
     ...first,
     genesis: model?.genesis ?? first.genesis,
     epoch: Math.max(counterAfterLoss(store.nowMs()), ...lostEpochs.map(epoch => epoch + RECOVERY_STEP)),
-    level:
-      model === undefined
-        ? Math.min(hostsLevel, ...eligible(view, service).map(({ level }) => level))
-        : Math.max(...known.map(({ level }) => level)),
+    level: model === undefined ? levelOfNewRange(view) : Math.max(...known.map(({ level }) => level)),
     pristine: false,
   };
   // All ranges of a group record which tenants have moved in or out.

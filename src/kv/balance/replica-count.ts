@@ -5,7 +5,6 @@ import {
   costs,
   eligible,
   isEverywhere,
-  isSpreadVersion,
   leavesForGood,
   MEMBER,
   type ReplicaStatus,
@@ -142,7 +141,7 @@ function learnersWanted(
 ): readonly number[] {
   const { view, rules } = input;
   const service = serviceOf(replica);
-  const isOnAll = isEverywhere(replica) || (service === SERVICE.SESSIONS && !isSpreadVersion(view));
+  const isOnAll = isEverywhere(replica);
   const others = replica.members.filter(({ store }) => !voters.includes(store));
   const fit = storesOf(others, MEMBER.LEARNER).filter(store => fitness(input, store, service) > 0);
   const present = others.map(({ store }) => store).filter(store => presence(input, store, service) > 0);

@@ -3,7 +3,6 @@ import { wholeService } from '../kv.js';
 import {
   type ClusterView,
   eligible,
-  isSpreadVersion,
   type Leadership,
   type LoadFigure,
   leadersOf,
@@ -39,7 +38,7 @@ export class Shares {
   constructor(view: ClusterView, rules: Rules) {
     this.ranges = leadersOf(view).sessions;
     this.isComplete = coversAll(this.ranges);
-    this.fair = isSpreadVersion(view) ? fairShares(view, rules) : new Map();
+    this.fair = fairShares(view, rules);
     this.fairMin = Math.min(1, ...this.fair.values());
     this.totals = [['sessions', rules.spreadSessions] as const, ...FIGURES].flatMap(([figure, min]) => {
       const total = this.ranges.reduce((sum, { replica }) => sum + replica.load[figure], 0);

@@ -4,10 +4,10 @@ import { type MemberSpec, OUTCOME, raiseCommand } from '../replicated/commands.j
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { RANGE_VERSION } from '../replicated/records.js';
+import { isConverted } from '../replicated/replay.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { eligible, isSpreadVersion, leadersOf, MEMBER, replicaAt, statusOf } from './cluster-view.js';
+import { eligible, leadersOf, MEMBER, replicaAt, statusOf } from './cluster-view.js';
 import {
   type BalancerReport,
   type DrainMode,
@@ -24,6 +24,7 @@ import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_OVERRIDES, type RuleOverrides, rulesOf } from './rules-entry.js';
 import type { PublishedStore } from './status-codec.js';
 import { type Publication, StoreStatuses } from './store-statuses.js';
+import { levelOfNewRange } from './upgrade.js';
 
 export interface StoreManagerOptions {
   readonly store: RaftStore;
@@ -79,8 +80,7 @@ export class StoreManager {
     | undefined;
   /** True once the node has joined its cluster, or has none to join. Key spaces must not be bootstrapped earlier. */
   isSettled = false;
-  /** The highest range version that all nodes can follow, including those without a store. */
-  hostsLevel = RANGE_VERSION;
+  areHostsCurrent = true;
 
   constructor(options: StoreManagerOptions) {
     const { store, env, status } = options;
@@ -117,7 +117,7 @@ export class StoreManager {
     this.settleRangeRequest(nowMs);
     this.applyOverrides();
     if (!this.isSettled) return;
-    const { jitter, hostsLevel } = this;
+    const { jitter, areHostsCurrent } = this;
     const rules = this.rulesInEffect();
     const { services } = this.options;
     const command = this.balancerLoop.decide({
@@ -126,19 +126,19 @@ export class StoreManager {
       rules,
       nowMs,
       services,
-      hostsLevel,
+      areHostsCurrent,
       jitter,
     });
     if (command !== undefined) this.begin(command, nowMs);
   }
 
   /**
-   * Returns the status to publish. The further stores of a node accept nothing while every store would be given all
-   * sessions, which the balancers of older releases also do.
+   * Returns the status to publish. The additional stores of a node accept nothing until a range of sessions exists,
+   * because the first store that accepts a service must bootstrap it, and they never do.
    */
   private shownStatus(): PublishedStore {
     const { status } = this;
-    this.mayAccept ||= status.thread === 0 || isSpreadVersion(this.statuses.view());
+    this.mayAccept ||= status.thread === 0 || leadersOf(this.statuses.view()).sessions.length > 0;
     if (this.mayAccept) return status;
     if (this.unready?.of !== status) this.unready = { of: status, shown: { ...status, services: [] } };
     return this.unready.shown;
@@ -182,8 +182,7 @@ export class StoreManager {
       return encodeAnswer({ kind: 'balancers', balancers: this.balancerReports() });
     const { store, env, loadOf } = this.options;
     if (order.kind === 'tenants') return encodeAnswer(tenantsOf(order.range, store));
-    if (order.kind === 'recreate')
-      return encodeAnswer(recreate(order, store, this.statuses.view(), this.hostsLevel));
+    if (order.kind === 'recreate') return encodeAnswer(recreate(order, store, this.statuses.view()));
     if (order.kind === 'stand-back') {
       this.balancerLoop.pauseOptional(env.clock.monotonicMs() + STAND_BACK_MS);
       return encodeAnswer({ kind: 'done' });
@@ -277,10 +276,12 @@ export class StoreManager {
     const { store } = this.options;
     const { session } = this;
     switch (command.kind) {
-      case 'bootstrap':
+      case 'bootstrap': {
+        const level = levelOfNewRange(this.statuses.view());
         for (const boundary of command.boundaries)
-          store.bootstrap(firstRange(boundary, store.id, this.options.env.random));
+          store.bootstrap({ ...firstRange(boundary, store.id, this.options.env.random), level });
         return true;
+      }
       case 'change': {
         if (store.replica(command.range)?.descriptor?.membersAt !== command.membersAt) return false;
         const places = [
@@ -296,6 +297,7 @@ export class StoreManager {
           store.transfer(command.range, command.to)
         );
       case 'split':
+        if (!isConverted(store.replica(command.range)?.descriptor ?? { level: 0 })) return false;
         return store.split(command.range, command.epoch, session, sequence, command.key) !== 0;
       case 'merge':
         if (store.replica(command.range)?.descriptor?.epoch !== command.epoch) return false;

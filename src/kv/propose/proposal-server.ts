@@ -4,7 +4,6 @@ import type { Boundary } from '../kv.js';
 import { OUTCOME } from '../replicated/commands.js';
 import { SEQUENCE_STATE } from '../replicated/proposal-dedup.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { GATEWAY_VERSION } from '../replicated/records.js';
 import type { Replica } from '../replicated/replica.js';
 import { GATEWAY_MESSAGE, type GatewayWire, readSpan, writeSpan } from './gateway-wire.js';
 import { KeptOutputs } from './kept-outputs.js';
@@ -107,13 +106,9 @@ export class ProposalServer {
   private repeat(replica: Replica | undefined, session: number, sequence: number): boolean {
     const output = this.kept.get(session, sequence);
     if (output !== undefined) this.answer(session, sequence, OUTCOME.DONE, output);
-    else if (this.keepsOutputs(replica) && !replica!.isLeader) return false;
+    else if (this.wire !== undefined && replica?.isLeader === false) return false;
     else this.answer(session, sequence, OUTCOME.DONE_BEFORE);
     return true;
-  }
-
-  private keepsOutputs(replica: Replica | undefined): boolean {
-    return this.wire !== undefined && (replica?.descriptor?.level ?? 0) >= GATEWAY_VERSION;
   }
 
   /** Handles an outcome that the store reports for any session. */

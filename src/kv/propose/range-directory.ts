@@ -7,7 +7,8 @@ import { locationsIn, RangeCache, type RangeLocation } from '../client/range-cac
 import { compareKeys } from '../keys.js';
 import { type Boundary, overlap, wholeService } from '../kv.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { GATEWAY_VERSION } from '../replicated/records.js';
+import { RANGE_VERSION_MIN } from '../replicated/records.js';
+import { isConverted } from '../replicated/replay.js';
 import type { Replica } from '../replicated/replica.js';
 import { GATEWAY_MESSAGE, type GatewayWire, readSpan, writeSpan } from './gateway-wire.js';
 
@@ -26,8 +27,9 @@ const LOCATIONS_MAX = 16;
  * local one if there is one and it is not catching up, as after a start or on a full disk, and otherwise the leader.
  *
  * The list is built from the local replicas, the stores' statuses, and the answers of other stores. It may be out of
- * date, so every request names the epoch or the keys that it means. Below GATEWAY_VERSION, and without
- * {@link RemoteSources}, only local replicas count, and the list is empty unless they hold all keys.
+ * date, so every request names the epoch or the keys that it means. Without {@link RemoteSources}, only local replicas
+ * count, and the list is empty unless they hold all keys. It is also empty until all ranges are converted
+ * (balance/conversion.ts), so requests wait until then.
  */
 export class RangeDirectory {
   private readonly store: RaftStore;
@@ -68,6 +70,11 @@ export class RangeDirectory {
     return findAt(this.replicas, key, ({ heldBoundary }) => heldBoundary!);
   }
 
+  /** Returns true if this store does the work of a range's leader. */
+  leads(replica: Replica | undefined): boolean {
+    return replica?.isLeader === true && isConverted(replica.descriptor!);
+  }
+
   /** True if the local replicas hold all keys of the service. */
   get isAllLocal(): boolean {
     let end = this.all.start;
@@ -97,7 +104,7 @@ export class RangeDirectory {
 
   /** True if ranges may be served by other stores. */
   get isGateway(): boolean {
-    return this.remote !== undefined && this.version >= GATEWAY_VERSION;
+    return this.remote !== undefined;
   }
 
   find(key: Uint8Array): RangeLocation | undefined {
@@ -129,11 +136,9 @@ export class RangeDirectory {
     if (this.view !== undefined) {
       this.cache.load([...own, ...this.published]);
       const { places } = this.cache.within(this.all);
-      if (this.noteVersion(places) >= GATEWAY_VERSION) return withGaps(places, this.all);
+      if (this.noteVersion(places) >= RANGE_VERSION_MIN) return withGaps(places, this.all);
     }
-    if (!this.isAllLocal) return [];
-    this.noteVersion(own);
-    return own;
+    return this.isAllLocal && this.noteVersion(own) >= RANGE_VERSION_MIN ? own : [];
   }
 
   /** Updates and returns the version. It never falls within one key space, though an outdated status may say so. */
@@ -170,7 +175,7 @@ export class RangeDirectory {
     const { remote, store, probedMs } = this;
     const nowMs = store.env.clock.monotonicMs();
     const lastMs = probedMs.get(range) ?? Number.NEGATIVE_INFINITY;
-    if (remote === undefined || !this.isGateway || nowMs - lastMs < TIMINGS.raftTickMs) return;
+    if (remote === undefined || nowMs - lastMs < TIMINGS.raftTickMs) return;
     probedMs.set(range, nowMs);
     writeSpan(remote.wire.begin(), boundary);
     for (const to of stores) if (to !== store.id) remote.wire.send(to, GATEWAY_MESSAGE.LOCATE);

@@ -178,11 +178,6 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     return this.ranges[0]?.isLeader === true;
   }
 
-  /** Returns the highest command format version that all ranges of the service support. */
-  get version(): number {
-    return this.directory.version;
-  }
-
   /** Must be called when the leader, the boundary or the local replica of any range has changed. */
   changed(): void {
     this.cached = undefined;

@@ -4,7 +4,6 @@ import { compareKeys } from '../keys.js';
 import { type Boundary, intersection, overlap } from '../kv.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
-import { GATEWAY_VERSION } from '../replicated/records.js';
 import type { Replica } from '../replicated/replica.js';
 import { GATEWAY_MESSAGE, type GatewayWire, readSpan, writeSpan } from './gateway-wire.js';
 import type { RangeDirectory } from './range-directory.js';
@@ -141,10 +140,7 @@ export class RangeReads {
     const { directory } = this;
     const location = directory.find(span.start);
     if (location === undefined) return 0;
-    if (!atLeader) return directory.serverOf(location);
-    const leader = directory.leaderOf(location);
-    const isServed = directory.isGateway || (location.level ?? 0) >= GATEWAY_VERSION;
-    return isServed || leader === this.store.id ? leader : 0;
+    return atLeader ? directory.leaderOf(location) : directory.serverOf(location);
   }
 
   private send(call: Call, nowMs: number): void {

@@ -6,7 +6,7 @@ import type { Boundary } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { randomU53 } from './identity.js';
 import { readLevel } from './log-records.js';
-import { RANGE_VERSION_FIRST, RECORD } from './records.js';
+import { RANGE_VERSION, RECORD } from './records.js';
 
 /** The desired role of a member. A `LEAVING` replica stays a member until a configuration without it is applied. */
 export const ROLE = { VOTER: 0, LEARNER: 1, LEAVING: 2 } as const;
@@ -85,7 +85,7 @@ export function firstRange(boundary: Boundary, store: number, random: Random): D
     service: boundary.start[0]!,
     epoch: 1,
     boundary,
-    level: RANGE_VERSION_FIRST,
+    level: RANGE_VERSION,
     members: [{ replica: FIRST_REPLICA, store, role: ROLE.VOTER }],
     membersAt: 1,
     changing: false,

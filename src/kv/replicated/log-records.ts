@@ -4,7 +4,7 @@ import { ShoalError } from '../../base/errors.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import type { Entry, HardState, SnapshotMeta } from '../raft/ready.js';
 import { ENTRY_OVERHEAD_BYTES } from '../raft/settings.js';
-import { RANGE_VERSION, RANGE_VERSION_FIRST, RECORDS_VERSION } from './records.js';
+import { RANGE_VERSION, RECORDS_VERSION } from './records.js';
 
 /** This file encodes the records of a range's log. The engine adds the checksums. */
 
@@ -114,7 +114,8 @@ export function readLevel(reader: ByteReader): number {
   const level = reader.u8();
   assert(level > 0, 'a descriptor begins with its level');
   assertLevelSupported(level);
-  return Math.max(level, RANGE_VERSION_FIRST);
+  // Release 0.1.0 wrote its layout version, 1 or 2, in this place.
+  return Math.max(level, 2);
 }
 
 /** Throws SHOAL_STORAGE_VERSION if this release cannot run a replica at the given range version. */

@@ -3,7 +3,8 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
 import { readVersion } from './log-records.js';
-import { GATEWAY_VERSION, RANGE_VERSION_FIRST, RECORD } from './records.js';
+import { RECORD, RECORDS_VERSION } from './records.js';
+import type { Replay } from './replay.js';
 
 /** The states that a proposal's sequence number can have in a range. */
 export const SEQUENCE_STATE = {
@@ -26,8 +27,6 @@ export const RUNS_MAX = 8192;
  * proposers must stay below this limit, or a slow one could be evicted and have a command applied twice.
  */
 export const SESSIONS_MAX = 16_384;
-/** The limit below GATEWAY_VERSION. It rises with the version, because all replicas must evict alike. */
-export const EARLIER_SESSIONS_MAX = 1024;
 
 interface Session {
   /** Sequence numbers up to this one are forgotten, unless a run contains them. */
@@ -49,8 +48,7 @@ interface Session {
 export class ProposalDedup {
   /** The highest `index` of any session. */
   latest = 0;
-  /** The range's version. */
-  level = 0;
+  replay: Replay | undefined;
   private readonly rangeId: number;
   private readonly byId = new Map<number, Session>();
   private readonly dirty = new Set<number>();
@@ -68,7 +66,7 @@ export class ProposalDedup {
   }
 
   private get countMax(): number {
-    return this.level < GATEWAY_VERSION ? EARLIER_SESSIONS_MAX : SESSIONS_MAX;
+    return this.replay?.proposersMax ?? SESSIONS_MAX;
   }
 
   /** Discards the in-memory state and loads the stored sessions. */
@@ -118,9 +116,11 @@ export class ProposalDedup {
     return sequence === Math.max(last, lowest - 1) + 1;
   }
 
-  /** Records that a new proposal was applied at `index`, and forgets the session's numbers below `lowest`. */
-  mark(id: number, sequence: number, lowest: number, index: number, writer: KvWriter): void {
+  /** Records that a new proposal was applied at `entryIndex`, and forgets the session's numbers below `lowest`. */
+  mark(id: number, sequence: number, lowest: number, entryIndex: number, writer: KvWriter): void {
     assert(this.lookup(id, sequence) === SEQUENCE_STATE.NEW, 'a proposal is applied once');
+    // Sessions that were inherited from another log must not look newer than those of this one.
+    const index = this.replay?.ranksByIndex ? entryIndex : Math.max(entryIndex, this.latest + 1);
     let session = this.find(id);
     if (session === undefined) {
       if (this.byId.size >= this.countMax) this.forgetOldest(writer);
@@ -186,7 +186,7 @@ export class ProposalDedup {
   }
 
   private put(id: number, { floor, runs, index }: Session, writer: KvWriter): void {
-    const value = this.value.reset().u8(RANGE_VERSION_FIRST).u53(index).u53(floor);
+    const value = this.value.reset().u8(RECORDS_VERSION).u53(index).u53(floor);
     for (let at = 0; at < runs.length; at += 2) value.u53(runs[at]!).u32(runs[at + 1]! - runs[at]!);
     writer.put(this.keyOf(id), value.view());
   }

@@ -36,35 +36,18 @@ export const RECORDS_VERSION = 2;
 
 /**
  * The highest range version that this release supports. A version covers everything that replicas on different
- * releases must agree on: commands, messages, and replicated records. Every range starts at the first level, and its
- * leader raises the level once all stores support the next one (balance/upgrade.ts). A level never falls.
+ * releases must agree on: commands, messages, and replicated records. A new range starts at the highest version that all
+ * stores support, and its leader raises it once they support a higher one (balance/upgrade.ts). A version never falls.
  *
  * To change one of these formats, raise this number. Write the new format only to ranges whose `Descriptor.level` has
- * reached it, and the previous format to all others. The levels are:
+ * reached it, and the previous format to all others. The versions are:
  *
- *   2  everything that existed when clusters first mixed releases
- *   3  a message for very many sessions is stored in chunks (inbox/service/chunked-fanout.ts)
- *   4  tenants move between groups of stores (coprocessor/placements.ts)
- *   5  sessions are keyed by client, and ranges of sessions and retained messages split (propose/range-proposer.ts)
- *   6  ranges deduplicate wills, and record who has received a chunked QoS 2 message (inbox/state/delivered-set.ts)
- *   7  a subscription can get its own copy of a message (OPTION.OWN_COPY in contract/subscription.ts), and a queue entry
- *      says whether it is for a shared group
+ *   7  the format of release 0.3.0
  *   8  the queue of a connected session may exceed the queue limits (inbox/service/backlog-budget.ts), and
  *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts)
  */
 export const RANGE_VERSION = 8;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
-/** From this range version on, a store without a replica uses a range of sessions through its leader. */
-export const GATEWAY_VERSION = 7;
-/** From this range version on, a session can have queue limits of its own. */
-export const QUEUE_LIMITS_VERSION = 7;
-export const COPIES_VERSION = 7;
-/** From this range version on, a QoS 2 message for several ranges has a number (inbox/service/delivery.ts). */
-export const NUMBERED_VERSION = 7;
-export const ONCE_VERSION = 6;
-export const SPLIT_VERSION = 5;
-export const SPLIT_NEEDS_UPGRADE = 'all nodes must run this release first';
-/** From this range version on, a tenant can be placed on the stores of another group. */
-export const PLACEMENT_VERSION = 4;
-export const RANGE_VERSION_FIRST = 2;
+/** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
+export const RANGE_VERSION_MIN = 7;

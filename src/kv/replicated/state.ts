@@ -15,7 +15,7 @@ import {
   writeDescriptor,
 } from './descriptor.js';
 import { ProposalDedup, SEQUENCE_STATE } from './proposal-dedup.js';
-import { SPLIT_VERSION } from './records.js';
+import { replayOf } from './replay.js';
 import { applyTransition, type TransitionHost } from './transitions.js';
 import { NO_OUTCOME, type Turn } from './turn.js';
 
@@ -46,7 +46,7 @@ export class RangeState {
 
   /** Rebuilds the in-memory state from the engine. `isReshaped` is as in `Coprocessor.reset`. */
   open(reader: KvReader, isReshaped = false): void {
-    this.sessions.level = this.descriptor.level;
+    this.sessions.replay = replayOf(this.descriptor.level);
     this.sessions.open(reader);
     this.coprocessor.reset(this.descriptor.boundary, reader, isReshaped);
     this.coprocessor.setLevel?.(this.descriptor.level);
@@ -55,7 +55,7 @@ export class RangeState {
   change(changed: Partial<Descriptor>): void {
     this.descriptor = { ...this.descriptor, ...changed };
     this.dirty = true;
-    this.sessions.level = this.descriptor.level;
+    this.sessions.replay = replayOf(this.descriptor.level);
     this.coprocessor.setLevel?.(this.descriptor.level);
   }
 
@@ -87,16 +87,8 @@ export class RangeState {
       outcome = OUTCOME.DONE;
     } else outcome = applyTransition(this, command, body, entry.index, turn, host);
     if (outcome === OUTCOME.DONE)
-      this.sessions.mark(session, sequence, head.lowest, this.recencyOf(entry), turn.writer);
+      this.sessions.mark(session, sequence, head.lowest, entry.index, turn.writer);
     return outcome;
-  }
-
-  /**
-   * Returns an entry's rank for session eviction. Sessions inherited from another log must not look newer than local
-   * ones.
-   */
-  private recencyOf({ index }: Entry): number {
-    return this.descriptor.level < SPLIT_VERSION ? index : Math.max(index, this.sessions.latest + 1);
   }
 
   /** Applies a batch of length-prefixed commands and prefixes each output likewise. An empty command was withdrawn. */

@@ -114,7 +114,7 @@ abstract class Control extends Step {
  * publisher and, for a persistent session, the inbox has stored the subscription. Retained messages follow.
  *
  * The routes of a persistent session serve its live messages. The inbox replies when all nodes send it the others
- * (routes/range-sets.ts). Below range version 7 the routes say that too, until every store has (routes/stored.ts).
+ * (routes/range-sets.ts).
  */
 export class Subscribing extends Control {
   private readonly packet: SubscribePacket;

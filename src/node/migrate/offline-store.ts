@@ -93,7 +93,10 @@ export class OfflineStore {
         flush: () => undefined,
         isGone: () => false,
       });
-      for (let turns = 0; turns < TURNS_MAX && !this.ranges.isStored; turns++) this.ranges.turn();
+      for (let turns = 0; turns < TURNS_MAX && !this.ranges.isStored; turns++) {
+        this.ranges.convert();
+        this.ranges.turn();
+      }
       this.hadSessions = this.ranges.inbox.storedCount > 0;
       if (this.ranges.inbox.placements?.isMovedOut(DEFAULT_TENANT))
         throw new ShoalError(

@@ -4,7 +4,7 @@ import { compareKeys, SERVICE } from '../../kv/keys.js';
 import { overlap, wholeService } from '../../kv/kv.js';
 import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
-import { GATEWAY_VERSION } from '../../kv/replicated/records.js';
+import { isConverted } from '../../kv/replicated/replay.js';
 import { keyWords, serviceWords } from '../../ops/storage/ranges.js';
 import { heldRanges, leadingRanges } from '../../store/transfer/held-ranges.js';
 
@@ -38,15 +38,15 @@ export function newestRanges(engines: readonly KvReader[], service: number): Sto
 }
 
 /**
- * Throws SHOAL_DATA_DIR_UNUSABLE if an import would silently leave out sessions or retained messages of a group. Below
- * GATEWAY_VERSION, a node has no range of a service only if it was configured so.
+ * Throws SHOAL_DATA_DIR_UNUSABLE if an import would silently leave out sessions or retained messages of a group. A node
+ * of release 0.2.0 has no range of a service only if it was configured so.
  */
 export function assertComplete(
   sessions: readonly StoredRange[],
   retained: readonly StoredRange[],
   where: string,
 ): void {
-  const mayBeSpread = retained.some(({ level }) => level >= GATEWAY_VERSION);
+  const mayBeSpread = retained.some(isConverted);
   if (sessions.length > 0 || mayBeSpread) assertCovered(sessions, SERVICE.SESSIONS, where);
   if (retained.length > 0) assertCovered(retained, SERVICE.RETAINED, where);
 }

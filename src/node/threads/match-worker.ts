@@ -30,8 +30,6 @@ import {
 const TICK_MS = 1000;
 /** The limit on frames in one poll. This many match requests take about 3 ms. */
 const POLL_FRAMES_MAX = 1024;
-/** A limit so high that `drain` reads every frame that is in the ring. */
-const ALL = 0x7fff_ffff;
 
 /**
  * Runs the match thread, which knows all filters of the cluster, until it is told to stop. Rejects if an invariant is
@@ -53,7 +51,6 @@ class MatchWorker {
   private readonly port: MessagePort;
   private readonly counters: CounterBlock;
   private readonly mesh: Mesh;
-  private readonly storePeers: readonly number[];
   private readonly routes: RoutesService;
   private readonly links: ThreadLinks | undefined;
   private readonly loop: TurnLoop;
@@ -79,7 +76,6 @@ class MatchWorker {
       pollFramesMax: POLL_FRAMES_MAX,
     });
     this.mesh = scope.own(mesh);
-    this.storePeers = input.storePeers;
     mesh.onDrained = () => this.loop.schedule();
     const env = envOf(this.port, new SteadyClock(input.origin));
     const origin = input.remote && new Origin(input.remote.hosts.self.id);
@@ -140,10 +136,6 @@ class MatchWorker {
 
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     try {
-      // A client that has just disconnected may have stored a subscription. Apply that before its live route is
-      // removed.
-      if (bytes[start] === OP.ROUTES_REMOVE)
-        for (const store of this.storePeers) this.mesh.port(store)?.drain(ALL, ALL);
       if (bytes[start] !== OP.ROUTES_MATCH) return this.routes.handleFrame(peer, bytes, start, end);
       const startedMs = performance.now();
       this.routes.handleFrame(peer, bytes, start, end);

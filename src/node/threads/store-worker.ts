@@ -111,7 +111,6 @@ class StoreWorker {
   private readonly number: number;
   private readonly storeProxy: StoreProxy | undefined;
   private readonly modules: number;
-  private readonly matchPeer: number;
   private readonly loop: TurnLoop;
   private readonly questions: QuestionServer;
   private readonly usage = new StoredUsage(usage => post(this.port, { kind: 'usage', ...usage }));
@@ -138,7 +137,6 @@ class StoreWorker {
     this.scope = scope;
     this.dataDir = config.node.dataDir;
     this.modules = modulesOf(config);
-    this.matchPeer = input.matchPeer;
     this.number = input.further?.number ?? 0;
     this.isMigrated = config.storage.kind === 'memory';
     this.port = input.port;
@@ -167,7 +165,6 @@ class StoreWorker {
       this.links = scope.own(this.openLinks(input, linkPort));
       this.wire = this.openWire(this.links.deliverer);
       this.storeProxy = this.openStoreProxy(input, this.links.deliverer);
-      this.storeProxy.proxyServer.hosts(input.remote!.hosts);
     }
     this.siblings = this.openSiblings(input);
     this.ranges = this.openRanges(input, new MeteredEngine(engine, this.counters));
@@ -271,9 +268,8 @@ class StoreWorker {
       mqttPeers,
       matchPeer,
       stateOf: module => this.ranges.stateOf(servicesOf(module)),
-      isGateway: () => this.ranges.inbox.proposer.directory.isGateway,
-      joins: peer => this.ranges.inbox.filters.join(peer),
-      leaves: peer => this.ranges.inbox.filters.leave(peer),
+      joins: peer => this.ranges.inbox.keySpaceReports.join(peer),
+      leaves: peer => this.ranges.inbox.keySpaceReports.leave(peer),
       handle: (peer, bytes, start, end) => this.request(peer, bytes, start, end),
       lost: peer => this.ranges.peerLost(peer),
       isBehind: () => this.ranges.isBehind,
@@ -440,8 +436,6 @@ class StoreWorker {
       this.kv.turned();
       this.storeProxy?.turned();
       this.links?.deliverer.flush();
-      // The match thread must learn of a stored subscription before the client is acknowledged.
-      this.mesh.publish(this.matchPeer);
       if (ranges.requests > this.requests)
         this.counters.observe(COMMIT_OPERATIONS, ranges.requests - this.requests);
       this.requests = ranges.requests;

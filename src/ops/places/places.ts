@@ -177,8 +177,6 @@ export class Places {
   private async unfit(group: string): Promise<string | undefined> {
     for (const service of TENANT_SERVICES) {
       const state = (await this.placements(group, service, Number.MAX_SAFE_INTEGER))?.state;
-      if (state === STATE.OLD)
-        return `the stores of ${groupWords(group)} cannot move tenants yet: upgrade all nodes to this release, and wait a few seconds`;
       if (state !== STATE.OK)
         return `no majority of the stores of ${groupWords(group)} answers: see storage.keeps and "shoalmq cluster doctor"`;
     }

@@ -4,28 +4,26 @@ import {
   leadersOf,
   leavesForGood,
   MEMBER,
-  SPREAD_VERSION,
   storesOf,
 } from '../../kv/balance/cluster-view.js';
+import { beginsInOldTenant } from '../../kv/balance/conversion.js';
 import { domainsOf } from '../../kv/balance/failure-domains.js';
 import { formatRange } from '../../kv/balance/orders.js';
-import { cutsOldTenant, isInsideTenant } from '../../kv/balance/upgrade.js';
 import { tenantOf } from '../../kv/keys.js';
 
 /** Finds the reasons why ranges are not spread over nodes and zones as they could be. */
 
-/** Reports the tenants that were split by hand, if all stores are ready for the version that waits for their merge. */
+/** Reports the tenants that were split by hand, whose merge the conversion waits for. */
 export function heldVersion(view: ClusterView): Finding[] {
-  if (view.stores.some(({ level, services }) => services.length > 0 && level < SPREAD_VERSION)) return [];
   const keys = leadersOf(view).sessions.flatMap(({ replica }) =>
-    cutsOldTenant(replica) ? [replica.boundary.start].filter(isInsideTenant) : [],
+    beginsInOldTenant(replica) ? [replica.boundary.start] : [],
   );
   if (keys.length === 0) return [];
   const tenants = [...new Set(keys.map(key => clean(tenantOf(key))))];
   return [
     note(
-      `The ranges of sessions stay below version ${SPREAD_VERSION}, and on every node, until these tenants that were split by hand are merged: ${list(tenants)}.`,
-      'The balancer upgrade merges them once all nodes run this release. It needs all replicas of those ranges, and no unfinished import or move of a tenant. Afterwards tenants split by themselves.',
+      `The sessions of an older release are not served until these tenants that were split by hand are merged: ${list(tenants)}.`,
+      'The balancer conversion merges them. It needs all replicas of those ranges, and no unfinished import or move of a tenant; finish those with the older release.',
     ),
   ];
 }

@@ -2,8 +2,6 @@ import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { VarintReader } from '../../base/varint.js';
 import type { HostList } from '../../contract/hosts.js';
-import { RANGE_SETS_FRAME_VERSION } from '../../contract/range-sets.js';
-import { SPREAD_VERSION } from '../../kv/balance/cluster-view.js';
 import { BOUNDARY_BYTES_MAX } from '../../kv/balance/status-codec.js';
 import { StoreManager } from '../../kv/balance/store-manager.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
@@ -87,7 +85,7 @@ export class StoreDriver implements Closable, StoreHandler {
   private managerTookMs = 0;
   private managerEndedMs = Number.NEGATIVE_INFINITY;
   private hosts: ReadonlySet<HostId> | undefined;
-  /** The hosts that can follow {@link SPREAD_VERSION}. It is undefined without a cluster. */
+  /** The hosts that have announced a release beside which this one can run. It is undefined without a cluster. */
   private currentHosts: ReadonlySet<HostId> | undefined;
   /** The services whose first range has been bootstrapped somewhere in the cluster. */
   private bootstrapped: ReadonlySet<number> = new Set();
@@ -212,8 +210,7 @@ export class StoreDriver implements Closable, StoreHandler {
 
   /** Sets the nodes that have announced their release. The range version waits for all others, with a store or not. */
   setHostList({ self, hosts }: HostList): void {
-    const current = hosts.filter(({ frameVersion }) => frameVersion >= RANGE_SETS_FRAME_VERSION);
-    this.currentHosts = new Set([self, ...current].map(({ id }) => id));
+    this.currentHosts = new Set([self, ...hosts].map(({ id }) => id));
     this.scheduleManager(MANAGER_SOON_MS);
   }
 
@@ -269,8 +266,7 @@ export class StoreDriver implements Closable, StoreHandler {
     const beganMs = clock.monotonicMs();
     this.managerDueMs = Number.POSITIVE_INFINITY;
     this.statuses.setHosts(hosts);
-    const isCurrent = [...hosts].every(host => this.currentHosts?.has(host) !== false);
-    this.manager.hostsLevel = isCurrent ? RANGE_VERSION : SPREAD_VERSION - 1;
+    this.manager.areHostsCurrent = [...hosts].every(host => this.currentHosts?.has(host) !== false);
     this.manager.tick();
     const { onRetired, mayRetire } = this.options;
     if (onRetired !== undefined && this.manager.retire(mayRetire?.() === false)) {

@@ -148,7 +148,7 @@ export class StoreProxyClient implements PendingWrites {
   }
 
   private dropBackend(): void {
-    const { mqttPeers, matchPeer, send, clock, log } = this.options;
+    const { mqttPeers, send, clock, log } = this.options;
     log.warn(
       { keeps: MODULE_DATA[this.module] },
       'lost the node that stored this data for this node; switching to another one',
@@ -169,7 +169,6 @@ export class StoreProxyClient implements PendingWrites {
       this.muted.set(peer, ++this.lastCall);
       notify(peer, this.lastCall);
     }
-    if (this.module === MODULE.INBOX) notify(matchPeer, 0);
     this.choose();
   }
 

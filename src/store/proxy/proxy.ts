@@ -10,7 +10,7 @@ import type { Mesh } from '../../shard/mesh.js';
 import { StoreProxyClient } from './client.js';
 import { StoreProxyServer, type StoreProxyServerOptions } from './server.js';
 
-export interface StoreProxyOptions extends Omit<StoreProxyServerOptions, 'wire' | 'has' | 'log'> {
+export interface StoreProxyOptions extends Omit<StoreProxyServerOptions, 'wire' | 'has'> {
   readonly env: Env;
   readonly deliverer: Deliverer;
   readonly mesh: Mesh;
@@ -39,7 +39,7 @@ export class StoreProxy implements PendingWrites {
     this.options = options;
     this.publishers = [...mqttPeers];
     const has = (module: number) => (modules & module) !== 0;
-    this.proxyServer = new StoreProxyServer({ ...options, wire: deliverer, has, log: env.log });
+    this.proxyServer = new StoreProxyServer({ ...options, wire: deliverer, has });
     const lacking = [MODULE.INBOX, MODULE.RETAIN].filter(module => (modules & module) === 0);
     this.proxyClients = (mqttPeers.length === 0 ? [] : lacking).map(
       module =>
@@ -64,7 +64,6 @@ export class StoreProxy implements PendingWrites {
       );
       publishers.splice(0, publishers.length, ...able.map(({ number }) => HOST_PEER + number));
     }
-    this.proxyServer.hosts(list);
     for (const proxyClient of proxyClients) proxyClient.hosts(list);
   }
 

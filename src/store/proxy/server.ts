@@ -1,22 +1,17 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { Log } from '../../base/env.js';
 import { OP } from '../../contract/contract.js';
-import { FRONTEND_PEER, HOST_PEER, type HostList, MODULE } from '../../contract/hosts.js';
-import { RANGE_SETS_FRAME_VERSION } from '../../contract/range-sets.js';
+import { FRONTEND_PEER } from '../../contract/hosts.js';
 import { beginProxyFrame, readThreads } from '../../contract/store-proxy.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import { ProxyCredit } from './credit.js';
 
 export interface StoreProxyServerOptions {
   readonly wire: Pick<Deliverer, 'send' | 'congested'>;
-  readonly log: Log;
-  /** Returns true if match threads must learn the stored filters from range sets, which older releases cannot. */
-  isGateway(): boolean;
   /** Returns true if the local store holds the data of the module. */
   has(module: number): boolean;
   /** Returns the module's state as bits of BACKEND_STATE. */
   stateOf(module: number): number;
-  /** Registers a frontend's match thread, which must be told the stored filters. */
+  /** Registers a frontend's match thread, which must be told the key space of the sessions. */
   joins(peer: number): void;
   leaves(peer: number): void;
   /** Handles a frame from a frontend's thread as if that thread were local. */
@@ -67,10 +62,6 @@ export class StoreProxyServer {
   private departed: { readonly peer: number; ticks: number }[] = [];
   /** The next peer number for a frontend's thread. Numbers are never reused. */
   private nextPeer = FRONTEND_PEER;
-  /** The names of the nodes that know no range sets, by peer number. */
-  private oldHosts: ReadonlyMap<number, string> = new Map();
-  /** The old hosts whose refusal has been logged. They ask again every second. */
-  private readonly logged = new Set<number>();
   private readonly writer = new ByteWriter(64 * 1024);
 
   constructor(options: StoreProxyServerOptions) {
@@ -81,23 +72,11 @@ export class StoreProxyServer {
     return this.frontends.size;
   }
 
-  hosts({ hosts }: HostList): void {
-    const old = hosts.filter(({ frameVersion }) => frameVersion < RANGE_SETS_FRAME_VERSION);
-    this.oldHosts = new Map(old.map(({ number, name }) => [HOST_PEER + number, name]));
-    for (const host of this.logged) if (!this.oldHosts.has(host)) this.logged.delete(host);
-  }
-
-  /** Returns true for a node that was away when the range version rose. Its match thread cannot read range sets. */
-  private isTooOld({ host, module }: Pick<Frontend, 'host' | 'module'>): boolean {
-    return module === MODULE.INBOX && this.oldHosts.has(host) && this.options.isGateway();
-  }
-
   /** Sends a frame to a frontend's thread. Returns false if this backend no longer serves the thread. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const entry = this.byPeer.get(peer);
     if (entry === undefined) return false;
     const { frontend, thread } = entry;
-    if (peer === frontend.match && this.isTooOld(frontend)) return false;
     this.begin(OP.PROXY_FRAME, frontend).u16(thread).raw(bytes, start, end);
     frontend.flow.countSent(end - start);
     this.post(frontend.host);
@@ -135,7 +114,6 @@ export class StoreProxyServer {
     const previous = this.frontends.get(keyOf(host, module));
     if (previous !== undefined) this.remove(previous, false);
     if (!this.options.has(module)) return this.refuse(host, module, epoch);
-    if (this.isTooOld({ host, module })) return this.refuseOld(host, epoch);
     const frontend = new Frontend(
       host,
       module,
@@ -151,16 +129,6 @@ export class StoreProxyServer {
   private refuse(host: number, module: number, epoch: number): void {
     this.begin(OP.PROXY_CLOSE, { module }).u32(epoch);
     this.post(host);
-  }
-
-  private refuseOld(host: number, epoch: number): void {
-    this.refuse(host, MODULE.INBOX, epoch);
-    if (this.logged.has(host)) return;
-    this.logged.add(host);
-    this.options.log.error(
-      { frontend: this.oldHosts.get(host) },
-      'a node of an older release cannot use the stored sessions, because their storage format has changed; upgrade that node',
-    );
   }
 
   private handle(frontend: Frontend, body: ByteReader): void {
@@ -211,13 +179,7 @@ export class StoreProxyServer {
 
   /** Reports state changes to the frontends and gives up on departed threads. Call it several times a second. */
   tick(): void {
-    for (const frontend of this.frontends.values()) {
-      // A store that has just started may accept a frontend before it knows the range version.
-      if (this.isTooOld(frontend)) {
-        this.refuseOld(frontend.host, frontend.epoch);
-        this.remove(frontend, false);
-      } else this.reportState(frontend);
-    }
+    for (const frontend of this.frontends.values()) this.reportState(frontend);
     if (this.departed.length === 0) return;
     for (const one of this.departed) if (--one.ticks === 0) this.options.lost(one.peer);
     this.departed = this.departed.filter(({ ticks }) => ticks > 0);

@@ -157,7 +157,7 @@ export class StateImport {
   /** Checks queued messages, and returns them in a form that all replicas can read. */
   private storable(entries: readonly QueuedEntry[]): readonly QueuedEntry[] {
     for (const { value } of entries) this.check(value, skipTarget);
-    if (this.ranges.inbox.proposer.version >= RETURNS_VERSION) return entries;
+    if (this.ranges.inbox.proposer.directory.version >= RETURNS_VERSION) return entries;
     return entries.map(({ seq, value }) => ({ seq, value: withoutGroup(value) }));
   }
 

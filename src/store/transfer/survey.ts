@@ -5,7 +5,7 @@ import { READ } from '../../inbox/service/read-kinds.js';
 import { InboxKeys } from '../../inbox/state/keys.js';
 import { notesIn } from '../../inbox/state/publisher-dedup.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { compareKeys, SERVICE } from '../../kv/keys.js';
+import { compareKeys, SERVICE, TENANT_SERVICES } from '../../kv/keys.js';
 import { type Boundary, covers, onlyKey, wholeService } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
@@ -76,8 +76,7 @@ export class Survey {
 
   /** Returns true if this store can reach all ranges of the service. */
   reaches(service: number): boolean {
-    const { ranges } = this;
-    return ranges.has(service) || (service === SERVICE.SESSIONS && this.directoryOf(service).isGateway);
+    return TENANT_SERVICES.has(service) && this.directoryOf(service).ranges.length > 0;
   }
 
   /** Reports the status of each range, in key order. A range of sessions includes all that it has committed so far. */

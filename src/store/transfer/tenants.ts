@@ -8,7 +8,6 @@ import {
   writeTenants,
 } from '../../contract/state.js';
 import { isNextStep } from '../../kv/coprocessor/placements.js';
-import { PLACEMENT_VERSION } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
 import type { RangeStatus } from './survey.js';
 
@@ -62,7 +61,7 @@ function stateOf(ranges: StoreRanges, service: number): number {
   const { directory } = ranges.serviceOf(service).proposer;
   if (directory.ranges.length === 0 || directory.ranges.some(({ leader }) => leader === 0))
     return STATE.LATER;
-  return directory.version < PLACEMENT_VERSION ? STATE.OLD : STATE.OK;
+  return STATE.OK;
 }
 
 function proposeNextStep(

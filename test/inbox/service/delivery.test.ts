@@ -1,6 +1,6 @@
-/** Tests the steps of a message whose tenant spans several ranges, from range version 7 on. */
+/** Tests the steps of a message whose tenant spans several ranges. */
 import { describe, expect, it } from 'vitest';
-import type { ByteWriter } from '../../../src/base/bytes.js';
+import { ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../../src/contract/inbox.js';
 import { addressee, writeAddressees, writeInsert } from '../../../src/contract/inbox-messages.js';
@@ -8,11 +8,9 @@ import { writeSpans } from '../../../src/contract/spans.js';
 import { WILL_NUMBER_MIN } from '../../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { InboxKeys } from '../../../src/inbox/state/keys.js';
-import { notesIn, readNote, releaseCommand } from '../../../src/inbox/state/publisher-dedup.js';
+import { notesIn, readNote, releaseCommand, writeStamp } from '../../../src/inbox/state/publisher-dedup.js';
 import { keysOfChunk } from '../../../src/inbox/state/subscriber-chunks.js';
 import { SERVICE } from '../../../src/kv/keys.js';
-import { raiseCommand } from '../../../src/kv/replicated/commands.js';
-import { NUMBERED_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { GatewayCluster } from '../gateway-cluster.js';
@@ -116,6 +114,29 @@ function diesBeforeMark(store, more = {}) {
   resume();
   store.pass(200);
   return store.restarted();
+}
+
+/** Proposes Bob's message `x` as a gateway of release 0.2.0 did, and marks it if both ranges have got it. */
+function askWithoutNumber(store, from, spans) {
+  const { attachments, proposer } = store.ranges.inbox;
+  const stamp = { ...attachments.get(from.source), nowMs: store.nowMs };
+  for (const { start, end } of spans) {
+    const command = writeStamp(new ByteWriter().u8(INBOX_COMMAND.INSERT_PART).blob(start).blob(end), stamp);
+    writeInsert(
+      command.text('').text(''),
+      TENANT,
+      from.source,
+      from.packetId,
+      'bob',
+      true,
+      message('t', 'x', { qos: 2 }),
+    );
+    writeAddressees(command, [], 0, false);
+    proposer.submitTo(start, command.view());
+  }
+  const mark = writeStamp(new ByteWriter().u8(INBOX_COMMAND.MARK), stamp).u16(from.packetId).u8(1);
+  if (spans.length === 2) proposer.submitTo(LOWER.start, mark.view());
+  store.settle();
 }
 
 describe('a message for a split tenant', () => {
@@ -282,20 +303,15 @@ describe('a QoS 2 message for several ranges', () => {
     ['half done', true],
     ['received and not released', false],
   ])('that was %s below version 7 arrives once after the upgrade and a split', (_, isHalfDone) => {
-    const cluster = new StoreCluster(1, NUMBERED_VERSION - 1);
+    const cluster = new StoreCluster(1, 6);
     const old = begin('t', cluster.stores[0]);
     const from = bob(old);
-    if (isHalfDone) stall(old, 0);
-    ask(old, 'x', from);
-    old.settle();
+    askWithoutNumber(old, from, isHalfDone ? [UPPER] : [LOWER, UPPER]);
     cluster.restart(0);
     cluster.pass(2000);
     const [store] = cluster.stores;
     merge(store);
-    const [range] = store.ranges.inbox.proposer.ranges;
-    range.proposeCommand(9, 1, raiseCommand(range.descriptor.epoch, NUMBERED_VERSION));
-    store.ranges.raft.touch(range);
-    store.settle();
+    cluster.convert();
     split(store);
     const again = bob(store);
     if (isHalfDone) send(store, 'x', again);
@@ -306,9 +322,8 @@ describe('a QoS 2 message for several ranges', () => {
 
   it('is refused without a number by a range of version 7', () => {
     const store = begin();
-    const from = bob(store);
-    Object.defineProperty(store.ranges.inbox.proposer.directory, 'version', { value: NUMBERED_VERSION - 1 });
-    expect([send(store, 'x', from), notes(store)]).toEqual([STATUS.UNAVAILABLE, []]);
+    askWithoutNumber(store, bob(store), [UPPER]);
+    expect([notes(store), queues(store)]).toEqual([[], ['', '']]);
   });
 });
 

@@ -6,7 +6,6 @@ import { WILL_NUMBER_MIN } from '../../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
-import { ONCE_VERSION } from '../../../src/kv/replicated/records.js';
 import { localSpan } from '../../../src/kv/replicated/spans.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
@@ -156,8 +155,8 @@ describe('a range', () => {
     expect([leftAfter(WILL - 1), leftAfter(WILL)]).toEqual([1, 0]);
   });
 
-  it('behaves like the replicas of older releases until its version is raised', () => {
-    const [store] = new StoreCluster(1, ONCE_VERSION - 1).stores;
+  it('ignores the number in the entries of a range below version 6', () => {
+    const [store] = new StoreCluster(1, 5).stores;
     subscribe(store, attach(store, { clientId: 'ann' }).attachment, to('a/b', 2));
     for (const _ of [1, 2]) insert(store, once('x'), { will: WILL });
     expect(waiting(store, 'ann')).toEqual(['1:x', '2:x']);

@@ -15,8 +15,7 @@ import { STORAGE_VERSION } from '../../../src/kv/io/data-dir.js';
 import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
 import { latin1, recordSpan, SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn, wholeService } from '../../../src/kv/kv.js';
-import { raiseCommand } from '../../../src/kv/replicated/commands.js';
-import { RECORD, SPLIT_VERSION } from '../../../src/kv/replicated/records.js';
+import { RECORD } from '../../../src/kv/replicated/records.js';
 import { StoppedNodeDirs } from '../../../src/node/migrate/data-dir.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
@@ -128,7 +127,7 @@ class Twins {
       const made = message(random.pick(['x', 'y']), `${++this.published}`, { qos: random.pick([1, 2]) });
       this.ask(OP.INBOX_INSERT, insertRequest(made, made.qos === 2 ? { source: attachment, packetId } : {}));
     } else if (kind < 19) {
-      const nextSeq = this.stores[1]!.ranges.inbox.sessions!.attached.get(attachment)?.nextSeq ?? 1;
+      const nextSeq = this.stores[1]!.ranges.inbox.localSessions.attached.get(attachment)?.nextSeq ?? 1;
       const seqs = [2, 5, 25].map(back => Math.max(1, nextSeq - random.below(back)));
       this.ask(kind < 17 ? OP.INBOX_ACKED : OP.INBOX_RECEIVED, writer => writeSeqs(writer, attachment, seqs));
     } else if (kind < 22) this.ask(OP.INBOX_RELEASED, writer => writeReleased(writer, attachment, packetId));
@@ -186,7 +185,7 @@ class Twins {
     const clients = CLIENTS.map(clientId => ({ tenant: TENANT, clientId }));
     return {
       pushed: pushed(store),
-      totals: [inbox.sessions!.messages],
+      totals: [inbox.localSessions.messages],
       counts: sessionReader
         .describe({ clients })
         .items.map(({ stored }) => [stored?.queuedMessages, stored?.queuedBytes]),
@@ -452,12 +451,11 @@ describe('the queue journals of a cluster', () => {
   });
 
   it('follow a session whose keys are converted to the current layout', () => {
-    const { cluster, leader, follower, replica, work } = clusterWithTails(SPLIT_VERSION - 1);
+    const { cluster, leader, follower, work } = clusterWithTails(2);
     cluster.stores[follower]!.ranges.journal.stop();
-    replica.proposeCommand(77, 1, raiseCommand(replica.descriptor!.epoch, SPLIT_VERSION));
-    leader.ranges.raft.touch(replica);
+    cluster.convert();
     work(3);
-    expect(leader.ranges.inbox.sessions!.tenantStates.get(TENANT)!.byInstance).toBe(0);
+    expect(leader.ranges.inbox.localSessions.tenantStates.get(TENANT)!.byInstance).toBe(0);
     expectAlike(cluster);
   });
 });

@@ -1,5 +1,4 @@
 import { expect, it } from 'vitest';
-import { Want } from '../../../src/contract/interest.js';
 import { OPTION } from '../../../src/contract/subscription.js';
 import { InboxKeys } from '../../../src/inbox/state/keys.js';
 import { clientsIn, EVERYBODY } from '../../../src/inbox/state/subscriber-chunks.js';
@@ -19,7 +18,7 @@ function insertOf(topic: string) {
 
 it('matches the current subscribers in each chunk, although subscriptions change between chunks', () => {
   const random = randomFor('subscriber chunks');
-  const subscribers = new Subscribers('t', hashKeys(1), new Want(), () => undefined);
+  const subscribers = new Subscribers(hashKeys(1));
   const change = (kind: 'add' | 'remove') => {
     const [client, filter] = [random.below(CLIENTS), random.pick(FILTERS)];
     // A client has at most one subscription to a filter.
@@ -47,7 +46,7 @@ it('gives own copies in the same order on every replica, and none below their ra
     subscriptionId: 3 - at,
   }));
   for (const [seed, order] of [subscriptions, subscriptions.toReversed()].entries()) {
-    const subscribers = new Subscribers('t', hashKeys(seed), new Want(), () => undefined);
+    const subscribers = new Subscribers(hashKeys(seed));
     for (const subscription of order) subscribers.add('c', subscription);
     const idsOf = hasCopies =>
       subscribers.match(insertOf('a/b'), EVERYBODY, hasCopies).map(({ ids }) => ids.toSorted());

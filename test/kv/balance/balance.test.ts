@@ -191,13 +191,10 @@ describe('replica-count', () => {
     expect(voters).toEqual(expect.arrayContaining(learners));
   });
 
-  it('keeps sessions on every store until their version lets any store serve them', () => {
+  it('keeps retained messages on every store, and sessions only on their voters', () => {
     const model = new Model(5, [between('s', 't'), between('t', 'u')]);
     model.rules = { ...DEFAULT_RULES, learners: 0 };
     const ranges = [model.addRange('s', 't', [1, 2, 3]), model.addRange('t', 'u', [1, 2, 3])];
-    model.settle();
-    expect(ranges.map(({ members }) => members.length)).toEqual([5, 5]);
-    for (const store of model.stores) store.level = 7;
     model.settle();
     expect(ranges.map(({ members }) => members.length)).toEqual([3, 5]);
   });
@@ -215,10 +212,10 @@ describe('replica-count', () => {
 });
 
 describe('a store that drains', () => {
-  const everywhere = [between('s', 't')];
-  const drained = (stores: number, voters: readonly number[], services: readonly number[] = [0x73]) => {
+  const everywhere = [between('t', 'u')];
+  const drained = (stores: number, voters: readonly number[], services: readonly number[] = [0x74]) => {
     const model = new Model(stores, everywhere);
-    const range = model.addRange('s', 't', voters);
+    const range = model.addRange('t', 'u', voters);
     model.settle();
     model.stores[0]!.draining = true;
     model.servicesOf.set(1, services);
@@ -248,7 +245,7 @@ describe('a store that drains', () => {
 
   it('for good is removed from all ranges as soon as it has stopped', () => {
     const model = new Model(4, everywhere);
-    const range = model.addRange('s', 't', [1, 2, 3]);
+    const range = model.addRange('t', 'u', [1, 2, 3]);
     model.stores[0]!.draining = true;
     model.servicesOf.set(1, []);
     model.settle();
@@ -259,7 +256,7 @@ describe('a store that drains', () => {
 
   it('and then stops stays a learner until it has been lost for long', () => {
     const model = new Model(4, everywhere);
-    const range = model.addRange('s', 't', [1, 2, 3]);
+    const range = model.addRange('t', 'u', [1, 2, 3]);
     model.settle();
     model.stores[0]!.draining = true;
     model.settle();
@@ -317,31 +314,31 @@ describe('leader-spread', () => {
 });
 
 describe('upgrade', () => {
-  const between2and3 = () => {
+  const between7and8 = () => {
     const model = new Model(4);
     const range = model.addRange('a', 'b', [1, 2, 3]);
-    for (const store of model.stores) store.level = 3;
+    for (const store of model.stores) store.level = 8;
     return { model, range };
   };
 
   it('raises a range’s level when all current and possible members support it', () => {
-    const { model, range } = between2and3();
+    const { model, range } = between7and8();
     for (const late of [2, 4]) {
-      model.stores[late - 1]!.level = 2;
+      model.stores[late - 1]!.level = 7;
       model.settle();
-      expect(range.level).toBe(2);
-      model.stores[late - 1]!.level = 3;
+      expect(range.level).toBe(7);
+      model.stores[late - 1]!.level = 8;
     }
     model.settle();
-    expect(range.level).toBe(3);
+    expect(range.level).toBe(8);
   });
 
   it('waits for a member that is lost, and for one that nobody knows', () => {
-    const { model, range } = between2and3();
-    model.stores[2]!.level = 2;
+    const { model, range } = between7and8();
+    model.stores[2]!.level = 7;
     model.kill(3);
     model.settle(DEFAULT_RULES.replaceAfterMs / 2);
-    expect(range.level).toBe(2);
+    expect(range.level).toBe(7);
     const input = model.input(1);
     const stores = input.view.stores.filter(({ store }) => store !== 3);
     expect(upgrade.decide({ ...input, view: { stores } })).toEqual({ kind: 'content' });

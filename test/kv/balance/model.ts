@@ -10,6 +10,7 @@ import {
 } from '../../../src/kv/balance/cluster-view.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import type { Boundary } from '../../../src/kv/kv.js';
+import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 
 export const IDLE: RangeLoad = {
   bytes: 0,
@@ -64,7 +65,7 @@ export class Model {
   /** The services of the stores that do not accept all of them. */
   readonly servicesOf = new Map<number, readonly number[]>();
   rules: Rules = DEFAULT_RULES;
-  hostsLevel = 255;
+  areHostsCurrent = true;
   /** Gives the load of a boundary. Without it, a split halves the load. */
   measure: ((boundary: Boundary) => Partial<RangeLoad>) | undefined;
   nowMs = 1_000_000;
@@ -82,7 +83,7 @@ export class Model {
       id: this.stores.length + 1,
       node: this.stores.length + 1,
       zone: '',
-      level: 2,
+      level: RANGE_VERSION_MIN,
       alive: true,
       sinceMs: this.nowMs,
       draining: false,
@@ -108,7 +109,7 @@ export class Model {
   addRange(start: string, end: string, stores: readonly number[], load: Partial<RangeLoad> = {}): ModelRange {
     const range: ModelRange = {
       id: ++this.ids,
-      level: 2,
+      level: RANGE_VERSION_MIN,
       epoch: 1,
       boundary: between(start, end),
       genesis: 7,
@@ -192,7 +193,7 @@ export class Model {
       rules: this.rules,
       nowMs: this.nowMs,
       services: this.services,
-      hostsLevel: this.hostsLevel,
+      areHostsCurrent: this.areHostsCurrent,
       jitter: (self * 0.37) % 1,
     };
   }

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { MEMBER, storesOf } from '../../../src/kv/balance/cluster-view.js';
+import { conversion } from '../../../src/kv/balance/conversion.js';
 import { departure } from '../../../src/kv/balance/departure.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import { cases } from '../../seed.js';
@@ -35,7 +36,7 @@ function cluster({
       splitKey,
     };
   };
-  model.addRange('s', 't', [1], model.measure(between('s', 't'))).level = 7;
+  model.addRange('s', 't', [1], model.measure(between('s', 't')));
   model.settle(CALM_MS);
   return model;
 }
@@ -44,7 +45,7 @@ const CALM_MS = 35_000;
 
 function addNode(model: Model, threads: number, zone: string) {
   const node = 1000 + model.stores.length;
-  for (let thread = 0; thread < threads; thread++) Object.assign(model.addStore(), { node, zone, level: 7 });
+  for (let thread = 0; thread < threads; thread++) Object.assign(model.addStore(), { node, zone });
 }
 
 function busiest({ stores, ranges }: Model) {
@@ -163,30 +164,44 @@ describe('ranges of sessions', () => {
   });
 });
 
-describe('range version 7', () => {
-  function old() {
+describe('the conversion of old ranges', () => {
+  function old(...bounds: string[]) {
     const model = new Model(4, [between('s', 't')]);
-    for (const store of model.stores) store.level = 7;
+    for (const store of model.stores) store.level = 8;
+    for (let at = 1; at < bounds.length; at++)
+      model.addRange(bounds[at - 1]!, bounds[at]!, [1, 2, 3], { bytes: 2 ** 29 }).level = 6;
     return model;
   }
+  const levels = ({ ranges }: Model) => ranges.map(({ boundary, level }) => `${boundary.end} ${level}`);
 
-  it('waits for a node without a store', () => {
-    const model = old();
-    const range = model.addRange('s', 't', [1, 2, 3]);
-    model.hostsLevel = 6;
+  it('waits while a node runs a release that is too old', () => {
+    const model = old('s', 't');
+    model.areHostsCurrent = false;
     model.settle(CALM_MS);
-    expect([range.level, range.members.length]).toEqual([6, 4]);
-    model.hostsLevel = 7;
+    expect(levels(model)).toEqual(['t 6']);
+    model.areHostsCurrent = true;
     model.settle(CALM_MS);
-    expect([range.level, range.members.length]).toEqual([7, 3]);
+    expect(levels(model)).toEqual(['t 8']);
+  });
+
+  it('does not wait for a member that has not returned', () => {
+    const input = old('s', 't').input(1);
+    const view = { stores: input.view.stores.filter(({ store }) => store !== 3) };
+    expect(conversion.decide({ ...input, view })).toMatchObject({ kind: 'raise', level: 7 });
+  });
+
+  it('is proposed by a follower only if the leader runs the previous release', () => {
+    const model = old('s', 't');
+    expect(conversion.decide(model.input(2))).toEqual({ kind: 'content' });
+    const mixed = old('s', 't');
+    mixed.stores[0]!.level = 7;
+    expect(conversion.decide(mixed.input(2))).toMatchObject({ kind: 'raise', level: 7 });
   });
 
   it('comes only after the ranges of a tenant that was split by hand have been merged', () => {
-    const model = old();
-    const bounds = ['s', 'sacme\0zm', 'sbeta', 't'];
-    for (let at = 0; at < 3; at++) model.addRange(bounds[at]!, bounds[at + 1]!, [at + 1], { bytes: 2 ** 29 });
+    const model = old('s', 'sacme\0zm', 'sbeta', 't');
     model.settle(CALM_MS);
-    expect(model.ranges.map(({ boundary, level }) => `${boundary.end} ${level}`)).toEqual(['sbeta 7', 't 7']);
+    expect(levels(model)).toEqual(['sbeta 8', 't 8']);
     const steps = model.commands.filter(
       one => one.kind === 'merge' || (one.kind === 'raise' && one.level === 7),
     );

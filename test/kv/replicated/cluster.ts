@@ -7,6 +7,7 @@ import type { Boundary, Coprocessor } from '../../../src/kv/kv.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
+import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 import type { RaftStoreOptions } from '../../../src/kv/replicated/store-options.js';
 
 export const SERVICE = 0x72;
@@ -254,7 +255,7 @@ export class Cluster {
       epoch: 1,
       membersAt: 1,
       changing: false,
-      level: 2,
+      level: RANGE_VERSION_MIN,
       boundary: { start: this.keyOf(start), end: this.keyOf(end) },
       members,
       nextReplica: members.length + 1,

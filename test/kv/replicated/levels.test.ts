@@ -4,7 +4,7 @@ import type { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { raiseCommand } from '../../../src/kv/replicated/commands.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
-import { RANGE_VERSION, RANGE_VERSION_FIRST } from '../../../src/kv/replicated/records.js';
+import { RANGE_VERSION, RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 import { Cluster, put, Registers, registerKey } from './cluster.js';
 
 const RANGE = 5;
@@ -73,7 +73,7 @@ describe('a range on stores of two releases', () => {
     cluster.releases[2] = Next;
     cluster.restart(2);
     cluster.run(5000);
-    expect(levels(cluster)).toEqual([RANGE_VERSION_FIRST, RANGE_VERSION_FIRST, RANGE_VERSION_FIRST]);
+    expect(levels(cluster)).toEqual([RANGE_VERSION_MIN, RANGE_VERSION_MIN, RANGE_VERSION_MIN]);
     raise(cluster);
     expect(levels(cluster)).toEqual([NEXT_VERSION, NEXT_VERSION, NEXT_VERSION]);
     remove(cluster, 'b');

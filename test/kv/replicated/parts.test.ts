@@ -20,13 +20,9 @@ import {
   writeDescriptor,
 } from '../../../src/kv/replicated/descriptor.js';
 import { openIdentity } from '../../../src/kv/replicated/identity.js';
-import {
-  EARLIER_SESSIONS_MAX,
-  ProposalDedup,
-  RUNS_MAX,
-  SEQUENCE_STATE,
-} from '../../../src/kv/replicated/proposal-dedup.js';
+import { ProposalDedup, RUNS_MAX, SEQUENCE_STATE } from '../../../src/kv/replicated/proposal-dedup.js';
 import { RECORD, RECORDS_VERSION } from '../../../src/kv/replicated/records.js';
+import { replayOf } from '../../../src/kv/replicated/replay.js';
 import { cases } from '../../seed.js';
 
 function write(engine: MemoryEngine, work: () => void): void {
@@ -160,16 +156,17 @@ describe('applied sequence numbers', () => {
   it('are kept for a bounded number of sessions, and the least recently used is evicted', () => {
     const engine = new MemoryEngine();
     const sessions = new ProposalDedup(4);
+    const { proposersMax } = (sessions.replay = replayOf(6)!);
     write(engine, () => {
-      for (let id = 1; id <= EARLIER_SESSIONS_MAX; id++) sessions.mark(id, 1, 0, id, engine);
-      sessions.mark(1, 2, 0, EARLIER_SESSIONS_MAX + 1, engine);
-      sessions.mark(EARLIER_SESSIONS_MAX + 1, 1, 0, EARLIER_SESSIONS_MAX + 2, engine);
+      for (let id = 1; id <= proposersMax; id++) sessions.mark(id, 1, 0, id, engine);
+      sessions.mark(1, 2, 0, proposersMax + 1, engine);
+      sessions.mark(proposersMax + 1, 1, 0, proposersMax + 2, engine);
       sessions.finish(engine);
     });
     const read = new ProposalDedup(4);
     read.open(engine);
     for (const known of [sessions, read]) {
-      expect(known.count).toBe(EARLIER_SESSIONS_MAX);
+      expect(known.count).toBe(proposersMax);
       expect([known.lookup(1, 1), known.lookup(2, 1), known.lookup(3, 1)]).toEqual([
         SEQUENCE_STATE.APPLIED,
         SEQUENCE_STATE.NEW,

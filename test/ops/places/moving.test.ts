@@ -1,14 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { ByteReader } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { Places } from '../../../src/ops/places/places.js';
 import type { Stores } from '../../../src/ops/storage/store-requests.js';
-import { ClassTable } from '../../../src/routes/classes.js';
-import { StoredSubscriptions } from '../../../src/routes/stored.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
-import { hashKeys } from '../../../src/topic/hash.js';
 import {
   attach,
   attachRequest,
@@ -194,31 +190,6 @@ describe('a tenant that is moved', () => {
     young.store.ranges.second();
     young.rest();
     expect(young.store.take(OP.INBOX_WILL)).toHaveLength(1);
-  });
-
-  it('matches every topic on a node that knows of its departure but not of its arrival', async () => {
-    const cluster = new Cluster();
-    const stores = [cluster.old.store, cluster.young.store];
-    const table = new ClassTable(hashKeys(7));
-    const known = new StoredSubscriptions(hashKeys(7), table, [0, 1]);
-    const hear = (at: number) => {
-      for (const { body } of stores[at]!.take(OP.ROUTES_STORED)) known.takeReport(at, new ByteReader(body));
-    };
-    const stored = () =>
-      ['t', 'other'].filter(topic => {
-        const routes: never[] = [];
-        known.match(TENANT, table.signatureOf(TENANT, topic), false, routes);
-        return routes.length > 0;
-      });
-    subscribe(stores[0]!, attach(stores[0]!, { clientId: 'c' }).attachment, to('t'));
-    cluster.young.rest();
-    [0, 1].forEach(hear);
-    expect(stored()).toEqual(['t']);
-    await cluster.move('gold');
-    hear(0);
-    expect(stored()).toEqual(['t', 'other']);
-    hear(1);
-    expect(stored()).toEqual(['t']);
   });
 
   it('goes to exactly one group when two nodes get different orders at once', async () => {

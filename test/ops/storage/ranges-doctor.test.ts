@@ -105,14 +105,11 @@ describe('the findings about the replicated storage', () => {
     );
   });
 
-  it('name the tenants that were split by hand, once nothing else holds the version back', () => {
+  it('name the tenants that were split by hand, which hold the conversion back', () => {
     const ranges = [sessions(40, 's', 'sacme\0zm'), sessions(41, 'sacme\0zm', 'sb'), sessions(42, 'sb', 't')];
     const upgraded = { level: 7, services: [SERVICE.SESSIONS] };
     expect(finding(pictureOf(3, ranges, { 1: upgraded, 2: upgraded, 3: upgraded })).what).toMatch(
-      /stay below version 7.* merged: acme\.$/,
-    );
-    expect(examine(pictureOf(3, ranges, { 1: upgraded, 2: upgraded, 3: { ...upgraded, level: 6 } }))).toEqual(
-      [],
+      /are not served .* merged: acme\.$/,
     );
   });
 

@@ -1,8 +1,4 @@
-import { ByteWriter } from '../../../src/base/bytes.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
-import { OP } from '../../../src/contract/contract.js';
-import { ChangesWriter } from '../../../src/contract/interest.js';
-import { STORED_PART } from '../../../src/contract/routes.js';
 import type { InterestWire } from '../../../src/routes/host-stream.js';
 import { INTEREST_TICK_MS } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
@@ -15,17 +11,6 @@ import type { SimThread } from './thread.js';
 const COUNTERS = new CounterBlock();
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 export const STORE_PEER = 99;
-/** The report of a node without a store thread, on which only live subscriptions count. */
-const NOTHING_STORED = (() => {
-  const writer = new ByteWriter(64)
-    .u8(OP.ROUTES_STORED)
-    .u32(0)
-    .u8(STORED_PART.FIRST | STORED_PART.COMPLETE);
-  const changes = new ChangesWriter(writer);
-  changes.begin();
-  changes.end();
-  return writer.copy();
-})();
 
 /** One incarnation of the match thread, which runs the product's route service in turns. */
 export class SimMatch {
@@ -53,12 +38,11 @@ export class SimMatch {
       keys: node.keys,
       groupMembersMax: 1000,
       shardPeers: node.shardPeers,
-      storePeers: [STORE_PEER],
+      storePeers: node.world.ranges === undefined ? [] : [STORE_PEER],
       send: this.send,
       callIdSeed: node.random.u32(),
       cluster: { env, counters: COUNTERS, origin, wire },
     });
-    if (node.world.ranges === undefined) this.onFrame(STORE_PEER, NOTHING_STORED);
     thread.every(INTEREST_TICK_MS, () => {
       this.service.interest!.tick();
       if (++this.seconds % 4 === 0) this.service.tick();

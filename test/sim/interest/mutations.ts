@@ -56,7 +56,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'unknown-wants-nothing',
     about: 'keys without a complete range set want no topic',
     scenario: 'interest-range-starts',
-    edits: [edit('src/routes/stored', 'EVERYWHERE : this.ranges.unknown', 'EVERYWHERE : []')],
+    edits: [edit('src/routes/stored', '? this.ranges.unknown : EVERYWHERE', '? [] : EVERYWHERE')],
   },
   {
     name: 'stored-suback-unawaited',

@@ -1,8 +1,7 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP } from '../../../src/contract/contract.js';
-import { Want } from '../../../src/contract/interest.js';
 import { isSameSet, type RangeSetId } from '../../../src/contract/range-sets.js';
-import { STORED_PART } from '../../../src/contract/routes.js';
+import { writeKeySpace } from '../../../src/contract/routes.js';
 import { RangeAnnouncer } from '../../../src/inbox/service/range-announcer.js';
 import { Subscribers } from '../../../src/inbox/state/subscribers.js';
 import { contains, overlap } from '../../../src/kv/kv.js';
@@ -16,12 +15,7 @@ import type { SimThread } from './thread.js';
 const TURN_MS = 0.05;
 /** A linearizable read takes at most this long. */
 const READ_MS_MAX = 10;
-const NAMES_KEY_SPACE = new ByteWriter(16)
-  .u8(OP.ROUTES_STORED)
-  .u32(0)
-  .u8(STORED_PART.RANGE_SETS)
-  .u53(GENESIS)
-  .copy();
+const NAMES_KEY_SPACE = writeKeySpace(new ByteWriter(16).u8(OP.ROUTES_STORED).u32(0), GENESIS).copy();
 
 /**
  * One incarnation of a store thread, with the product's index of subscriptions and its announcer. It applies commands
@@ -33,7 +27,7 @@ export class SimStore {
   /** The ranges that the store believes to lead. */
   private led: RangeSetId[] = [];
   private readonly ranges: SimRanges;
-  private readonly subscribers = new Subscribers(TENANT, hashKeys(7), new Want(), () => undefined);
+  private readonly subscribers = new Subscribers(hashKeys(7));
   private readonly applied = new Set<StoredSubscription>();
   private readonly announcer: RangeAnnouncer;
   private match: SimMatch;

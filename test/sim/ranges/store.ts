@@ -9,6 +9,7 @@ import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine/
 import { type Boundary, type Coprocessor, overlap, wholeService } from '../../../src/kv/kv.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
+import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import type { RangeSink, Replica } from '../../../src/kv/replicated/replica.js';
 import { OPERATION } from '../linearizability.js';
 import type { Process, SimNode } from '../node.js';
@@ -170,7 +171,7 @@ export class RangeStoreNode implements Process {
         draining: false,
         isFull: false,
         services: [world.service, LEDGER],
-        level: world.settings.sessions === undefined ? 2 : 7,
+        level: RANGE_VERSION,
       },
       get services() {
         return [wholeService(world.service), WHOLE_LEDGER].filter(

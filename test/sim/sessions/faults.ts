@@ -215,7 +215,7 @@ export function move(world: SessionWorld): void {
   const { random } = world;
   const { node, ranges } = random.pick(world.stores);
   const { directory } = ranges.inbox.proposer;
-  if (!node.isUp || !directory.isGateway) return;
+  if (!node.isUp || directory.ranges.length === 0) return;
   const location = random.pick(directory.ranges);
   const { range, stores } = location;
   if (range === 0) return;
@@ -223,7 +223,7 @@ export function move(world: SessionWorld): void {
   else place(world, location, [ranges.raft.id, ...random.sample(stores, stores.length - 1)]);
 }
 
-/** Restarts a node of an older release with the current release. */
+/** Restarts a node of the previous release with the current release. */
 export function upgrade(store: StoreNode): void {
   store.level = RANGE_VERSION;
   if (!store.node.isUp) return;

@@ -117,7 +117,7 @@ export class SharedGroup {
     const { text, qos, via, dup } = packet;
     const whole = this.#whole;
     const will = world.truth.wills.get(text);
-    if (will !== undefined) return whole.receivesWill(will, qos, world.isMixed);
+    if (will !== undefined) return whole.receivesWill(will, qos);
     const sent = world.truth.sent.get(text)!;
     if (qos === 2 && whole.got.has(text)) fail(`${whole.client} gets ${text} twice at QoS 2`);
     whole.got.set(text, 1);

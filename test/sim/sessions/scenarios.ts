@@ -1,4 +1,4 @@
-import { ONCE_VERSION, SPLIT_VERSION } from '../../../src/kv/replicated/records.js';
+import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
@@ -232,8 +232,7 @@ function live(world: SessionWorld, scenario: SessionScenario, { forMs }: Session
   const share = forMs !== undefined ? forMs / WORK_MS : scenario.isBrief === true ? 1 / 8 : 1;
   if (scenario.faults.includes(join) && world.random.chance(0.5)) {
     const old = world.stores[0]!;
-    old.level = world.random.pick([SPLIT_VERSION - 1, ONCE_VERSION - 1]);
-    world.isMixed = true;
+    old.level = RANGE_VERSION_MIN;
     time.after(STARTUP_MS + (share * WORK_MS) / 4, () => upgrade(old));
   }
   for (const store of world.stores) store.start();

@@ -121,11 +121,11 @@ export class Incarnation {
     this.#newest.set(publisher, Math.max(via, newest));
   }
 
-  receivesWill({ text, fate }: LeftWill, qos: number, isMixed: boolean): void {
+  receivesWill({ text, fate }: LeftWill, qos: number): void {
     const count = (this.got.get(text) ?? 0) + 1;
     this.got.set(text, count);
     if (fate === FATE.NEVER) fail(`${this.client} gets ${text}, whose client has not gone for good`);
-    if ((fate === FATE.DUE || !isMixed) && count > 1 && qos === 2) fail(`${this.client} gets ${text} twice`);
+    if (count > 1 && qos === 2) fail(`${this.client} gets ${text} twice`);
   }
 
   /** Returns a will that was due and has not arrived. */

@@ -50,8 +50,6 @@ export class SessionWorld {
   isInTrouble = false;
   /** True once all faults have ended and the cluster has had time to recover. */
   isCalm = false;
-  /** True if the cluster started with a node of an older release. */
-  isMixed = false;
   /** The time by which the cluster has recovered from the last outage. */
   wholeMs = 0;
   deliveries = 0;
@@ -142,7 +140,7 @@ export class SessionWorld {
     if (client.group !== undefined) return client.group.receives(this, client, packet);
     if (text.startsWith('will/')) {
       const will = this.truth.wills.get(text);
-      if (will !== undefined) client.incarnation!.receivesWill(will, qos, this.isMixed);
+      if (will !== undefined) client.incarnation!.receivesWill(will, qos);
       if (this.isAmbushed) ambushWill(this);
       return;
     }

@@ -37,9 +37,7 @@ class Backend {
   readonly lost: number[] = [];
   readonly matchPeers = new Set<number>();
   readonly out: Buffer[] = [];
-  readonly errors: object[] = [];
   isBehind = false;
-  isGateway = false;
   readonly frontends = new StoreProxyServer({
     wire: {
       send: (_host, bytes, start, end) => {
@@ -48,8 +46,6 @@ class Backend {
       },
       congested: () => false,
     },
-    log: { ...QUIET_LOG, error: fields => void this.errors.push(fields) },
-    isGateway: () => this.isGateway,
     has: () => true,
     stateOf: () => STORED,
     joins: peer => void this.matchPeers.add(peer),
@@ -164,28 +160,6 @@ describe('a frontend', () => {
     expect(received).toMatchObject([{ peer: MQTT, op: OP.REPLY, callId: 7, body: Buffer.of(STATUS.OK) }]);
   });
 
-  it.each([true, false])(
-    'of an older release is refused by a gateway until it is upgraded (at once: %s)',
-    isAtOnce => {
-      const backend = backends.get(HOST_PEER + 1)!;
-      const announce = (frameVersion: number) =>
-        backend.frontends.hosts({ ...list(), hosts: [{ ...hostOf(9, 'f2', MODULE.MQTT), frameVersion }] });
-      announce(3);
-      backend.isGateway = isAtOnce;
-      proxyClient.hosts(list(1));
-      expect(backend.matchPeers.size).toBe(isAtOnce ? 0 : 1);
-      backend.isGateway = true;
-      for (const peer of backend.matchPeers)
-        expect(backend.frontends.send(peer, Uint8Array.of(OP.ROUTES_STORED), 0, 1)).toBe(false);
-      pass(5000);
-      expect([proxyClient.isStored, backend.matchPeers.size]).toEqual([false, 0]);
-      expect(backend.errors).toEqual([{ frontend: 'f2' }]);
-      announce(4);
-      pass(2000);
-      expect([proxyClient.isStored, backend.matchPeers.size]).toEqual([true, 1]);
-    },
-  );
-
   it('tells its threads when the backend is lost, and then uses another', () => {
     proxyClient.hosts(list(1, 2));
     const first = backendNow();
@@ -194,10 +168,7 @@ describe('a frontend', () => {
     backends.delete(lost);
     proxyClient.lost(lost);
     carry();
-    expect(received.map(({ peer, op }) => [peer, op])).toEqual([
-      [MQTT, OP.BACKEND_LOST],
-      [MATCH, OP.BACKEND_LOST],
-    ]);
+    expect(received.map(({ peer, op }) => [peer, op])).toEqual([[MQTT, OP.BACKEND_LOST]]);
     const second = backendNow();
     ask(OP.INBOX_INSERT, 2); // sent before the thread has answered BACKEND_LOST
     expect(second.asked).toEqual([]);

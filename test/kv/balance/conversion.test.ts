@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { upgradeAlone } from '../../../src/kv/balance/lone-upgrade.js';
+import { convertAlone } from '../../../src/kv/balance/conversion.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreCluster } from '../store-cluster.js';
@@ -16,7 +16,7 @@ it('a lone node merges a tenant that was split by hand before it raises any rang
   for (let second = 0; second < 4; second++) {
     const levels = [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor!.level);
     seen.add(`${store.starts(SERVICE.SESSIONS)}: ${levels.join('')}`);
-    upgradeAlone(store.ranges.raft, 5, () => ++sequence);
+    convertAlone(store.ranges.raft, 5, () => ++sequence);
     cluster.pass(1000);
   }
   expect([...seen]).toEqual([

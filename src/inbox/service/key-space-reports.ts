@@ -1,0 +1,41 @@
+import { ByteWriter } from '../../base/bytes.js';
+import { OP } from '../../contract/contract.js';
+import { writeKeySpace } from '../../contract/routes.js';
+import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
+
+/**
+ * Tells match threads which key space this store serves, so that they know whose range sets they need (routes/stored.ts).
+ * It serves this node's match thread and those of nodes that store no sessions.
+ */
+export class KeySpaceReports {
+  private readonly send: FrameSender;
+  /** The genesis that each match thread has been told, or 0. */
+  private readonly told = new Map<number, number>();
+
+  constructor(send: FrameSender) {
+    this.send = send;
+  }
+
+  /** Registers a match thread that has started or restarted. */
+  join(peer: number): void {
+    this.told.set(peer, 0);
+  }
+
+  has(peer: number): boolean {
+    return this.told.has(peer);
+  }
+
+  leave(peer: number): void {
+    this.told.delete(peer);
+  }
+
+  /** Call it after each turn. `genesis` is 0 while the store knows no ranges. */
+  flush(genesis: number): void {
+    for (const [peer, told] of this.told) {
+      if (told === genesis || genesis === 0) continue;
+      this.told.set(peer, genesis);
+      const { bytes, length } = writeKeySpace(new ByteWriter(16).u8(OP.ROUTES_STORED).u32(0), genesis);
+      this.send(peer, bytes, 0, length);
+    }
+  }
+}

@@ -101,6 +101,9 @@ export const DROP = {
   READ_DENIED: 10,
 } as const;
 
+/** The limits that `DROP.LIMIT` stands for, by their names in events and traces: the offsets within {@link LIMIT_DROPS}. */
+export const LIMIT_DROP = { topic_limit: 0, retain_limit: 1, queue_quota: 2, rate_quota: 3 } as const;
+
 /** Why a connection was closed by us: the offsets within {@link VIOLATIONS}. */
 export const VIOLATION = {
   MALFORMED: 0,
@@ -187,6 +190,11 @@ export const PUBLISH_BYTES = counter('publish_bytes_total', 'Payload bytes recei
 export const DELIVERY_BYTES = counter('delivery_bytes_total', 'Payload bytes sent to subscribers.');
 export const REDELIVERIES = counter('redeliveries_total', 'Messages sent again with DUP.');
 export const DROPS = counter('drops_total', 'Messages that did not reach a receiver.', reasons(DROP));
+export const LIMIT_DROPS = counter(
+  'limit_drops_total',
+  'The messages of shoalmq_drops_total with the reason "limit", by the limit.',
+  reasons(LIMIT_DROP),
+);
 export const SHARD_HOPS = counter('shard_hops_total', 'Messages handed to another mqtt thread.');
 export const HOST_HOPS = counter('host_hops_total', 'Messages handed to other nodes.');
 export const READ_PAUSES = counter('read_pauses_total', 'Times that reading from a client was stopped.');

@@ -6,6 +6,7 @@
  * | bridge.ts | opens the two connections, subscribes, reconnects, and reports and publishes the state |
  * | backoff.ts | the waits between attempts, for a target of any kind |
  * | flow.ts | the messages and acknowledgements of one direction |
+ * | forecast.ts | the answer of `shoalmq explain` for a bridge |
  * | topic-map.ts | filters and prefixes |
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
@@ -35,9 +36,11 @@
  *   pauses, because it carries the acknowledgements which empty that flow: its Receive Maximum bounds QoS 1 and 2, and
  *   QoS 0 is dropped.
  */
+
 import type { Env } from '../base/env.js';
 import { hashText } from '../base/hash.js';
 import { LimitedLog } from '../base/limited-log.js';
+import type { Forecast } from '../clients/clients.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import {
   BRIDGE_ID_PREFIX,
@@ -58,6 +61,7 @@ import {
   type StreamHandler,
 } from './client.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
+import { forecastOf } from './forecast.js';
 import { type ConnectRequest, encodePublish, type Message, ownMessage, PACKET_BYTES_MAX } from './packets.js';
 import type { ReadRetained } from './retained-scan.js';
 import { RetainedSync } from './retained-sync.js';
@@ -166,6 +170,22 @@ export class Bridge {
     const counts = { in: contexts.in.counts, out: contexts.out.counts };
     const url = shownUrl(settings.url[this.urlIndex]!);
     return { name: options.name, tenant: settings.tenant, url, state, sinceMs, problem, connects, ...counts };
+  }
+
+  /** Says what the bridge would do with an outgoing message that it got now. */
+  forecast(topic: string, qos: number, payloadBytes: number): Forecast {
+    const flow = this.local?.flow;
+    return forecastOf(
+      {
+        qos,
+        payloadBytes,
+        mapping: this.contexts.out.topics.map(Buffer.from(topic)),
+        drop: flow && this.dropOf(flow, qos),
+      },
+      flow,
+      this.settings,
+      this.status,
+    );
   }
 
   /** Opens the connections that are due, and checks the time-outs. Call it ten times a second. */
@@ -281,12 +301,17 @@ export class Bridge {
   }
 
   private onLocalMessage(flow: Flow, message: Message): void {
-    const mayWait = message.qos > 0 && this.settings.queueWhileDisconnected;
-    const isOffline = !flow.isStarted && !mayWait;
-    const isDropped = isOffline || (message.qos === 0 && flow.isFull);
-    if (message.retain === 1) this.retained.onLocalMessage(message, isDropped);
-    if (isDropped) flow.drop(isOffline ? 'offline' : 'congested', message);
-    else flow.onMessage(message);
+    const drop = this.dropOf(flow, message.qos);
+    if (message.retain === 1) this.retained.onLocalMessage(message, drop !== undefined);
+    if (drop === undefined) flow.onMessage(message);
+    else flow.drop(drop, message);
+  }
+
+  /** Returns the reason why an outgoing message does not even enter its flow. */
+  private dropOf(flow: Flow, qos: number): 'offline' | 'congested' | undefined {
+    const mayWait = qos > 0 && this.settings.queueWhileDisconnected;
+    if (!flow.isStarted && !mayWait) return 'offline';
+    return qos === 0 && flow.isFull ? 'congested' : undefined;
   }
 
   /** Publishes a message of the bridge's own at this broker, past the incoming flow. Returns whether that was possible. */

@@ -71,7 +71,7 @@ export class Flow {
   private readonly context: FlowContext;
   private readonly source: Client;
   /** Undefined until both connections are ready. */
-  private target: Target | undefined;
+  target: Target | undefined;
   private readonly waiting = new Fifo<Message>();
   waitingBytes = 0;
   /** The messages that the target has not finished, by packet id. An id has null from the target's PUBREC on. */
@@ -97,6 +97,11 @@ export class Flow {
 
   get isStarted(): boolean {
     return this.target !== undefined;
+  }
+
+  /** Returns whether a new message would have to wait although the flow is started. */
+  isBusy(qos: number): boolean {
+    return this.waiting.length > 0 || (qos > 0 && this.inflight.size >= this.target!.receiveMax);
   }
 
   onSourceConnected({ sessionPresent }: Connack): void {

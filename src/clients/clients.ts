@@ -30,6 +30,8 @@
  * - A request fails only with a `ClientsError`.
  */
 
+import type { DropReason } from '../contract/drops.js';
+
 export interface Clients {
   /** Lists connected clients and stored sessions, ordered by tenant and client id. */
   list(query: ClientFilter & Paging): Promise<Page<Client>>;
@@ -370,16 +372,21 @@ export interface ExplainRequest extends ClientName, TopicName {
   readonly seesAllTenants?: boolean | undefined;
 }
 
-export interface Explanation {
+export interface Forecast {
   /** `later` means that the message would be queued, and `maybe` that the outcome cannot be foreseen. */
   readonly verdict: 'yes' | 'later' | 'maybe' | 'no';
   readonly reason: string;
+  /** The name under which events and traces would report the drop, if there would be one. */
+  readonly drop?: DropReason | undefined;
   /** The answer in one sentence. */
   readonly summary: string;
-  /** The facts that lead to the answer, one sentence each. */
-  readonly facts: readonly string[];
   /** A sentence that says what the operator can do. */
   readonly remedy?: string | undefined;
+}
+
+export interface Explanation extends Forecast {
+  /** The facts that lead to the answer, one sentence each. */
+  readonly facts: readonly string[];
   readonly missing: readonly string[];
 }
 
@@ -393,4 +400,12 @@ export type ExplainReason =
   | 'slow-subscriber'
   | 'queue-full'
   | 'packet-too-large'
+  | 'queue-quota'
+  | 'rate-quota'
+  | 'topic-limit'
+  | 'qos-not-supported'
+  | 'tenant-inactive'
+  | 'store-unavailable'
+  | 'bridge-down'
+  | 'bridge-drops'
   | 'node-missing';

@@ -4,6 +4,7 @@ import type {
   Connection,
   Disconnect,
   FilterResult,
+  Forecast,
   InflightMessage,
   KickOptions,
   MessageView,
@@ -14,6 +15,7 @@ import type {
   SubscriptionFilter,
   TopicLevel,
 } from './clients.js';
+import type { CopyForecast, Probe, StoredQueue } from './forecast.js';
 import { type ClientKey, mergeSlices, type Scan, type Slice } from './scan.js';
 
 /** The questions that threads answer. A field may be added, but none may change its meaning between releases. */
@@ -26,7 +28,7 @@ export interface Questions {
   queue(request: ClientKey & MessageScan): Slice<MessageView> | null;
 
   /** Every mqtt thread answers these. The last is null from a thread that does not have the connection. */
-  inspect(request: ClientKey & { readonly topic?: string | undefined }): Inspection;
+  inspect(request: ClientKey & { readonly probe?: Probe | undefined }): Inspection;
   kick(request: KickOptions & { readonly clients: readonly ClientKey[] }): number;
   changeConnected(request: SessionChange): Outcome<FilterResult[]> | null;
 
@@ -116,29 +118,19 @@ export interface StoredSession extends SessionFigures, StoredTimes {
   readonly isAttached: boolean;
   readonly expiresAtMs?: number | undefined;
   readonly hasPendingWill: boolean;
+  readonly queue?: StoredQueue | undefined;
 }
 
 export interface Inspection {
-  readonly limits: {
-    readonly packetBytesMax: number;
-    readonly queueMessagesMax: number;
-    readonly queueBytesMax: number;
-    readonly queueDropPolicy: 'newest' | 'oldest';
-  };
   /** The time at which this thread last had the client's connection. It is 0 if it knows of none. */
   readonly seenAtMs: number;
   readonly inflight: readonly InflightMessage[];
-  /** The reason why the client may not read the topic. It is absent if it may. */
-  readonly denial?: string | undefined;
   /** The latest filter that was refused to the connection. */
   readonly refused?: FilterResult | undefined;
-  /**
-   * It is present if the node's budget bounds the queue of the connected session. `isExhausted` says that a clean
-   * session would get no room for another message, or that a persistent one has stopped reading.
-   */
-  readonly budget?: { readonly bytesMax: number; readonly isExhausted: boolean } | undefined;
-  /** True if the connection's output buffer is full. */
-  readonly isOutputFull: boolean;
+  /** The reason why a probe would not get as far as the client's subscriptions. */
+  readonly obstacle?: Forecast | undefined;
+  /** The copies of a probe that those subscriptions would make. */
+  readonly copies?: readonly CopyForecast[] | undefined;
 }
 
 export interface SessionChange extends ClientKey {

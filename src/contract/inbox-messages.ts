@@ -1,4 +1,4 @@
-import { ByteReader, type ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { hashText } from '../base/hash.js';
 import { readUtf8 } from '../base/short-text.js';
 import { INSERT_RESULT } from './inbox.js';
@@ -110,6 +110,18 @@ export function writeTargetPart(
     .u8(ids.length);
   for (let i = 0; i < ids.length; i++) writer.u32(ids[i]!);
   return group === '' ? writer : writer.text(group);
+}
+
+/** Returns the size of the queue entry of a message without properties. `group` is the key of a shared group, or empty. */
+export function queueEntryBytes(
+  ids: readonly number[],
+  group: string,
+  topic: Uint8Array,
+  payloadBytes: number,
+): number {
+  const writer = writeTargetPart(new ByteWriter(64), 1, false, ids, group !== '', group);
+  writeMessage(writer, Object.assign(new Message(), { topic }));
+  return writer.length + payloadBytes;
 }
 
 /** Reads INBOX_INSERT requests in place. One instance is reused for frame after frame. */

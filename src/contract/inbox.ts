@@ -104,7 +104,9 @@
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
  * | Queued | u53 seq, u8 effective QoS, u8 flags (bit 0: RETAIN; bit 1: for a shared group; bit 2: returnable), u8 s, s × u32 subscription id, Message |
  */
+
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import type { QueueLimits } from '../base/queue-limits.js';
 import { type Message, writeMessage } from './message.js';
 import { readSubscriptions, type Subscription, writeSubscriptions } from './subscription.js';
 
@@ -224,12 +226,7 @@ export function readAttached(reader: ByteReader): Attached {
   return presence === 2 ? { ...attached, hasQueueLimits: true } : attached;
 }
 
-/** The limits of one session's queue, which its tenant has set. Ranges below version 7 ignore them. */
-export interface QueueLimits {
-  readonly queueMessagesMax: number;
-  readonly queueBytesMax: number;
-  readonly queueDropPolicy: 'newest' | 'oldest';
-}
+export type { QueueLimits };
 
 export function writeQueueLimits(writer: ByteWriter, limits: QueueLimits | undefined): void {
   if (limits === undefined) return void writer.u8(0);

@@ -38,6 +38,8 @@ export interface TraceEvent {
   /** The length of the whole payload, of which `payloadBase64` is the beginning. */
   readonly payloadBytes?: number | undefined;
   readonly payloadBase64?: string | undefined;
+  /** The name of the reason why a message is denied or dropped, as in events and metrics. */
+  readonly reason?: string | undefined;
   /** The packet's other fields, or the reason, in words. */
   readonly detail: string;
 }

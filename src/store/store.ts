@@ -7,7 +7,7 @@ import type { StoredClients } from '../contract/stored-clients.js';
 import type { Marks } from '../contract/stores.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
 import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
-import { SessionReader } from '../inbox/service/session-reader.js';
+import { SessionReader, type SessionReaderOptions } from '../inbox/service/session-reader.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import type { InboxLimits } from '../inbox/state/queue.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
@@ -105,6 +105,7 @@ export interface StoreRangesOptions {
   readonly isGone: (store: number) => boolean;
   /** Returns the statuses of all stores, from which this one learns of the ranges that it does not hold. */
   readonly clusterView?: () => ClusterView | undefined;
+  readonly isDiskFull?: () => boolean;
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
   /** True if other stores of this node share the ranges of sessions with this one. */
@@ -259,9 +260,20 @@ export class StoreRanges {
   /** Answers an operator's questions about sessions. */
   get sessionReader(): SessionReader {
     const { raft, journal, readBarrier, inbox } = this;
-    const { engine, env, nowMs } = this.options;
+    const { engine, env, nowMs, isDiskFull } = this.options;
     const memory = () => inbox.localSessions;
-    return new SessionReader({ engine, journal, raft, readBarrier, clock: env.clock, nowMs, memory });
+    const queueOf: SessionReaderOptions['queueOf'] = session =>
+      inbox.queueOf(session, isDiskFull?.() ?? false);
+    return new SessionReader({
+      engine,
+      journal,
+      raft,
+      readBarrier,
+      clock: env.clock,
+      nowMs,
+      memory,
+      queueOf,
+    });
   }
 
   serviceOf(service: number): InboxService | RetainService {

@@ -205,6 +205,8 @@ export function clientsSuite(deployment: () => Deployment): void {
       const fitting = 100 - 5 - `${root}/x`.length;
       expect(await outcome(small, `${root}/x`, { payloadBytes: fitting })).toBe('yes delivered');
       expect(await outcome(small, `${root}/x`, { payloadBytes: fitting + 1 })).toBe('no packet-too-large');
+      expect(await outcome(member, `${root}/x`)).toBe('yes delivered');
+      await (await client(1)).subscribe(`$share/workers/${root}/#`);
       expect(await outcome(member, `${root}/x`)).toBe('maybe shared-group');
       expect(await outcome(stored, `${root}/x`)).toBe('later not-connected');
       expect(await outcome(stored, `${root}/x`, { qos: 0 })).toBe('no not-connected');

@@ -3,7 +3,7 @@ import type { Env } from '../../base/env.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
-import type { Accept } from '../../mqtt/connection/transport.js';
+import type { Accept, LocalBridge } from '../../mqtt/connection/transport.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { acceptAll, permitAll } from '../../plugin/plugin.js';
 import { Bridge } from '../bridge.js';
@@ -69,17 +69,19 @@ export class BridgeRunner {
     const { shard, env, origin } = this.options;
     const { tenant } = settings;
     const session = () => shard.sessions.get({ tenant, clientId: BRIDGE_ID_PREFIX + name });
-    return new Bridge({
+    const local: LocalBridge = { ...settings, forecast: (...message) => bridge.forecast(...message) };
+    const bridge = new Bridge({
       name,
       settings,
       defaultClientId: `${origin}.${name}`,
       env,
-      openLocal: handler => openLocalStream(this.accept, settings, handler),
+      openLocal: handler => openLocalStream(this.accept, local, handler),
       openRemote: (url, handler) => new RemoteStream({ name, settings, url }, handler),
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],
       isBacklogged: () => session()?.inboxConsumer?.nextToSend !== undefined,
       readRetained: retainedReader(shard, tenant),
       onStateChanged: this.report,
     });
+    return bridge;
   }
 }

@@ -168,7 +168,11 @@ export function receiversText({ items }: Page<Subscription>): string {
   );
 }
 
-export function explanationText({ summary, facts, remedy }: Explanation): string {
+export function explanationText({
+  summary,
+  facts,
+  remedy,
+}: Pick<Explanation, 'summary' | 'facts' | 'remedy'>): string {
   const lines = [summary, ...facts.map(fact => `  - ${fact}`), ...(remedy === undefined ? [] : [remedy])];
   return lines.map(clean).join('\n');
 }

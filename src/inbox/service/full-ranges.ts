@@ -31,6 +31,10 @@ export class FullRanges {
       .map(({ boundary }) => boundary);
   }
 
+  isFullAt(key: Uint8Array): boolean {
+    return this.boundaries.some(boundary => contains(boundary, key));
+  }
+
   /** Returns true if a full range may have to store the message of an INBOX_INSERT. `body` keeps its position. */
   refuses(body: ByteReader): boolean {
     const { boundaries } = this;
@@ -42,11 +46,10 @@ export class FullRanges {
       (spans.length > 0 ? spans : [KEYS.ofTenant(tenant)]).some(span =>
         boundaries.some(boundary => overlap(boundary, span)),
       );
-    const isFullAt = (key: Uint8Array) => boundaries.some(boundary => contains(boundary, key));
     return (
       (isForAll && isFullIn(subscribers)) ||
       addressees.some(({ clientId, group }) =>
-        clientId === '' ? isFullIn(groups.get(group)) : isFullAt(KEYS.client(tenant, clientId)),
+        clientId === '' ? isFullIn(groups.get(group)) : this.isFullAt(KEYS.client(tenant, clientId)),
       )
     );
   }

@@ -4,6 +4,7 @@ import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
+import type { StoredQueue } from '../../clients/forecast.js';
 import { DISK_FULL, OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
 import { PullReader, writeSeqs } from '../../contract/inbox-messages.js';
@@ -33,7 +34,7 @@ import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND } from '../state/commands.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { Client } from '../state/keys.js';
 import type { SessionEnd } from '../state/lifecycle.js';
-import type { Allowance, InboxLimits } from '../state/queue.js';
+import { type Allowance, allowanceBytesOf, type InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
 import { AttachmentNumbers } from './attachment-numbers.js';
@@ -196,6 +197,21 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.limits = limits;
     this.allowance = cautiousAllowance(limits);
     this.prelude.set(limitsCommand(limits, this.allowance));
+  }
+
+  /** Describes a session's queue with the bounds that this gateway's next proposal would give it. */
+  queueOf(session: Session, isDiskFull: boolean): StoredQueue {
+    const { directory } = this.proposer;
+    const key = this.memory.keys.client(session.tenant, session.clientId);
+    const range = directory.find(key);
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session.queueLimits ?? this.limits;
+    return {
+      messages: session.queueMessages,
+      bytes: session.queueBytes,
+      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy },
+      allowanceBytes: allowanceBytesOf(session, this.allowance),
+      isUnavailable: isDiskFull || this.fullRanges.isFullAt(key) || !range || directory.leaderOf(range) === 0,
+    };
   }
 
   private updateAllowance(): void {

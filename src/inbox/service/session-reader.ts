@@ -9,6 +9,7 @@ import {
   needsConnection,
   wantedSubscription,
 } from '../../clients/filters.js';
+import type { StoredQueue } from '../../clients/forecast.js';
 import { MessageViews } from '../../clients/message-view.js';
 import {
   type ClientScan,
@@ -46,6 +47,7 @@ export interface SessionReaderOptions {
   readonly nowMs: () => number;
   /** Returns the in-memory state of the local replicas' sessions, or undefined if it is not loaded. */
   readonly memory: () => Sessions | undefined;
+  readonly queueOf: (session: Session) => StoredQueue;
 }
 
 /** After this wait for its leaders, a store answers from its replicas as they are. */
@@ -158,6 +160,7 @@ export class SessionReader implements Responder<StoreKind> {
       expiresAtMs: dueMs < 0 ? undefined : dueMs,
       hasPendingWill: session.willDueMs > 0,
       subscriptionCount,
+      queue: this.options.queueOf(session),
       queuedMessages: session.queueMessages,
       queuedBytes: session.queueBytes,
       queueDropped: memory()?.tenantStates.get(tenant)?.byClient.get(clientId)?.dropped ?? 0,

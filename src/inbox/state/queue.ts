@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { DROP } from '../../base/metrics.js';
+import { admissionOf } from '../../base/queue-limits.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type QueueLimits } from '../../contract/inbox.js';
 import {
@@ -34,6 +35,13 @@ export interface Allowance {
 }
 
 const NO_ALLOWANCE: Allowance = { readingBytes: 0, stalledBytes: 0 };
+
+/** Returns undefined if the queue limits hold for the session. */
+export function allowanceBytesOf(session: Session, allowance: Allowance): number | undefined {
+  if (allowance.readingBytes === 0 || !session.isAttached || session.queueLimits !== undefined)
+    return undefined;
+  return session.isStalled ? allowance.stalledBytes : allowance.readingBytes;
+}
 
 /** Receives each message that is queued for an attached session. The bytes are valid only during the call. */
 export type QueuedSink = (
@@ -149,22 +157,20 @@ export class Queue {
 
   /** Appends the value in `sessions.value`. It bypasses the journal unless the offset of its Message is given. */
   private appendValue(session: Session, writer: KvWriter, messageAt?: number): number {
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session.queueLimits ?? this.limits;
+    const limits = session.queueLimits ?? this.limits;
+    const allowanceBytes = allowanceBytesOf(session, this.allowance);
     const bytes = this.sessions.value.length;
     let result: number = INSERT_RESULT.QUEUED;
-    while (session.queueMessages >= queueMessagesMax || session.queueBytes + bytes > queueBytesMax) {
+    for (;;) {
+      const admission = admissionOf(limits, session.queueMessages, session.queueBytes, bytes, allowanceBytes);
+      if (admission === 'fits') break;
       // The result stands for one drop, but a large message may displace several.
       if (result === INSERT_RESULT.DROPPED_OLDEST) this.listener.dropped(session, DROP.QUEUE_FULL, 1);
-      const { readingBytes, stalledBytes } = this.allowance;
-      if (readingBytes > 0 && session.isAttached && session.queueLimits === undefined) {
-        this.sessions.backlogged.add(session);
-        if (session.queueBytes + bytes <= (session.isStalled ? stalledBytes : readingBytes)) break;
-        session.dropped++;
-        return INSERT_RESULT.OVER_BUDGET;
-      }
+      if (allowanceBytes !== undefined) this.sessions.backlogged.add(session);
+      if (admission === 'allowed') break;
       session.dropped++;
-      if (queueDropPolicy === 'newest' || bytes > queueBytesMax || !this.dropOldest(session, writer))
-        return INSERT_RESULT.DROPPED_NEWEST;
+      if (admission === 'over-budget') return INSERT_RESULT.OVER_BUDGET;
+      if (admission === 'refused' || !this.dropOldest(session, writer)) return INSERT_RESULT.DROPPED_NEWEST;
       result = INSERT_RESULT.DROPPED_OLDEST;
     }
     this.store(session, writer, messageAt);

@@ -8,9 +8,9 @@ export function withoutDeniedReaders(topic: Topic, matched: readonly Subscriptio
   const readable = matched.filter(one => one.session.readAcl?.allows(one, topic.name) !== false);
   const list = new SubscriberList(readable);
   if (readable.length === matched.length) return list;
-  const denied = new Set(matched.map(({ session }) => session));
+  const denied = new Map(matched.map(one => [one.session, one]));
   for (const { session } of readable) denied.delete(session);
-  for (const session of denied) session.shard.monitor?.readDenied(session, topic.topicBytes);
+  for (const [{ shard }, one] of denied) shard.monitor?.readDenied(one, topic.topicBytes);
   list.deniedReaders = denied.size;
   // A message that passes through an inbox is counted when it leaves the queue.
   for (const { session, qos } of matched)

@@ -1,4 +1,5 @@
 import { DROP, DROPS } from '../../base/metrics.js';
+import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import { matches } from '../../topic/topic.js';
 import type { Publication } from '../publish/publication.js';
 import type { Session } from '../session/session.js';
@@ -70,9 +71,7 @@ export class ReadAcl {
     const known = this.known?.get(key);
     if (known !== undefined) return known;
     const { connection, identity } = this.session;
-    const { authorizer } = connection.access;
-    const isAllowed =
-      authorizer.mayReceive?.(identity, topic, filter, qos) ?? authorizer.maySubscribe(identity, topic, qos);
+    const isAllowed = mayReceive(connection.access.authorizer, identity, topic, filter, qos);
     this.remember(key, isAllowed);
     return isAllowed;
   }
@@ -116,6 +115,34 @@ export class ReadAcl {
     if (this.known === null || this.known.size >= DECISIONS_MAX) this.known = new Map();
     return this.known.set(key, isAllowed);
   }
+}
+
+/** Returns whether a subscription that is not allowed as a whole may deliver one of its topics. */
+export function mayReceive(
+  authorizer: Authorizer,
+  identity: Identity,
+  topic: string,
+  filter: string,
+  qos: number,
+): boolean {
+  return (
+    authorizer.mayReceive?.(identity, topic, filter, qos) ?? authorizer.maySubscribe(identity, topic, qos)
+  );
+}
+
+/**
+ * Says why a client may not read a topic, in words that follow "because". Without a subscription that was denied, it
+ * returns undefined if the client may.
+ */
+export function denialOf(
+  authorizer: Authorizer,
+  identity: Identity,
+  topic: string,
+  denied?: Pick<Subscription, 'filter' | 'qos'>,
+): string | undefined {
+  const qos = denied?.qos ?? 0;
+  const filter = authorizer.maySubscribe(identity, topic, qos) ? denied?.filter : topic;
+  return filter && (authorizer.explain?.(identity, filter, 'subscribe', qos) ?? 'the authorizer denies it');
 }
 
 /** Returns the subscriptions of a session that match a topic. */

@@ -44,6 +44,17 @@ export function publishLength(publish: OutgoingPublish): number {
   return 1 + variableIntegerBytes(remaining) + remaining;
 }
 
+/** Returns the length of a PUBLISH that has no properties apart from those in `more`. */
+export function plainPublishLength(
+  version: ProtocolVersion,
+  topicEnd: number,
+  qos: number,
+  payloadEnd: number,
+  more?: Pick<OutgoingPublish, 'subscriptionIds' | 'topicAlias'>,
+): number {
+  return publishLength(Object.assign(new OutgoingPublish(), { version, topicEnd, qos, payloadEnd }, more));
+}
+
 /** Writes the packet at `at` of `into`, which has {@link publishLength} bytes there; returns where it ends. */
 export function writePublish(publish: OutgoingPublish, into: Buffer, at: number): number {
   const { topicStart, topicEnd } = publish;

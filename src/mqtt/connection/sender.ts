@@ -9,7 +9,12 @@ import {
   REDELIVERIES,
 } from '../../base/metrics.js';
 import { type ProtocolVersion, PUBLISH } from '../codec/packet.js';
-import { OutgoingPublish, publishLength, writePublish } from '../codec/publish-encoder.js';
+import {
+  OutgoingPublish,
+  plainPublishLength,
+  publishLength,
+  writePublish,
+} from '../codec/publish-encoder.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { ConnectionStats } from './connection-stats.js';
@@ -83,7 +88,7 @@ export class Sender {
     }
     const passes = publication.passEnd > 0 && (qos === 0) === (publication.passIdAt === 0);
     if (passes && qos === 0 && this.passThrough(publication, receiver, isV5, retain, ids)) return true;
-    const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, publication) : 0;
+    const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, publicationTopic(publication)) : 0;
     const subscriptions = isV5 ? ids : null;
     const expiry = isV5 ? publication.remainingSeconds(this.nowMs) : -1;
     const key = (isV5 ? 1 : 0) | (qos << 1) | (retain << 3) | (dup << 4);
@@ -202,11 +207,28 @@ function publicationTopic(publication: Publication): string {
 }
 
 /** Returns the topic's alias if it has one, the negated alias if this packet is to set it, or 0 if no alias is free. */
-function aliasOf(receiver: Receiver, publication: Publication): number {
+function aliasOf(receiver: Receiver, topic: string): number {
   const aliases = receiver.aliases!;
-  const known = aliases.get(publicationTopic(publication));
+  const known = aliases.get(topic);
   if (known !== undefined) return known;
   return aliases.size < receiver.aliasMax ? -(aliases.size + 1) : 0;
+}
+
+/** Returns the length of the packet in which a message without properties would be sent now. */
+export function sentLength(
+  receiver: Receiver,
+  topic: string,
+  qos: number,
+  subscriptionIds: readonly number[],
+  payloadBytes: number,
+): number {
+  const isV5 = receiver.version === 5;
+  const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, topic) : 0;
+  const topicBytes = alias > 0 ? 0 : Buffer.byteLength(topic);
+  return plainPublishLength(isV5 ? 5 : 4, topicBytes, qos, payloadBytes, {
+    subscriptionIds,
+    topicAlias: Math.abs(alias),
+  });
 }
 
 function sameIds(a: readonly number[] | null, b: readonly number[] | null): boolean {

@@ -18,6 +18,7 @@
  * - **Bounds.** A peer never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
  *   limit. An ended or half-closed peer is closed after `endTimeoutMs`, even if output is pending.
  */
+import type { Forecast } from '../../clients/clients.js';
 import type { QueueLimits } from '../../contract/inbox.js';
 
 import type { TlsFiles } from '../io/tls-files.js';
@@ -194,4 +195,6 @@ export type OnRejected = (
 /** A bridge joins its tenant without a login, and its queue has limits of its own. */
 export interface LocalBridge extends QueueLimits {
   readonly tenant: string;
+  /** Says what the bridge would do with a message that it got now. */
+  forecast(topic: string, qos: number, payloadBytes: number): Forecast;
 }

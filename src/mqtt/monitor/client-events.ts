@@ -1,5 +1,6 @@
 import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
 import type { Disconnect } from '../../clients/clients.js';
+import type { DropReason } from '../../contract/drops.js';
 import {
   type ClientEvent,
   type EventName,
@@ -12,7 +13,6 @@ import { REASON, type SubscriptionRequest } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
-import type { DropReason } from './drop-reasons.js';
 import { reasonName } from './packet-text.js';
 import type { Client } from './trace.js';
 

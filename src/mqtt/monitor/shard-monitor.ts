@@ -1,6 +1,9 @@
+import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { wantedEvents } from '../../contract/events.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
-import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP } from '../codec/packet.js';
+import { parseFilter } from '../../topic/topic.js';
+import { denialOf } from '../auth/read-acl.js';
+import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP, REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
 import type { Receiver } from '../connection/sender.js';
@@ -9,9 +12,8 @@ import type { Source } from '../publish/publisher.js';
 import { explainRefusals } from '../session/reason-string.js';
 import { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
-import type { Topic } from '../tenant.js';
+import type { Subscription, Topic } from '../tenant.js';
 import { type ClientEventOptions, ClientEvents } from './client-events.js';
-import { DROP_TEXTS, type DropReason } from './drop-reasons.js';
 import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
 import type { Client, EventFields, Remote } from './trace.js';
 import { messageFields, Tracer } from './tracer.js';
@@ -117,8 +119,16 @@ export class ShardMonitor {
 
   // -- Subscriptions -----------------------------------------------------------------------------------------
 
-  filterRefused({ identity, connection }: Session, topic: string, reasonCode: number, why?: string): void {
-    const detail = why ?? explainRefusals([reasonCode])!;
+  filterRefused(
+    { identity, connection, shard }: Session,
+    topic: string,
+    reasonCode: number,
+    why?: string,
+  ): void {
+    const parsed = parseFilter(topic, shard.topicLimits);
+    const isDenied = this.hasTraces && reasonCode === REASON.notAuthorized && parsed.kind !== 'invalid';
+    const rule = isDenied ? denialOf(connection.access.authorizer, identity, parsed.filter) : undefined;
+    const detail = why ?? because(explainRefusals([reasonCode])!, rule);
     this.tracer.filterEvent(identity, connection.remote, {
       kind: 'denied',
       packet: 'SUBSCRIBE',
@@ -128,11 +138,16 @@ export class ShardMonitor {
   }
 
   /** Reports that a subscription matches a topic which its client may not read. */
-  readDenied({ identity, connection }: Session, topic: Buffer): void {
+  readDenied(denied: Subscription, topic: Buffer): void {
+    const { identity, connection } = denied.session;
     this.tracer.event(identity, connection.remote, topic, () => ({
       kind: 'denied',
       topic: topic.toString(),
-      detail: 'the client may not read this topic, so it gets none of its messages',
+      reason: 'read_denied',
+      detail: because(
+        DROP_TEXTS.read_denied,
+        denialOf(connection.access.authorizer, identity, topic.toString(), denied),
+      ),
     }));
   }
 
@@ -140,7 +155,12 @@ export class ShardMonitor {
 
   /** Returns whether the packet was traced. It must not begin a burst then, because the next packet may be traced too. */
   publishReceived(session: Session, view: PublishView, topic: Topic): boolean {
-    return this.tracer.publishReceived(session, view, topic);
+    return this.tracer.publish(session, view, topic, 'received');
+  }
+
+  /** Like `publishReceived`, when the packet has passed all checks. */
+  publishAccepted(session: Session, view: PublishView, topic: Topic): boolean {
+    return this.tracer.publish(session, view, topic, 'accepted');
   }
 
   /** Reports a will, or a message of the API. `clientId` is undefined if it is unknown or there is no client. */
@@ -162,6 +182,7 @@ export class ShardMonitor {
     this.tracer.event(client, { remoteAddress: '' }, topic, () => ({
       kind: 'denied',
       topic: topic.toString(),
+      reason: 'not_authorized',
       detail: 'the client may no longer publish its will',
     }));
     this.reportDrop(client, topic, 1, 'not_authorized');
@@ -184,11 +205,14 @@ export class ShardMonitor {
     view: PublishView,
     topic: Topic | null,
     reason: DropReason,
+    causeOf?: () => string | undefined,
   ): void {
     const name = topic?.topicBytes ?? view.buffer.subarray(view.topicStart, view.topicEnd);
     const kind = reason === 'not_authorized' ? 'denied' : 'dropped';
-    const detail = topic?.isReserved ? 'the topic is reserved for the broker' : DROP_TEXTS[reason];
-    this.tracer.event(identity, connection.remote, name, () => messageFields(kind, name, view, detail));
+    this.tracer.event(identity, connection.remote, name, () => ({
+      ...messageFields(kind, name, view, because(DROP_TEXTS[reason], causeOf?.())),
+      reason,
+    }));
     this.reportDrop(identity, name, 1, reason);
   }
 
@@ -216,7 +240,7 @@ export class ShardMonitor {
     message: Publication,
     reason: DropReason,
   ): void {
-    this.tracer.dropped(client, remote, message, DROP_TEXTS[reason]);
+    this.tracer.dropped(client, remote, message, reason);
     this.reportDrop(client, message.topicBytes, message.count, reason);
   }
 
@@ -226,6 +250,10 @@ export class ShardMonitor {
     if (tenant !== undefined)
       this.shard.observer?.dropped?.({ tenant, clientId, topic: topic.toString(), reason, count });
   }
+}
+
+function because(text: string, cause: string | undefined): string {
+  return cause === undefined ? text : `${text}, because ${cause}`;
 }
 
 function clientOf({ session, connect }: Connection): Client {

@@ -1,3 +1,4 @@
+import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import { CONNECT, type ConnectPacket, type ControlPacket } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
@@ -25,6 +26,7 @@ export class Tracer {
   private traces: readonly Trace[] = [];
   /** The traces that select more than the messages that enter the broker. */
   private whole: readonly Trace[] = [];
+  private others: readonly Trace[] = [];
 
   constructor(shard: Shard, report: (batch: TraceBatch) => void) {
     this.shard = shard;
@@ -38,6 +40,7 @@ export class Tracer {
       spec => before.find(trace => trace.spec.id === spec.id) ?? new Trace(spec, this.shard.monotonicMs()),
     );
     this.whole = this.traces.filter(({ spec }) => spec.packets === 'all');
+    this.others = this.traces.filter(({ spec }) => spec.packets !== 'all');
     for (const trace of this.traces)
       if (!before.includes(trace)) this.report({ id: trace.spec.id, events: [] });
   }
@@ -50,10 +53,18 @@ export class Tracer {
     }
   }
 
-  /** Traces a client's PUBLISH. Returns whether any trace took it. */
-  publishReceived({ identity, connection: { remote } }: Session, view: PublishView, topic: Topic): boolean {
+  /**
+   * Traces a client's PUBLISH. Returns whether any trace took it. A trace of the messages that enter the broker gets it
+   * only when it is accepted, and any other as soon as it is received.
+   */
+  publish(
+    { identity, connection: { remote } }: Session,
+    view: PublishView,
+    topic: Topic,
+    stage: 'received' | 'accepted',
+  ): boolean {
     let isTraced = false;
-    for (const trace of this.traces) {
+    for (const trace of stage === 'received' ? this.whole : this.others) {
       if (!trace.selects(identity, remote, topic.topicBytes) || !trace.takeFor(topic.name)) continue;
       const properties = view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd);
       const detail = publishText(view.packetId, view.dup, view.messageExpirySeconds, properties);
@@ -93,12 +104,15 @@ export class Tracer {
     }
   }
 
-  dropped(client: Client, remote: Remote | undefined, message: Publication, detail: string): void {
+  dropped(client: Client, remote: Remote | undefined, message: Publication, reason: DropReason): void {
     for (const trace of this.whole) {
       if (!trace.selects(client, remote, message.topicBytes)) continue;
       for (const part of this.partsOf(message)) {
         if (!trace.take()) break;
-        this.add(trace, client, remote, messageFields('dropped', part.topicBytes, part, detail));
+        this.add(trace, client, remote, {
+          ...messageFields('dropped', part.topicBytes, part, DROP_TEXTS[reason]),
+          reason,
+        });
       }
     }
   }

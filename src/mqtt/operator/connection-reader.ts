@@ -27,14 +27,13 @@ import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
-import { subscriptionsTo } from '../auth/read-acl.js';
+import { denialOf } from '../auth/read-acl.js';
 import { REASON } from '../codec/packet.js';
 import { AWAITING } from '../session/inflight-out.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
+import { Forecaster } from './forecast.js';
 import { filterResult } from './session-changes.js';
-
-const DENIED = 'the authorizer denies it';
 
 const INFLIGHT_LISTED_MAX = 100;
 /** A client may have sent 65,535 bytes of user name, which would make a page too large for RPC. */
@@ -162,45 +161,21 @@ export class ConnectionReader {
     return { items: views.items };
   }
 
-  inspect(request: RequestOf<'inspect'>): Inspection {
+  inspect({ probe, ...key }: RequestOf<'inspect'>): Inspection {
     const { shard } = this;
-    const { limits } = shard.tenants.policyOf(request.tenant);
-    const session = shard.sessions.get(request);
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session?.connection.remote.bridge ?? limits;
-    const last = shard.disconnects.lastDisconnect(request);
+    const session = shard.sessions.get(key);
+    const last = shard.disconnects.lastDisconnect(key);
     const identity = session?.identity ?? last?.identity;
-    const access = session?.connection.access ?? last?.access;
+    const login = identity && { identity, access: session?.connection.access ?? last!.access! };
     const refused = session?.connection.refusedFilter ?? undefined;
+    const forecaster = probe && new Forecaster(shard, key.tenant, probe, { session, login });
     return {
-      limits: { packetBytesMax: limits.packetBytesMax, queueMessagesMax, queueBytesMax, queueDropPolicy },
       seenAtMs: session === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
       inflight: session === undefined ? [] : inflightOf(session),
-      denial: identity && this.readDenialOf(access!, identity, session, request.topic),
-      refused: refused && this.explainRefused(access!, identity!, refused.filter, refused.reasonCode),
-      budget: session && budgetOf(session),
-      isOutputFull: session?.connection.isFull ?? false,
+      refused: refused && this.explainRefused(login!.access, identity!, refused.filter, refused.reasonCode),
+      obstacle: forecaster?.obstacle(),
+      copies: forecaster?.copies(),
     };
-  }
-
-  /** A connected client's subscriptions decide, because rules may depend on their filters and their QoS. */
-  private readDenialOf(
-    access: ListenerAccess,
-    identity: Identity,
-    session: Session | undefined,
-    topic: string | undefined,
-  ): string | undefined {
-    if (topic === undefined) return undefined;
-    const matching = session === undefined ? [] : subscriptionsTo(session, topic);
-    if (matching.some(one => session!.readAcl?.allows(one, topic) !== false)) return undefined;
-    const denial = this.denialOf(access, identity, topic);
-    const [first] = matching;
-    if (denial !== undefined || first === undefined) return denial;
-    return access.authorizer.explain?.(identity, first.filter, 'subscribe', first.qos) ?? DENIED;
-  }
-
-  private denialOf({ authorizer }: ListenerAccess, identity: Identity, filter: string): string | undefined {
-    if (authorizer.maySubscribe(identity, filter, 0)) return undefined;
-    return authorizer.explain?.(identity, filter) ?? DENIED;
   }
 
   private explainRefused(
@@ -212,7 +187,7 @@ export class ConnectionReader {
     const result = filterResult('subscribe', filter, reasonCode);
     const parsed = parseFilter(filter, this.shard.topicLimits);
     if (reasonCode !== REASON.notAuthorized || parsed.kind === 'invalid') return result;
-    return { ...result, reason: this.denialOf(access, identity, parsed.filter) ?? result.reason };
+    return { ...result, reason: denialOf(access.authorizer, identity, parsed.filter) ?? result.reason };
   }
 }
 
@@ -240,14 +215,6 @@ function meets({ connection, identity, clientId, inboxConsumer }: Session, filte
     connection.connectedAtMs >= connectedFromMs &&
     connection.connectedAtMs <= connectedToMs
   );
-}
-
-function budgetOf({ shard, connection, sendQueue, inboxConsumer }: Session): Inspection['budget'] {
-  const bytesMax = connection.policy.limits.connectedQueuesBytesMax;
-  if (bytesMax === 0 || connection.remote.bridge !== undefined) return undefined;
-  const isExhausted =
-    inboxConsumer?.isStalled ?? (sendQueue !== null && shard.queueBudget.isFullFor(sendQueue));
-  return { bytesMax, isExhausted };
 }
 
 function delayMsOf({ shard, connection, sendQueue, inboxConsumer }: Session): number {

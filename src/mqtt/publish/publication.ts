@@ -16,6 +16,11 @@ const OBJECT_BYTES = 256;
 /** The copy of a payload of this size includes the header of its packet. */
 const PASSED_BYTES_MIN = 8 * 1024;
 
+/** Returns the memory that a message holds whose topic, properties and payload have `bytes`. */
+export function costOf(bytes: number): number {
+  return bytes + OBJECT_BYTES;
+}
+
 /**
  * One message inside the shard, from any source: a client's PUBLISH, a will, another shard, the retained store or an
  * inbox. Its bytes are ranges of buffers that are not written again.
@@ -131,11 +136,10 @@ export class Publication {
 
   /** Returns the approximate memory that a queued copy holds. */
   get costBytes(): number {
-    return (
+    return costOf(
       this.topicBytes.length +
-      (this.propertiesEnd - this.propertiesStart) +
-      (this.payloadEnd - this.payloadStart) +
-      OBJECT_BYTES
+        (this.propertiesEnd - this.propertiesStart) +
+        (this.payloadEnd - this.payloadStart),
     );
   }
 

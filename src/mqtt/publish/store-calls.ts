@@ -1,6 +1,7 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
 import { DISK_FULL, STATUS } from '../../contract/contract.js';
+import { countLimitDrop, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import { readInserted } from '../../contract/inbox-messages.js';
 import { readExceededQuota } from '../../contract/retain.js';
@@ -8,7 +9,6 @@ import type { EncodedSpans } from '../../contract/spans.js';
 import { isReturnedNumber } from '../../contract/will.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { REASON } from '../codec/packet.js';
-import type { DropReason } from '../monitor/drop-reasons.js';
 import type { Call } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import type { InboxTarget, Tenant } from '../tenant.js';
@@ -140,8 +140,9 @@ export class Qos0RetainCall implements Call {
   }
 }
 
-export function countRefusal({ values }: CounterBlock, status: number): void {
-  values[DROPS + (status === STATUS.LIMIT ? DROP.LIMIT : DROP.STORE_UNAVAILABLE)]! += 1;
+export function countRefusal(counters: CounterBlock, status: number): void {
+  if (status === STATUS.LIMIT) countLimitDrop(counters, 'retain_limit');
+  else counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += 1;
 }
 
 function dropReasonOf(insertResult: number): DropReason {
@@ -211,7 +212,7 @@ export class InsertCall extends AckCall {
     this.releasePendingShared();
     this.targets = NO_TARGETS;
     this.spans = null;
-    router.counters.values[DROPS + DROP.LIMIT]! += 1;
+    countLimitDrop(router.counters, 'queue_quota');
     router.monitor?.droppedFrom(publisher, publication, 'queue_quota');
     publication.refuseForQuota(quotaReached('queuedBytes'));
   }

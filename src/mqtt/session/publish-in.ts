@@ -1,6 +1,8 @@
 /** The broker as the receiver of a client's messages: PUBLISH and PUBREL come in, and PUBACK, PUBREC and PUBCOMP go out. */
+
 import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
+import { countLimitDrop } from '../../contract/drops.js';
 import { type Decision, decide, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { encodeExplainedAck } from '../codec/encoder.js';
@@ -29,11 +31,11 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
   const topic = session.topics.of(view);
   if (topic === null && !session.topics.beyondLimits) return;
   count(view, shard.counters);
-  const isTraced =
+  let isTraced =
     shard.monitor !== null && topic !== null && shard.monitor.publishReceived(session, view, topic);
   if (view.qos > 0 && !admit(session, view, topic)) return;
   if (topic === null) {
-    shard.counters.values[DROPS + DROP.LIMIT]! += 1;
+    countLimitDrop(shard.counters, 'topic_limit');
     shard.monitor?.publishRefused(session, view, topic, 'topic_limit');
     return refusePublish(session, view, REASON.topicNameInvalid);
   }
@@ -45,6 +47,7 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
     shard.monitor?.publishRefused(session, view, topic, 'payload_format');
     return refusePublish(session, view, REASON.payloadFormatInvalid);
   }
+  if (shard.monitor?.publishAccepted(session, view, topic)) isTraced = true;
   if (shard.observer !== null) notifyPublished(session, view, topic);
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
@@ -183,23 +186,28 @@ function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean
   );
 }
 
-function logDenial(
-  { shard, connection, tenant, identity }: Session,
+function logDenial(session: Session, view: PublishView, topic: Topic): void {
+  const { shard, connection, tenant } = session;
+  shard.clientLog.denied(connection, tenant.name, 'publish', topic.name, () => ruleOf(session, view, topic));
+}
+
+/** Names the rule that denies a PUBLISH. */
+function ruleOf(
+  { connection, identity }: Session,
   { qos, retain }: PublishView,
   topic: Topic,
-): void {
-  shard.clientLog.denied(connection, tenant.name, 'publish', topic.name, () =>
-    topic.isReserved
-      ? undefined
-      : connection.access.authorizer.explain?.(identity, topic.name, 'publish', qos, retain === 1),
-  );
+): string | undefined {
+  if (topic.isReserved) return 'the topic is reserved for the broker';
+  return connection.access.authorizer.explain?.(identity, topic.name, 'publish', qos, retain === 1);
 }
 
 function deny(session: Session, view: PublishView, topic: Topic): void {
   logDenial(session, view, topic);
   session.shard.counters.values[ACL_DENIALS]! += 1;
   session.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
-  session.shard.monitor?.publishRefused(session, view, topic, 'not_authorized');
+  session.shard.monitor?.publishRefused(session, view, topic, 'not_authorized', () =>
+    ruleOf(session, view, topic),
+  );
   refusePublish(session, view, REASON.notAuthorized);
 }
 

@@ -2,7 +2,10 @@
  * The broker as the sender of messages to a client: PUBLISH and PUBREL go out, and PUBACK, PUBREC and PUBCOMP come in.
  * For a persistent session, inbox-consumer.ts sends the messages of QoS 1 and 2 instead.
  */
+
 import { DROP, DROPS } from '../../base/metrics.js';
+import { admissionOf } from '../../base/queue-limits.js';
+import { countLimitDrop } from '../../contract/drops.js';
 import { countDenied } from '../auth/read-acl.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/packet.js';
 import { BURST_BYTES_MAX, renumber } from '../publish/burst.js';
@@ -34,7 +37,8 @@ export function deliverQos0(session: Session, publication: Publication, subscrip
 function dropQos0({ shard, connection }: Session, publication: Publication): void {
   const isOverRate = connection.throttle?.holdsOutput === true;
   if (isOverRate) connection.account!.countRefusal();
-  shard.counters.values[DROPS + (isOverRate ? DROP.LIMIT : DROP.SLOW_CONSUMER)]! += 1;
+  if (isOverRate) countLimitDrop(shard.counters, 'rate_quota');
+  else shard.counters.values[DROPS + DROP.SLOW_CONSUMER]! += 1;
   connection.sentDropped++;
   shard.monitor?.droppedFor(connection, publication, isOverRate ? 'rate_quota' : 'slow_consumer');
 }
@@ -131,9 +135,10 @@ function enqueue(session: Session, queued: QueuedMessage): boolean {
   sendQueue.useBudget(budget);
   if (budget === null) {
     const cost = queued.publication.costBytes;
-    while (sendQueue.count >= limits.queueMessagesMax || sendQueue.bytes + cost > limits.queueBytesMax) {
-      const dropped =
-        limits.queueDropPolicy === 'newest' || sendQueue.count === 0 ? queued : sendQueue.shift();
+    for (;;) {
+      const admission = admissionOf(limits, sendQueue.count, sendQueue.bytes, cost);
+      if (admission === 'fits') break;
+      const dropped = admission === 'displaces' ? sendQueue.shift() : queued;
       countQueueDrop(session, dropped.publication, 'limits');
       if (dropped === queued) return false;
     }

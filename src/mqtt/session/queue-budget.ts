@@ -82,13 +82,15 @@ export class QueueBudget {
     return this.usedBytes + bytes <= bytesMax;
   }
 
-  /** Returns whether `admit` would refuse another message like the queue's newest. It changes no queue. */
-  isFullFor(queue: SendQueue): boolean {
-    const lag = this.lagOf(queue);
-    const neededBytes =
-      this.usedBytes + ENTRY_BYTES + COPY_BYTES + (queue.at(queue.count - 1)?.publication.costBytes ?? 0);
-    if (lag >= LAGGING_TICKS) return neededBytes > this.bytesMax() * LAGGING_SHARE;
-    return neededBytes > this.bytesMax() && ![...this.queues].some(other => this.lagOf(other) > lag);
+  /** Returns whether `admit` would take a message of `costBytes`. It changes no queue. */
+  wouldAdmit(queue: SendQueue | null, costBytes: number): boolean {
+    const bytes = ENTRY_BYTES + COPY_BYTES + costBytes;
+    const lag = queue === null ? 0 : this.lagOf(queue);
+    if (lag >= LAGGING_TICKS) return this.usedBytes + bytes <= this.bytesMax() * LAGGING_SHARE;
+    let keptBytes = this.usedBytes;
+    for (const other of this.queues)
+      if (this.lagOf(other) > lag) keptBytes -= other.bytes + other.count * (ENTRY_BYTES + COPY_BYTES);
+    return Math.max(0, keptBytes) + bytes <= this.bytesMax();
   }
 
   tick(): void {

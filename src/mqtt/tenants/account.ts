@@ -93,12 +93,17 @@ export class TenantAccount {
     return this.others[amount] ?? 0;
   }
 
-  /** Returns whether the tenant may have one more of an amount. If not, the refusal is counted. */
-  admits(amount: number, reported = this.ofOthers(amount)): boolean {
+  /** Returns whether the tenant may have one more of an amount. */
+  hasRoomFor(amount: number, reported = this.ofOthers(amount)): boolean {
     const quota = this.policy.quotas[AMOUNT_QUOTAS[amount]!];
     if (quota === undefined) return true;
     const elsewhere = this.recent?.get(amount)?.estimate(reported, this.owner.nowMs()) ?? reported;
-    if (this.own[amount]! + elsewhere < quota) return true;
+    return this.own[amount]! + elsewhere < quota;
+  }
+
+  /** Like `hasRoomFor`, and counts a refusal. */
+  admits(amount: number, reported = this.ofOthers(amount)): boolean {
+    if (this.hasRoomFor(amount, reported)) return true;
     this.countRefusal();
     return false;
   }

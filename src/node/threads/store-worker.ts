@@ -310,6 +310,7 @@ class StoreWorker {
       },
       isGone: store => this.host.statuses.isGone(store),
       clusterView: () => this.statuses?.view(),
+      isDiskFull: () => this.diskGuard?.isFull === true,
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,
       isFurther: input.further !== undefined,

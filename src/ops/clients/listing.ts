@@ -18,6 +18,7 @@ import {
   type Inspection,
   mergeFound,
   mergeSubscriptions,
+  type RequestOf,
 } from '../../clients/questions.js';
 import {
   type ClientKey,
@@ -95,7 +96,7 @@ export async function getClient(inquiry: Inquiry, name: ClientName): Promise<Cli
 /** Returns the findings of the mqtt thread that has the client's connection, or that had it last. */
 export async function inspect(
   inquiry: Inquiry,
-  request: ClientKey & { readonly topic?: string },
+  request: RequestOf<'inspect'>,
 ): Promise<Inspection | undefined> {
   const inspections = await inquiry.askAll('inspect', request);
   return inspections.sort((one, other) => other.seenAtMs - one.seenAtMs)[0];

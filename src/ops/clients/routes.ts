@@ -100,6 +100,7 @@ function listRoutes(clients: Clients) {
 const explanation = z.object({
   verdict: z.enum(['yes', 'later', 'maybe', 'no']),
   reason: z.string().describe('A stable name for the reason, such as no-subscription.'),
+  drop: z.string().optional().describe('The name of the drop in events and traces, such as queue_quota.'),
   summary: z.string(),
   facts: z.array(z.string()),
   remedy: z.string().optional(),

@@ -42,6 +42,10 @@ const event = z.object({
   retain: z.boolean().optional(),
   payloadBytes: z.number().optional(),
   payloadBase64: z.string().optional().describe('The first 1,024 bytes of the payload.'),
+  reason: z
+    .string()
+    .optional()
+    .describe('The name of the reason why a message is denied or dropped, such as queue_full.'),
   detail: z.string().describe("The packet's other fields, or the reason, in words."),
 });
 

@@ -40,6 +40,23 @@ const byPassword = {
       : { kind: 'refuse', reasonCode: 0x86, reason: 'the password is wrong' },
 };
 
+it('a denied message names its rule, and does not look published', () => {
+  const authorizer = {
+    version: 0,
+    mayPublish: (_, topic) => topic !== 'secret',
+    maySubscribe: () => true,
+    explain: () => 'rule 7 applies',
+  };
+  const { take } = traced({ authorizer }, { topic: '#', packets: 'published' }, { topic: 'secret' });
+  const client = broker.connect();
+  for (const topic of ['secret', 'open']) client.publish(topic, 'x', { qos: 1 });
+  expect(take(0)).toMatchObject([{ kind: 'in', topic: 'open' }]);
+  expect(take(1)).toMatchObject([
+    { kind: 'in' },
+    { kind: 'denied', reason: 'not_authorized', detail: expect.stringMatching(/because rule 7 applies$/) },
+  ]);
+});
+
 describe('a trace of a client', () => {
   it('shows each of its packets, and nothing of other clients', () => {
     const { lines } = traced({}, { clientId: 'c' });

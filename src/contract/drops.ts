@@ -1,4 +1,6 @@
-/** The reasons why a message is dropped: the names in events, with the sentences in traces. */
+import { type CounterBlock, DROP, DROPS, LIMIT_DROP, LIMIT_DROPS } from '../base/metrics.js';
+
+/** The reasons why a message is dropped: their names in metrics, events, traces and Explain, with their sentences. */
 export const DROP_TEXTS = {
   queue_full:
     "the session's queue is full (limits.queueMessagesMax, limits.queueBytesMax, limits.connectedQueuesBytesMax)",
@@ -21,3 +23,8 @@ export const DROP_TEXTS = {
 } as const;
 
 export type DropReason = keyof typeof DROP_TEXTS;
+
+export function countLimitDrop({ values }: CounterBlock, reason: keyof typeof LIMIT_DROP): void {
+  values[DROPS + DROP.LIMIT]! += 1;
+  values[LIMIT_DROPS + LIMIT_DROP[reason]]! += 1;
+}

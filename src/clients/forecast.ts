@@ -1,0 +1,58 @@
+/** The parts of an explanation that threads exchange, and the forms of its answer. */
+import type { QueueLimits } from '../base/queue-limits.js';
+import type { DropReason } from '../contract/drops.js';
+import type { ExplainReason, Forecast, Subscription } from './clients.js';
+
+/** A message that is not published, with what the stores know about its receiver. */
+export interface Probe {
+  readonly topic: string;
+  readonly qos: number;
+  readonly payloadBytes: number;
+  /** The client's subscriptions that match the topic. A thread that has its connection knows them itself. */
+  readonly subscriptions: readonly Pick<Subscription, 'filter' | 'group' | 'qos' | 'subscriptionId'>[];
+  readonly queue?: StoredQueue | undefined;
+}
+
+/** The queue of a stored session, with the other arguments of `admissionOf`. */
+export interface StoredQueue {
+  readonly messages: number;
+  readonly bytes: number;
+  readonly limits: QueueLimits;
+  readonly allowanceBytes?: number | undefined;
+  /** True if its range has no leader, or its disks are full. */
+  readonly isUnavailable: boolean;
+}
+
+export interface CopyForecast {
+  /** For a shared subscription, it holds if the group chooses this client. */
+  readonly forecast: Forecast;
+  readonly shared?: { readonly filter: string; readonly group: string } | undefined;
+}
+
+/** A reason of Explain is the name of the drop with hyphens, apart from those that have other names for good. */
+const REASONS = {
+  queue_full: 'queue-full',
+  queue_quota: 'queue-quota',
+  rate_quota: 'rate-quota',
+  topic_limit: 'topic-limit',
+  read_denied: 'denied',
+  slow_consumer: 'slow-subscriber',
+  too_large: 'packet-too-large',
+} as const satisfies { [Drop in DropReason]?: ExplainReason };
+
+const answer =
+  (verdict: Forecast['verdict'], word: string) =>
+  (reason: ExplainReason, cause: string, remedy?: string): Forecast => ({
+    verdict,
+    reason,
+    summary: `${word}: ${cause}.`,
+    remedy,
+  });
+
+export const refused = answer('no', 'No');
+export const later = answer('later', 'Later');
+export const maybe = answer('maybe', 'Maybe');
+
+export function dropped(drop: keyof typeof REASONS, cause: string, remedy: string): Forecast {
+  return { ...refused(REASONS[drop], cause, remedy), drop };
+}

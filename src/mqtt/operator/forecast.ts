@@ -1,0 +1,299 @@
+/**
+ * Foresees what a message would come to at one client, for `shoalmq explain`. It follows the path of a PUBLISH, and asks
+ * the functions that decide there. It publishes nothing and counts nothing.
+ */
+import { admissionOf } from '../../base/queue-limits.js';
+import type { Forecast } from '../../clients/clients.js';
+import {
+  type CopyForecast,
+  dropped,
+  later,
+  maybe,
+  type Probe,
+  refused,
+  type StoredQueue,
+} from '../../clients/forecast.js';
+import { counted } from '../../clients/words.js';
+import { DROP_TEXTS } from '../../contract/drops.js';
+import { queueEntryBytes } from '../../contract/inbox-messages.js';
+import type { Identity } from '../../plugin/plugin.js';
+import { AMOUNT } from '../../tenants/tenants.js';
+import { isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import type { ListenerAccess } from '../auth/listener-access.js';
+import { denialOf, mayReceive, subscriptionsTo } from '../auth/read-acl.js';
+import { plainPublishLength } from '../codec/publish-encoder.js';
+import { sentLength } from '../connection/sender.js';
+import { costOf } from '../publish/publication.js';
+import { topicViolation } from '../publish/publish-checks.js';
+import type { Filter } from '../routing/local-routes.js';
+import { canDeliverNow } from '../session/publish-out.js';
+import type { Session } from '../session/session.js';
+import type { Shard } from '../shard.js';
+import type { TenantAccount } from '../tenants/account.js';
+import type { Policy } from '../tenants/policy.js';
+
+/** A client as one thread knows it. `login` is that of its last connection if it has none now. */
+export interface Recipient {
+  readonly session: Session | undefined;
+  readonly login: { readonly identity: Identity; readonly access: ListenerAccess } | undefined;
+}
+
+/** One copy of the message, for one subscription or for all that share it. */
+interface Copy {
+  readonly qos: number;
+  readonly ids: readonly number[];
+  readonly shared?: { readonly filter: string; readonly group: string } | undefined;
+}
+
+interface Match extends Copy {
+  readonly filter: string;
+  readonly hasOwnCopy: boolean;
+  readonly isReadable: boolean;
+}
+
+const READ_FASTER =
+  'Make the client read and acknowledge faster, or spread its load over a shared subscription.';
+const RAISE_RATES = "Raise the tenant's quotas.messagesOutPerSecondMax or quotas.bytesOutPerSecondMax.";
+
+export class Forecaster {
+  private readonly shard: Shard;
+  private readonly account: TenantAccount;
+  private readonly probe: Probe;
+  private readonly recipient: Recipient;
+  private readonly topicBytes: Buffer;
+  private readonly matches: readonly Match[];
+
+  constructor(shard: Shard, tenant: string, probe: Probe, recipient: Recipient) {
+    this.shard = shard;
+    this.account = shard.tenants.accountOf(tenant);
+    this.probe = probe;
+    this.recipient = recipient;
+    this.topicBytes = Buffer.from(probe.topic);
+    this.matches =
+      recipient.session === undefined ? this.storedMatches() : this.liveMatches(recipient.session);
+  }
+
+  /** Returns the reason why the message would not get as far as the client's subscriptions, if there is one. */
+  obstacle(): Forecast | undefined {
+    return this.refusal(this.account.policy) ?? this.denial();
+  }
+
+  copies(): CopyForecast[] {
+    const readable = this.matches.filter(({ isReadable }) => isReadable);
+    const copies: Copy[] = readable.filter(({ hasOwnCopy }) => hasOwnCopy);
+    const parts = readable.filter(({ hasOwnCopy }) => !hasOwnCopy);
+    if (parts.length > 0)
+      copies.push({ qos: Math.max(...parts.map(({ qos }) => qos)), ids: parts.flatMap(({ ids }) => ids) });
+    // A copy that is denied or too large takes a place in the queue, because it is dropped only when it leaves it.
+    const rivals = this.matches.length - readable.length + copies.filter(copy => this.tooLarge(copy)).length;
+    return copies.map(copy => ({ forecast: this.forecastOf(copy, rivals), shared: copy.shared }));
+  }
+
+  private liveMatches(session: Session): Match[] {
+    const { topic } = this.probe;
+    return subscriptionsTo(session, topic).map(one => ({
+      filter: one.group?.filter ?? one.filter,
+      qos: one.qos,
+      ids: one.ids ?? [],
+      shared: one.group === null ? undefined : { filter: one.filter, group: one.group.group },
+      hasOwnCopy: one.hasOwnCopy || one.group !== null,
+      isReadable: session.readAcl?.allows(one, topic) !== false,
+    }));
+  }
+
+  /** A stored subscription is judged as it will be when the same user resumes the session. */
+  private storedMatches(): Match[] {
+    const { topic, subscriptions } = this.probe;
+    const { login } = this.recipient;
+    return subscriptions.map(({ filter: text, group, qos, subscriptionId }) => {
+      const { filter } = parseFilter(text, PROTOCOL_TOPIC_LIMITS) as Filter;
+      const ids = subscriptionId === undefined ? [] : [subscriptionId];
+      return {
+        filter,
+        qos,
+        ids,
+        shared: group === undefined ? undefined : { filter: text, group },
+        hasOwnCopy:
+          group !== undefined || (ids.length > 0 && this.account.policy.features.copyPerSubscription),
+        isReadable:
+          login === undefined || mayReceive(login.access.authorizer, login.identity, topic, filter, qos),
+      };
+    });
+  }
+
+  // -- The way in ----------------------------------------------------------------------------------------------
+
+  private refusal({ refusal, limits, topicLimits }: Policy): Forecast | undefined {
+    const { topic, qos, payloadBytes } = this.probe;
+    if (refusal !== undefined)
+      return refused('tenant-inactive', `${refusal}, so nobody can publish`, 'See "shoalmq tenants show".');
+    if (isReserved(topic)) return undefined;
+    const bytes = plainPublishLength(5, this.topicBytes.length, qos, payloadBytes);
+    if (bytes > limits.packetBytesMax)
+      return refused(
+        'packet-too-large',
+        `the packet would have ${bytes} bytes, and the broker accepts at most ${limits.packetBytesMax}`,
+        'Publish smaller messages, or raise limits.packetBytesMax.',
+      );
+    if (qos > limits.qosMax)
+      return refused(
+        'qos-not-supported',
+        `the broker disconnects a client that publishes above QoS ${limits.qosMax}`,
+        'Publish at a lower QoS, or raise limits.qosMax.',
+      );
+    const violation = topicViolation(this.topicBytes, 0, this.topicBytes.length, topicLimits);
+    return violation === null
+      ? undefined
+      : dropped('topic_limit', violation.why, 'Use a shorter topic, or raise limits.topic*.');
+  }
+
+  /** The client's subscriptions decide, because rules may depend on their filters and their QoS. */
+  private denial(): Forecast | undefined {
+    const { login } = this.recipient;
+    if (login === undefined || this.matches.some(({ isReadable }) => isReadable)) return undefined;
+    const why = denialOf(login.access.authorizer, login.identity, this.probe.topic, this.matches[0]);
+    if (why === undefined) return undefined;
+    const cause = `${DROP_TEXTS.read_denied}, because ${why}`;
+    return this.matches.length > 0
+      ? dropped('read_denied', cause, 'Allow its user to read the topic.')
+      : refused('denied', cause, 'Allow its user to read the topic, and let the client subscribe again.');
+  }
+
+  // -- The way out ---------------------------------------------------------------------------------------------
+
+  /** The broker publishes its own topics at QoS 0. */
+  private qosOf({ qos }: Copy): number {
+    return isReserved(this.probe.topic) ? 0 : Math.min(qos, this.probe.qos);
+  }
+
+  private forecastOf(copy: Copy, rivals: number): Forecast {
+    const { session } = this.recipient;
+    const qos = this.qosOf(copy);
+    if (qos === 0) return this.atQos0(copy);
+    const isStored = session?.inboxConsumer !== null;
+    const waits = session === undefined || !canDeliverNow(session, qos);
+    const queued = isStored ? this.inStore(copy, rivals) : waits ? this.inMemory(session, rivals) : undefined;
+    if (queued?.verdict === 'no') return queued;
+    const passed = this.tooLarge(copy) ?? this.passedOn(qos);
+    if (passed.verdict === 'no') return passed;
+    if (queued?.verdict === 'maybe' || waits) return queued ?? this.waiting(passed);
+    return passed;
+  }
+
+  private atQos0(copy: Copy): Forecast {
+    const connection = this.recipient.session?.connection;
+    if (connection === undefined)
+      return refused(
+        'not-connected',
+        'the client is not connected, and messages at QoS 0 are not queued',
+        'Publish and subscribe at QoS 1 or 2.',
+      );
+    if (!connection.isFull) return this.tooLarge(copy) ?? this.passedOn(0);
+    const [reason, remedy] = connection.throttle?.holdsOutput
+      ? (['rate_quota', RAISE_RATES] as const)
+      : (['slow_consumer', READ_FASTER] as const);
+    return dropped(reason, `${DROP_TEXTS[reason]}, so messages at QoS 0 are dropped`, remedy);
+  }
+
+  /** Returns undefined if the queue of a persistent session would simply take the copy. */
+  private inStore(copy: Copy, rivals: number): Forecast | undefined {
+    const { queue, payloadBytes } = this.probe;
+    if (!this.account.hasRoomFor(AMOUNT.QUEUED_BYTES))
+      return dropped(
+        'queue_quota',
+        DROP_TEXTS.queue_quota,
+        'Raise that quota, or empty the queues that "shoalmq clients list --largest-queues" shows.',
+      );
+    if (queue === undefined || queue.isUnavailable)
+      return maybe(
+        'store-unavailable',
+        'the store of its session takes no messages now, because it has no majority or its disk is full',
+        'Run "shoalmq cluster doctor".',
+      );
+    const bytes = queueEntryBytes(copy.ids, copy.shared?.filter ?? '', this.topicBytes, payloadBytes);
+    return this.inQueue(queue, bytes, rivals);
+  }
+
+  /** Returns undefined if the queue of a clean session would simply take the copy. */
+  private inMemory({ connection, sendQueue }: Session, rivals: number): Forecast | undefined {
+    const { limits } = connection.policy;
+    const bytes = costOf(this.topicBytes.length + this.probe.payloadBytes);
+    const held = { messages: sendQueue?.count ?? 0, bytes: sendQueue?.bytes ?? 0 };
+    if (limits.connectedQueuesBytesMax === 0) return this.inQueue({ ...held, limits }, bytes, rivals);
+    return this.shard.queueBudget.wouldAdmit(sendQueue, bytes) ? undefined : overBudget(held);
+  }
+
+  private inQueue(
+    queue: Omit<StoredQueue, 'isUnavailable'>,
+    bytes: number,
+    rivals: number,
+  ): Forecast | undefined {
+    const { messages, limits, allowanceBytes } = queue;
+    const behind = (others: number) =>
+      admissionOf(limits, messages + others, queue.bytes + others * bytes, bytes, allowanceBytes);
+    const admission = behind(0);
+    if (admission === 'over-budget') return overBudget(queue);
+    const { session } = this.recipient;
+    const key = messages < limits.queueMessagesMax ? 'queueBytesMax' : 'queueMessagesMax';
+    const full = `its queue is full with ${counted(messages, 'message')} of ${queue.bytes} bytes`;
+    const remedy =
+      session?.connection.remote.bridge !== undefined
+        ? `Restore the bridge's connection, or raise its ${key}.`
+        : `${session === undefined ? 'Let the client connect' : 'Make the client acknowledge faster'}, or raise limits.${key}.`;
+    if (admission === 'refused') return dropped('queue_full', full, remedy);
+    if (rivals > 0 && !['fits', 'allowed'].includes(behind(rivals)))
+      return maybe('queue-full', "its queue has no room for all of this message's copies", remedy);
+    return admission === 'displaces'
+      ? later('queue-full', `${full}, so the oldest would be dropped`, remedy)
+      : undefined;
+  }
+
+  private tooLarge(copy: Copy): Forecast | undefined {
+    const connection = this.recipient.session?.connection;
+    if (connection === undefined) return undefined;
+    const { topic, payloadBytes } = this.probe;
+    const bytes = sentLength(connection, topic, this.qosOf(copy), copy.ids, payloadBytes);
+    if (bytes <= connection.packetBytesMax) return undefined;
+    return dropped(
+      'too_large',
+      `the packet would have ${bytes} bytes, and the client accepts at most ${connection.packetBytesMax}`,
+      'Publish smaller messages, or raise the Maximum Packet Size of the client.',
+    );
+  }
+
+  /** Returns the forecast for a copy that is sent now. A bridge is not the end of its way. */
+  private passedOn(qos: number): Forecast {
+    const { topic, payloadBytes } = this.probe;
+    return (
+      this.recipient.session?.connection.remote.bridge?.forecast(topic, qos, payloadBytes) ?? {
+        verdict: 'yes',
+        reason: 'delivered',
+        summary: `Yes: the client would get the message at QoS ${qos}.`,
+      }
+    );
+  }
+
+  private waiting(passed: Forecast): Forecast {
+    const { session } = this.recipient;
+    if (passed.verdict !== 'yes') return passed;
+    const held = this.probe.queue?.messages ?? session?.queuedCount ?? 0;
+    const waits = `the message would wait in its queue, which holds ${counted(held, 'message')}`;
+    if (session === undefined) return later('not-connected', `the client is not connected, so ${waits}`);
+    if (session.connection.throttle?.holdsOutput)
+      return later('rate-quota', `${DROP_TEXTS.rate_quota}, so ${waits}`, RAISE_RATES);
+    const { count } = session.inboxConsumer?.inflight ?? session.inflightOut;
+    return later(
+      'slow-subscriber',
+      `the client is slow, with ${counted(count, 'message')} unacknowledged, so ${waits}`,
+      READ_FASTER,
+    );
+  }
+}
+
+function overBudget({ messages, bytes }: Pick<StoredQueue, 'messages' | 'bytes'>): Forecast {
+  return dropped(
+    'queue_full',
+    `its queue holds ${counted(messages, 'message')} of ${bytes} bytes, and the node's budget for connected sessions has no more room for it`,
+    'Make the client acknowledge faster, or raise limits.connectedQueuesBytesMax.',
+  );
+}

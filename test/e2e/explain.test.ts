@@ -1,0 +1,14 @@
+/** A few generated situations in which Explain is compared with a real publish. */
+import { it } from 'vitest';
+import { useComparison } from '../model/explain/explain.js';
+import { cases } from '../seed.js';
+import { Broker, useBrokers } from './broker.js';
+
+const { settings, expectAgreement } = await useComparison('a few', 'filter');
+const brokers = useBrokers();
+
+it('Explain agrees with the broker', async () => {
+  brokers.push(new Broker({ set: settings }));
+  await brokers[0]!.start();
+  await expectAgreement(brokers, cases(16));
+});

@@ -1,0 +1,35 @@
+/** Explain is compared with a real publish in 500 generated situations on one node, and in 150 on three. */
+import { describe, expect, it } from 'vitest';
+import { Broker, useBrokers } from '../e2e/broker.js';
+import { useCluster } from '../e2e/cluster-host.js';
+import { useComparison } from '../model/explain/explain.js';
+import { cases } from '../seed.js';
+
+describe('on one node', async () => {
+  const { settings, expectAgreement } = await useComparison('one', 'filter');
+  const brokers = useBrokers();
+
+  it('Explain agrees with the broker, and seldom says maybe', async () => {
+    brokers.push(new Broker({ set: settings }));
+    await brokers[0]!.start();
+    const count = cases(50);
+    const answers = Object.entries(await expectAgreement(brokers, count));
+    console.log(Object.fromEntries(answers.sort()));
+    const unsure = answers.reduce(
+      (sum, [answer, times]) => sum + (answer.startsWith('maybe') ? times : 0),
+      0,
+    );
+    expect(unsure).toBeLessThan(count / 5);
+  });
+});
+
+describe('on three nodes', async () => {
+  const { settings, expectAgreement } = await useComparison('three', 'refuse');
+  const hosts = useCluster(settings);
+
+  it('Explain agrees with the broker', () =>
+    expectAgreement(
+      hosts.map(({ broker }) => broker),
+      cases(15),
+    ));
+});

@@ -50,13 +50,18 @@ export function readMessage(reader: ByteReader, into: Message): Message {
   return into;
 }
 
-/** The fields of a Message that routing needs. They are read in place, without allocating views. */
+/** The fields of a Message, and the offsets of its parts. They are read in place, without allocating views. */
 export class MessageHead {
   qos = 0;
   retain = false;
   publishedAtMs = 0;
+  expirySeconds = -1;
   topicStart = 0;
   topicEnd = 0;
+  propertiesStart = 0;
+  propertiesEnd = 0;
+  payloadStart = 0;
+  payloadEnd = 0;
 
   /** Reads the fields and leaves the reader after the whole Message. */
   read(reader: ByteReader): void {
@@ -64,16 +69,18 @@ export class MessageHead {
     this.qos = flags & 3;
     this.retain = (flags & FLAG_RETAIN) !== 0;
     this.publishedAtMs = reader.u53();
-    if (flags & FLAG_EXPIRY) reader.skip(4);
+    this.expirySeconds = flags & FLAG_EXPIRY ? reader.u32() : -1;
     this.topicStart = reader.skip(reader.u16());
     this.topicEnd = reader.position;
-    reader.skip(reader.u32());
-    reader.skip(reader.u32());
+    this.propertiesStart = reader.skip(reader.u32());
+    this.propertiesEnd = reader.position;
+    this.payloadStart = reader.skip(reader.u32());
+    this.payloadEnd = reader.position;
   }
 }
 
 /** Returns the seconds until a message expires: 0 if it has expired by `nowMs`, and -1 if it never expires. */
-export function remainingSeconds(message: Message, nowMs: number): number {
+export function remainingSeconds(message: Message | MessageHead, nowMs: number): number {
   if (message.expirySeconds < 0) return -1;
   const elapsedSeconds = Math.floor(Math.max(0, nowMs - message.publishedAtMs) / 1000);
   return Math.max(0, message.expirySeconds - elapsedSeconds);

@@ -91,16 +91,22 @@ export function writeLookup(
   for (const filter of filters) writer.text(filter);
 }
 
-/** Reads a RETAIN_LOOKUP request. Its arrays are views of the reader's bytes. */
-export function readLookup(reader: ByteReader): LookupRequest {
+/** Reads a RETAIN_LOOKUP request, up to `filtersMax` filters. Its arrays are views of the reader's bytes. */
+export function readLookup(reader: ByteReader, filtersMax = Number.POSITIVE_INFINITY): LookupRequest {
   return {
     tenant: reader.text(),
     nowMs: reader.u53(),
     messagesMax: reader.u32(),
     bytesMax: reader.u32(),
     cursor: reader.blob(),
-    filters: Array.from({ length: reader.u32() }, () => reader.blob()),
+    filters: readFilters(reader, filtersMax),
   };
+}
+
+function readFilters(reader: ByteReader, filtersMax: number): Uint8Array[] {
+  const filters: Uint8Array[] = [];
+  for (let left = Math.min(reader.u32(), filtersMax); left > 0; left--) filters.push(reader.blob());
+  return filters;
 }
 
 /** Returns, as text, the cursor with which a lookup continues at a topic (retain/scan.ts). */

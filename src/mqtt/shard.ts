@@ -260,7 +260,9 @@ export class Shard {
 
   /** Does a little of the next tick's checks. The thread calls it after a turn's output is written. */
   sweepAhead(): void {
-    if (this.connections.hasUnswept) this.connections.sweepSome(this.monotonicMs());
+    if (!this.connections.hasUnswept) return;
+    this.connections.sweepSome(this.monotonicMs());
+    this.router.routes.flush();
   }
 
   private readGauges(): void {
@@ -298,6 +300,7 @@ export class Shard {
     }
     this.caller.endUnreached();
     this.outbox.flush();
+    this.router.routes.flush();
     this.hasReadClock = false;
   }
 

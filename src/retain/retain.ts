@@ -5,7 +5,7 @@ import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
-import { beginPage, readLookup } from '../contract/retain.js';
+import { beginPage, endPage, readLookup } from '../contract/retain.js';
 import { readWillNumber } from '../contract/will.js';
 import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
@@ -93,6 +93,8 @@ const KIND_COUNTS = 0x63;
 
 /** One command deletes at most this many messages of a tenant that has moved out. */
 const CLEARED_MAX = 128;
+/** A lookup with this many filters first checks whether the tenant has any retained message. */
+const MANY_FILTERS = 8;
 
 const NO_LIMITS: RetainLimits = { messagesMax: Number.POSITIVE_INFINITY, bytesMax: Number.POSITIVE_INFINITY };
 
@@ -358,6 +360,8 @@ export class RetainCoprocessor implements Coprocessor {
     const scan = new Scan(prefix, nowMs, messagesMax, bytesMax, output, this.clock);
     const doneAt = beginPage(output, STATUS.OK);
     let done = 0;
+    if (filters.length >= MANY_FILTERS && !scan.hasAny(reader))
+      for (; done < filters.length; done++) endPage(output, beginPage(output, STATUS.OK), 0, undefined);
     for (let isWhole = true; isWhole && done < filters.length && (done === 0 || scan.goesOn); done++) {
       const filter = filters[done]!;
       if (!hasWildcard(filter)) {

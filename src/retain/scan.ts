@@ -2,7 +2,7 @@ import type { ByteWriter } from '../base/bytes.js';
 import { ByteReader as Reader, ByteWriter as Writer } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
-import { Message, readMessage, remainingSeconds } from '../contract/message.js';
+import { MessageHead, remainingSeconds } from '../contract/message.js';
 import { beginPage, endPage } from '../contract/retain.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { prefixEnd } from '../kv/keys.js';
@@ -28,7 +28,7 @@ export class Scan {
   private readonly bytesMax: number;
   private readonly output: ByteWriter;
   private readonly next = new Writer(256);
-  private readonly message = new Message();
+  private readonly message = new MessageHead();
   private readonly reader = new Reader();
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   private readonly lastMs: number;
@@ -57,6 +57,13 @@ export class Scan {
   /** True if the lookup has budget left for another filter. */
   get goesOn(): boolean {
     return !this.spent && this.count < this.messagesMax && this.bytes < this.bytesMax;
+  }
+
+  /** Returns whether the tenant has any retained message. */
+  hasAny(reader: KvReader): boolean {
+    let isEmpty = true;
+    reader.scan(this.prefix, prefixEnd(this.prefix), () => (isEmpty = false));
+    return !isEmpty;
   }
 
   /** Looks up a filter without wildcards, which matches at most one message. */
@@ -139,7 +146,7 @@ export class Scan {
   }
 
   private take(value: Uint8Array): void {
-    readMessage(this.reader.over(value), this.message);
+    this.message.read(this.reader.over(value));
     if (remainingSeconds(this.message, this.nowMs) === 0) return;
     this.output.raw(value);
     this.bytes += value.length;

@@ -150,7 +150,7 @@ export class RetainService implements RangeProposerOwner {
 
   /** Returns true if a request concerns `$SYS/`, which each node stores for itself. */
   isNodeLocal(op: number, body: ByteReader): boolean {
-    if (op === OP.RETAIN_LOOKUP) return isSys(readLookup(body).filters[0]!);
+    if (op === OP.RETAIN_LOOKUP) return isSys(readLookup(body, 1).filters[0]!);
     body.text();
     return isSys(readMessage(body, this.message).topic);
   }
@@ -164,7 +164,7 @@ export class RetainService implements RangeProposerOwner {
     const dueMs = this.options.clock.monotonicMs() + TIMINGS.retainedLookupMs;
     const isEarly = this.range === undefined;
     const lookup = { peer, callId, body: Buffer.from(body.raw(body.remaining)), isEarly, dueMs };
-    const { cursor, filters } = readLookup(this.reader.over(lookup.body));
+    const { cursor, filters } = readLookup(this.reader.over(lookup.body), 1);
     if (isSys(filters[0]!)) this.answer(lookup, this.sys, this.sysEngine);
     else if (cursor.length > 0) this.lookups.push(lookup);
     else this.options.writeBarrier.after(() => this.lookups.push(lookup));

@@ -167,7 +167,8 @@ export class FilterWalk {
     const length = end - at;
     // Leave space for the separator that is appended next.
     if (this.seek.length < length + SEEK_SLACK) this.seek = new Uint8Array((length + SEEK_SLACK) * 2);
-    this.seek.set(key.subarray(at, end));
+    // A view would make V8 move a short key off its heap, which costs more than the loop.
+    for (let i = 0; i < length; i++) this.seek[i] = key[at + i]!;
     this.seekLength = length;
   }
 

@@ -25,7 +25,7 @@ export class RouteIndex {
 
   constructor({ keys, groupMembersMax, storePeers }: IndexOptions, origin: Origin | null) {
     this.table = new ClassTable(keys);
-    this.routes = new Routes(keys, this.table, groupMembersMax, origin);
+    this.routes = new Routes(this.table, groupMembersMax, origin);
     this.stored = new StoredSubscriptions(keys, this.table, storePeers);
     this.hosts = new HostFilters(keys, this.table);
   }

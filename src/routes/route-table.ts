@@ -1,7 +1,5 @@
 import { assert } from '../base/assert.js';
 import { ROUTE_RESULT, type Route } from '../contract/routes.js';
-import type { HashKeys } from '../topic/hash.js';
-import { TopicTrie } from '../topic/trie.js';
 import type { Classes } from './classes.js';
 import type { FilterState } from './origin.js';
 
@@ -9,29 +7,28 @@ import type { FilterState } from './origin.js';
 export class RouteTable {
   private readonly tenant: string;
   private readonly classes: Classes<Route>;
-  private readonly trie: TopicTrie<FilterRoutes>;
+  private readonly filters = new Map<string, FilterRoutes>();
   size = 0;
   /** The filter of the last `add` or `remove` that changed something. */
   touched!: FilterRoutes;
   /** The member count of the route that the last `add` replaced or `remove` removed, or -1 if there was none. */
   previousMembers = -1;
 
-  constructor(tenant: string, keys: HashKeys, classes: Classes<Route>) {
+  constructor(tenant: string, classes: Classes<Route>) {
     this.tenant = tenant;
     this.classes = classes;
-    this.trie = new TopicTrie(keys);
   }
 
   /** Adds a route or replaces its options. Returns a ROUTE_RESULT. */
   add(route: Route, groupMembersMax: number): number {
-    let at = this.trie.get(route.filter)[0];
+    let at = this.filters.get(route.filter);
     const previous = at?.find(route);
     this.previousMembers = previous?.members ?? -1;
     if (route.group !== '' && at !== undefined) {
       const members = at.members(route) - (previous?.members ?? 0) + route.members;
       if (members > groupMembersMax) return ROUTE_RESULT.GROUP_FULL;
     }
-    if (at === undefined) this.trie.add(route.filter, (at = new FilterRoutes()));
+    if (at === undefined) this.filters.set(route.filter, (at = new FilterRoutes()));
     this.touched = at;
     if (previous?.wants === route.wants && previous.members === route.members) return ROUTE_RESULT.OK;
     const before = ordinaryBeside(route, at);
@@ -55,7 +52,7 @@ export class RouteTable {
    * Removes a route, or returns false if it does not exist. With `keepsFilter`, an empty filter stays until `forget`.
    */
   remove(route: Route, keepsFilter = false): boolean {
-    const at = this.trie.get(route.filter)[0];
+    const at = this.filters.get(route.filter);
     const previous = at?.find(route);
     this.previousMembers = previous?.members ?? -1;
     if (at === undefined || previous === undefined) return false;
@@ -64,32 +61,32 @@ export class RouteTable {
     this.reclassify(route, at, before);
     this.touched = at;
     this.size--;
-    if (at.isEmpty && !keepsFilter) this.trie.remove(route.filter, at);
+    if (at.isEmpty && !keepsFilter) this.filters.delete(route.filter);
     return true;
   }
 
   /** Drops a filter that has no routes. Returns false if it still has some. */
   forget(filter: string): boolean {
-    const at = this.trie.get(filter)[0];
+    const at = this.filters.get(filter);
     if (at?.isEmpty === false) return false;
-    if (at !== undefined) this.trie.remove(filter, at);
+    this.filters.delete(filter);
     return true;
   }
 
   /** True if the table has no filter at all, not even one without routes. */
   get isEmpty(): boolean {
-    return this.trie.sizeFilters === 0;
+    return this.filters.size === 0;
   }
 
   /** Iterates over all filters. Routes may change meanwhile, and a filter that exists throughout is yielded once. */
   filterStates(): Iterable<readonly [filter: string, state: FilterState]> {
-    return this.trie.entries();
+    return this.filters.entries();
   }
 
   /** Returns all routes for which `wanted` returns true. */
   select(wanted: (route: Route) => boolean): Route[] {
     const out: Route[] = [];
-    for (const [, routes] of this.trie.entries())
+    for (const routes of this.filters.values())
       for (const route of routes.list()) if (wanted(route)) out.push(route);
     return out;
   }

@@ -2,7 +2,6 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import { writeResult, writeResultCount } from '../contract/results.js';
 import { ROUTE_RESULT, type Route, readRoute, readRouteCount, readRouteTenant } from '../contract/routes.js';
-import type { HashKeys } from '../topic/hash.js';
 import { Classes, type ClassTable } from './classes.js';
 import type { FilterState, Origin, OwnRoutes } from './origin.js';
 import { RouteTable } from './route-table.js';
@@ -40,15 +39,13 @@ import { RouteTable } from './route-table.js';
  */
 export class Routes implements OwnRoutes {
   private readonly tables = new Map<string, RouteTable>();
-  private readonly hashKeys: HashKeys;
   private readonly groupMembersMax: number;
   private readonly classes: Classes<Route>;
   /** Announces the routes to other nodes. It is null without a cluster. */
   private readonly origin: Origin | null;
 
-  constructor(hashKeys: HashKeys, table: ClassTable, groupMembersMax: number, origin: Origin | null = null) {
+  constructor(table: ClassTable, groupMembersMax: number, origin: Origin | null = null) {
     this.classes = new Classes(table, (_, { shard, wants }) => `${shard} ${wants}`);
-    this.hashKeys = hashKeys;
     this.groupMembersMax = groupMembersMax;
     this.origin = origin;
     origin?.begin(this);
@@ -79,8 +76,7 @@ export class Routes implements OwnRoutes {
 
   private add(tenant: string, route: Route): number {
     let table = this.tables.get(tenant);
-    if (table === undefined)
-      this.tables.set(tenant, (table = new RouteTable(tenant, this.hashKeys, this.classes)));
+    if (table === undefined) this.tables.set(tenant, (table = new RouteTable(tenant, this.classes)));
     const result = table.add(route, this.groupMembersMax);
     if (result === ROUTE_RESULT.OK) this.origin?.added(tenant, route, table.previousMembers, table.touched);
     return result;

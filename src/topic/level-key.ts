@@ -1,4 +1,5 @@
 import { NO_BYTES } from '../base/bytes.js';
+import { writeUtf8 } from '../base/short-text.js';
 import { type HashKeys, hashBytes } from './hash.js';
 
 export const SEPARATOR = 0x2f;
@@ -63,6 +64,6 @@ export class TextScratch {
   encode(text: string): number {
     const need = text.length * 3;
     if (need > this.bytes.length) this.bytes = Buffer.allocUnsafeSlow(need * 2);
-    return this.bytes.write(text, 0, 'utf8');
+    return writeUtf8(text, this.bytes, 0);
   }
 }

@@ -1,5 +1,5 @@
 import { isValidMqttUtf8 } from '../base/utf8.js';
-import { DOLLAR, PLUS, POUND, SEPARATOR } from './level-key.js';
+import { DOLLAR, PLUS, POUND, SEPARATOR, TextScratch } from './level-key.js';
 
 /**
  * # The `topic` component: topic names, topic filters, and finding one by the other
@@ -187,12 +187,14 @@ function checkTopicFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMI
 }
 
 const LONE_SURROGATE = /\p{Surrogate}/u;
+/** This scratch memory is used within one synchronous call only. */
+const TEXT = new TextScratch();
 
 function checkText(text: string, limits: TopicLimits, faultOf: typeof topicNameFault): TopicCheck {
   if (text.length > PROTOCOL_BYTES_MAX) return invalid(TOPIC_FAULT.tooLong);
   if (LONE_SURROGATE.test(text)) return invalid(TOPIC_FAULT.illFormed);
-  const bytes = Buffer.from(text, 'utf8');
-  const fault = faultOf(bytes, 0, bytes.length, limits);
+  const end = TEXT.encode(text);
+  const fault = faultOf(TEXT.bytes, 0, end, limits);
   return fault === TOPIC_FAULT.none ? OK : invalid(fault);
 }
 

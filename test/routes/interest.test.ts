@@ -39,7 +39,7 @@ class Machine {
   constructor(id: number) {
     this.id = id;
     this.origin = new Origin(id);
-    this.routes = new Routes(KEYS, new ClassTable(KEYS), 1000, this.origin);
+    this.routes = new Routes(new ClassTable(KEYS), 1000, this.origin);
     const clock = { wallMs: () => 0, monotonicMs: () => nowMs };
     this.interest = new Interest({
       env: { clock, random: { u32: () => 1 }, log: NO_LOG },

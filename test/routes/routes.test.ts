@@ -23,7 +23,7 @@ function matches(filter: string, topic: string): boolean {
 
 describe('routes', () => {
   it('take a shared group at a filter that has none left, and is still announced to other nodes', () => {
-    const table = new RouteTable(TENANT, KEYS, new Classes(new ClassTable(KEYS), () => ''));
+    const table = new RouteTable(TENANT, new Classes(new ClassTable(KEYS), () => ''));
     const route = shardRoute('a', 0, { group: 'g', members: 1 });
     table.add(route, 1);
     table.remove(route, true);

@@ -444,12 +444,25 @@ const MAP_BYTES = 256 * 1024 * 1024;
 /** The package reads this option, but its types do not declare it. */
 const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
 
+/**
+ * Copies the values of a scan into the pool of small buffers. The package would allocate memory outside the heap for each,
+ * which costs more than the rest of the scan.
+ */
+const VALUE_CODEC = {
+  encode: (value: Uint8Array): Uint8Array => value,
+  decode: (bytes: Uint8Array, length: number): Uint8Array => {
+    const copy = Buffer.allocUnsafe(length);
+    copy.set(new Uint8Array(bytes.buffer, bytes.byteOffset, length));
+    return copy;
+  },
+};
+
 function openDatabase(path: string): RootDatabase<Uint8Array, Uint8Array> {
   try {
     return open<Uint8Array, Uint8Array>({
       path,
       noSubdir: false,
-      encoding: 'binary',
+      encoder: VALUE_CODEC,
       keyEncoding: 'binary',
       overlappingSync: false,
       mapSize: MAP_BYTES,

@@ -1,6 +1,6 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
-import type { Message } from '../../contract/message.js';
+import type { Message, MessageHead } from '../../contract/message.js';
 import type { FrameStatuses } from '../../contract/remote.js';
 import { REASON } from '../codec/packet.js';
 import type { Loans, ReceiveMemory } from '../connection/receive-memory.js';
@@ -237,7 +237,7 @@ export class Publication {
     return copy;
   }
 
-  private copyAttributes(from: Publication): void {
+  private copyAttributes(from: Publication | Message | MessageHead): void {
     this.qos = from.qos;
     this.retain = from.retain;
     this.publishedAtMs = from.publishedAtMs;
@@ -258,10 +258,20 @@ export class Publication {
     bytes.set(properties, publication.propertiesStart);
     bytes.set(payload, publication.payloadStart);
     publication.topicBytes = bytes.subarray(at, publication.propertiesStart);
-    publication.qos = message.qos;
-    publication.retain = message.retain;
-    publication.publishedAtMs = message.publishedAtMs;
-    publication.expirySeconds = message.expirySeconds;
+    publication.copyAttributes(message);
+    return publication;
+  }
+
+  /** Creates a publication from a message that `head` has read in `bytes`, which must never change. */
+  static within(bytes: Buffer, head: MessageHead): Publication {
+    const publication = new Publication();
+    publication.buffer = publication.properties = bytes;
+    publication.topicBytes = bytes.subarray(head.topicStart, head.topicEnd);
+    publication.propertiesStart = head.propertiesStart;
+    publication.propertiesEnd = head.propertiesEnd;
+    publication.payloadStart = head.payloadStart;
+    publication.payloadEnd = head.payloadEnd;
+    publication.copyAttributes(head);
     return publication;
   }
 

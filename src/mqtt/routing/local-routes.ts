@@ -53,7 +53,7 @@ export function wantsOf(isStored: boolean, qos: number): number {
  * A set of routes that are added together, such as those of one SUBSCRIBE. When all are in effect for every publisher
  * of the cluster, `done` is called with the keys of the shared groups that were full.
  */
-export class RouteChange implements Call {
+export class RouteChange {
   private readonly routes: LocalRoutes;
   private readonly tenant: Tenant;
   private readonly done: (refused: readonly string[]) => void;
@@ -112,20 +112,15 @@ export class RouteChange implements Call {
   commit(): void {
     if (this.added.length > 0) {
       this.waits++;
-      this.send();
+      this.routes.send(OP.ROUTES_ADD, this.tenant, this.added, this);
     }
     this.settle();
   }
 
-  private send(): void {
-    writeRouteChange(this.routes.caller.begin(OP.ROUTES_ADD, this), this.tenant.name, this.added);
-    this.routes.caller.send(this.routes.routesPeer);
-  }
-
-  onReply(_status: number, body: ByteReader): void {
-    const count = readResultCount(body);
-    for (let i = 0; i < count; i++)
-      if (readResult(body) === ROUTE_RESULT.GROUP_FULL) this.refuse(this.added[i]!);
+  /** Takes the results of the added routes from a reply. */
+  onResults(results: readonly number[], at: number): void {
+    for (let i = 0; i < this.added.length; i++)
+      if (results[at + i] === ROUTE_RESULT.GROUP_FULL) this.refuse(this.added[i]!);
     for (const route of this.first) {
       route.pendingCalls--;
       if (route.pendingCalls > 0) continue;
@@ -135,11 +130,6 @@ export class RouteChange implements Call {
       for (const change of waiting ?? []) change.settle();
     }
     this.settle();
-  }
-
-  /** Sends the request again to the replacement of a match thread that died. */
-  onLost(): void {
-    this.send();
   }
 
   private refuse(route: Route): void {
@@ -153,11 +143,49 @@ export class RouteChange implements Call {
   }
 }
 
-/** Registers this shard's routes with the match thread. */
+/** A request takes no further changes once it has this many routes. */
+const REQUEST_ROUTES = 64;
+
+/** One ROUTES_ADD or ROUTES_REMOVE, which holds consecutive changes of one turn. */
+class RouteRequest implements Call {
+  readonly op: number;
+  readonly tenant: Tenant;
+  readonly routes: Route[] = [];
+  /** The changes that wait for the reply, each with the position of its first route. */
+  readonly waiting: { readonly change: RouteChange; readonly at: number }[] = [];
+  private readonly owner: LocalRoutes;
+
+  constructor(owner: LocalRoutes, op: number, tenant: Tenant) {
+    this.owner = owner;
+    this.op = op;
+    this.tenant = tenant;
+  }
+
+  send(): void {
+    const { caller, routesPeer } = this.owner;
+    writeRouteChange(caller.begin(this.op, this), this.tenant.name, this.routes);
+    caller.send(routesPeer);
+  }
+
+  onReply(_status: number, body: ByteReader): void {
+    const results: number[] = [];
+    for (let left = readResultCount(body); left > 0; left--) results.push(readResult(body));
+    for (const { change, at } of this.waiting) change.onResults(results, at);
+  }
+
+  /** Sends the request again to the replacement of a match thread that died. */
+  onLost(): void {
+    this.send();
+  }
+}
+
+/** Registers this shard's routes with the match thread. The changes of a turn share requests, and keep their order. */
 export class LocalRoutes {
   readonly caller: Caller;
   readonly routesPeer: number;
   private readonly shard: number;
+  /** The request that is not sent yet. */
+  private open: RouteRequest | null = null;
 
   constructor(caller: Caller, routesPeer: number, shard: number) {
     this.caller = caller;
@@ -176,14 +204,15 @@ export class LocalRoutes {
     route.count--;
     if (route.count === 0) {
       tenant.routes.delete(route.key);
-      this.send(OP.ROUTES_REMOVE, tenant, this.shardRoute(route));
-    } else if (group !== '') this.send(OP.ROUTES_ADD, tenant, this.shardRoute(route));
+      this.send(OP.ROUTES_REMOVE, tenant, [this.shardRoute(route)]);
+    } else if (group !== '') this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
   }
 
   /** Resends all routes to a restarted match thread, which has lost them. */
   repeatAll(tenants: Iterable<Tenant>): void {
     for (const tenant of tenants)
-      for (const route of tenant.routes.values()) this.send(OP.ROUTES_ADD, tenant, this.shardRoute(route));
+      for (const route of tenant.routes.values()) this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
+    this.flush(); // ROUTES_SYNCED must follow all of them.
   }
 
   shardRoute(route: LocalRoute): Route {
@@ -197,34 +226,19 @@ export class LocalRoutes {
     };
   }
 
-  private send(op: number, tenant: Tenant, route: Route): void {
-    const { caller } = this;
-    writeRouteChange(caller.begin(op, new RouteUpdateCall(this, op, tenant, route)), tenant.name, [route]);
-    caller.send(this.routesPeer);
+  /** Adds routes to a request that leaves by the end of this turn. */
+  send(op: number, tenant: Tenant, routes: readonly Route[], change?: RouteChange): void {
+    if (this.open !== null && (this.open.op !== op || this.open.tenant !== tenant)) this.flush();
+    const request = (this.open ??= new RouteRequest(this, op, tenant));
+    if (change !== undefined) request.waiting.push({ change, at: request.routes.length });
+    for (const route of routes) request.routes.push(route);
+    if (request.routes.length >= REQUEST_ROUTES) this.flush();
   }
 
-  /** Resends a route change to the replacement of a match thread that died. */
-  repeat(op: number, tenant: Tenant, route: Route): void {
-    this.send(op, tenant, route);
-  }
-}
-
-class RouteUpdateCall implements Call {
-  private readonly routes: LocalRoutes;
-  private readonly op: number;
-  private readonly tenant: Tenant;
-  private readonly route: Route;
-
-  constructor(routes: LocalRoutes, op: number, tenant: Tenant, route: Route) {
-    this.routes = routes;
-    this.op = op;
-    this.tenant = tenant;
-    this.route = route;
-  }
-
-  onReply(): void {}
-
-  onLost(): void {
-    this.routes.repeat(this.op, this.tenant, this.route);
+  /** Sends the open request. */
+  flush(): void {
+    const { open } = this;
+    this.open = null;
+    open?.send();
   }
 }

@@ -1,6 +1,6 @@
-import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
+import { ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { Message, readMessage } from '../../contract/message.js';
+import { MessageHead } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
 import { matches } from '../../topic/topic.js';
 import { countDenied } from '../auth/read-acl.js';
@@ -28,9 +28,12 @@ const SEEN_MAX = 4096;
 const COPIES_MAX = 32;
 /** A younger retained message may still be on its way to the session as a live message. */
 const FRESH_MS = 1000;
+/** This object is used within one synchronous call only. */
+const HEAD = new MessageHead();
 
-/** The point from which a subscription has received live messages. */
+/** A subscription, and the point from which it has received live messages. */
 interface Start {
+  readonly subscription: Subscription;
   /** The number of messages that the feed had noted from the live path. */
   readonly liveCount: number;
   /** The sequence number of the first message from the inbox. */
@@ -83,9 +86,9 @@ export class RetainedFeed implements Source {
   private readonly session: Session;
   private readonly messagesMax: number;
   /** The subscriptions that have not been looked up yet, by filter, in order. */
-  private readonly waiting = new Map<string, Subscription>();
+  private readonly waiting = new Map<string, Start>();
   /** The subscriptions being looked up. The first one continues at `cursor`. */
-  private current: readonly Subscription[] = [];
+  private current: readonly Start[] = [];
   private cursor: Buffer = NO_BYTES;
   private isAwaitingPage = false;
   /** A page that waits until the session has been sent the messages of its inbox up to `mark`. */
@@ -101,10 +104,10 @@ export class RetainedFeed implements Source {
   private subscribing = 0;
   /** The number of messages that were noted from the live path. */
   liveCount = 0;
-  private readonly starts = new WeakMap<Subscription, Start>();
+  /** The starts of the subscriptions for which a message was found. */
+  private starts: WeakMap<Subscription, Start> | null = null;
   /** The latest live message with RETAIN that the session received, by topic. */
   private readonly seen = new Map<string, LiveMessage>();
-  private readonly message = new Message();
   /** A placeholder for every retained topic, whose receivers are not needed. */
   private readonly topic: Topic;
 
@@ -124,10 +127,9 @@ export class RetainedFeed implements Source {
   }
 
   /** Queues a subscription for lookup. The caller calls `pump` after adding the last one. */
-  add(subscription: Subscription, start: Start): void {
-    this.starts.set(subscription, start);
-    this.waiting.delete(subscription.filter);
-    this.waiting.set(subscription.filter, subscription);
+  add(start: Start): void {
+    this.waiting.delete(start.subscription.filter);
+    this.waiting.set(start.subscription.filter, start);
   }
 
   /** Cancels the lookup for a subscription that was removed. */
@@ -158,7 +160,7 @@ export class RetainedFeed implements Source {
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
     const own = hashOfPayload(publication);
     if (publication.publishedAtMs < seen.atMs || own !== seen.copies.at(-1)!.hash) return true;
-    const start = subscription && this.starts.get(subscription);
+    const start = subscription && this.starts?.get(subscription);
     if (start === undefined) return false;
     const id = subscription!.ids?.[0];
     return seen.copies.some(
@@ -194,14 +196,15 @@ export class RetainedFeed implements Source {
   }
 
   /** Takes the next subscriptions that can be looked up together. */
-  private takeFilters(): readonly Subscription[] {
-    const taken: Subscription[] = [];
+  private takeFilters(): readonly Start[] {
+    const taken: Start[] = [];
     let length = 0;
-    for (const subscription of this.waiting.values()) {
+    for (const start of this.waiting.values()) {
+      const { subscription } = start;
       if (taken.length === FILTERS_MAX || length > FILTER_LENGTH_MAX) break;
-      if (taken.length > 0 && !canShareLookup(taken[0]!, subscription)) break;
+      if (taken.length > 0 && !canShareLookup(taken[0]!.subscription, subscription)) break;
       this.waiting.delete(subscription.filter);
-      taken.push(subscription);
+      taken.push(start);
       length += subscription.filter.length;
     }
     return taken;
@@ -220,7 +223,7 @@ export class RetainedFeed implements Source {
       if (this.subscribing + this.inInbox.size + session.queuedCount === 0) session.retainedFeed = null;
       return;
     }
-    if (!canDeliverNow(session, current[0]!.qos)) return;
+    if (!canDeliverNow(session, current[0]!.subscription.qos)) return;
     this.isAwaitingPage = true;
     const { router, tenant } = session;
     const call = callback(
@@ -235,7 +238,7 @@ export class RetainedFeed implements Source {
       bytesMax: PAGE_BYTES,
       cursor,
     };
-    const filters = current.map(({ filter }) => filter);
+    const filters = current.map(({ subscription }) => subscription.filter);
     writeLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);
     router.caller.send(tenant.retainStore);
   }
@@ -246,7 +249,7 @@ export class RetainedFeed implements Source {
     this.pump();
   }
 
-  private onPage(status: number, body: ByteReader): void {
+  private onPage(status: number, reply: ByteReader): void {
     this.isAwaitingPage = false;
     const { current, session } = this;
     if (session.ended) return;
@@ -255,15 +258,23 @@ export class RetainedFeed implements Source {
     let done = current.length;
     let next: Buffer | undefined;
     if (status === STATUS.OK) {
+      // The messages share one copy of the reply, which lies in a ring.
+      const bytes = Buffer.from(reply.raw(reply.remaining));
+      const body = new ByteReader(bytes);
       done = readPageCount(body);
-      for (const subscription of current.slice(0, done)) {
+      for (const start of current.slice(0, done)) {
+        const { subscription } = start;
         body.u8(); // Skips the filter's own status.
-        for (let left = readPageCount(body); left > 0; left--)
-          page.push({ publication: Publication.of(readMessage(body, this.message)), subscription });
+        const count = readPageCount(body);
+        if (count > 0) (this.starts ??= new WeakMap()).set(subscription, start);
+        for (let left = count; left > 0; left--) {
+          HEAD.read(body);
+          page.push({ publication: Publication.within(bytes, HEAD), subscription });
+        }
         next = readPageEnd(body);
       }
     }
-    const goesOn = next !== undefined && this.isLive(current[done - 1]!);
+    const goesOn = next !== undefined && this.isLive(current[done - 1]!.subscription);
     this.cursor = goesOn ? next! : NO_BYTES;
     this.current = current.slice(goesOn ? done - 1 : done);
     const freshMs = session.shard.wallMs() - FRESH_MS;
@@ -299,8 +310,8 @@ export class RetainedFeed implements Source {
     const { current, waiting } = this;
     this.current = [];
     this.cursor = NO_BYTES;
-    for (const subscription of current)
-      if (this.isLive(subscription)) waiting.set(subscription.filter, subscription);
+    for (const start of current)
+      if (this.isLive(start.subscription)) waiting.set(start.subscription.filter, start);
     this.pump();
   }
 

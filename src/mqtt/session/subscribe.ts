@@ -47,7 +47,7 @@ interface Granted {
   readonly index: number;
   /** The feed's `liveCount` when the subscription entered the shard's index. */
   readonly liveCount: number;
-  /** The sequence number of the first message that the inbox queues under the subscription. */
+  /** The sequence number of the first message that the inbox queues under the subscription, if it is known. */
   firstSeq: number;
 }
 
@@ -151,7 +151,7 @@ export class Subscribing extends Control {
     const end = Math.min(start + limits.filtersPerSubscribeMax, subscriptions.length);
     if (start === end) return false;
     const granted: Granted[] = [];
-    const replaced = new Map<string, Subscription | undefined>();
+    const replaced = replacedIn(session);
     const { liveCount } = session.retainedFeed!;
     for (let index = start; index < end; index++) {
       const request = subscriptions[index]!;
@@ -165,7 +165,15 @@ export class Subscribing extends Control {
         code = Math.min(request.qos, limits.qosMax);
         const options = code | flagsOf(session, request, filter, subscriptionId);
         const isNew = session.subscriptions.get(request.filter) === undefined;
-        granted.push({ request, filter, options, isNew, index, liveCount, firstSeq: 0 });
+        granted.push({
+          request,
+          filter,
+          options,
+          isNew,
+          index,
+          liveCount,
+          firstSeq: Number.POSITIVE_INFINITY,
+        });
         noteReplaced(session, replaced, request.filter, filter);
         attach(session, request.filter, filter, options, subscriptionId);
         if (authorizer.takesWider && !authorizer.maySubscribe(session.identity, filter.filter, code))
@@ -181,7 +189,7 @@ export class Subscribing extends Control {
     return true;
   }
 
-  private makeEffective(granted: readonly Granted[], replaced: Replaced): void {
+  private makeEffective(granted: readonly Granted[], replaced: Replaced | null): void {
     const { session } = this;
     const { subscriptionId } = this.packet;
     let refused: readonly string[] = [];
@@ -194,16 +202,17 @@ export class Subscribing extends Control {
         addShardRoute(change, filter, isNew, wantsOf(session.inboxConsumer !== null, options & OPTION.QOS));
       change.commit();
     };
-    const subscriptions = granted.map(({ request, options }) => ({
-      filter: request.filter,
-      options,
-      subscriptionId,
-    }));
-    const store: Effect = done =>
+    const store: Effect = done => {
+      const subscriptions = granted.map(({ request, options }) => ({
+        filter: request.filter,
+        options,
+        subscriptionId,
+      }));
       subscribeInInbox(session, subscriptions, firstSeq => {
         for (const each of granted) each.firstSeq = firstSeq;
         done();
       });
+    };
     makeEffective(session, replaced, addRoutes, store, () => this.onEffective(granted, refused));
   }
 
@@ -237,8 +246,11 @@ export class Subscribing extends Control {
     if (this.onFinished === null)
       answer(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, why));
     if (session.ended) return;
-    const filters = this.granted.map(({ request }) => request.filter);
-    if (filters.length > 0) session.shard.observer?.subscribed?.(session.identity, filters);
+    if (this.granted.length > 0)
+      session.shard.observer?.subscribed?.(
+        session.identity,
+        this.granted.map(({ request }) => request.filter),
+      );
     for (const { request, options } of this.granted)
       session.shard.monitor?.events?.subscribed(session, request, options & OPTION.QOS);
     if (session.rightsChanges !== this.rightsChanges) session.onRightsChanged();
@@ -368,25 +380,31 @@ function unlink(session: Session, subscription: Subscription): void {
   session.router.subscribers.remove(subscription);
 }
 
-/** Notes a filter's subscription before it is changed. Only a persistent session's ordinary subscriptions matter. */
+/** Returns an empty record of replaced subscriptions, or null for a session that is not stored and needs none. */
+function replacedIn({ inboxConsumer }: Session): Map<string, Subscription | undefined> | null {
+  return inboxConsumer === null ? null : new Map();
+}
+
+/** Notes a filter's subscription before it is changed. Only ordinary subscriptions matter. */
 function noteReplaced(
-  { inboxConsumer, subscriptions }: Session,
-  replaced: Map<string, Subscription | undefined>,
+  { subscriptions }: Session,
+  replaced: Map<string, Subscription | undefined> | null,
   text: string,
   { kind }: Filter,
 ): void {
-  if (inboxConsumer !== null && kind !== 'shared' && !replaced.has(text))
+  if (replaced !== null && kind !== 'shared' && !replaced.has(text))
     replaced.set(text, subscriptions.get(text));
 }
 
 /** Adds the routes of a change that the shard's index already has, and stores it. Calls `done` when both are in effect. */
 function makeEffective(
   session: Session,
-  replaced: Replaced,
+  replaced: Replaced | null,
   addRoutes: Effect,
   store: Effect,
   done: () => void,
 ): void {
+  if (replaced === null) return addRoutes(done);
   if (needsHandover(session, replaced)) return new Handover(session, replaced, store).run(addRoutes, done);
   const both = new WaitGroup(done);
   store(both.add());
@@ -468,8 +486,8 @@ function sendRetained(session: Session, granted: readonly Granted[]): void {
     if (request.retainHandling === 1 && !isNew) continue;
     const subscription = session.subscriptions.get(request.filter);
     // Until the SUBACK, a live message may have been meant for the subscription that this one replaces.
-    const start = { liveCount: isNew ? liveCount : feed.liveCount, firstSeq };
-    if (subscription !== undefined) feed.add(subscription, start);
+    if (subscription !== undefined)
+      feed.add({ subscription, liveCount: isNew ? liveCount : feed.liveCount, firstSeq });
   }
   feed.endSubscribe();
   feed.pump();
@@ -491,7 +509,7 @@ export class Unsubscribing extends Control {
     const { limits, topicLimits } = session.shard;
     const texts = this.packet.filters.slice(start, start + limits.filtersPerSubscribeMax);
     if (texts.length === 0) return false;
-    const replaced = new Map<string, Subscription | undefined>();
+    const replaced = replacedIn(session);
     for (const text of texts) {
       const filter = parseFilter(text, topicLimits);
       if (filter.kind === 'invalid') codes.push(REASON.topicFilterInvalid);

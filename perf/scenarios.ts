@@ -333,8 +333,8 @@ export const ROWS: readonly Row[] = [
   },
   {
     name: 'connect-nodes',
-    title: '8,000 clients connect to three new nodes at 2,000/s, subscribe and stay',
-    load: ['idle', '-C', '8000', '--rate', '2000', '--qos', '1', '--settle', '0.2'],
+    title: '12,000 clients connect to three new nodes at 2,000/s, subscribe and stay',
+    load: ['idle', '-C', '12000', '--prime', '4000', '--rate', '2000', '--qos', '1', '--settle', '0.2'],
     transport: 'tcp',
     nodes: 3,
     targets: ['shoalmq'],

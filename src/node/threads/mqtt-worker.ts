@@ -310,7 +310,14 @@ class MqttWorker {
   }
 
   private openClaims({ main }: Links): ClaimBatches {
-    return new ClaimBatches({ wire: this.mesh, main, monotonicMs, schedule: () => this.loop.schedule() });
+    const schedule = () => this.loop.schedule();
+    return new ClaimBatches({
+      wire: this.mesh,
+      main,
+      monotonicMs,
+      schedule,
+      scheduleIn: ms => setTimeout(schedule, ms),
+    });
   }
 
   private openLinks(input: MqttWorkerInput, env: Env, port: LinkPort): ThreadLinks {

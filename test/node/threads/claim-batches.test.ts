@@ -1,10 +1,16 @@
 import { expect, it } from 'vitest';
-import { BATCH_MS_MAX, ClaimBatches } from '../../../src/node/threads/claim-batches.js';
+import { OP } from '../../../src/contract/contract.js';
+import {
+  BATCH_MS_MAX,
+  ClaimBatches,
+  PACE_MS,
+  UNPACED_BATCHES,
+} from '../../../src/node/threads/claim-batches.js';
 
 const [MAIN, STORE] = [0, 3];
 
 function open() {
-  const thread = { nowMs: 0, isScheduled: false, sent: [] as string[] };
+  const thread = { nowMs: 0, isScheduled: false, dueMs: -1, sent: [] as string[] };
   const batches = new ClaimBatches({
     wire: {
       congested: false,
@@ -15,13 +21,27 @@ function open() {
     main: MAIN,
     monotonicMs: () => thread.nowMs,
     schedule: () => (thread.isScheduled = true),
+    scheduleIn: ms => (thread.dueMs = thread.nowMs + ms),
   });
   const turn = (peer = MAIN, text = '') => {
     thread.isScheduled = false;
     if (text !== '') batches.send(peer, Buffer.from(`-${text}-`), 1, 1 + text.length);
     batches.turn();
   };
-  return { thread, turn };
+  /** A client connects at `nowMs`, and the thread turns until it sleeps. Returns the number of frames sent so far. */
+  const claim = (nowMs: number) => {
+    thread.nowMs = nowMs;
+    turn(MAIN, String.fromCharCode(OP.DICT_CLAIM));
+    while (thread.isScheduled) turn();
+    return thread.sent.length;
+  };
+  const wake = () => {
+    thread.nowMs = thread.dueMs;
+    do turn();
+    while (thread.isScheduled);
+    return thread.sent.length;
+  };
+  return { thread, turn, claim, wake };
 }
 
 it('sends the claims of consecutive turns together, in order, before the thread sleeps', () => {
@@ -40,4 +60,22 @@ it('sends a batch that keeps growing when it has reached its age', () => {
   turn(MAIN, 'b');
   turn(MAIN, 'c');
   expect(thread.sent).toEqual(['0 a', '0 b']);
+});
+
+it('sends a lone claim at once, and those that follow it closely together', () => {
+  const { thread, claim, wake } = open();
+  expect([claim(0), claim(1), claim(2), claim(3), wake()]).toEqual([1, 1, 1, 1, 4]);
+  expect([claim(thread.nowMs + 1), claim(thread.nowMs + 1), wake()]).toEqual([4, 4, 6]);
+  expect(claim(thread.nowMs + PACE_MS)).toBe(7);
+});
+
+it('rarely holds up a program that connects one client after the other', () => {
+  const { thread, claim, wake } = open();
+  let waits = 0;
+  for (let count = 1; count <= 3 * UNPACED_BATCHES; count++) {
+    if (claim(thread.nowMs + 1) === count) continue;
+    waits++;
+    expect(wake()).toBe(count);
+  }
+  expect(waits).toBe(3);
 });

@@ -78,3 +78,27 @@ describe('a connected persistent session that subscribes at QoS 0', () => {
     b.close();
   });
 });
+
+describe('the changes of one turn', () => {
+  it('give each SUBSCRIBE its own results', () => {
+    broker.close();
+    broker = new Broker({ limits: { sharedGroupMembersMax: 1 } });
+    const clients = [broker.connect(), broker.connect(), broker.connect()];
+    const filters = [['a', '$share/g/t'], ['b', '$share/g/t', 'c'], ['$share/h/t']];
+    for (const [at, client] of clients.entries()) client.sendSubscribe(filters[at]!);
+    broker.pump();
+    expect(clients.map(client => client.take('suback').granted)).toEqual([[0, 0], [0, 0x97, 0], [0]]);
+  });
+
+  it('keep their order, also for the replacement of the match thread', () => {
+    const [client, other] = [broker.connect(), broker.connect()];
+    client.subscribe(['back', 'gone']);
+    broker.kill(broker.matchPeer);
+    other.sendSubscribe('new');
+    client.sendUnsubscribe('back', 'gone');
+    other.sendSubscribe('back');
+    broker.replace(broker.matchPeer);
+    expect(['new', 'back', 'gone'].map(wantsOf)).toEqual([[LIVE], [LIVE], []]);
+    expect(other.peer.packets.map(({ cmd }) => cmd)).toEqual(['suback', 'suback']);
+  });
+});

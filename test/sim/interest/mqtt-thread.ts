@@ -132,10 +132,12 @@ export class SimMqtt {
     const change = this.router.routes.change(this.tenant, done);
     change.addSubscription(filterOf(topic), '', false, WANTS.LIVE | WANTS.QUEUED);
     change.commit();
+    this.router.routes.flush();
   }
 
   unsubscribe(topic: string): void {
     this.router.routes.removeSubscription(this.tenant, filterOf(topic), '', false);
+    this.router.routes.flush();
   }
 
   /** Handles a message that was read from a client's socket. */

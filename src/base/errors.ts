@@ -32,6 +32,7 @@ export const ERRORS = {
     'The database cannot be trusted and is not served: restore a copy of all of node.dataDir, or move all of it away; its parts belong together.',
   SHOAL_STORAGE_VERSION:
     'The data was written by a newer ShoalMQ: run that version, or another node.dataDir.',
+  SHOAL_RELEASE_TOO_OLD: 'Upgrade the other nodes first, as docs/upgrade.md describes.',
   SHOAL_BACKUP_FILE: 'Make another backup, or name the right file.',
   SHOAL_STORAGE_FULL: 'Free disk space. Everything that was acknowledged is stored.',
 } as const;

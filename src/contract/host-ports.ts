@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { MODULE, type StoreGroup, type StorePort } from './hosts.js';
+import type { StoreGroup, StorePort } from './hosts.js';
 
 /**
  * Describes a node's worker threads to the other nodes, as metadata of the agent `links`. A later release adds its
@@ -16,7 +16,7 @@ export interface HostPorts {
   /** The port of the match thread, or 0 while there is none. */
   readonly matchPort: number;
   readonly mqttPorts: readonly number[];
-  /** The port of the store thread. It is 0 while there is none, and for releases whose stores have no direct links. */
+  /** The port of the store thread, or 0 while there is none. */
   readonly storePort: number;
   /** The node's modules, as bits of MODULE. */
   readonly modules: number;
@@ -24,17 +24,16 @@ export interface HostPorts {
   readonly further: readonly StorePort[];
 }
 
-/** A node of a release that does not announce its modules has all of them. */
-const DEFAULT_MODULES = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN | MODULE.API;
-
 /** The overlay agents that every cluster node joins: one for its stores, and one for its threads that have links. */
 export const NODE_AGENT = { STORES: 'kv', LINKS: 'links' } as const;
 
-/**
- * Returns true for a host of the first release, in which only stores were clustered. Such a host announces no ports.
- */
-export function isWithoutLinks(agents: readonly string[]): boolean {
-  return agents.includes(NODE_AGENT.STORES) && !agents.includes(NODE_AGENT.LINKS);
+/** The oldest release whose nodes can run in one cluster with this one. */
+export const OLDEST_PEER_RELEASE = '0.3.0';
+export const TOO_OLD_REMEDY = `To upgrade node by node, pass through release ${OLDEST_PEER_RELEASE}: install that on all nodes first. Or stop all nodes, and start them all with this release.`;
+
+/** Returns true for a host whose release precedes {@link OLDEST_PEER_RELEASE}. */
+export function isTooOld({ version }: { readonly version: string }): boolean {
+  return /^0\.[12]\./.test(version);
 }
 
 export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {
@@ -51,12 +50,12 @@ export function readHostPorts(reader: ByteReader): HostPorts {
   const address = reader.text();
   const matchPort = reader.u16();
   const mqttPorts = Array.from({ length: reader.u16() }, () => reader.u16());
-  const storePort = reader.remaining > 0 ? reader.u16() : 0;
-  const modules = reader.remaining > 0 ? reader.u8() : DEFAULT_MODULES;
-  const groups = Array.from({ length: reader.remaining > 0 ? reader.u8() : 0 }, () => {
+  const storePort = reader.u16();
+  const modules = reader.u8();
+  const groups = Array.from({ length: reader.u8() }, () => {
     return { name: reader.text(), port: reader.u16(), modules: reader.u8() };
   });
-  const further = Array.from({ length: reader.remaining > 0 ? reader.u8() : 0 }, () => {
+  const further = Array.from({ length: reader.u8() }, () => {
     return { thread: reader.u8(), port: reader.u16() };
   });
   return { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups, further };

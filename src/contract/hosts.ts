@@ -68,7 +68,7 @@ export const MODULE = {
   /** The node's store holds the retained messages. */
   RETAIN: 4,
   API: 8,
-  /** The node's store thread understands the frames of store-proxy.ts, which the first releases did not. */
+  /** Always set, because a node of 0.3.0 proxies only through nodes that have this bit. */
   STORE_PROXY: 16,
 } as const;
 
@@ -94,22 +94,17 @@ export function linkIdOf(host: number, thread: number): number {
   return host > thread ? host - thread : host + thread;
 }
 
-/**
- * Returns the host list for the links of a store thread, in which every further store is a host of its own. Releases
- * before frame version 4 know only one store for each host, so a further store does not connect to them.
- */
+/** Returns the host list for the links of a store thread, in which every store is a host of its own. */
 export function forStoreLinks(list: HostList, thread: number): HostList {
-  const hosts = list.hosts
-    .filter(({ frameVersion }) => thread === 0 || frameVersion >= 4)
-    .flatMap(host => [
-      host,
-      ...(host.further ?? []).map(({ thread: its, number, port }) => ({
-        ...host,
-        number,
-        id: linkIdOf(host.id, its),
-        storePort: port,
-      })),
-    ]);
+  const hosts = list.hosts.flatMap(host => [
+    host,
+    ...(host.further ?? []).map(({ thread: its, number, port }) => ({
+      ...host,
+      number,
+      id: linkIdOf(host.id, its),
+      storePort: port,
+    })),
+  ]);
   return { ...list, self: { ...list.self, id: linkIdOf(list.self.id, thread) }, hosts };
 }
 
@@ -120,16 +115,10 @@ export function portOf(remote: RemoteHost, shard: number): number {
   return remote.mqttPorts[shard % remote.mqttPorts.length] ?? 0;
 }
 
-/**
- * The highest version of frames between nodes that this release reads and writes.
- *
- * | version | change |
- * | --- | --- |
- * | 2 | the reply to several messages for a shared group has a status for each (contract/remote.ts) |
- * | 3 | wills have numbers, and an offer may ask for the name of a member (contract/remote.ts) |
- * | 4 | mqtt threads answer SHARD_FLUSH, and a message may carry the time of its arrival (contract/remote.ts) |
- */
+/** The highest version of frames between nodes that this release reads and writes. */
 export const FRAME_VERSION = 4;
+/** A node with a lower version is not listed, and gets no links. */
+export const FRAME_VERSION_MIN = 4;
 
 /**
  * The peer number of another node is HOST_PEER plus its host number. The threads of this node have lower peer numbers.

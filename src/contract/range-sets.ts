@@ -37,9 +37,6 @@ export const RANGE_EVENT = {
   SEEN: 10,
 } as const;
 
-/** The first frame version (contract/hosts.ts) whose match threads exchange range sets. */
-export const RANGE_SETS_FRAME_VERSION = 4;
-
 export interface RangeSetId {
   /** The bootstrap that the range descends from. It identifies the key space, of which each group of tenants has one. */
   readonly genesis: number;

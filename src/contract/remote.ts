@@ -22,22 +22,14 @@ import { STATUS } from './contract.js';
  * The receiver delivers only to live sessions of its own node, never to other nodes, shared groups or stored sessions.
  * If the frame names a group, each packet goes to one local member of that group and to nobody else, and the status is
  * STATUS.LIMIT if `TAKE` allows no member. The reply holds the last packet's status, followed by (u16 index in the
- * frame, u8 STATUS) for each other packet that is not OK. Nodes below {@link STATUSES_VERSION} therefore get only one
- * packet per group frame. MQTT 5 packets without a group are answered in the same way, with FULL if a session's queue
+ * frame, u8 STATUS) for each other packet that is not OK.
+ * MQTT 5 packets without a group are answered in the same way, with FULL if a session's queue
  * was full.
  *
  * An offer with {@link ASKS_NAME} holds one message. If the chosen member has a stored session, the receiver stores
  * nothing and replies with STATUS.NAMED and a Target (contract/inbox.ts).
  */
 
-/** From this frame version on (contract/hosts.ts), a reply has a status for each packet. */
-export const STATUSES_VERSION = 2;
-/**
- * From this frame version on, wills carry their numbers (contract/will.ts) and an offer can ask for a member's name.
- */
-export const NAMES_VERSION = 3;
-/** From this frame version on, mqtt threads answer SHARD_FLUSH, and a message may have a timestamp. */
-export const FLUSH_VERSION = 4;
 /**
  * A flag that is added to a {@link TAKE} in order to ask for the name of a stored member instead of storing the
  * message.

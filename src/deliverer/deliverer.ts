@@ -282,11 +282,6 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
     return serving.map(host => HOST_PEER + host.number).filter(peer => this.isUp(peer));
   }
 
-  /** Returns the highest frame version that both ends know, or the lowest version while the peer's is unknown. */
-  frameVersionOf(peer: number): number {
-    return this.byPeer.get(peer)?.frameVersion ?? 1;
-  }
-
   /** Returns whether the link to this peer is connected. */
   isUp(peer: number): boolean {
     const link = this.byPeer.get(peer);

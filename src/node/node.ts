@@ -299,7 +299,9 @@ class Node {
     const known = cluster && this.plan.mqtt > 0 ? this.threadsOf('match')[0]!.next('open') : undefined;
     await Promise.all(this.threadsOf('mqtt').map(thread => this.launch(thread)));
     if (known !== undefined) await this.unlessDead(known);
+    control.remote.assertCompatible();
     await this.unlessDead(stored);
+    control.remote.assertCompatible();
     await this.gateways.assign(this.threadsOf('mqtt'));
     await this.unlessDead(control.tenantMover.start());
     await control.bridges.start();

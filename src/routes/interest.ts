@@ -13,7 +13,6 @@ import {
   readHello,
   writeHello,
 } from '../contract/interest.js';
-import { RANGE_SETS_FRAME_VERSION } from '../contract/range-sets.js';
 import type { HostFilters } from './host-filters.js';
 import { commonVersion, HostStream, type InterestWire, type Laggard, PART_BYTES } from './host-stream.js';
 import type { Origin } from './origin.js';
@@ -397,7 +396,7 @@ export class Interest {
   }
 
   private askForRanges(stream: HostStream): void {
-    if (!this.rangeIndex.needsRanges || stream.host.frameVersion < RANGE_SETS_FRAME_VERSION) return;
+    if (!this.rangeIndex.needsRanges) return;
     beginInterest(this.frame, OP.INTEREST_ASK);
     this.send(stream);
   }

@@ -1,7 +1,7 @@
 import { ByteWriter } from '../base/bytes.js';
 import { OP } from '../contract/contract.js';
 import { beginInterest, ChangesWriter, PLACE } from '../contract/interest.js';
-import { PLACE_ENDED, RANGE_SETS_FRAME_VERSION, writeRangeSetId } from '../contract/range-sets.js';
+import { PLACE_ENDED, writeRangeSetId } from '../contract/range-sets.js';
 import { type HostStream, type InterestWire, PART_BYTES } from './host-stream.js';
 import type { Announced } from './origin.js';
 import { type OwnSet, Weights } from './own-set.js';
@@ -61,7 +61,7 @@ export class RangeSender {
     for (let isDone = false; !isDone; ) {
       isDone = this.write(set, 0, place, entries);
       for (const stream of this.streams.values()) {
-        if (!takesRanges(stream) || !stream.getsChanges || stream.isBehind) continue;
+        if (!stream.isReceiver || !stream.getsChanges || stream.isBehind) continue;
         if (this.wire.congested(stream.peer)) stream.isBehind = true;
         else this.send(stream);
       }
@@ -71,7 +71,7 @@ export class RangeSender {
   /** Returns whether every host that `counts` has confirmed all parts of a set. */
   isTransferred(set: OwnSet, counts: (stream: HostStream) => boolean = () => true): boolean {
     for (const stream of this.streams.values()) {
-      if (!takesRanges(stream) || !counts(stream)) continue;
+      if (!stream.isReceiver || !counts(stream)) continue;
       const transfer = this.transfers.get(stream)?.get(set);
       if (transfer?.entries !== null || transfer.part > stream.partsConfirmed) return false;
     }
@@ -86,7 +86,7 @@ export class RangeSender {
    */
   restart(stream: HostStream): void {
     this.transfers.delete(stream);
-    if (!takesRanges(stream)) return;
+    if (!stream.isReceiver) return;
     for (const set of this.sets) {
       const entries = awaitedOf(set);
       for (let isDone = false; !isDone && !stream.isBehind; ) {
@@ -146,10 +146,6 @@ export class RangeSender {
   private send(stream: HostStream): void {
     if (!this.wire.send(stream.peer, this.frame.bytes, 0, this.frame.length)) stream.isBehind = true;
   }
-}
-
-function takesRanges({ isReceiver, host }: HostStream): boolean {
-  return isReceiver && host.frameVersion >= RANGE_SETS_FRAME_VERSION;
 }
 
 /** Iterates over the filters that barriers await and that are still in the set. */

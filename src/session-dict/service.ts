@@ -1,10 +1,10 @@
 import { ByteWriter, NO_BYTES } from '../base/bytes.js';
 import { bidiStream, type Codec, defineService } from '../rpc/service.js';
 
-/** This release sends one batch per frame. Release 0.2.0 may put several copies of a resent batch into one frame. */
+/** This release sends one batch per frame. */
 const BATCHES_PER_FRAME_MAX = 4_096;
 
-/** The status of a response. Release 0.2.0 reads this refusal as the RPC failure `unavailable`, and sends others too. */
+/** The status of a response. */
 const ANSWERED = 0;
 const REFUSED = 2;
 
@@ -55,9 +55,7 @@ const responses: Codec<readonly Response[]> = {
  * Carries batches of messages between hosts (messages.ts), and one response per batch, in order. Each host serves under
  * its host id, and announces the newest batch version that it reads in the attribute `level`.
  *
- * The method is a plain stream, so links.ts is the only layer that batches, numbers and resends. Release 0.2.0 calls and
- * serves the same method as an RPC pipeline. The frames therefore keep that pipeline's layout, and neither
- * side needs to know the other's release.
+ * The method is a plain stream, so links.ts is the only layer that batches, numbers and resends.
  */
 export const dictService = defineService('session-dict', {
   notes: bidiStream({ request: batches, response: responses, balance: 'direct' }),

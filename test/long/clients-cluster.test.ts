@@ -1,7 +1,6 @@
 /** An operator's view of clusters whose nodes have different modules, are frozen, or run release 0.2.0. */
 import { beforeAll, describe, expect, it } from 'vitest';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
-import { useBrokers } from '../e2e/broker.js';
 import { connect, unique } from '../e2e/client/client.js';
 import { clientsSuite } from '../e2e/clients-suite.js';
 import {
@@ -16,7 +15,6 @@ import {
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { Operator, pathOf } from '../e2e/operator.js';
-import { commandOf, lacksCommit, SECOND_RELEASE } from './old-releases.js';
 
 describe('a node with the api module alone', () => {
   const hosts: ClusterHost[] = [];
@@ -99,32 +97,5 @@ describe('a node with the api module alone', () => {
       expect((await operator.once('GET /clients', { prefix })).body.missing).toEqual(['b']);
       expect((await operator.once(`GET /clients/${prefix}c`)).status).toBe(404);
     });
-  });
-});
-
-describe.skipIf(lacksCommit(SECOND_RELEASE))('a node of release 0.2.0', () => {
-  const brokers = useBrokers();
-
-  it('is named as missing, and still gets messages and shares its sessions', async () => {
-    const old = await ClusterHost.make('old', undefined);
-    const hosts = [old, await ClusterHost.make('new', old)];
-    old.broker.cli = commandOf(SECOND_RELEASE);
-    brokers.push(...hosts.map(({ broker }) => broker));
-    await old.broker.start();
-    await hosts[1].broker.start();
-    await expectWhole(hosts);
-    await expectSessionDictionary(hosts);
-    const operator = new Operator(hosts[1]);
-    const device = await connect(old.broker, { clientId: 'device', clean: false });
-    await device.subscribe('news', { qos: 1 });
-    await operator.ask('POST /publish', {}, { topic: 'news', payload: 'first', qos: 1 });
-    await device.receive({ payload: 'first' });
-    await device.disconnect();
-    const listed = { items: [{ clientId: 'device', connected: false }], missing: ['old'] };
-    await eventually(async () => expect((await operator.once('GET /clients')).body).toMatchObject(listed));
-    expect((await operator.once('DELETE /clients/device/session')).status).toBe(204);
-    expect((await connect(old.broker, { clientId: 'device', clean: false })).connack.sessionPresent).toBe(
-      false,
-    );
   });
 });

@@ -1,11 +1,10 @@
 /**
  * Nodes of the first release are upgraded on their data directories. They were independent brokers within one cluster, so
- * each brings its own sessions and retained messages. Clients keep working on all of them meanwhile.
+ * each brings its own sessions and retained messages. All of them are killed under load first.
  */
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, it } from 'vitest';
-import { packageVersion } from '../../src/base/io/version.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import {
   expectEntries,
@@ -36,7 +35,7 @@ describe.skipIf(lacksCommit(FIRST_RELEASE))(`nodes of release ${FIRST_RELEASE}`,
     previous = commandOf(FIRST_RELEASE);
   });
 
-  it('are upgraded one by one and bring their data into the cluster, although one crashes meanwhile', async () => {
+  it('are upgraded together and bring their data into the cluster, although one crashes meanwhile', async () => {
     const breaker = writeBreaker();
     breaker.dieAfter(Number.POSITIVE_INFINITY);
     const hosts: ClusterHost[] = [];
@@ -61,20 +60,18 @@ describe.skipIf(lacksCommit(FIRST_RELEASE))(`nodes of release ${FIRST_RELEASE}`,
       for (const qos of [1, 2] as const) clients.publisher(name, qos, () => broker);
     }
 
-    for (const { name, broker } of hosts) {
-      await sleep(BETWEEN_MS);
-      await broker.stop();
-      broker.cli = current;
-      if (name === 'b')
-        for (const writes of WRITES) {
-          breaker.dieAfter(writes);
-          await expect(broker.launch()).rejects.toThrow('signal SIGKILL');
-          expect(broker.log()).not.toContain('the migration is complete');
-        }
-      breaker.dieAfter(Number.POSITIVE_INFINITY);
-      await broker.launch();
-      if (name === 'a') await expectOldNodesReported(hosts);
+    await sleep(BETWEEN_MS);
+    await Promise.all(brokers.map(broker => broker.kill9()));
+    for (const broker of brokers) broker.cli = current;
+    const [a, b, c] = brokers;
+    await Promise.all([a.launch(), c.launch()]);
+    for (const writes of WRITES) {
+      breaker.dieAfter(writes);
+      await expect(b.launch()).rejects.toThrow('signal SIGKILL');
+      expect(b.log()).not.toContain('the migration is complete');
     }
+    breaker.dieAfter(Number.POSITIVE_INFINITY);
+    await b.launch();
     await expectWhole(hosts);
     await eventually(async () => expect(await hosts[0]!.findings()).toEqual([]));
     const random = randomFor('upgrade');
@@ -100,18 +97,3 @@ describe.skipIf(lacksCommit(FIRST_RELEASE))(`nodes of release ${FIRST_RELEASE}`,
     await expectStored(broker, '2', 0);
   });
 });
-
-/** Checks that the first upgraded node names the older nodes in its log and in the doctor's findings. */
-async function expectOldNodesReported([first]: readonly ClusterHost[]): Promise<void> {
-  await eventually(async () => {
-    expect(first!.broker.log().match(/that node runs an older release/g) ?? []).toHaveLength(2);
-    const findings = await first!.findings();
-    expect(findings.map(({ what }) => what)).toContainEqual(
-      expect.stringContaining('b, c run an older release of ShoalMQ'),
-    );
-    const versions = findings.find(({ what }) => what.startsWith('The hosts run different versions'))?.what;
-    expect(versions).toContain(`${packageVersion()} on a `);
-    expect(versions).toContain('0.1.0 on b ');
-    expect(findings.filter(({ severity }) => severity === 'wrong')).toEqual([]);
-  });
-}

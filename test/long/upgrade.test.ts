@@ -1,5 +1,5 @@
 /**
- * A cluster of an earlier release is upgraded node by node while clients keep working, and some nodes are downgraded on the
+ * A cluster of the previous release is upgraded node by node while clients keep working, and some nodes are downgraded on the
  * way. SHOALMQ_ROUNDS, SHOALMQ_BETWEEN_MS and SHOALMQ_CLIENTS make the test longer and larger.
  */
 import { describe, expect, it } from 'vitest';
@@ -21,7 +21,7 @@ import { eventually } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/rotation.js';
 import { HUNG_MS } from '../hung.js';
 import { randomFor } from '../seed.js';
-import { commandOf, commandOfNext, LAST_RELEASE, lacksCommit, SECOND_RELEASE } from './old-releases.js';
+import { commandOf, commandOfNext, LAST_RELEASE, lacksCommit } from './old-releases.js';
 
 /** Each mixture of releases stays under load for this long. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);
@@ -32,7 +32,6 @@ const brokers = useBrokers();
 
 async function makeHosts(...names: string[]): Promise<ClusterHost[]> {
   const hosts: ClusterHost[] = [];
-  // Release 0.2.0 ignores the time scale, and all nodes of a cluster need the same timings.
   for (const name of names)
     hosts.push(await ClusterHost.make(name, hosts[0], LARGE_QUEUES, PRODUCTION_TIMING));
   brokers.push(...hosts.map(({ broker }) => broker));
@@ -53,19 +52,18 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
   });
 }
 
-describe.each([LAST_RELEASE, SECOND_RELEASE])('a cluster of release %s', release => {
-  it.skipIf(lacksCommit(release))(
+describe(`a cluster of release ${LAST_RELEASE}`, () => {
+  it.skipIf(lacksCommit(LAST_RELEASE))(
     'is upgraded and downgraded node by node under load, and no message is lost',
     {
-      ...(release === LAST_RELEASE && SMOKE),
+      ...SMOKE,
       timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS),
     },
     async () => {
-      const previous = commandOf(release);
+      const previous = commandOf(LAST_RELEASE);
       const hosts = await makeHosts('a', 'b', 'c');
       const current = hosts[0].broker.cli;
       for (const { broker } of hosts) broker.cli = previous;
-      // Release 0.2.0 leaves the second thread idle, and must not give that store anything once it runs.
       hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
       await startAll(hosts);
       await expectWhole(hosts);

@@ -1,5 +1,5 @@
 import { expect } from 'vitest';
-import { callerPeer, FRAME_VERSION, HOST_PEER } from '../../src/contract/hosts.js';
+import { callerPeer, HOST_PEER } from '../../src/contract/hosts.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import type { Receivers } from '../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
@@ -18,7 +18,6 @@ export class Way implements Remote {
   isFull = false;
   isOverfull = false;
   stuck = 0;
-  level = FRAME_VERSION;
   readonly held = new Set<number>();
 
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
@@ -35,7 +34,6 @@ export class Way implements Remote {
   }
   mqttPeers = () => this.peers;
   has = () => !this.isGone;
-  frameVersionOf = () => this.level;
   congested = () => this.isFull;
   overfull = () => this.isOverfull;
   stuckTicks = () => this.stuck;

@@ -2,15 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, HOST_HOPS, LINK_DROPS } from '../../base/metrics.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WANTS } from '../../contract/interest.js';
-import {
-  ASKS_NAME,
-  FLUSH_VERSION,
-  isPacket,
-  NAMES_VERSION,
-  readStatuses,
-  STATUSES_VERSION,
-  writeHostPublish,
-} from '../../contract/remote.js';
+import { ASKS_NAME, isPacket, readStatuses, writeHostPublish } from '../../contract/remote.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
@@ -156,10 +148,7 @@ export class Egress {
     if (frame.key !== keyOf(publication, source) || needsReply !== (call !== null) || !isPacket(publication))
       return false;
     if (frame.stampMs !== stampOf(publication, offer)) return false;
-    if (call !== null) {
-      if (call.isDone || call.source !== source) return false;
-      if (offer !== null && this.remote.frameVersionOf(peer) < STATUSES_VERSION) return false;
-    }
+    if (call !== null && (call.isDone || call.source !== source)) return false;
     const { buffer, passStart, passEnd } = publication;
     if (!this.remote.extend(peer, frame.id, buffer, passStart, passEnd)) return false;
     call?.add(publication);
@@ -170,7 +159,7 @@ export class Egress {
   private write(
     publication: Publication,
     source: Source,
-    peer: number,
+    _peer: number,
     offer: Offer | null,
     call: Call | null,
     asksName = false,
@@ -179,16 +168,9 @@ export class Egress {
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
     const group = asksName ? { keyBytes: offer!.keyBytes, take: offer!.take + ASKS_NAME } : offer;
-    const will =
-      publication.willNumber !== 0 && offer === null && this.supportsNaming(peer)
-        ? publication.willNumber
-        : 0;
-    const isStamped = stampOf(publication, offer) !== 0 && this.remote.frameVersionOf(peer) >= FLUSH_VERSION;
+    const will = offer === null ? publication.willNumber : 0;
+    const isStamped = stampOf(publication, offer) !== 0;
     writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, will, isStamped);
-  }
-
-  supportsNaming(peer: number): boolean {
-    return this.remote.frameVersionOf(peer) >= NAMES_VERSION;
   }
 
   /** Sends the frame that `write` has prepared, and remembers it so that later messages can be appended. */

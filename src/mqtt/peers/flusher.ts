@@ -1,7 +1,6 @@
 import { SHARD_HOPS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { FLUSH_VERSION } from '../../contract/remote.js';
 import { FLUSH } from '../../contract/shard.js';
 import type { Router } from '../routing/router.js';
 import { callback } from './caller.js';
@@ -19,7 +18,7 @@ const STORING: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET]);
  * on one can overtake a message on another. A flush sends SHARD_FLUSH behind the messages and waits for the replies, so
  * the messages themselves carry nothing for it.
  *
- * No caller waits longer than REPLY_TIMEOUT_MS, the bound for a slow node. Nodes below FLUSH_VERSION are not waited for.
+ * No caller waits longer than REPLY_TIMEOUT_MS, the bound for a slow node.
  */
 export class Flusher {
   private readonly router: Router;
@@ -128,8 +127,7 @@ export class Flusher {
   }
 
   private askNodes(peers: readonly number[], scope: number, all: WaitGroup): void {
-    for (const peer of peers)
-      if (this.remote!.frameVersionOf(peer) >= FLUSH_VERSION) this.ask(peer, scope, all.add());
+    for (const peer of peers) this.ask(peer, scope, all.add());
   }
 
   private ask(peer: number, scope: number, done: Done): void {

@@ -15,8 +15,6 @@ export interface Remote {
   has(peer: number): boolean;
   /** Returns the peers of the other nodes that have mqtt threads and a connected link. */
   mqttPeers(): number[];
-  /** Returns the frame version that is used with this peer (contract/hosts.ts). */
-  frameVersionOf(peer: number): number;
   /** Returns whether the peer's link is full. `Shard.onLinkDrained` is called when it has drained. */
   congested(peer: number): boolean;
   /** Returns whether the peer's link is so full that only replies may be added. */

@@ -92,7 +92,7 @@ export class SharedRouter {
     if (!egress.admits(peer, offer.isLast)) return this.refused(publication, offer.without(peer), publisher);
     const asks = publication.qos > 0;
     if (asks) publication.waits++;
-    const names = asksName(publication, offer.group) && egress.supportsNaming(peer);
+    const names = asksName(publication, offer.group);
     if (!names && egress.appendToFrame(publication, publisher, peer, offer, asks)) return;
     const call = asks ? new HostOffer(this, publication, offer, publisher, peer) : null;
     egress.offer(publication, publisher, peer, offer, call, names);

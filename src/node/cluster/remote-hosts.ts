@@ -1,14 +1,17 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
+import { ShoalError } from '../../base/errors.js';
 import {
   type HostPorts,
-  isWithoutLinks,
+  isTooOld,
   NODE_AGENT,
   readHostPorts,
+  TOO_OLD_REMEDY,
   writeHostPorts,
 } from '../../contract/host-ports.js';
 import {
   FRAME_VERSION,
+  FRAME_VERSION_MIN,
   type HostList,
   linkIdOf,
   type RemoteHost,
@@ -41,8 +44,8 @@ const DISCOVERY_MS_MAX = 3_000;
  * announces. A host gets a number when its ports are first seen, and a new number when it returns after being lost, so
  * that threads treat it as a new host.
  *
- * A host that announces no ports is not listed. It either runs a release without links, or has just started and serves
- * no client yet.
+ * A host that announces no ports is not listed. It has just started, and serves no client yet. Nor is a host listed
+ * whose release is too old.
  */
 export class RemoteHosts implements ClusterPart {
   private readonly notify: (control: LinksControl) => void;
@@ -59,8 +62,8 @@ export class RemoteHosts implements ClusterPart {
   /** Hosts that are late in confirming this node's subscriptions. */
   laggards: readonly LateHost[] = [];
   private readonly brokenByThread = new Map<number, readonly BrokenLink[]>();
-  /** Hosts of the first release, which has no links, that have been logged already. */
-  private readonly legacyHosts = new Set<HostId>();
+  /** The hosts with a release that is too old that have been logged already. */
+  private readonly loggedOldHosts = new Set<HostId>();
   private newest = 0;
   private lastPublished = '';
   private isDiscovered = false;
@@ -100,7 +103,7 @@ export class RemoteHosts implements ClusterPart {
     const { context, list } = this;
     if (this.isDiscovered || context === undefined) return;
     const hosts = context.hosts();
-    const linked = hosts.filter(({ agents }) => !isWithoutLinks(agents));
+    const linked = hosts.filter(host => !isTooOld(host));
     const hasAllPorts = list.hosts.length === linked.length - 1;
     if (!isLate && !(hosts.length > 1 ? hasAllPorts : context.isFirst())) return;
     this.isDiscovered = true;
@@ -199,7 +202,7 @@ export class RemoteHosts implements ClusterPart {
   refresh(): void {
     const { numbers, context, agent, list } = this;
     if (context === undefined || agent === undefined) return;
-    this.logLegacyHosts(context.hosts());
+    this.logOldHosts(context.hosts());
     const announced = new Map(agent.members().map(({ host, metadata }) => [host, metadata]));
     const hosts: RemoteHost[] = [];
     const listed = new Set<number>();
@@ -210,7 +213,7 @@ export class RemoteHosts implements ClusterPart {
     };
     for (const { id, name } of context.hosts()) {
       const ports = id === context.self.id ? undefined : portsOf(announced.get(id));
-      if (ports === undefined) continue;
+      if (ports === undefined || ports.frameVersion < FRAME_VERSION_MIN) continue;
       const number = numberOf(id);
       const further = ports.further.map(one => ({ ...one, number: numberOf(linkIdOf(id, one.thread)) }));
       hosts.push({ number, id, name, ...ports, further });
@@ -222,16 +225,32 @@ export class RemoteHosts implements ClusterPart {
     this.setList({ ...list, newest: this.newest, hosts });
   }
 
-  /** Logs each node of the first release once. */
-  private logLegacyHosts(hosts: readonly HostRecord[]): void {
-    for (const { id, name, agents } of hosts) {
-      if (!isWithoutLinks(agents) || this.legacyHosts.has(id)) continue;
-      this.legacyHosts.add(id);
-      this.log.info(
-        { host: name },
-        'that node runs an older release: until it is upgraded it is a separate broker, with its own sessions and retained messages',
+  private logOldHosts(hosts: readonly HostRecord[]): void {
+    for (const { id, name, version } of hosts.filter(isTooOld)) {
+      if (this.loggedOldHosts.has(id)) continue;
+      this.loggedOldHosts.add(id);
+      this.log.error(
+        { host: name, release: version, remedy: TOO_OLD_REMEDY },
+        'that node runs a release that is too old: it exchanges no messages and no stored data with this one',
       );
     }
+  }
+
+  /**
+   * Throws if all other nodes are too old, so that this one must not start. An old node among current ones is only
+   * reported, because it must not keep them from restarting.
+   */
+  assertCompatible(): void {
+    const others = this.context?.hosts().filter(({ id }) => id !== this.list.self.id) ?? [];
+    if (others.length === 0 || !others.every(isTooOld)) return;
+    const nodes = others.map(({ name, version }) => `${name} (${version})`).sort();
+    throw new ShoalError(
+      'SHOAL_RELEASE_TOO_OLD',
+      `the other nodes are too old for this release: ${nodes.join(', ')}`,
+      {
+        remedy: TOO_OLD_REMEDY,
+      },
+    );
   }
 
   /** Empties the list, because this node is no longer in a cluster. */

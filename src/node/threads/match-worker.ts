@@ -6,7 +6,6 @@ import { CounterBlock, MATCH_SECONDS, ROUTES } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
 import { OP } from '../../contract/contract.js';
 import { type HostList, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
-import { RANGE_SETS_FRAME_VERSION } from '../../contract/range-sets.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { INTEREST_TICK_MS } from '../../routes/interest.js';
 import { Origin } from '../../routes/origin.js';
@@ -179,7 +178,7 @@ class MatchWorker {
     if (control.kind === 'stop') return this.stop();
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control);
-      if (control.kind === 'hosts') this.routes.hosts(withMatchThread(control, this.routes.needsRanges));
+      if (control.kind === 'hosts') this.routes.hosts(withMatchThread(control));
     } else {
       this.guard(() => this.routes.peerLost(control.peer))();
       if (control.kind === 'peer-replaced') this.mesh.replace(control.peer, control.link);
@@ -189,15 +188,8 @@ class MatchWorker {
   };
 }
 
-/**
- * Keeps the hosts that exchange filters with this node. A node that only stores sessions has a match thread to announce
- * its ranges, but hosts of older releases neither have such a thread nor talk to one.
- */
-function withMatchThread(list: HostList, hasClients: boolean): HostList {
-  const hosts = list.hosts.filter(({ modules, frameVersion }) =>
-    frameVersion >= RANGE_SETS_FRAME_VERSION
-      ? (modules & (MODULE.MQTT | MODULE.INBOX)) !== 0
-      : hasClients && (modules & MODULE.MQTT) !== 0,
-  );
+/** Keeps the hosts that exchange filters. A node that only stores sessions has a match thread to announce its ranges. */
+function withMatchThread(list: HostList): HostList {
+  const hosts = list.hosts.filter(({ modules }) => (modules & (MODULE.MQTT | MODULE.INBOX)) !== 0);
   return { ...list, hosts };
 }

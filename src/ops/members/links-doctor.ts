@@ -1,5 +1,5 @@
-import { isWithoutLinks } from '../../contract/host-ports.js';
-import { clean, type Finding, list, note, since, wrong } from '../../control/finding.js';
+import { isTooOld, TOO_OLD_REMEDY } from '../../contract/host-ports.js';
+import { clean, type Finding, list, since, wrong } from '../../control/finding.js';
 import type { MembersReport } from './report.js';
 
 /** A link from a local thread to another node that is down, although the membership protocol sees that node. */
@@ -68,21 +68,14 @@ export function lateFindings({ report, laggards }: DoctorInput & Pick<LinkHealth
     );
 }
 
-/** Reports the nodes of old releases that do not forward messages between nodes. */
+/** Reports the nodes whose releases cannot run beside this one. */
 export function oldReleaseFindings({ report }: DoctorInput): Finding[] {
-  const outdated = report.members.filter(
-    ({ agents, sinceMs }) => isWithoutLinks(agents) && report.atMs - sinceMs >= GRACE_MS,
-  );
-  if (outdated.length === 0) return [];
-  const names = list(outdated.map(({ name }) => clean(name)));
-  const words =
-    outdated.length === 1
-      ? 'runs an older release of ShoalMQ. It is'
-      : 'run an older release of ShoalMQ. Each is';
+  const names = report.members.filter(isTooOld).map(({ name }) => clean(name));
+  if (names.length === 0) return [];
   return [
-    note(
-      `${names} ${words} a separate broker within the cluster, with its own sessions and retained messages.`,
-      'Upgrade the nodes one at a time and keep their data directories. Their stored data is then imported into the cluster.',
+    wrong(
+      `These nodes run a release that is too old, and exchange no messages and no stored data with this one: ${list(names)}.`,
+      TOO_OLD_REMEDY,
     ),
   ];
 }

@@ -101,7 +101,7 @@ export class StoreProxyClient implements PendingWrites {
 
   hosts({ self, hosts }: HostList): void {
     const { module } = this;
-    const wanted = module | MODULE.STORE_PROXY;
+    const wanted = module;
     this.candidates = hosts
       .filter(({ modules, storePort }) => (modules & wanted) === wanted && storePort > 0)
       .sort(byName);

@@ -57,10 +57,9 @@ export class StoreProxy implements PendingWrites {
 
   hosts(list: HostList): void {
     const { publishers, options, proxyClients } = this;
-    const wanted = MODULE.MQTT | MODULE.STORE_PROXY;
     if (options.mqttPeers.length === 0) {
       const able = list.hosts.filter(
-        ({ modules, storePort }) => (modules & wanted) === wanted && storePort > 0,
+        ({ modules, storePort }) => (modules & MODULE.MQTT) !== 0 && storePort > 0,
       );
       publishers.splice(0, publishers.length, ...able.map(({ number }) => HOST_PEER + number));
     }

@@ -1,7 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { HOST_HOPS, LINK_DROPS } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
-import { NAMES_VERSION } from '../../../src/contract/remote.js';
 import { Publication } from '../../../src/mqtt/publish/publication.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
@@ -304,16 +303,12 @@ describe('a QoS 2 message between stored sessions that another node has to have,
   });
 });
 
-it.each([
-  [NAMES_VERSION, 1],
-  [NAMES_VERSION - 1, 2],
-])('a stored will that is sent twice over a link of version %i comes %i times', (level, times) => {
+it('a stored will that is sent twice over a link comes once', () => {
   const { a, b, there, carry } = open(QUEUED, ['t'], { b: { shards: 2 } });
-  there.level = level;
   const clients = [0, 1].map(shard => b.connect({ shard }));
   for (const client of clients) client.subscribe('t', { qos: 1 });
   a.connect({ expiry: 100, will: { topic: 't', payload: 'gone', qos: 1 } }).cut();
   there.frames.push({ peer: B, bytes: Buffer.from(there.frames[0].bytes) });
   carry();
-  for (const client of clients) expect(client.receive()).toEqual(Array(times).fill('gone'));
+  for (const client of clients) expect(client.receive()).toEqual(['gone']);
 });

@@ -1,7 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { OP } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
-import { FLUSH_VERSION } from '../../../src/contract/remote.js';
 import { WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { Broker } from '../harness.js';
@@ -73,14 +71,6 @@ describe('the end of a publisher’s connection', () => {
     expect(a.shards[0].idle).toBe(true);
   });
 
-  it('does not wait for a node of an older release, which is sent no new frame', () => {
-    const { a, there } = open();
-    there.level = FLUSH_VERSION - 1;
-    a.connect({ clientId: 'p', will: WILL });
-    expect(reconnect(a)()).toBe(true);
-    expect(there.frames.map(({ bytes }) => bytes[0])).toEqual([OP.HOST_PUBLISH]);
-  });
-
   it.each(['thread', 'store'])('waits for a slow %s of its own node', kind => {
     const broker = new Broker({ shards: 3 });
     opened = [broker];
@@ -110,15 +100,11 @@ it('flushes the cluster through every thread of another node', () => {
   expect(isFlushed).toBe(true);
 });
 
-it.each([FLUSH_VERSION - 1, FLUSH_VERSION])(
-  'keeps the lifetime of a stored topic’s message in frame version %i',
-  level => {
-    const { a, b, there, carry, subscriber } = open(true);
-    there.level = level;
-    b.wallMs += 3_600_000;
-    b.advance(0);
-    a.connect().publish('t', 'x', { qos: 1, properties: { messageExpiryInterval: 60 } });
-    carry();
-    expect(subscriber.messages()).toMatchObject([{ properties: { messageExpiryInterval: 60 } }]);
-  },
-);
+it('keeps the lifetime of a stored topic’s message', () => {
+  const { a, b, carry, subscriber } = open(true);
+  b.wallMs += 3_600_000;
+  b.advance(0);
+  a.connect().publish('t', 'x', { qos: 1, properties: { messageExpiryInterval: 60 } });
+  carry();
+  expect(subscriber.messages()).toMatchObject([{ properties: { messageExpiryInterval: 60 } }]);
+});

@@ -1,6 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { WANTS } from '../../../src/contract/interest.js';
-import { NAMES_VERSION, STATUSES_VERSION } from '../../../src/contract/remote.js';
 import { TopicGroup } from '../../../src/mqtt/routing/shared-group.js';
 import type { Broker, BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
@@ -72,30 +71,25 @@ describe('a shared group with members on another node', () => {
     ]);
   });
 
-  it.each([0, 1] as const)(
-    'reports which messages of a frame a node has no capacity for (version offset %i)',
-    more => {
-      const { a, b, there, publisher, announce, carry } = open(1);
-      there.level = STATUSES_VERSION - 1 + more;
-      const full = b.connect({ properties: { receiveMaximum: 3 } });
-      const roomy = a.connect();
-      for (const member of [full, roomy]) member.subscribe('$share/g/t', { qos: 1 });
-      announce();
-      roomy.receive();
-      send(publisher, 20, 0);
-      expect(there.frames).toHaveLength(1);
-      carry();
-      expect(full.receive()).toHaveLength(10);
-      expect(roomy.receive()).toHaveLength(10);
-      send(publisher, 20, 1);
-      // A node of an older release returns a status only for a frame with a single message.
-      expect(there.frames).toHaveLength(more === 1 ? 1 : 10);
-      carry();
-      expect(full.receive()).toHaveLength(3);
-      expect(roomy.receive()).toHaveLength(17);
-      expect(acks(publisher)).toBe(20);
-    },
-  );
+  it('reports which messages of a frame a node has no capacity for', () => {
+    const { a, b, there, publisher, announce, carry } = open(1);
+    const full = b.connect({ properties: { receiveMaximum: 3 } });
+    const roomy = a.connect();
+    for (const member of [full, roomy]) member.subscribe('$share/g/t', { qos: 1 });
+    announce();
+    roomy.receive();
+    send(publisher, 20, 0);
+    expect(there.frames).toHaveLength(1);
+    carry();
+    expect(full.receive()).toHaveLength(10);
+    expect(roomy.receive()).toHaveLength(10);
+    send(publisher, 20, 1);
+    expect(there.frames).toHaveLength(1);
+    carry();
+    expect(full.receive()).toHaveLength(3);
+    expect(roomy.receive()).toHaveLength(17);
+    expect(acks(publisher)).toBe(20);
+  });
 
   it.each([0, 1, 2] as const)(
     'gives nothing of QoS %i to a node that has gone, though the topic still has it',
@@ -219,14 +213,6 @@ describe('a persistent member on another node', () => {
     publisher.broker.pump();
     carry();
     expect(stored()).toEqual({ here: ['0', '2', '3'], there: ['1'] });
-  });
-
-  it('is given the message by a node of an older release', () => {
-    const { publisher, there, carry, stored } = openStored();
-    there.level = NAMES_VERSION - 1;
-    send(publisher, 2, 2);
-    carry();
-    expect(stored()).toEqual({ here: [], there: ['1', '2'] });
   });
 
   it.each([1, 2] as const)('has QoS %i stored before it is acknowledged, though that node is silent', qos => {

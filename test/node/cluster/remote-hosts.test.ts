@@ -26,7 +26,10 @@ function join(name: string): Seen {
     address: `${name}.example`,
     overlay: host.overlay,
     overlayUsed: () => cluster.flush(host),
-    hosts: () => host.overlay.hosts().map(({ record }) => record),
+    hosts: () =>
+      host.overlay
+        .hosts()
+        .map(({ record }) => (record.name === 'old' ? { ...record, version: '0.1.0' } : record)),
     isFirst: () => false,
     rpc: undefined as never,
     own: () => undefined,
@@ -118,9 +121,8 @@ describe('threads are told of the other nodes', () => {
     cluster.runUntil(() => named(nodes[1]!).length === 1, SOON_MS);
   });
 
-  it('without waiting for what nodes of the first release never announce', () => {
-    const old = cluster.start('old');
-    cluster.act(old, overlay => overlay.host('kv'));
+  it('without waiting for what nodes of a release that is too old never announce', () => {
+    cluster.start('old');
     cluster.runUntil(() => nodes.every(({ host }) => host.overlay.hosts().length === 4), SOON_MS);
     const late = join('d');
     cluster.runUntil(() => late.lists.length > 0, SOON_MS);

@@ -42,18 +42,17 @@ describe('nodes that are late with confirming subscriptions', () => {
   });
 });
 
-describe('nodes of a release that passed no messages on', () => {
-  it('are reported once they have had time to announce their agents', () => {
-    const member = (name: string, agents: string[], sinceMs = 50_000) => ({ name, agents, sinceMs });
-    const members = [
-      member('a', ['kv', 'links']),
-      member('b', ['kv']),
-      member('c', ['kv']),
-      member('d', ['kv'], 98_000),
-      member('e', []),
-    ];
-    const [found, ...others] = oldReleaseFindings({ report: { ...report, members } as MembersReport });
-    expect(found!.what).toContain('b, c run an older release of ShoalMQ. Each is a separate broker');
-    expect(others).toEqual([]);
+describe('nodes of a release that is too old', () => {
+  it('are reported with the release to pass through', () => {
+    const members = ['0.1.0', '0.2.0', '0.3.0', '0.10.0', '1.1.0'].map((version, at) => ({
+      name: `n${at}`,
+      version,
+    }));
+    expect(oldReleaseFindings({ report: { ...report, members } as MembersReport })).toMatchObject([
+      {
+        what: expect.stringMatching(/: n0, n1\.$/),
+        remedy: expect.stringContaining('through release 0.3.0'),
+      },
+    ]);
   });
 });

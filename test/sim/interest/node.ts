@@ -1,5 +1,4 @@
 import { FRAME_VERSION, HOST_PEER, type HostList, MODULE } from '../../../src/contract/hosts.js';
-import { RANGE_SETS_FRAME_VERSION } from '../../../src/contract/range-sets.js';
 import { type HashKeys, hashKeys } from '../../../src/topic/hash.js';
 import { weakKeys } from '../../topic/weak-keys.js';
 import type { SeededRandom } from '../random.js';
@@ -180,8 +179,7 @@ export class SimNode {
       mqttPorts: [1],
       storePort: 0,
       modules: MODULE.MQTT,
-      // Nodes without stores pass for those of an older release, which are not asked for range sets.
-      frameVersion: this.store === undefined ? RANGE_SETS_FRAME_VERSION - 1 : FRAME_VERSION,
+      frameVersion: FRAME_VERSION,
     }));
     return { kind: 'hosts', self: { id: this.id, name: this.label }, newest: this.numbers.size, hosts };
   }

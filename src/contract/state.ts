@@ -86,7 +86,7 @@ function endOf(bytes: Uint8Array, at: number): number {
  *   request: u53 reader (0 starts a new export), [text tenant, u32 move]
  *   answer:  u8 STATE, u53 reader, u8 PAGE, [blob next key], piece
  * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
- * names the key at which another export must continue. Release 0.2.0 does not know this request.
+ * names the key at which another export must continue.
  *   request: u53 0, blob from, [text tenant, u32 move]
  * IMPORT takes the piece of a stream that begins at byte `at`. Only an empty piece gets `held` and `steps`.
  *   request: u53 source, u53 at, piece

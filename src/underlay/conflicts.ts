@@ -184,7 +184,7 @@ export class Conflicts {
       const owner = told.owner.slice(0, OWNER_UNITS_MAX);
       if (hasYielded) this.note({ kind: told.why, host: record, owner, hasYielded });
       // After a partition each side would refuse the other's process, so a host with peers waits to meet its copy.
-      else if (this.isAlone) this.withdraw('store', owner, to);
+      else if (this.isAlone) this.withdraw(owner, to);
       return;
     }
     if (kind === undefined) return;
@@ -194,7 +194,7 @@ export class Conflicts {
     const lead = precedenceOf(rank) - precedenceOf(told.rank);
     const isSecond = lead === 0 ? isLater(own.record, record) : lead < 0;
     if (!isSecond || hasYielded) return;
-    if (kind === 'store') this.withdraw(kind, labelOf(record), to);
+    if (kind === 'store') this.withdraw(labelOf(record), to);
     else if (rank !== RANK.CLUSTER) this.yielded ??= { kind, to: labelOf(record), isFinal: false };
   }
 
@@ -231,8 +231,8 @@ export class Conflicts {
   }
 
   /** Takes this host out of the cluster until its process starts again. The host at `reminded` keeps hearing of it. */
-  withdraw(kind: ConflictKind, to: string, reminded: Address): void {
-    this.yielded = { kind, to, isFinal: true };
+  private withdraw(to: string, reminded: Address): void {
+    this.yielded = { kind: 'store', to, isFinal: true };
     this.reminded = reminded;
     this.nextMs = this.parts.env.clock.monotonicMs();
   }

@@ -60,25 +60,3 @@ export function missingMembers({ stores }: ClusterView): number[] {
   }
   return [...missing];
 }
-
-/**
- * Returns the live stores that hold other data than `self` does, provided that `self` shares its data with no other
- * store. Only nodes of release 0.2.0 let such stores into one cluster.
- */
-export function rivalsOfSoleStore(view: ClusterView, self: number): StoreStatus[] {
-  const own = statusOf(view, self);
-  if (own === undefined) return [];
-  const written = heldBy(own).filter(({ isWritten }) => isWritten);
-  const collides = ({ service, genesis, isWritten }: HeldKeySpace) =>
-    isWritten && written.some(one => one.service === service && one.genesis !== genesis);
-  const rivals = view.stores.filter(
-    status => status !== own && status.alive && heldBy(status).some(collides),
-  );
-  if (rivals.length === 0) return rivals;
-  // The balancer of `self` may have made the rivals members, which they never become in fact.
-  const isPeer = (store: number) => store !== self && !rivals.some(rival => rival.store === store);
-  const hasPeers = own.replicas.some(
-    ({ pristine, members }) => !pristine && members.some(({ store }) => isPeer(store)),
-  );
-  return hasPeers ? [] : rivals;
-}

@@ -2,8 +2,7 @@ import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { Finding } from '../../control/finding.js';
 import { yieldedFinding } from '../../ops/members/conflicts-doctor.js';
-import { labelOf, type Yielded } from '../../underlay/conflicts.js';
-import { isLater } from '../../underlay/host-record.js';
+import { type Yielded } from '../../underlay/conflicts.js';
 import type { Underlay } from '../../underlay/underlay.js';
 import type { StoredData } from './stored-data.js';
 
@@ -44,7 +43,6 @@ export class ConflictWatch implements Closable {
 
   private check(): void {
     const { underlay, log, setRefusing, withdrawn } = this.options;
-    if (underlay.conflicts.yielded?.isFinal !== true) this.yieldToOlderRelease();
     const { yielded } = underlay.conflicts;
     // The order is repeated, because a thread that has just started has missed it.
     if (yielded !== undefined || this.handled !== undefined) setRefusing(yielded !== undefined);
@@ -54,20 +52,6 @@ export class ConflictWatch implements Closable {
     if (finding === undefined) log.info({}, 'a node with the same data has appeared: this node serves again');
     else log.error({ remedy: finding.remedy }, finding.what);
     if (yielded?.isFinal === true) withdrawn();
-  }
-
-  /**
-   * Nodes of release 0.2.0 claim no data and admit everybody, so only the statuses of their stores reveal other data.
-   * They cannot be kept out of the view either, so a single node withdraws for good.
-   */
-  private yieldToOlderRelease(): void {
-    const { underlay, data } = this.options;
-    const ids = data.rivalHosts().filter(id => !underlay.conflicts.has(id));
-    if (ids.length === 0) return;
-    const rival = underlay.hosts().find(({ record }) => ids.includes(record.id))?.record;
-    if (rival === undefined) return;
-    const isJoining = underlay.seedStates().length > 0 && isLater(underlay.self, rival);
-    if (ids.length > 1 || isJoining) underlay.conflicts.withdraw('data', labelOf(rival), rival.address);
   }
 
   close(): void {

@@ -231,7 +231,7 @@ export class RemoteHosts implements ClusterPart {
       this.loggedOldHosts.add(id);
       this.log.error(
         { host: name, release: version, remedy: TOO_OLD_REMEDY },
-        'that node runs a release that is too old: it exchanges no messages and no stored data with this one',
+        'that node runs a release that is too old: it exchanges no messages with this one',
       );
     }
   }

@@ -5,7 +5,6 @@ import {
   hasReplicatedData,
   heldBy,
   missingMembers,
-  rivalsOfSoleStore,
 } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { DataSource, KnownKeySpace } from '../../underlay/data-identity.js';
@@ -100,12 +99,6 @@ export class StoredData implements DataSource {
       missingMembers(statuses.view()).map(store => statuses.hostOf(store)),
     );
     return this.missing;
-  }
-
-  /** Returns the hosts whose stores have other data, if this node is the only one with its data. */
-  rivalHosts(): HostId[] {
-    const { statuses, own } = this.groups[0]!;
-    return rivalsOfSoleStore(statuses.view(), own?.store ?? 0).map(({ store }) => statuses.hostOf(store));
   }
 
   private dropStale(): void {

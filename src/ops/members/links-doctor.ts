@@ -74,7 +74,7 @@ export function oldReleaseFindings({ report }: DoctorInput): Finding[] {
   if (names.length === 0) return [];
   return [
     wrong(
-      `These nodes run a release that is too old, and exchange no messages and no stored data with this one: ${list(names)}.`,
+      `These nodes run a release that is too old, and exchange no messages with this one: ${list(names)}.`,
       TOO_OLD_REMEDY,
     ),
   ];

@@ -27,7 +27,7 @@ export interface NodeReport {
   readonly findings: readonly string[];
   /** The number of findings before the list was truncated. */
   readonly findingsTotal: number;
-  /** The settings that should be the same on all nodes. Release 0.2.0 reports none. */
+  /** The settings that should be the same on all nodes. */
   readonly settings: readonly Setting[];
 }
 

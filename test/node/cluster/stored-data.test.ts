@@ -65,17 +65,4 @@ describe('the data of a node', () => {
     expect(isReplicatedWith([{ id: 1, stores: [1], learners: [2] }])).toBe(true);
     expect(isReplicatedWith([{ id: 1, stores: [1, 2], more: { pristine: true } }])).toBe(false);
   });
-
-  it('has rivals only if no other store shares it', () => {
-    const ranges = [
-      { id: 1, stores: [1], more: { genesis: 3, members: [{ store: 1 }, { store: 2 }] } },
-      { id: 2, stores: [2, 3] },
-    ];
-    const rivalsOf = (store: number) => {
-      const { data } = node(pictureOf(3, ranges));
-      data.opened(0, { store, keySpaces: [] });
-      return data.rivalHosts();
-    };
-    expect([rivalsOf(1), rivalsOf(3)]).toEqual([[102, 103], []]);
-  });
 });

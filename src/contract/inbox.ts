@@ -56,7 +56,7 @@
  * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a
  *   message, or a will, twice.
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
- *   cannot hear a refusal (inbox/service/patience.ts). Empty lists of targets and groups may be omitted before it.
+ *   cannot hear a refusal (inbox/service/waiting-inserts.ts). Empty lists of targets and groups may be omitted before it.
  *
  * INBOX_PULL
  *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit

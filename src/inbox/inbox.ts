@@ -67,6 +67,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/read-kinds.ts | the READ requests that ranges answer |
  * | service/range-router.ts | routing commands to ranges |
  * | service/delivery.ts, service/insert-total.ts | the steps of a message whose tenant spans several ranges |
+ * | service/waiting-inserts.ts | the messages that must not time out |
  * | service/publisher-lines.ts | the order of a publisher's commands during those steps |
  * | service/group-members.ts | drawing a stored member of a shared group from several ranges |
  * | service/note-sweep.ts | deleting the QoS 2 notes that no release has removed |

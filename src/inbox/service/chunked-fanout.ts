@@ -68,7 +68,7 @@ export interface ChunkedFanoutOptions {
    * Proposes the request for the client ids in [from, to), where '' is an open end. `applied` or `timedOut` follows.
    */
   readonly propose: (number: number, from: string, to: string, body: Uint8Array) => void;
-  /** Returns true if a request must not time out (patience.ts). */
+  /** Returns true if a request must not time out (waiting-inserts.ts). */
   readonly waits: (body: Uint8Array) => boolean;
   readonly reply: (peer: number, callId: number, body: Uint8Array) => void;
   /** Refuses a message whose tenant is moving, after the delay that keeps its publisher from repeating it at once. */

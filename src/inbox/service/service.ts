@@ -49,7 +49,6 @@ import { serveMember } from './group-members.js';
 import { GroupReturns } from './group-returns.js';
 import { KeySpaceReports } from './key-space-reports.js';
 import { serveNote } from './note-sweep.js';
-import { waitsForRanges } from './patience.js';
 import { PullServer } from './pull-server.js';
 import { RangeFilters, type RangeFiltersOptions } from './range-filters.js';
 import { RangeRouter } from './range-router.js';
@@ -57,6 +56,7 @@ import { READ } from './read-kinds.js';
 import { Restart } from './restart.js';
 import { Sweeper } from './sweeper.js';
 import { ThreadCalls } from './thread-calls.js';
+import { waitsForRanges } from './waiting-inserts.js';
 
 export interface InboxServiceOptions extends RangeFiltersOptions {
   /** True for the only store of a node without a cluster. */

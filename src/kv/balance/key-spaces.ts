@@ -1,11 +1,5 @@
 import type { Descriptor } from '../replicated/descriptor.js';
-import {
-  type ClusterView,
-  type ReplicaStatus,
-  type StoreStatus,
-  serviceOf,
-  statusOf,
-} from './cluster-view.js';
+import { type ClusterView, type ReplicaStatus, type StoreStatus, serviceOf } from './cluster-view.js';
 
 /** The ranges of one service that descend from one bootstrap, as far as a store holds them. */
 export interface HeldKeySpace {

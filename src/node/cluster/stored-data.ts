@@ -1,11 +1,6 @@
 import { hashText } from '../../base/hash.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
-import {
-  type HeldKeySpace,
-  hasReplicatedData,
-  heldBy,
-  missingMembers,
-} from '../../kv/balance/key-spaces.js';
+import { type HeldKeySpace, hasReplicatedData, heldBy, missingMembers } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { DataSource, KnownKeySpace } from '../../underlay/data-identity.js';
 import type { HostId } from '../../underlay/message.js';

@@ -301,7 +301,7 @@ function succeeded(name: string, forget: string, naming: readonly RangeRow[]): F
   const counted = naming.length === 1 ? 'one range still counts' : `${naming.length} ranges still count`;
   return wrong(
     `${returned}, and ${counted} its old store as a member.`,
-    `Stop no other node yet. Each range that has a leader replaces the old store as soon as its data is copied. If nothing happens, check that the balancer replica-count runs; ranges that a node of release 0.2.0 leads need ${forget}.`,
+    `Stop no other node yet. Each range that has a leader replaces the old store as soon as its data is copied. If nothing happens, check that the balancer replica-count runs.`,
   );
 }
 

@@ -106,14 +106,12 @@ export async function readExport(kv: Stores, what: Exported, position: ExportPos
   return { kind, piece: page.piece, next };
 }
 
-async function openExport(kv: Stores, what: Exported, from: Uint8Array): Promise<Asked> {
+function openExport(kv: Stores, what: Exported, from: Uint8Array): Promise<Asked> {
   const { service, leaving } = what;
   const request = { kind: STATE_REQUEST.READ, ...what, reader: 0 };
   const isStart = from.length <= 1;
   const key = isStart ? Uint8Array.of(service, ...Buffer.from(leaving ? `${leaving.tenant}\0` : '')) : from;
-  const asked = await askStores(kv, undefined, encodeStateRequest({ ...request, from }), holdersOf(kv, key));
-  // A store of release 0.2.0 exports all ranges or none.
-  return asked.kind === 'none' && isStart ? askStores(kv, undefined, encodeStateRequest(request)) : asked;
+  return askStores(kv, undefined, encodeStateRequest({ ...request, from }), holdersOf(kv, key));
 }
 
 /** Returns the stores with a current replica of `key`: this node's own first, and then the leader. */

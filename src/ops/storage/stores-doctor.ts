@@ -47,8 +47,7 @@ function lagging(view: ClusterView, status: StoreStatus): Finding[] {
 
 function restoreRemedy(view: ClusterView, status: StoreStatus, restored: readonly ReplicaStatus[]): string {
   const leaderless = restored.filter(({ range }) => leadersOf(view).of(range) === undefined);
-  if (leaderless.length === 0)
-    return 'It catches up by itself; stop no other node meanwhile. A leader of release 0.2.0 does not send the lost data again: give its ranges to another voter with "shoalmq kv transfer".';
+  if (leaderless.length === 0) return 'It catches up by itself; stop no other node meanwhile.';
   const commands = leaderless.map(
     ({ range }) =>
       `"shoalmq kv recover ${formatRange(range)} ${storeArgument(view, survivorOf(view, range) ?? status)}"`,

@@ -34,7 +34,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/doctor', 180, 'admin'),
   file('long/emqx-api', 180, 'api'),
   file('long/failures-netns', 180, 'underlay'),
-  file('long/explain', 120, 'clients mqtt bridge'),
+  file('long/explain', 280, 'clients mqtt bridge'),
   file('long/fan-in', 620, 'mqtt inbox'),
   file('long/gateways', 60, 'inbox kv'),
   file('long/group-turnover', 90, 'inbox mqtt'),

@@ -63,8 +63,8 @@ abstract class Runner<S extends Situation> {
         () => false,
       );
     const isInTime = verdict !== 'yes' || (await arrives());
-    // This request gives a message that is under way the time to arrive.
-    if (verdict === 'later') await this.api('GET /clients');
+    // Nobody acknowledges a message at QoS 0, but this request follows it through the receiver's thread.
+    if (verdict !== 'yes') await this.explain(this.situation.message);
     const isEarly = verdict === 'later' && arrived.length > 0;
     await this.release();
     await until('the queue is empty', async () => {

@@ -99,6 +99,8 @@ export const DROP = {
   STORE_UNAVAILABLE: 8,
   PAYLOAD_FORMAT: 9,
   READ_DENIED: 10,
+  PLUGIN_REFUSED: 11,
+  PLUGIN_FAILED: 12,
 } as const;
 
 /** The limits that `DROP.LIMIT` stands for, by their names in events and traces: the offsets within {@link LIMIT_DROPS}. */

@@ -19,6 +19,8 @@ export const DROP_TEXTS = {
   queue_quota: 'no stored session gets the message, because the tenant has reached quotas.queuedBytesMax',
   rate_quota: 'the tenant is over quotas.messagesOutPerSecondMax or quotas.bytesOutPerSecondMax',
   store_unavailable: 'the store did not take the message: it has no quorum, its disk is full, or it restarts',
+  plugin_refused: 'the plugin refuses the message',
+  plugin_failed: 'the plugin has failed on the message',
   link_congested: 'the link to another node is congested, so the subscribers there miss the message',
 } as const;
 

@@ -81,10 +81,12 @@
  * time). No thread serves a connection for another, and no queue lies between decoding and delivery. One handler serves
  * all versions of MQTT. A new connection waits until the previous owner of its client id is gone.
  */
+
 import type { Env } from '../base/env.js';
 import type { CounterBlock } from '../base/metrics.js';
 import type { FullQueue } from '../contract/events.js';
 import type { StoredClients } from '../contract/stored-clients.js';
+import type { GuardedIntercept } from '../plugin/guard.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
 import type { Wire } from './peers/caller.js';
@@ -155,6 +157,7 @@ export interface ShardOptions {
   readonly authenticator: Authenticator;
   readonly authorizer: Authorizer;
   readonly observer: Observer | null;
+  readonly intercept?: GuardedIntercept | null;
   readonly tenants?: TenantOptions;
   /** Counts a CONNECT against the node's rate limit. Returns false if the limit is reached. */
   readonly takeConnect: () => boolean;

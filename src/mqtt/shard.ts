@@ -3,6 +3,7 @@ import type { Env, Log } from '../base/env.js';
 import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Access } from '../plugin/access.js';
+import type { GuardedIntercept } from '../plugin/guard.js';
 import type { Observer } from '../plugin/plugin.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import type { TopicLimits } from '../topic/topic.js';
@@ -67,6 +68,7 @@ export class Shard {
   /** Accepts a client inside the process, under the hooks of `ShardOptions`. */
   readonly accept: Accept;
   observer: Observer | null;
+  intercept: GuardedIntercept | null;
   /** Null while no trace runs and events are off. */
   monitor: ShardMonitor | null = null;
   readonly takeConnect: () => boolean;
@@ -127,6 +129,7 @@ export class Shard {
     this.accept = this.acceptorOf(new ListenerAccess('local', options));
     this.willRights = new WillRights(this, options);
     this.observer = options.observer;
+    this.intercept = options.intercept ?? null;
     this.takeConnect = options.takeConnect;
     this.stored = options.stored;
     this.schedule = options.schedule;

@@ -11,6 +11,9 @@ import type {
   Authorizer,
   Balancer,
   Hooks,
+  Identity,
+  InterceptedMessage,
+  Interception,
   Observer,
   Redirection,
   TenantProvider,
@@ -39,10 +42,12 @@ export const OBSERVER_EVENTS = [
   'dropped',
 ] as const;
 
+export type GuardedHooks = Omit<Hooks, 'close' | 'intercept'> & { readonly intercept?: GuardedIntercept };
+
 type Report = (hook: string, thrown: unknown) => void;
 
 /** Returns hooks that keep to their types. Only `authenticate`, `continue` and `settingsOf` can still throw, and only an Error. */
-export function guardHooks(hooks: Hooks, env: Pick<Env, 'clock' | 'log'>): Omit<Hooks, 'close'> {
+export function guardHooks(hooks: Hooks, env: Pick<Env, 'clock' | 'log'>): GuardedHooks {
   const { authenticator, authorizer, observer, tenants, balancer } = hooks;
   const report = reporter(env);
   return {
@@ -51,6 +56,7 @@ export function guardHooks(hooks: Hooks, env: Pick<Env, 'clock' | 'log'>): Omit<
     ...(observer && { observer: guardObserver(observer, report) }),
     ...(tenants && { tenants: guardTenants(tenants, report) }),
     ...(balancer && { balancer: guardBalancer(balancer, report) }),
+    ...(hooks.intercept && { intercept: guardIntercept(hooks, report) }),
   };
 }
 
@@ -243,6 +249,39 @@ function guardObserver(inner: Observer, report: Report): Observer {
     };
   }
   return guarded;
+}
+
+// -- intercept ---------------------------------------------------------------------------------------------------
+
+/** Returns an Error, which is already logged, if the hook fails. `report` logs a fault that the caller has found. */
+export interface GuardedIntercept {
+  (identity: Identity, message: InterceptedMessage): Interception | Error | undefined;
+  report(fault: Error): void;
+}
+
+function guardIntercept(hooks: Hooks, reportOf: Report): GuardedIntercept {
+  const report = (thrown: unknown) => reportOf('intercept', thrown);
+  const intercept = (identity: Identity, message: InterceptedMessage) => {
+    try {
+      return interceptionOf(hooks.intercept!(identity, message));
+    } catch (thrown) {
+      report(thrown);
+      return errorOf(thrown);
+    }
+  };
+  return Object.assign(intercept, { report });
+}
+
+function interceptionOf(answer: unknown): Interception | undefined {
+  if (!isGiven(answer)) return undefined;
+  if (!isObject(answer) || isThenable(answer)) throw wrongType(answer, 'an object or undefined');
+  const { refuse, topic, payload } = answer;
+  if (refuse !== undefined) return { refuse: shortened(textOf('refuse', refuse)) };
+  if (payload !== undefined && typeof payload !== 'string' && !(payload instanceof Uint8Array))
+    throw wrongField('payload', 'a string or a Uint8Array');
+  // A misspelt `refuse` must not let the message pass.
+  if (topic === undefined && payload === undefined) throw wrongField('refuse, topic or payload', 'given');
+  return { topic: topic === undefined ? undefined : textOf('topic', topic), payload };
 }
 
 // -- tenants and balancer ----------------------------------------------------------------------------------------

@@ -7,6 +7,7 @@
  * | `Authorizer` | may this client publish or subscribe there? | {@link permitAll} | ACL file |
  * | `TenantProvider` | which limits, features and quotas does this tenant have? | those of the node | settings stored in the cluster |
  * | `Balancer` | should another server have this client? | no | |
+ * | `intercept` | shall this message be routed, and in which form? | as it is | |
  * | `Observer` | none: it is notified of what clients do | none | |
  *
  * The chains `auth.login` and `auth.rights` (`chain/login-chain.ts`, `chain/rights-chain.ts`) are hooks that ask several
@@ -305,6 +306,24 @@ export interface Balancer {
   readonly version?: number;
 }
 
+/** A client's message or will that the client may publish. `payload` is a copy, which the hook may keep. */
+export interface InterceptedMessage {
+  readonly topic: string;
+  readonly payload: Buffer;
+  readonly qos: number;
+  readonly retain: boolean;
+  readonly isWill: boolean;
+}
+
+/** A member that is left out stays as it is. */
+export interface Interception {
+  /** Refuses the message. The text is shown in traces, and never to the client. */
+  readonly refuse?: string | undefined;
+  /** The client must be allowed to publish to this topic too. */
+  readonly topic?: string | undefined;
+  readonly payload?: string | Uint8Array | undefined;
+}
+
 /** The object that a plugin module exports as `hooks`. Every member is optional. */
 export interface Hooks {
   readonly authenticator?: Authenticator;
@@ -312,6 +331,11 @@ export interface Hooks {
   readonly observer?: Observer;
   readonly tenants?: TenantProvider;
   readonly balancer?: Balancer;
+  /**
+   * Changes or refuses a message before it is routed, or returns undefined to leave it alone. It is synchronous, so
+   * messages keep their order. It gets a will at CONNECT, and no message of the API or of the broker itself.
+   */
+  intercept?(identity: Identity, message: InterceptedMessage): Interception | undefined;
   /** Called once when the thread stops. */
   close?(): void | Promise<void>;
 }

@@ -31,6 +31,7 @@ import type { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js'
 import type { Features, Limits } from '../../src/mqtt/mqtt.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
+import type { GuardedIntercept } from '../../src/plugin/guard.js';
 import {
   type Authenticator,
   type Authorizer,
@@ -73,6 +74,7 @@ export interface BrokerOptions {
   readonly authenticator?: Authenticator;
   readonly authorizer?: Authorizer;
   readonly observer?: Observer;
+  readonly intercept?: GuardedIntercept;
   readonly tenantHooks?: Pick<Hooks, 'tenants' | 'balancer'>;
   /** Frames that a turn handles; 1 makes each delivery a step of its own. */
   readonly pollFramesMax?: number;
@@ -248,6 +250,7 @@ export class Broker {
       authenticator: this.options.authenticator ?? acceptAll,
       authorizer: this.options.authorizer ?? permitAll,
       observer: this.options.observer ?? null,
+      intercept: this.options.intercept ?? null,
       tenants: {
         hooks: this.options.tenantHooks,
         report: report => this.usage.fromThread(`${shard}`, report, true),

@@ -60,6 +60,7 @@ const PAUSE = {
   OUTPUT: 16,
   DECIDING: 32,
   RATE: 64,
+  REDECIDING: 128,
 } as const;
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
 const CONTROLS_MAX = 64;
@@ -298,6 +299,15 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   resumeAfterAuthorizer(): void {
     this.resume(PAUSE.DECIDING);
+  }
+
+  /** Pauses reading until the authorizer has answered about a topic that a plugin has changed. */
+  pauseForChangedTopic(): void {
+    this.pause(PAUSE.REDECIDING);
+  }
+
+  resumeAfterChangedTopic(): void {
+    this.resume(PAUSE.REDECIDING);
   }
 
   /** Pauses reading because the client or its tenant is over a rate. */

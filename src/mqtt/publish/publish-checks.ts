@@ -35,7 +35,7 @@ export function topicViolation(
 export const BY_LIMIT = 'limits';
 
 /** Returns whether a payload that is declared as UTF-8 is valid [MQTT-3.3.2-4]. U+0000 is legal in a payload. */
-export function isUtf8Payload(view: PublishView): boolean {
+export function isUtf8Payload(view: Pick<PublishView, 'buffer' | 'payloadStart' | 'payloadEnd'>): boolean {
   const { buffer, payloadStart, payloadEnd } = view;
   if (isValidMqttUtf8(buffer, payloadStart, payloadEnd)) return true;
   // MQTT's rules for strings are stricter than UTF-8, so the check is repeated without the ban on U+0000.

@@ -3,12 +3,13 @@
 import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { countLimitDrop } from '../../contract/drops.js';
-import { type Decision, decide, notifyPublished, whenDecided } from '../auth/async-acl.js';
+import { type Decision, decide, failUndecided, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { encodeExplainedAck } from '../codec/encoder.js';
 import { PUBACK, PUBCOMP, PUBREC, REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import { allowsBursts } from '../publish/burst.js';
+import { interceptPublish, Stopped } from '../publish/intercept.js';
 import type { Publication } from '../publish/publication.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
 import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
@@ -31,7 +32,7 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
   const topic = session.topics.of(view);
   if (topic === null && !session.topics.beyondLimits) return;
   count(view, shard.counters);
-  let isTraced =
+  const isTraced =
     shard.monitor !== null && topic !== null && shard.monitor.publishReceived(session, view, topic);
   if (view.qos > 0 && !admit(session, view, topic)) return;
   if (topic === null) {
@@ -47,7 +48,14 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
     shard.monitor?.publishRefused(session, view, topic, 'payload_format');
     return refusePublish(session, view, REASON.payloadFormatInvalid);
   }
-  if (shard.monitor?.publishAccepted(session, view, topic)) isTraced = true;
+  if (shard.intercept === null) route(session, view, topic, mayBurst && !isTraced);
+  else intercept(session, view, topic);
+}
+
+function route(session: Session, view: PublishView, topic: Topic, mayBurst: boolean): void {
+  const { connection, shard } = session;
+  const { limits } = connection.policy;
+  const isTraced = shard.monitor?.publishAccepted(session, view, topic) === true;
   if (shard.observer !== null) notifyPublished(session, view, topic);
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
@@ -58,6 +66,40 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
   if (session.pendingCount > limits.pendingPublishMax || session.pendingBytes > limits.pendingPublishBytesMax)
     connection.pausePublishing();
   else if (shard.congested) shard.pauseForBackpressure(connection);
+}
+
+/** Lets the plugin change or refuse a message. Reading pauses while a server decides on a changed topic. */
+function intercept(session: Session, received: PublishView, receivedTopic: Topic): void {
+  const { connection, shard, identity } = session;
+  const view = interceptPublish(connection, identity, received, receivedTopic.name);
+  if (view instanceof Stopped) {
+    shard.monitor?.publishRefused(session, received, receivedTopic, view.reason, () => view.why);
+    return refusePublish(session, received, REASON.implementationSpecificError);
+  }
+  if (view === received) return route(session, view, receivedTopic, false);
+  const topic = session.router.topicOf(session.tenant, view.buffer, view.topicStart, view.topicEnd);
+  if (topic.name === receivedTopic.name) return route(session, view, topic, false);
+  const retain = view.retain === 1;
+  if (topic.isReserved || !mayPublish(session, topic, view.qos, retain)) return deny(session, view, topic);
+  const answer = decide(connection, identity, 'publish', topic.name, view.qos, retain);
+  if (answer instanceof Promise) {
+    connection.memory.keep();
+    connection.pauseForChangedTopic();
+  }
+  whenDecided(shard, answer, isAllowed => {
+    if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
+    if (isAllowed) route(session, view, topic, false);
+    else deny(session, view, topic);
+    connection.resumeAfterChangedTopic();
+  });
+}
+
+/** MQTT 3 can only acknowledge a message, which would lose it. The client sends it again after it has reconnected. */
+function closesUndecided(session: Session, view: PublishView, topic: Topic, decision: Decision): boolean {
+  if (decision !== null || view.qos === 0 || session.connection.version === 5) return false;
+  logDenial(session, view, topic);
+  failUndecided(session.connection);
+  return true;
 }
 
 /**
@@ -121,12 +163,7 @@ function awaitDecision(
     connection.pauseForAuthorizer();
   }
   whenDecided(shard, answer, isAllowed => {
-    if (session.ended) return;
-    // MQTT 3 can only acknowledge a message, which would lose it. The client sends it again after it has reconnected.
-    if (isAllowed === null && view.qos > 0 && connection.version < 5) {
-      logDenial(session, view, topic);
-      return connection.fail(REASON.implementationSpecificError, '4.13', 'the rights cannot be checked now');
-    }
+    if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
     session.isRefused = !isAllowed;
     receivePublish(session, view, false);
     session.isRefused = false;
@@ -145,7 +182,13 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
   if (qos === 2 && inflightIn.hasReceived(packetId)) {
     // Until PUBREL, a resent message is acknowledged but not published again [MQTT-4.3.3-10].
     if (inflightIn.isPending(packetId)) return false;
-    if (view.retain === 1 && topic !== null && inflightIn.isRestored(packetId))
+    // A plugin may have retained something else in the message's place.
+    if (
+      view.retain === 1 &&
+      topic !== null &&
+      inflightIn.isRestored(packetId) &&
+      session.shard.intercept === null
+    )
       retainAgain(session, view, topic);
     else session.sendAck(PUBREC, packetId, 0);
     return false;

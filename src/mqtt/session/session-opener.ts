@@ -22,6 +22,7 @@ import { originOf } from '../auth/will-rights.js';
 import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
+import { interceptWill, Stopped } from '../publish/intercept.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { NONE } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
@@ -54,7 +55,7 @@ export interface OpeningHandshake {
 export class SessionOpener {
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
-  private readonly packet: ConnectPacket;
+  private packet: ConnectPacket;
   private readonly identity: Identity;
   /** The will with its number if the inbox stores it, otherwise null. */
   private will: Will | null = null;
@@ -81,8 +82,25 @@ export class SessionOpener {
   /** Begins with the check that the client may publish its will. */
   open(): void {
     if (this.packet.will === null) return this.claimId();
+    this.whenWillIsAllowed(() =>
+      this.connection.shard.intercept === null ? this.claimId() : this.interceptWill(),
+    );
+  }
+
+  private interceptWill(): void {
+    const { handshake, connection, identity, packet } = this;
+    if (handshake.isOver) return;
+    const will = interceptWill(connection, identity, packet.will!);
+    if (will instanceof Stopped)
+      return handshake.refuse(REASON.implementationSpecificError, 'the will is refused', undefined, will.why);
+    this.packet = { ...packet, will };
+    if (will.topic === packet.will!.topic) this.claimId();
+    else this.whenWillIsAllowed(() => this.claimId());
+  }
+
+  private whenWillIsAllowed(proceed: () => void): void {
     whenDecided(this.connection.shard, this.mayPublishWill(), isAllowed => {
-      if (isAllowed) this.claimId();
+      if (isAllowed) proceed();
       else {
         const { topic, qos, retain } = this.packet.will!;
         this.refuseFor(isAllowed, 'publish', topic, qos, retain);

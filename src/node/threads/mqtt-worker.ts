@@ -263,6 +263,7 @@ class MqttWorker {
       authenticator: auth.authenticator,
       authorizer: auth.authorizer,
       observer: auth.observer,
+      intercept: auth.intercept,
       tenants: { hooks: auth.tenantHooks, report: usage => this.post({ kind: 'usage', ...usage }) },
       takeConnect: this.admission.takeConnect,
       sharedUsage: this.admission,
@@ -473,6 +474,7 @@ class MqttWorker {
     const { limits, features, log } = config;
     this.config = config;
     this.auth = auth;
+    this.shard.intercept = auth.intercept;
     this.shard.reconfigure(limits, features, auth.observer, auth.tenantHooks);
     this.monitor.attach();
     this.admission.setLimits({ ...limits, connectionsMax: admission.connectionsMax });

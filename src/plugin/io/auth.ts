@@ -1,6 +1,7 @@
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { Access } from '../access.js';
+import type { GuardedHooks, GuardedIntercept } from '../guard.js';
 import type { Hooks, Observer } from '../plugin.js';
 import { type AccessSettings, isShared, openAccess } from './chains.js';
 import type { PasswordCheck } from './password-hash.js';
@@ -17,6 +18,7 @@ export interface AuthSettings {
 export interface Auth extends Access, Closable {
   readonly byListener: ReadonlyMap<string, Access>;
   readonly observer: Observer | null;
+  readonly intercept: GuardedIntercept | null;
   readonly tenantHooks: Pick<Hooks, 'tenants' | 'balancer'>;
   readonly stored: StoredAccess;
   /** Checks the files for changes now instead of at the next poll. */
@@ -51,6 +53,7 @@ export async function openAuth(
       ...(await openAccess(auth, hooks, sources)),
       byListener,
       observer: hooks.observer ?? null,
+      intercept: hooks.intercept ?? null,
       tenantHooks: hooks,
       stored: sources.stored,
       reload: () => sources.reload(),
@@ -70,7 +73,7 @@ const ONE_SOURCE = 'Take that key out of the configuration, or the hook out of t
  */
 function checkOverlap(
   plugin: string,
-  { authenticator, authorizer }: Hooks,
+  { authenticator, authorizer }: GuardedHooks,
   { passwordFile, aclFile }: AccessSettings,
   inForce: readonly AccessSettings[],
 ): void {

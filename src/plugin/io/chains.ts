@@ -52,7 +52,11 @@ export function isShared(section = 'auth'): boolean {
  * Translates the access settings of a listener into its chains. The code of a kind of link is loaded only if a chain
  * has it. Equal settings give the same object, so that a reload leaves the clients of an unchanged listener alone.
  */
-export async function openAccess(auth: AccessSettings, plugin: Hooks, sources: Sources): Promise<Access> {
+export async function openAccess(
+  auth: AccessSettings,
+  plugin: Pick<Hooks, 'authenticator' | 'authorizer'>,
+  sources: Sources,
+): Promise<Access> {
   const own = (section: string | undefined) => (isShared(section) ? plugin : {});
   const { links, logins } = await loginLinks(auth, own(auth.loginSection).authenticator, sources);
   const authorizer = await rightsChain(auth, own(auth.rightsSection).authorizer, sources);

@@ -8,7 +8,7 @@ import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
 import type { StoredRules } from '../chain/stored-rules.js';
 import { parsePasswords } from '../credentials.js';
-import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
+import { closeHooks, type GuardedHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
 import type { Hooks } from '../plugin.js';
 import type { PasswordAuthenticator, PasswordOptions } from './password.js';
 import type { PasswordCheck } from './password-hash.js';
@@ -131,7 +131,7 @@ export class Sources implements Closable {
   }
 
   /** Returns the guarded hooks of a plugin. */
-  plugin(plugin: string): Promise<Hooks> {
+  plugin(plugin: string): Promise<GuardedHooks> {
     const path = resolve(withHome(plugin));
     return this.shared(['plugin', path], async ({ scope }) => {
       const loaded = await loadHooks(plugin, path);
@@ -166,6 +166,7 @@ function checkHooks(hooks: Hooks, plugin: string): void {
   if (balancer && typeof balancer.redirect !== 'function')
     throw pluginFault(plugin, 'has a balancer without redirect()');
   const optional = {
+    intercept: hooks.intercept,
     'authenticator.isKnown': authenticator?.isKnown,
     'authorizer.changedFor': authorizer?.changedFor,
     'authorizer.decide': authorizer?.decide,

@@ -66,7 +66,7 @@ const FEATURES_IMPORT = /^src\/node\/(threads\/(threads|questions|listeners)|mod
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
   'mqtt-packet': 'src/',
   flatbuffers: 'src/schema/',
-  zod: 'src/api/',
+  zod: 'src/',
 };
 
 /** Pure code gets these globals as an argument instead (`Env`). */

@@ -1,4 +1,5 @@
 import type { z } from 'zod';
+import type { Frozen } from '../base/data.js';
 import type { Answer } from './answer.js';
 
 /** A `viewer` may only read, a `publisher` may only publish, and an `administrator` may do everything. */
@@ -100,7 +101,6 @@ export interface TypedRoute<Name extends string, Input, Result> extends Route {
 export interface Signature<Verb, Path, QueryInput, BodyInput> {
   readonly method: Verb;
   readonly path: Path;
-
   readonly query?: z.ZodType<unknown, QueryInput>;
   readonly body?: z.ZodType<unknown, BodyInput>;
 }
@@ -139,10 +139,4 @@ type QueryOf<Query, Input> = {
 type TenantOf<Scope> = Scope extends 'tenant' ? { readonly tenant?: string | undefined } : unknown;
 export type BodyOf<Input> = unknown extends Input ? unknown : { readonly body: Frozen<Input> };
 
-/** The read-only type of the values that a schema describes. */
-export type Data<Schema extends z.ZodType> = Frozen<z.output<Schema>>;
-
 type Awaitable<T> = T | Promise<T>;
-
-/** Makes a schema's type deeply read-only, so that handlers may return read-only reports. */
-export type Frozen<T> = T extends object ? { readonly [Key in keyof T]: Frozen<T[Key]> } : T;

@@ -1,7 +1,8 @@
 import { z } from 'zod';
+import type { Data } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ok, type Refusal, refusal } from '../../control/answer.js';
-import { type ApiRequest, type Data, NO_CONTENT, route } from '../../control/route.js';
+import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
 import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
 import { splitLogin } from '../../plugin/credentials.js';

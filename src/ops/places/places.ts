@@ -1,4 +1,6 @@
+import { z } from 'zod';
 import { NO_BYTES } from '../../base/bytes.js';
+import { type Data, model, texts } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { rendezvousPick } from '../../base/rendezvous.js';
 import { DEFAULT_GROUP } from '../../config/services.js';
@@ -18,24 +20,20 @@ import type { Directive } from '../../rpc/traffic.js';
 import { askStores, type Stores } from '../storage/store-requests.js';
 import { MoveStalled, type Sleep, TenantMove } from './moving.js';
 
-/** The store group that has a moved tenant's sessions and retained messages. '' names the default group. */
-export interface TenantPlace {
-  readonly tenant: string;
-  readonly group: string;
-  /** The number of moves that the tenant has completed. */
-  readonly moves: number;
-  /** The destination group, while the tenant is being moved. */
-  readonly to?: string | undefined;
-  /** The number of records that have reached the destination group so far. */
-  readonly copied?: number | undefined;
-}
+const placeSchema = model('TenantPlace', {
+  tenant: z.string(),
+  group: z.string(),
+  moves: z.int().describe('The moves that the tenant has completed.'),
+  to: z.string().optional().describe('The destination, while the tenant is being moved.'),
+  copied: z.int().optional().describe('The records that have reached the destination so far.'),
+});
+export type TenantPlace = Data<typeof placeSchema>;
 
-/** The response of `GET /traffic/places`. */
-export interface PlacesReport {
-  /** The value of `storage.groups` on the queried node. */
-  readonly groups: readonly string[];
-  readonly places: readonly TenantPlace[];
-}
+export const placesSchema = model('Places', {
+  groups: texts.describe('The value of storage.groups on the asked node.'),
+  places: z.array(placeSchema),
+});
+export type PlacesReport = Data<typeof placesSchema>;
 
 export interface PlacesOptions {
   readonly env: Pick<Env, 'log' | 'random'>;

@@ -1,11 +1,13 @@
 import { z } from 'zod';
+import { model } from '../../base/data.js';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import { tenantId } from '../../control/invoke.js';
 import { route } from '../../control/route.js';
 import type { Places } from './places.js';
+import { placesSchema } from './places.js';
 
-const placement = z.object({
+const placement = model('Placement', {
   tenant: tenantId,
   group: z.string().describe('A name from storage.groups, or "" for the default group.'),
 });
@@ -19,12 +21,7 @@ export function placeRoutes(places: Places) {
       summary: 'List the tenants that were moved to another store group',
       role: 'viewer',
       scope: 'cluster',
-      response: z.object({
-        groups: z.array(z.string()),
-        places: z.array(
-          placement.extend({ moves: z.number(), to: z.string().optional(), copied: z.number().optional() }),
-        ),
-      }),
+      response: placesSchema,
       handle: async () => ok(await places.report()),
     }),
     route({

@@ -1,3 +1,5 @@
+import { z } from 'zod';
+import { type Data, model, time } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { ASK, type CallSink } from '../../kv/client/client.js';
@@ -14,38 +16,31 @@ import { MapListing } from '../../kv/map/map-listing.js';
 
 /** Reads and changes the cluster's key-value map on behalf of an operator. */
 
-/** The outcome of a put or delete. `unknown` means that the change may have been applied, or may still be. */
-export type MapOutcome =
-  | { readonly outcome: 'done'; readonly revision: number | null }
-  | { readonly outcome: 'not-done'; readonly why: string }
-  | { readonly outcome: 'unknown'; readonly why: string };
+const notDone = model('MapNotDone', { outcome: z.literal('not-done'), why: z.string() });
+const version = { revision: z.int(), modifiedAtMs: time };
 
-export type MapFound =
-  | {
-      readonly outcome: 'found';
-      readonly revision: number;
-      readonly modifiedAtMs: number;
-      /** The value in Base64. */
-      readonly value: string;
-    }
-  | { readonly outcome: 'absent' }
-  | { readonly outcome: 'not-done'; readonly why: string };
+/** The revision of a change is null if its answer was lost. A change whose outcome is `unknown` may still happen. */
+export const outcomeSchema = z.union([
+  model('MapDone', { outcome: z.literal('done'), revision: z.int().nullable() }),
+  model('MapUnknown', { outcome: z.literal('unknown'), why: z.string() }),
+  notDone,
+]);
+export type MapOutcome = Data<typeof outcomeSchema>;
 
-export type MapListed =
-  | {
-      readonly outcome: 'listed';
-      readonly entries: readonly MapListedEntry[];
-      /** True if more entries follow the last one. */
-      readonly more: boolean;
-    }
-  | { readonly outcome: 'not-done'; readonly why: string };
+export const foundSchema = z.union([
+  model('MapFound', { outcome: z.literal('found'), ...version, value: z.string().describe('In Base64.') }),
+  model('MapAbsent', { outcome: z.literal('absent') }),
+  notDone,
+]);
+export type MapFound = Data<typeof foundSchema>;
 
-export interface MapListedEntry {
-  readonly key: string;
-  readonly revision: number;
-  readonly modifiedAtMs: number;
-  readonly bytes: number;
-}
+const listedEntry = model('MapEntry', { key: z.string(), ...version, bytes: z.int() });
+export const listedSchema = z.union([
+  model('MapListed', { outcome: z.literal('listed'), entries: z.array(listedEntry), more: z.boolean() }),
+  notDone,
+]);
+export type MapListed = Data<typeof listedSchema>;
+export type MapListedEntry = Data<typeof listedEntry>;
 
 export const LISTED_MAX = 10_000;
 export const TIMEOUT_MS = 5_000;

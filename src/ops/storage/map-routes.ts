@@ -2,7 +2,18 @@ import { z } from 'zod';
 import { refusal } from '../../control/answer.js';
 import { checkedText } from '../../control/invoke.js';
 import { mapKeyFault, prefixFault } from '../../kv/map/map-codec.js';
-import { get, LISTED_MAX, list, put, remove, TIMEOUT_MS, TIMEOUT_MS_MAX } from './map-commands.js';
+import {
+  foundSchema,
+  get,
+  LISTED_MAX,
+  list,
+  listedSchema,
+  outcomeSchema,
+  put,
+  remove,
+  TIMEOUT_MS,
+  TIMEOUT_MS_MAX,
+} from './map-commands.js';
 import { storeRoute } from './store-route.js';
 
 const NO_MAP = refusal(
@@ -19,14 +30,6 @@ const expected = z
   .describe('The revision that the key must have, or 0 if it must not exist.');
 const value = z.string().describe('The value in Base64.');
 
-const notDone = z.object({ outcome: z.literal('not-done'), why: z.string() });
-const outcome = z.union([
-  z.object({ outcome: z.literal('done'), revision: z.number().nullable() }),
-  z.object({ outcome: z.literal('unknown'), why: z.string() }),
-  notDone,
-]);
-const version = { revision: z.number(), modifiedAtMs: z.number() };
-
 /** Even reading needs an administrator, because the map holds whatever operators have put there. */
 const MAP = { method: 'POST', role: 'administrator' } as const;
 
@@ -37,11 +40,7 @@ export const MAP_ROUTES = [
     summary: "Read a key of the cluster's map",
     isReadOnly: true,
     body: z.object({ key, timeoutMs }),
-    response: z.union([
-      z.object({ outcome: z.literal('found'), ...version, value }),
-      z.object({ outcome: z.literal('absent') }),
-      notDone,
-    ]),
+    response: foundSchema,
     handle: ({ kv }, body) => (kv.access === undefined ? NO_MAP : get(kv.access, body)),
   }),
   storeRoute({
@@ -49,7 +48,7 @@ export const MAP_ROUTES = [
     path: '/kv/map/put',
     summary: "Write a key of the cluster's map",
     body: z.object({ key, value, expected, timeoutMs }),
-    response: outcome,
+    response: outcomeSchema,
     handle: ({ kv, clock }, body) => (kv.access === undefined ? NO_MAP : put(kv.access, body, clock)),
   }),
   storeRoute({
@@ -57,7 +56,7 @@ export const MAP_ROUTES = [
     path: '/kv/map/delete',
     summary: "Delete a key of the cluster's map",
     body: z.object({ key, expected, timeoutMs }),
-    response: outcome,
+    response: outcomeSchema,
     handle: ({ kv, clock }, body) => (kv.access === undefined ? NO_MAP : remove(kv.access, body, clock)),
   }),
   storeRoute({
@@ -71,14 +70,7 @@ export const MAP_ROUTES = [
       entriesMax: z.int().min(1).max(LISTED_MAX).default(LISTED_MAX),
       timeoutMs,
     }),
-    response: z.union([
-      z.object({
-        outcome: z.literal('listed'),
-        entries: z.array(z.object({ key: z.string(), ...version, bytes: z.number() })),
-        more: z.boolean(),
-      }),
-      notDone,
-    ]),
+    response: listedSchema,
     handle: ({ kv }, body) => (kv.access === undefined ? NO_MAP : list(kv.access, body)),
   }),
 ];

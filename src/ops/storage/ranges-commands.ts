@@ -1,3 +1,5 @@
+import { z } from 'zod';
+import { type Data, model, texts } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { type Answer, type Refusal, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
@@ -32,39 +34,33 @@ export interface KvSource {
   publish(changes: readonly Publication[]): void;
 }
 
-/** The response of `GET /kv/balancers`. */
-export interface BalancersReport {
-  readonly balancers: readonly BalancerRow[];
-  /** The names of the stores that did not report on their balancers. */
-  readonly silent: readonly string[];
-}
+const balancerRow = model('Balancer', {
+  name: z.string(),
+  running: z.boolean(),
+  commands: z.int().describe('The commands that it has issued on all stores since they started.'),
+  failures: z.int(),
+  last: z.array(model('BalancerCommand', { store: z.string(), command: z.string(), agoMs: z.number() })),
+  resting: texts.describe('The stores on which it is backing off after failures.'),
+});
+export type BalancerRow = Data<typeof balancerRow>;
 
-export interface BalancerRow {
-  readonly name: string;
-  readonly running: boolean;
-  /** The number of commands that the balancer has issued, summed over all stores since they started. */
-  readonly commands: number;
-  readonly failures: number;
-  /** The balancer's last command on each store where it has issued one. */
-  readonly last: readonly { readonly store: string; readonly command: string; readonly agoMs: number }[];
-  /** The stores on which the balancer is backing off after failures. */
-  readonly resting: readonly string[];
-}
+export const balancersSchema = model('Balancers', {
+  balancers: z.array(balancerRow),
+  silent: texts.describe('The stores that did not answer.'),
+});
+export type BalancersReport = Data<typeof balancersSchema>;
 
-/** The response of `GET /kv/rules`. */
-export interface RulesReport {
-  readonly rules: readonly { readonly name: string; readonly value: number; readonly initial: number }[];
-}
+const ruleRow = model('BalancerRule', { name: z.string(), value: z.number(), initial: z.number() });
+export const rulesSchema = model('BalancerRules', { rules: z.array(ruleRow) });
+export type RulesReport = Data<typeof rulesSchema>;
 
-/** The rules and the stopped balancers after a change. */
-export interface OverridesReport extends RulesReport {
-  readonly stopped: readonly string[];
-}
+export const overridesSchema = model('BalancerOverrides', { ...rulesSchema.shape, stopped: texts });
+export type OverridesReport = Data<typeof overridesSchema>;
 
-/** The outcome of an operator's order. `begun` means that it did not finish within {@link ORDER_WAIT_MS}. */
-export interface OrderReport {
-  readonly state: 'done' | 'begun';
-}
+export const orderSchema = model('OrderState', {
+  state: z.enum(['done', 'begun']).describe('"begun" means that the change goes on.'),
+});
+export type OrderReport = Data<typeof orderSchema>;
 
 /** The longest time that a command waits for an order to take effect. */
 const ORDER_WAIT_MS = 8_000;

@@ -1,3 +1,5 @@
+import { z } from 'zod';
+import { type Data, model, texts } from '../../base/data.js';
 import {
   type ClusterView,
   canVote,
@@ -16,58 +18,36 @@ import { type Boundary, overlap } from '../../kv/kv.js';
 
 /** Builds the reports on ranges and stores from the statuses that all stores publish. */
 
-/** The response of `GET /kv/ranges`. */
-export interface RangesReport {
-  /** The ranges in key order. */
-  readonly ranges: readonly RangeRow[];
-  /** Older releases do not report holes. */
-  readonly holes?: readonly HoleRow[];
-}
+/** An interval of keys. `from` and `to` are empty at the start and end of the service's key space. */
+export const keysSchema = z.object({
+  service: z.string(),
+  from: z.string().describe('The lower boundary in readable form.'),
+  to: z.string(),
+  start: z.string().describe('The lower boundary in hexadecimal.'),
+  end: z.string(),
+});
+export type KeysRow = Data<typeof keysSchema>;
 
-/** An interval of keys. */
-export interface KeysRow {
-  readonly service: string;
-  /** The boundaries in readable form. A boundary is empty at the start or end of the service's key space. */
-  readonly from: string;
-  readonly to: string;
-  /** The complete boundary keys in hexadecimal. */
-  readonly start: string;
-  readonly end: string;
-}
+const hole = model('Hole', {
+  ...keysSchema.shape,
+  stores: texts.describe('The lost stores that had the keys, except the forgotten ones.'),
+  sessions: z.int().nullable().describe('The sessions that those stores last reported, if that is known.'),
+});
+export const holesSchema = z.array(hole).describe('The keys of which no running store has a replica.');
+export type HoleRow = Data<typeof hole>;
 
-/** Keys of which no live store has a replica (holes.ts). */
-export interface HoleRow extends KeysRow {
-  /** The lost stores that had the keys. Forgotten stores are not listed. */
-  readonly stores: readonly string[];
-  /** The number of sessions that those stores last reported, or null if it is unknown. */
-  readonly sessions: number | null;
-}
+export const storeNameSchema = model('StoreName', {
+  id: z.string(),
+  name: z.string().describe('A name such as apply-0@a, or the id while the name is unknown.'),
+});
+export type StoreName = Data<typeof storeNameSchema>;
 
-export interface RangeRow extends KeysRow {
-  /** The id of the range, as commands take it. */
-  readonly id: string;
-  /** Always false. Earlier releases had ranges that belonged to a single node, and scripts may still read the field. */
-  readonly sole: false;
-  readonly state: RangeState;
-  readonly epoch: number;
-  /** The format version that all replicas support. A release that does not support it refuses to open the range. */
-  readonly level: number;
-  /** Identifies the bootstrap from which the range descends. All ranges of a service should have the same genesis. */
-  readonly genesis: string;
-  /** True if nothing was ever written to the range. */
-  readonly pristine: boolean;
-  /** The store that leads the range, or null while no leader is known. */
-  readonly leader: StoreName | null;
-  readonly members: readonly MemberRow[];
-  readonly bytes: number;
-  readonly sessions: number;
-  /** The commands that each replica applies in a second, and the fraction of a thread's time that they take. */
-  readonly writesPerSecond: number;
-  readonly applyShare: number;
-  readonly queriesPerSecond: number;
-  /** The key at which the service would split the range, or empty if there is none. */
-  readonly splitAt: string;
-}
+const replica = model('Replica', {
+  ...storeNameSchema.shape,
+  role: z.enum(['voter', 'learner']),
+  alive: z.boolean(),
+});
+export type MemberRow = Data<typeof replica>;
 
 /**
  * A range is `degraded` if a voter's store is lost or restored but a majority is alive. It has `no-leader` if a
@@ -77,46 +57,53 @@ export interface RangeRow extends KeysRow {
 export const RANGE_STATES = ['well', 'changing', 'degraded', 'no-leader', 'no-quorum'] as const;
 export type RangeState = (typeof RANGE_STATES)[number];
 
-export interface StoreName {
-  readonly id: string;
-  /** The store's name, such as `apply-0@a`, or its id while the name is unknown. */
-  readonly name: string;
-}
+const rangeRow = model('Range', {
+  ...keysSchema.shape,
+  id: z.string(),
+  sole: z.boolean().describe('Always false. The field stays for scripts of earlier releases.'),
+  state: z.enum(RANGE_STATES),
+  epoch: z.int(),
+  level: z.int().describe('The format version that all replicas support.'),
+  genesis: z
+    .string()
+    .describe('The bootstrap from which the range descends. A service should have only one.'),
+  pristine: z.boolean().describe('True if nothing was ever written to the range.'),
+  leader: storeNameSchema.nullable(),
+  members: z.array(replica),
+  bytes: z.number(),
+  sessions: z.int(),
+  writesPerSecond: z.number().describe('The commands that each replica applies in a second.'),
+  applyShare: z.number().describe("The fraction of a thread's time that these commands take."),
+  queriesPerSecond: z.number(),
+  splitAt: z.string().describe('The key at which the service would split the range, or empty.'),
+});
+export type RangeRow = Data<typeof rangeRow>;
 
-export interface MemberRow extends StoreName {
-  readonly role: 'voter' | 'learner';
-  readonly alive: boolean;
-}
-
-/** The response of `GET /kv/stores`. */
-export interface StoresReport {
-  readonly stores: readonly StoreRow[];
-}
-
-export interface StoreRow extends StoreName {
-  readonly state: StoreState;
-  /** The milliseconds for which the store has been alive or lost, as far as the queried node knows. */
-  readonly sinceMs: number;
-  /** True if the store belongs to the queried node. */
-  readonly isOwn: boolean;
-  readonly cores: number;
-  /** The services whose ranges the store accepts. */
-  readonly services: readonly string[];
-  readonly leads: number;
-  readonly replicas: number;
-  /**
-   * Always 0. Earlier releases counted the ranges that belonged to a single node, and scripts may still read the field.
-   */
-  readonly sole: 0;
-  readonly bytes: number;
-  /** The `node.zone` of the store's node, or an empty string. */
-  readonly zone: string;
-  /** The sessions in the store's replicas. */
-  readonly sessions: number;
-}
+/** The ranges are in key order. Older releases do not report holes. */
+export const rangesSchema = model('Ranges', { ranges: z.array(rangeRow), holes: holesSchema.optional() });
+export type RangesReport = Data<typeof rangesSchema>;
 
 export const STORE_STATES = ['alive', 'draining', 'lost'] as const;
-export type StoreState = (typeof STORE_STATES)[number];
+
+const storeRow = model('Store', {
+  ...storeNameSchema.shape,
+  state: z.enum(STORE_STATES),
+  sinceMs: z.number().describe('The milliseconds for which the store has been alive or lost.'),
+  isOwn: z.boolean().describe('True if the store belongs to the asked node.'),
+  cores: z.number(),
+  services: texts.describe('The services whose ranges the store accepts.'),
+  leads: z.int(),
+  replicas: z.int(),
+  sole: z.int().describe('Always 0. The field stays for scripts of earlier releases.'),
+  bytes: z.number(),
+  zone: z.string(),
+  sessions: z.int(),
+});
+export type StoreRow = Data<typeof storeRow>;
+export type StoreState = StoreRow['state'];
+
+export const storesSchema = model('Stores', { stores: z.array(storeRow) });
+export type StoresReport = Data<typeof storesSchema>;
 
 const SERVICE_NAMES: Readonly<Record<number, string>> = {
   [SERVICE.SESSIONS]: 'sessions',

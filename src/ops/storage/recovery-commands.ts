@@ -1,35 +1,29 @@
+import { z } from 'zod';
+import { type Data, model } from '../../base/data.js';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { replicaAt } from '../../kv/balance/cluster-view.js';
 import { recoverableKeys } from '../../kv/balance/holes.js';
-import { encodeOrder, type TenantCount } from '../../kv/balance/order-codec.js';
+import { encodeOrder } from '../../kv/balance/order-codec.js';
 import { SERVICE } from '../../kv/keys.js';
 import { overlap } from '../../kv/kv.js';
 import { holeRow, holesOf } from './holes.js';
-import { type HoleRow, type KeysRow, keysRow, namedRange, namedStore, serviceWords } from './ranges.js';
-import {
-  ask,
-  awaitEffect,
-  type KvContext,
-  type KvSource,
-  type OrderReport,
-  shown,
-} from './ranges-commands.js';
+import { holesSchema, keysRow, keysSchema, namedRange, namedStore, serviceWords } from './ranges.js';
+import { ask, awaitEffect, type KvContext, type KvSource, orderSchema, shown } from './ranges-commands.js';
 
 /** The commands that tell an operator what a recovery affects, and that replace lost ranges. */
 
-/** The response of `POST /kv/affected`: the keys that a store would recover, and whose data its replica has. */
-export interface AffectedReport extends KeysRow {
-  /** The largest tenants with their sessions or retained messages, or null if the store did not tell. */
-  readonly tenants: readonly TenantCount[] | null;
-  /** The number of further tenants. */
-  readonly more: number;
-}
+export const affectedSchema = model('AffectedKeys', {
+  ...keysSchema.shape,
+  tenants: z
+    .array(model('TenantCount', { name: z.string(), count: z.int() }))
+    .nullable()
+    .describe('The largest tenants with their sessions or retained messages, if the store tells them.'),
+  more: z.int().describe('The number of further tenants.'),
+});
+export type AffectedReport = Data<typeof affectedSchema>;
 
-/** The response of `POST /kv/recreate`. */
-export interface RecreateReport extends OrderReport {
-  /** The keys that have got empty ranges. */
-  readonly holes: readonly HoleRow[];
-}
+export const recreatedSchema = model('RecreatedRanges', { ...orderSchema.shape, holes: holesSchema });
+export type RecreateReport = Data<typeof recreatedSchema>;
 
 export async function affected(kv: KvSource, range: string, store: string): Promise<Answer<AffectedReport>> {
   const view = kv.statuses.view();

@@ -3,11 +3,22 @@ import { ok } from '../../control/answer.js';
 import type { Route } from '../../control/route.js';
 import { holesReport } from './holes.js';
 import { MAP_ROUTES } from './map-routes.js';
-import { RANGE_STATES, rangesReport, STORE_STATES, storesReport } from './ranges.js';
-import { balancersReport, forget, order, rulesReport, setBalancer, setRules } from './ranges-commands.js';
-import { affected, recreate } from './recovery-commands.js';
+import { rangesReport, rangesSchema, storeNameSchema, storesReport, storesSchema } from './ranges.js';
+import {
+  balancersReport,
+  balancersSchema,
+  forget,
+  order,
+  orderSchema,
+  overridesSchema,
+  rulesReport,
+  rulesSchema,
+  setBalancer,
+  setRules,
+} from './ranges-commands.js';
+import { affected, affectedSchema, recreate, recreatedSchema } from './recovery-commands.js';
 import { STATE_ROUTES } from './state-routes.js';
-import { holes, keysRow, type StoreSources, storeRoute } from './store-route.js';
+import { type StoreSources, storeRoute } from './store-route.js';
 
 /** Returns the routes of the replicated storage. */
 export function kvRoutes(sources: StoreSources) {
@@ -17,64 +28,17 @@ export function kvRoutes(sources: StoreSources) {
 
 const range = z.string().describe('The id of a range.');
 const store = z.string().describe('The name or id of a store, such as apply-0@a.');
-const storeName = z.object({ id: z.string(), name: z.string() });
-
-const rangeRow = keysRow.extend({
-  id: z.string(),
-  sole: z.literal(false),
-  state: z.enum(RANGE_STATES),
-  epoch: z.number(),
-  level: z.number(),
-  genesis: z.string(),
-  pristine: z.boolean(),
-  leader: storeName.nullable(),
-  members: z.array(storeName.extend({ role: z.enum(['voter', 'learner']), alive: z.boolean() })),
-  bytes: z.number(),
-  sessions: z.number(),
-  writesPerSecond: z.number(),
-  applyShare: z.number(),
-  queriesPerSecond: z.number(),
-  splitAt: z.string(),
-});
-
-const storeRow = storeName.extend({
-  state: z.enum(STORE_STATES),
-  sinceMs: z.number(),
-  isOwn: z.boolean(),
-  cores: z.number(),
-  services: z.array(z.string()),
-  leads: z.number(),
-  replicas: z.number(),
-  bytes: z.number(),
-  sole: z.literal(0),
-  zone: z.string(),
-  sessions: z.number(),
-});
-
-const balancerRow = z.object({
-  name: z.string(),
-  running: z.boolean(),
-  commands: z.number(),
-  failures: z.number(),
-  last: z.array(z.object({ store: z.string(), command: z.string(), agoMs: z.number() })),
-  resting: z.array(z.string()),
-});
-
-const rules = z.object({
-  rules: z.array(z.object({ name: z.string(), value: z.number(), initial: z.number() })),
-});
-const overrides = rules.extend({ stopped: z.array(z.string()) });
 
 const READ = { method: 'GET', role: 'viewer' } as const;
 const CHANGE = { method: 'POST', role: 'administrator' } as const;
-const ORDER = { ...CHANGE, response: z.object({ state: z.enum(['done', 'begun']) }) };
+const ORDER = { ...CHANGE, response: orderSchema };
 
 const KV_ROUTES = [
   storeRoute({
     ...READ,
     path: '/kv/ranges',
     summary: 'List the ranges',
-    response: z.object({ ranges: z.array(rangeRow), holes }),
+    response: rangesSchema,
     handle: ({ kv: { statuses, bootstrappedServices } }) =>
       ok({ ...rangesReport(statuses.view()), holes: holesReport(statuses.view(), bootstrappedServices) }),
   }),
@@ -82,14 +46,14 @@ const KV_ROUTES = [
     ...READ,
     path: '/kv/stores',
     summary: 'List the stores',
-    response: z.object({ stores: z.array(storeRow) }),
+    response: storesSchema,
     handle: ({ kv, clock }) => ok(storesReport(kv.statuses.view(), kv.ownStores, clock.monotonicMs())),
   }),
   storeRoute({
     ...READ,
     path: '/kv/balancers',
     summary: 'List the balancers with their last commands',
-    response: z.object({ balancers: z.array(balancerRow), silent: z.array(z.string()) }),
+    response: balancersSchema,
     handle: async context => ok(await balancersReport(context)),
   }),
   storeRoute({
@@ -97,14 +61,14 @@ const KV_ROUTES = [
     path: '/kv/balancers',
     summary: 'Start or stop a balancer',
     body: z.object({ name: z.string(), running: z.boolean() }),
-    response: overrides,
+    response: overridesSchema,
     handle: (context, { name, running }) => setBalancer(context, name, running),
   }),
   storeRoute({
     ...READ,
     path: '/kv/rules',
     summary: "List the balancers' rules",
-    response: rules,
+    response: rulesSchema,
     handle: ({ kv }) => ok(rulesReport(kv.statuses.overrides)),
   }),
   storeRoute({
@@ -115,7 +79,7 @@ const KV_ROUTES = [
       set: z.record(z.string(), z.number()).default({}),
       unset: z.array(z.string()).default([]),
     }),
-    response: overrides,
+    response: overridesSchema,
     handle: (context, { set, unset }) => setRules(context, set, unset),
   }),
   storeRoute({
@@ -161,10 +125,7 @@ const KV_ROUTES = [
     path: '/kv/affected',
     summary: 'Tell which keys and tenants the recovery of a range on a store would affect',
     body: z.object({ range, store }),
-    response: keysRow.extend({
-      tenants: z.array(z.object({ name: z.string(), count: z.number() })).nullable(),
-      more: z.number(),
-    }),
+    response: affectedSchema,
     handle: ({ kv }, body) => affected(kv, body.range, body.store),
   }),
   storeRoute({
@@ -172,7 +133,7 @@ const KV_ROUTES = [
     path: '/kv/recreate',
     summary: 'Create empty ranges in place of those that have lost all their replicas',
     body: z.object({ service: z.string().describe('sessions, retained or map.'), store }),
-    response: ORDER.response.extend({ holes }),
+    response: recreatedSchema,
     handle: (context, body) => recreate(context, body.service, body.store),
   }),
   storeRoute({
@@ -180,7 +141,7 @@ const KV_ROUTES = [
     path: '/kv/forget',
     summary: 'Forget a store that is lost',
     body: z.object({ store }),
-    response: z.object({ forgotten: storeName }),
+    response: z.object({ forgotten: storeNameSchema }),
     handle: ({ kv }, body) => forget(kv, body.store),
   }),
 ];

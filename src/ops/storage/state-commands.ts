@@ -1,4 +1,6 @@
+import { z } from 'zod';
 import { ByteWriter } from '../../base/bytes.js';
+import { type Data, model } from '../../base/data.js';
 import {
   encodeStateRequest,
   RECORD,
@@ -13,10 +15,12 @@ import { SERVICE } from '../../kv/keys.js';
 import { contains, wholeService } from '../../kv/kv.js';
 import { LIST_BYTES_MAX, prefixFault } from '../../kv/map/map-codec.js';
 import { MapListing } from '../../kv/map/map-listing.js';
+import { BOUNDARY_KEY_BYTES_MAX } from '../../kv/replicated/descriptor.js';
 import type { Records } from '../../records/records.js';
 import { holeRow, holesOf } from './holes.js';
 import { call, type MapAccess } from './map-commands.js';
 import type { HoleRow } from './ranges.js';
+import { holesSchema } from './ranges.js';
 import { askStores, readExport, type Stores } from './store-requests.js';
 
 /**
@@ -24,32 +28,54 @@ import { askStores, readExport, type Stores } from './store-requests.js';
  * records (contract/state.ts), and each request carries one piece of it. The state `later` asks the caller to retry.
  */
 
-/** The response of `POST /kv/state/read`. */
-export interface StateRead {
-  readonly state: 'page' | 'later';
-  /** The caller repeats `store`, `reader` and `after` in its next request. */
-  readonly store: number;
-  readonly reader: number;
-  readonly after: string;
-  /** The next piece of the record stream, in Base64. */
-  readonly piece: string;
-  readonly last: boolean;
-  /** The holes that a partial read has skipped, or the one for which another read waits. */
-  readonly holes?: readonly HoleRow[] | undefined;
-}
+const count = z.int().min(0);
+const lastStore = z.int().min(1).optional().describe('The store of the previous answer.');
+const pieceText = z.string().describe('A piece of the stream of records, in Base64.');
 
-/** The response of `POST /kv/state/adopt`, which imports records. */
-export interface StateImported {
-  readonly state: 'taken' | 'later';
-  /** The store that answered. The caller names it in its next request. */
-  readonly store: number;
-  /** The number of sessions or retained messages that the cluster holds. */
-  readonly held: number;
-  /** The number of records from this source that have been imported. */
-  readonly steps: number;
-  /** The byte offset at which the caller continues the stream. */
-  readonly taken: number;
-}
+export const readRequestSchema = z.object({
+  service: z.enum(['sessions', 'retained', 'map']),
+  store: lastStore,
+  reader: count.default(0),
+  after: z
+    .string()
+    .max(2 * BOUNDARY_KEY_BYTES_MAX)
+    .default('')
+    .describe('The position of the previous answer.'),
+  partial: z.boolean().default(false).describe('Skip the keys of which no running store has a replica.'),
+});
+type ReadRequest = Data<typeof readRequestSchema>;
+
+/** The caller repeats `store`, `reader` and `after` in its next request. `later` tells it to ask again. */
+export const readSchema = model('StatePiece', {
+  state: z.enum(['page', 'later']),
+  store: count,
+  reader: count,
+  after: z.string(),
+  piece: pieceText,
+  last: z.boolean(),
+  holes: holesSchema
+    .optional()
+    .describe('The holes that a partial read has skipped, or for which another waits.'),
+});
+export type StateRead = Data<typeof readSchema>;
+
+export const importRequestSchema = z.object({
+  service: z.enum(['sessions', 'retained']),
+  store: lastStore,
+  source: count,
+  at: count.default(0),
+  piece: pieceText.default(''),
+});
+type ImportRequest = Data<typeof importRequestSchema>;
+
+export const importedSchema = model('ImportProgress', {
+  state: z.enum(['taken', 'later']),
+  store: count,
+  held: count.describe('The sessions or retained messages that the cluster holds.'),
+  steps: count.describe('The records of this source that have been imported.'),
+  taken: count.describe('The byte offset at which the caller continues the stream.'),
+});
+export type StateImported = Data<typeof importedSchema>;
 
 /** The largest piece that one import request can carry, in bytes. */
 export const PIECE_BYTES_MAX = 88 * 1024;
@@ -61,24 +87,6 @@ interface StateSource extends Stores {
 
 const SERVICES = { sessions: SERVICE.SESSIONS, retained: SERVICE.RETAINED } as const;
 const MAP_MS = 5_000;
-
-interface ReadRequest {
-  readonly service: keyof typeof SERVICES | 'map';
-  readonly store?: number | undefined;
-  readonly reader: number;
-  readonly after: string;
-  /** True if keys that have no live replica are skipped. */
-  readonly partial: boolean;
-}
-
-interface ImportRequest {
-  readonly service: keyof typeof SERVICES;
-  readonly store?: number | undefined;
-  readonly source: number;
-  readonly at: number;
-  /** The piece in Base64. */
-  readonly piece: string;
-}
 
 export async function readState(
   kv: StateSource,

@@ -1,7 +1,8 @@
 import { z } from 'zod';
+import type { Frozen } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { refusal } from '../../control/answer.js';
-import type { BodyOf, Frozen, Method, Route, Signature, TypedRoute } from '../../control/route.js';
+import type { BodyOf, Method, Route, Signature, TypedRoute } from '../../control/route.js';
 import type { Records } from '../../records/records.js';
 import type { KvContext, KvSource, Timers } from './ranges-commands.js';
 
@@ -19,17 +20,6 @@ interface StoreRoute<Body, Result> extends Omit<Route<unknown, unknown, Body, Re
     body: Body,
   ): ReturnType<Route<unknown, unknown, Body, Result>['handle']>;
 }
-
-export const keysRow = z.object({
-  service: z.string(),
-  from: z.string(),
-  to: z.string(),
-  start: z.string(),
-  end: z.string(),
-});
-export const holes = z
-  .array(keysRow.extend({ stores: z.array(z.string()), sessions: z.number().nullable() }))
-  .describe('The keys of which no running store has a replica.');
 
 const GROUP = z.object({ group: z.string().min(1).describe('A name from storage.groups.') });
 

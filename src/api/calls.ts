@@ -60,6 +60,7 @@ export interface Pages<Item> {
   readonly items: readonly Item[];
   readonly cursor?: string | undefined;
   readonly missing: readonly string[];
+  readonly warnings?: readonly string[] | undefined;
 }
 
 /** A longer list is fetched in pages of this size, so that no answer keeps the node's main thread busy. */
@@ -74,6 +75,7 @@ export async function readPages<Name extends ListName>(
   let { limit = Number.POSITIVE_INFINITY, cursor } = input as { limit?: number; cursor?: string | undefined };
   const items: ItemOf<Name>[] = [];
   const missing = new Set<string>();
+  let warnings: readonly string[] | undefined;
   do {
     const page = await send(
       requestOf(name, { ...input, cursor, limit: Math.min(limit - items.length, PAGE_ITEMS) }),
@@ -81,6 +83,7 @@ export async function readPages<Name extends ListName>(
     items.push(...page.items!);
     for (const node of page.missing ?? []) missing.add(node);
     cursor = page.cursor;
+    warnings = page.warnings;
   } while (cursor !== undefined && items.length < limit);
-  return { items, cursor, missing: [...missing] };
+  return { items, cursor, missing: [...missing], warnings };
 }

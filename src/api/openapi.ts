@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { model } from '../base/data.js';
 import { ok } from '../control/answer.js';
 import { TENANT_QUERY } from '../control/invoke.js';
 import { type Route, route } from '../control/route.js';
@@ -7,8 +8,24 @@ import { type Route, route } from '../control/route.js';
 
 export const STREAM_TYPE = 'application/x-ndjson';
 
-const REFUSAL = z.object({ error: z.string().describe('A sentence that says what was wrong.') });
-const EMQX_REFUSAL = z.object({ code: z.string(), message: z.string() });
+type Schema = z.core.JSONSchema.BaseSchema;
+type Schemas = Record<string, Schema>;
+
+const REFERENCE = '#/components/schemas/';
+
+/** The first words of the paths that share a tag. Any other path has its first word as its tag. */
+const TAGS: Readonly<Record<string, readonly string[]>> = {
+  clients: ['kick', 'subscriptions', 'largest-queues', 'slowest-subscribers'],
+  messages: ['publish', 'receivers', 'retained'],
+  access: ['users', 'access-rules', 'bans', 'keys', 'session', 'login-links'],
+  monitoring: ['stats', 'history', 'alarms', 'trace', 'status', 'health'],
+  cluster: ['node', 'services', 'traffic', 'config'],
+  storage: ['kv', 'groups', 'records'],
+  dashboard: ['', 'websocket-listeners', 'openapi.json'],
+};
+
+const REFUSAL = model('Refusal', { error: z.string().describe('A sentence that says what was wrong.') });
+const EMQX_REFUSAL = model('EmqxRefusal', { code: z.string(), message: z.string() });
 
 /** Returns whether a path belongs to the routes that imitate EMQX, whose refusals have another format. */
 export function isEmqxPath(path: string): boolean {
@@ -30,47 +47,56 @@ export function openApiRoute(table: () => readonly Route[], version: string) {
 }
 
 export function openApiDocument(routes: readonly Route[], version: string): object {
+  const schemas: Schemas = {};
   const paths: Record<string, Record<string, object>> = {};
   for (const one of routes) {
     const path = one.path.replace(/:(\w+)/g, '{$1}').replace(/\*$/, '{*}');
-    paths[path] = { ...paths[path], [one.method.toLowerCase()]: operationOf(one) };
+    paths[path] = { ...paths[path], [one.method.toLowerCase()]: operationOf(one, schemas) };
   }
+  const securitySchemes = {
+    key: { type: 'http', scheme: 'basic', description: 'An API key and its secret.' },
+    token: {
+      type: 'http',
+      scheme: 'bearer',
+      description: "The file admin.token in the node's data directory.",
+    },
+  };
   return {
     openapi: '3.1.0',
     info: { title: 'ShoalMQ', version },
     security: [{ key: [] }, { token: [] }],
+    tags: [...new Set(routes.map(tagOf))].sort().map(name => ({ name })),
     paths,
-    components: {
-      securitySchemes: {
-        key: { type: 'http', scheme: 'basic', description: 'An API key and its secret.' },
-        token: {
-          type: 'http',
-          scheme: 'bearer',
-          description: "The file admin.token in the node's data directory.",
-        },
-      },
-      schemas: { Refusal: schemaOf(REFUSAL), EmqxRefusal: schemaOf(EMQX_REFUSAL) },
-    },
+    components: { securitySchemes, schemas },
   };
 }
 
-function operationOf({
-  method,
-  path,
-  summary,
-  role,
-  scope,
-  params,
-  query,
-  body,
-  response,
-  isStream,
-}: Route): object {
-  const refusal = { $ref: `#/components/schemas/${isEmqxPath(path) ? 'EmqxRefusal' : 'Refusal'}` };
-  const result = response && content(schemaOf(response), isStream ? STREAM_TYPE : undefined);
+function tagOf({ path }: Route): string {
+  if (isEmqxPath(path)) return 'emqx';
+  const subject = path.replace(/^\/api\/v1/, '').split('/')[1]!;
+  return Object.keys(TAGS).find(tag => TAGS[tag]!.includes(subject)) ?? subject;
+}
+
+function operationOf(one: Route, schemas: Schemas): object {
+  const { method, path, summary, role, scope, params, query, body, response, isStream, contentType } = one;
+  const operationId = `${method.toLowerCase()}${path.replace(/\W+/g, '_')}`;
+  // The routes of a store group share the schemas of the default group's.
+  const name = operationId
+    .replace(/_api_v1|_groups_group/, '')
+    .replace(/(?:^|_)(.)/g, (_, first: string) => first.toUpperCase());
+  const content = (type: z.ZodType, suffix: string, media = 'application/json') => ({
+    [media]: { schema: referenceTo(type, name + suffix, schemas) },
+  });
+  const results = {
+    ...(response && content(response, 'Result', isStream ? STREAM_TYPE : undefined)),
+    ...(contentType && { [contentType]: { schema: { type: 'string' } } }),
+  };
+  const isEmpty = response === undefined && method !== 'GET';
+  const success = { description: 'The request succeeded.', ...(response && { content: results }) };
   return {
-    operationId: `${method.toLowerCase()}${path.replace(/\W+/g, '_')}`,
+    operationId,
     summary,
+    tags: [tagOf(one)],
     'x-role': role,
     'x-scope': scope,
     ...(role === 'public' && { security: [] }),
@@ -79,31 +105,55 @@ function operationOf({
       ...parametersOf('query', query),
       ...parametersOf('query', scope === 'tenant' ? TENANT_QUERY : undefined),
     ],
-    ...(body && { requestBody: content(schemaOf(body)) }),
+    ...(body && { requestBody: { required: !body.safeParse({}).success, content: content(body, 'Body') } }),
     responses: {
-      '2XX': { description: 'The request succeeded.', ...result },
-      default: { description: 'The request was refused.', ...content(refusal) },
+      [isEmpty ? '204' : '200']: success,
+      ...(path.startsWith('/api/v5/publish') && { '202': { ...success, description: 'Nobody subscribes.' } }),
+      default: {
+        description: 'The request was refused.',
+        content: content(isEmqxPath(path) ? EMQX_REFUSAL : REFUSAL, ''),
+      },
     },
   };
 }
 
+/** A parameter arrives as text, but a client is told the type into which the schema converts it. */
 function parametersOf(place: 'path' | 'query', object: z.ZodType | undefined): object[] {
   if (object === undefined) return [];
   const { properties = {}, required = [] } = schemaOf(object);
-  return Object.entries(properties).map(([name, schema]) => ({
-    name,
-    in: place,
-    required: place === 'path' || required.includes(name),
-    schema,
-  }));
+  const { properties: converted = {} } = schemaOf(object, 'output');
+  return Object.entries(properties).map(([name, given]) => {
+    const isBoolean = (converted[name] as Schema).type === 'boolean';
+    const { description, ...schema } = (isBoolean ? converted[name] : given) as Schema;
+    return { name, in: place, required: place === 'path' || required.includes(name), description, schema };
+  });
 }
 
-function content(schema: object, type = 'application/json'): object {
-  return { content: { [type]: { schema } } };
+/** Adds a schema and the named ones in it to `schemas`. An object without a name of its own gets `name`. */
+function referenceTo(type: z.ZodType, name: string, schemas: Schemas): Schema {
+  const text = JSON.stringify(schemaOf(z.object({ root: type }))).replaceAll('"#/$defs/', `"${REFERENCE}`);
+  const { $defs, properties } = JSON.parse(text);
+  Object.assign(schemas, $defs);
+  if (properties.root.type !== 'object') return properties.root;
+  schemas[name] = properties.root;
+  return { $ref: REFERENCE + name };
 }
 
 /** Responses are described as inputs too, because that leaves objects open for the fields of later releases. */
-function schemaOf(type: z.ZodType): z.core.JSONSchema.BaseSchema {
-  const { $schema: _, ...schema } = z.toJSONSchema(type, { io: 'input', unrepresentable: 'any' });
-  return schema;
+function schemaOf(type: z.ZodType, io: 'input' | 'output' = 'input'): Schema {
+  return z.toJSONSchema(type, {
+    io,
+    unrepresentable: 'any',
+    override: ({ jsonSchema }) => simplify(jsonSchema),
+  });
+}
+
+/** Generators know neither tuples nor the limits of JavaScript's integers. The items of the API's tuples are alike. */
+function simplify(schema: Schema): void {
+  if (schema.maximum === Number.MAX_SAFE_INTEGER) delete schema.maximum;
+  if (schema.minimum === Number.MIN_SAFE_INTEGER) delete schema.minimum;
+  if (schema.prefixItems === undefined) return;
+  const { length } = schema.prefixItems;
+  Object.assign(schema, { items: schema.prefixItems[0], minItems: length, maxItems: length });
+  delete schema.prefixItems;
 }

@@ -33,7 +33,7 @@ import type { Route } from '../control/route.js';
 import { banRoutes } from '../ops/access/ban-routes.js';
 import { keyRoutes } from '../ops/access/key-routes.js';
 import type { ApiKeys } from '../ops/access/keys.js';
-import { ruleRoutes, userRoutes } from '../ops/access/routes.js';
+import { type AccessSources, ruleRoutes, userRoutes } from '../ops/access/routes.js';
 import { bridgeRoutes } from '../ops/bridges/routes.js';
 import { messageRoutes } from '../ops/clients/message-routes.js';
 import { clientRoutes } from '../ops/clients/routes.js';
@@ -70,7 +70,7 @@ export interface ApiSources {
   readonly gate: Gate;
   readonly keys: ApiKeys;
   readonly records: Records;
-  readonly usesStoredRules: () => boolean;
+  readonly unusedLink: AccessSources['unusedLink'];
   readonly dashboard: DashboardSource;
   readonly stats: StatsSource;
   readonly usage: TenantSources['usage'];

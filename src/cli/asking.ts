@@ -2,9 +2,12 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
 import { type Command, Option } from 'commander';
 import type { AdminPort } from '../api/io/client.js';
-import { findAdmin } from '../api/io/client.js';
+import { call, findAdmin } from '../api/io/client.js';
+import { ShoalError } from '../base/errors.js';
 import { type Config, loadConfig } from '../config/config.js';
 import { DEFAULT_GROUP } from '../config/services.js';
+import { clean, list } from '../control/finding.js';
+import { DEFAULT_TENANT } from '../plugin/plugin.js';
 
 /** Holds the options and helpers that are shared by all commands that query a running node. */
 
@@ -67,13 +70,40 @@ export function print(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-/** Prints a node's answer as it is for `--json`, and otherwise for people. */
+/** Prints a node's answer as it is for `--json`, and otherwise for people. Its warnings go to standard error. */
 export function printReport<Report>(
   { json }: { readonly json?: true },
   report: Report,
   textOf: (report: Report) => string,
 ): void {
   print(json ? JSON.stringify(report) : textOf(report));
+  for (const text of (report as { warnings?: readonly string[] }).warnings ?? []) warn(text);
+}
+
+function warn(text: string): void {
+  process.stderr.write(`warning: ${clean(text)}\n`);
+}
+
+/**
+ * Warns if `--tenant` names a tenant of which the cluster knows nothing, because the first data for a misspelt name
+ * creates that tenant. A failure is left to the command, which meets it too.
+ */
+export async function warnOfNewTenant(options: AskingOptions & { readonly tenant?: string }): Promise<void> {
+  const { tenant } = options;
+  if (tenant === undefined || tenant === DEFAULT_TENANT) return;
+  try {
+    const port = portOf(options);
+    const caller = await call(port, 'GET /api/v1/session');
+    if (caller.role === 'publisher' || caller.tenant !== undefined) return;
+    if ((await call(port, 'GET /api/v1/tenants', { tenant })).items.length > 0) return;
+    const names = (await call(port, 'GET /api/v1/tenants')).items.map(({ name }) => name);
+    const known = names.length === 0 ? '' : ` The known tenants are ${list(names)}.`;
+    warn(
+      `The tenant ${JSON.stringify(tenant)} is new: it has no settings, users, clients or stored data so far.${known}`,
+    );
+  } catch (error) {
+    if (!(error instanceof ShoalError)) throw error;
+  }
 }
 
 /** Asks a yes/no question on the terminal. The end of input counts as no, and Ctrl-C ends the command. */

@@ -38,7 +38,7 @@ import { addTraceCommand } from './commands/trace.js';
 import { addUserCommands } from './commands/users.js';
 import { askTwice, readLine } from './prompt.js';
 import { stopOnSignal } from './signals.js';
-import { suggestionFor, withoutOptionValue } from './suggestions.js';
+import { acceptSynonyms, suggestionFor, withoutOptionValue } from './suggestions.js';
 
 const CONFIG_HELP = `
 Keys come from a YAML file, then from the environment, then from --set; the later one wins:
@@ -225,5 +225,6 @@ A running broker reads changes within seconds.`,
     .command('version')
     .description('print the version')
     .action(() => print(packageVersion()));
+  acceptSynonyms(program);
   return program;
 }

@@ -1,3 +1,4 @@
+import type { Command } from 'commander';
 import { configLeaves, factsOf } from '../config/keys.js';
 import { shownUrl } from '../config/redaction.js';
 
@@ -30,4 +31,21 @@ function setting(given: string, next = 'VALUE'): string | undefined {
 /** Removes the value from the complaint about an unknown `--option=value`, because it may be a secret. */
 export function withoutOptionValue(complaint: string): string {
   return complaint.replace(/^(error: unknown option '[^=]*)=.*'/s, "$1'");
+}
+
+/** Each group has the verbs that mean the same. A subject's commands have one of them, and accept the others too. */
+const SYNONYMS = [
+  ['add', 'create', 'set'],
+  ['delete', 'remove', 'rm'],
+  ['list', 'ls'],
+  ['show', 'get'],
+];
+
+/** Lets `users add` mean `users set`, and so on. Under `kv` and `traffic`, a guess might change the wrong thing. */
+export function acceptSynonyms(program: Command): void {
+  for (const { commands } of program.commands.filter(subject => !['kv', 'traffic'].includes(subject.name())))
+    for (const verbs of SYNONYMS) {
+      const [command, other] = commands.filter(one => verbs.includes(one.name()));
+      if (other === undefined) command?.aliases(verbs.filter(verb => verb !== command.name()));
+    }
 }

@@ -4,7 +4,7 @@ import { call, callPages } from '../api/io/client.js';
 import { ShoalError } from '../base/errors.js';
 import { clean } from '../control/finding.js';
 import { wholeNumber } from './arguments.js';
-import { type AskingOptions, asking, portOf, print } from './asking.js';
+import { type AskingOptions, asking, portOf, printReport } from './asking.js';
 import { complain } from './report.js';
 
 /** Holds the options and requests that the commands for clients and messages share. */
@@ -65,16 +65,16 @@ export class TenantRequests {
 
 /** Prints a result as JSON or for people. Notes on what it lacks go to standard error. */
 export function printResult<T extends object>(
-  { json }: TenantOptions,
+  options: TenantOptions,
   result: T & Partial<Pick<Pages<unknown>, 'cursor' | 'missing'>>,
   textOf: (result: T) => string,
 ): void {
-  print(json ? JSON.stringify(result) : textOf(result));
+  printReport(options, result, textOf);
   const { cursor, missing = [] } = result;
   if (missing.length > 0)
     complain(
       `no answer from ${clean(missing.join(', '))}: the clients that are connected there are left out`,
     );
-  if (cursor !== undefined && !json)
+  if (cursor !== undefined && !options.json)
     complain(`there is more: raise --limit, or continue with --cursor ${cursor}`);
 }

@@ -119,6 +119,8 @@ export interface Paging {
 }
 
 export interface Page<Item> {
+  /** The reasons why a search may have found nothing. */
+  readonly warnings?: readonly string[] | undefined;
   readonly items: readonly Item[];
   /** Continues the list, and is absent at its end. A search that finds little may return a short or empty page. */
   readonly cursor?: string | undefined;
@@ -248,6 +250,8 @@ export interface InflightMessage {
 }
 
 export interface KickOptions {
+  /** True if the sessions of bridges stay connected although they match. */
+  readonly sparesBridges?: boolean | undefined;
   /** The address that MQTT 5 clients are told to use instead, with the reason code "use another server". */
   readonly serverReference?: string | undefined;
   /** The Reason String for MQTT 5 clients, which also becomes the reason of their last disconnect. */
@@ -255,6 +259,7 @@ export interface KickOptions {
 }
 
 export interface Kicked {
+  readonly warnings?: readonly string[] | undefined;
   readonly kicked: number;
   readonly missing: readonly string[];
 }

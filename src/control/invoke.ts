@@ -1,9 +1,11 @@
 import { z } from 'zod';
+import { ClientsError } from '../clients/clients.js';
 import { RecordsError } from '../records/records.js';
 import { TENANT_PREFIX_LENGTH_MAX } from '../rpc/traffic.js';
 import { type Refusal, refusal } from './answer.js';
 import { clean } from './finding.js';
 import type { ApiRequest, Caller, Reply, Route } from './route.js';
+import { isChange } from './route.js';
 
 /** A request as it arrives, before any schema has checked it. */
 export type RawRequest = Omit<ApiRequest, 'tenant'>;
@@ -19,7 +21,10 @@ export const TENANT_QUERY = z.object({
   tenant: tenantId.optional().describe('The tenant to act on. A key that is bound to a tenant needs none.'),
 });
 
-const RECORDS_STATUS = { invalid: 400, full: 409, unavailable: 503 } as const;
+type Fields = Readonly<Record<string, unknown>>;
+
+const STATUS_OF = { invalid: 400, 'not-found': 404, conflict: 409, full: 409, unavailable: 503 } as const;
+const NAME_LENGTH_MAX = 80;
 const ISSUES_SHOWN_MAX = 3;
 const ISSUE_LENGTH_MAX = 200;
 
@@ -34,29 +39,104 @@ export function forbidden({ role, scope }: Route, caller: Caller | undefined): R
   return undefined;
 }
 
-/** Runs a route's handler if the caller may call it and the request fits its schemas. */
+/**
+ * Runs a route's handler if the caller may call it and the request fits its schemas. A parameter that the route does
+ * not use stops a change, which might otherwise concern more than was meant. A read gets a warning instead.
+ */
 export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   const refused = forbidden(route, raw.caller);
   if (refused !== undefined) return refused;
-  let tenant = raw.caller?.tenant;
-  if (route.scope === 'tenant') {
-    const named = TENANT_QUERY.safeParse(raw.query);
-    if (!named.success) return invalid('query', named.error);
-    tenant ??= named.data.tenant;
-    if ((named.data.tenant ?? tenant) !== tenant) return refusal(403, 'the key is bound to another tenant');
-  }
+  const given = withTenantInPlace(route, raw);
+  if ('status' in given) return given;
   const params = route.params?.safeParse(raw.params);
   if (params?.success === false) return invalid('path', params.error);
-  const query = route.query?.safeParse(raw.query);
+  const query = route.query?.safeParse(given.query);
   if (query?.success === false) return invalid('query', query.error);
-  const body = route.body?.safeParse(raw.body ?? {});
+  const body = route.body?.safeParse(given.body ?? {});
   if (body?.success === false) return invalid('body', body.error);
+  const [unused] = [
+    ...unusedIn(given.query, query?.data).map(name => `the query parameter ${name}`),
+    ...unusedIn(given.body, body?.data).map(name => `the field ${name}`),
+    // BifroMQ's API takes the tenant in this header.
+    ...(raw.headers.tenant_id === undefined ? [] : ['the header "tenant_id"']),
+  ];
+  const fault = unused && `this route does not use ${unused}; ${parametersOf(route)}`;
+  if (fault && isChange(route)) return refusal(400, fault);
   try {
-    return await route.handle({ ...raw, tenant, params: params?.data, query: query?.data, body: body?.data });
+    const reply = await route.handle({
+      ...raw,
+      tenant: given.tenant,
+      params: params?.data,
+      query: query?.data,
+      body: body?.data,
+    });
+    return fault ? withWarning(reply, fault) : reply;
   } catch (error) {
-    if (!(error instanceof RecordsError)) throw error;
-    return refusal(RECORDS_STATUS[error.kind], error.message);
+    if (error instanceof RecordsError || error instanceof ClientsError)
+      return refusal(STATUS_OF[error.kind], error.message);
+    throw error;
   }
+}
+
+/**
+ * Every route that concerns a tenant takes it from the caller's key, from `?tenant=` or from the body's field `tenant`.
+ * Returns that tenant, and the query and body as the route's schemas expect them.
+ */
+function withTenantInPlace(
+  route: Route,
+  { query, body, caller }: RawRequest,
+): Pick<ApiRequest, 'query' | 'body' | 'tenant'> | Refusal {
+  const isField = Object.hasOwn(shapeOf(route.body), 'tenant');
+  if (route.scope !== 'tenant' && !isField) return { query, body, tenant: caller?.tenant };
+  const { tenant: inQuery, ...otherQuery } = query as Fields;
+  const { tenant: inBody, ...otherBody } = isFields(body) ? body : ({} as Fields);
+  if (inQuery !== undefined && inBody !== undefined && inQuery !== inBody)
+    return refusal(400, 'the query and the body name different tenants');
+  const named = TENANT_QUERY.safeParse({ tenant: inQuery ?? inBody });
+  if (!named.success) return invalid(inQuery === undefined ? 'body' : 'query', named.error);
+  const tenant = named.data.tenant ?? caller?.tenant;
+  if (tenant !== (caller?.tenant ?? tenant)) return refusal(403, 'the key is bound to another tenant');
+  const fields = isField ? { ...otherBody, tenant } : otherBody;
+  return { query: otherQuery, body: isFields(body) ? fields : body, tenant };
+}
+
+/** Returns the quoted paths of the fields of `given` that its schema has left out of `parsed`. */
+function unusedIn(given: unknown, parsed: unknown, path = ''): string[] {
+  if (typeof given !== 'object' || given === null || given === parsed) return [];
+  return Object.entries(given).flatMap(([name, value]) => {
+    if (value === undefined) return [];
+    return Object.hasOwn(parsed ?? {}, name)
+      ? unusedIn(value, (parsed as Fields)[name], `${path}${name}.`)
+      : [JSON.stringify(clean(path + name).slice(0, NAME_LENGTH_MAX))];
+  });
+}
+
+function parametersOf({ scope, query, body }: Route): string {
+  const names = [
+    ...Object.keys(shapeOf(query)),
+    ...Object.keys(shapeOf(body)),
+    ...(scope === 'tenant' ? ['tenant'] : []),
+  ];
+  return names.length === 0 ? 'GET /api/v1/openapi.json describes it' : `it takes ${names.join(', ')}`;
+}
+
+/** The header reaches the caller of every route, and the field also those who read only the body of a list. */
+function withWarning(reply: Reply, warning: string): Reply {
+  const headers = { ...reply.headers, Warning: `299 - ${JSON.stringify(warning.replace(/[^ -~]/g, '?'))}` };
+  if (!('body' in reply) || !isFields(reply.body) || !('items' in reply.body)) return { ...reply, headers };
+  const warnings = [
+    `The list ignores a condition: ${warning}.`,
+    ...((reply.body.warnings as string[] | undefined) ?? []),
+  ];
+  return { ...reply, headers, body: { ...reply.body, warnings } };
+}
+
+function shapeOf(schema: z.ZodType | undefined): object {
+  return schema instanceof z.ZodObject ? schema.shape : {};
+}
+
+function isFields(value: unknown): value is Fields {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
 function invalid(part: string, { issues }: z.ZodError): Refusal {

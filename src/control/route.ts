@@ -26,7 +26,7 @@ export interface Route<Params = unknown, Query = unknown, Body = unknown, Result
   /** The role that may call the route besides `administrator`. `any` admits every role, and `public` needs no login. */
   readonly role: Role | 'any' | 'public';
   /**
-   * A `cluster` route refuses callers that are bound to a tenant. A `tenant` route takes the query parameter `tenant`,
+   * A `cluster` route refuses callers that are bound to a tenant. A `tenant` route takes `tenant` in its query or body,
    * and confines itself to `request.tenant`. A route with the scope `none` reveals nothing about cluster or tenants.
    */
   readonly scope: 'cluster' | 'tenant' | 'none';
@@ -39,6 +39,8 @@ export interface Route<Params = unknown, Query = unknown, Body = unknown, Result
   readonly bodyBytesMax?: number;
   /** The JSON response, or one item of a stream. A route without it answers 204, or with a file. */
   readonly response?: z.ZodType<Result>;
+  /** The type of the {@link FileReply} with which the route may answer instead of JSON. */
+  readonly contentType?: string;
   /** True if the route answers with a {@link StreamReply}. */
   readonly isStream?: boolean;
   /** True if the route changes nothing although its method is not GET. Only its refusals are then audited. */

@@ -6,8 +6,9 @@ import type { Env } from '../base/env.js';
 import { packageVersion } from '../base/io/version.js';
 import { isAdminExposed } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
-import { authSettingsOf, listenersOf } from '../config/listeners.js';
+import { listenersOf } from '../config/listeners.js';
 import { type Finding, note, wrong } from '../control/finding.js';
+import { accessFindings, unusedLink } from '../ops/access/doctor.js';
 import type { ApiKeys } from '../ops/access/keys.js';
 import { bridgeFindings, reportBridges } from '../ops/bridges/report.js';
 import type { Alarm } from '../ops/monitor/reports.js';
@@ -45,14 +46,18 @@ export function serveApi(
     gate,
     keys,
     records: control.records,
-    usesStoredRules: () => usesStoredRules(config),
+    unusedLink: link => unusedLink(config, link),
     dashboard: { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) },
     stats: control.stats,
     usage: control.usage.exchange,
     traces: control.traces.hub,
     cluster: control.cluster,
     self: control.remote.list.self,
-    examine: async () => [...(await examine(env, control)), ...(isAdminExposed(config) ? [UNENCRYPTED] : [])],
+    examine: async () => [
+      ...(await examine(env, control)),
+      ...accessFindings(config, control.records),
+      ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
+    ],
     clients: control.clients,
     maintenance: control.maintenance,
     reload: () => control.reloads.reload(),
@@ -60,11 +65,6 @@ export function serveApi(
     groups: control.groups.byName,
   };
   return createApiServer({ host: config.admin.host, gate, routes: routeTable(sources), log: env.log });
-}
-
-function usesStoredRules(config: Config): boolean {
-  const chains = [...authSettingsOf(config).byListener.values()].map(({ rights }) => rights);
-  return chains.length === 0 || chains.flat().some(({ kind }) => kind === 'rules');
 }
 
 function webSocketListeners(config: Config): ReturnType<ApiSources['dashboard']['webSocketListeners']> {

@@ -18,9 +18,16 @@ export function operationsOf(document: Schema): Operation[] {
       method: method.toUpperCase(),
       path,
       parameters,
-      body: requestBody?.content['application/json'].schema,
+      body: resolved(requestBody?.content['application/json'].schema, document.components.schemas),
     })),
   );
+}
+
+/** Replaces all references with the schemas that they name. */
+function resolved(schema: Schema, schemas: Schema): Schema {
+  const replace = (_: string, value: Schema) =>
+    value?.$ref ? resolved(schemas[value.$ref.split('/').at(-1)], schemas) : value;
+  return schema && JSON.parse(JSON.stringify(schema), replace);
 }
 
 const ODD_TEXTS = [
@@ -93,9 +100,9 @@ export class RequestGenerator {
         return Object.fromEntries([...wanted, ...others].map(([name, field]) => [name, this.value(field)]));
       }
       case 'array':
-        return (
-          schema.prefixItems?.map((item: Schema) => this.value(item)) ?? some(() => this.value(schema.items))
-        );
+        return schema.maxItems === 2
+          ? [this.value(schema.items), this.value(schema.items)]
+          : some(() => this.value(schema.items));
       case 'integer':
       case 'number':
         return random.pick([schema.minimum ?? 0, 1, 1, 2, schema.maximum ?? 65_536]);

@@ -1,7 +1,7 @@
 /** Walks the whole table of routes on a running broker, so that every route is tested the moment it is added. */
 import { beforeAll, expect, it } from 'vitest';
 import { routeTable } from '../../src/api/table.js';
-import type { Route } from '../../src/control/route.js';
+import { isChange, type Route } from '../../src/control/route.js';
 import { cases, randomFor } from '../seed.js';
 import { ApiClient, type Response } from './api-client.js';
 import { type Operation, operationsOf, RequestGenerator } from './api-requests.js';
@@ -120,6 +120,36 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     }
     await victim.expectNoMore();
     expect(await state()).toEqual(before);
+  });
+
+  it('no change is made for a request with a parameter that its route does not use', async () => {
+    for (const { route, operation } of all.filter(
+      one => isChange(one.route) && !skipped.includes(nameOf(one.route)),
+    )) {
+      const [line, body] = valid.request(operation, { tenant: undefined });
+      const requests: [string, unknown][] = [
+        [`${line}&tenant_id=acme`, body],
+        [line, Array.isArray(body) ? undefined : { ...(body as object), tenantId: 'acme' }],
+      ];
+      for (const request of requests) expect((await send(api, route, request)).status, request[0]).toBe(400);
+    }
+  });
+
+  it("every route of a tenant takes it in the query or in the body, and from no other tenant's key", async () => {
+    const own = await api.newKey('of-a-tenant', 'administrator', 'own');
+    for (const { route, operation } of all.filter(one => one.route.scope === 'tenant')) {
+      const [line, body = {}] = valid.request(operation, { tenant: undefined });
+      if (route.method === 'GET') {
+        const { status, headers } = await own.send(`${line}&tenant_id=other`);
+        if (status < 300) expect(headers.warning, line).toContain('tenant_id');
+      } else if (!Array.isArray(body)) {
+        const named = { ...(body as object), tenant: 'other' };
+        expect(await own.status(line, named), line).toBe(403);
+        expect(JSON.stringify((await api.send(`${line}&tenant=own`, named)).body), line).toContain(
+          'different tenants',
+        );
+      }
+    }
   });
 
   it('generated requests get the documented responses, and never a 500', async () => {

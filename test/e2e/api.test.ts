@@ -40,4 +40,112 @@ it.each([0, 1])(
   },
 );
 
+it('takes the tenant in the query or the body, and refuses any other way', async () => {
+  const api = new ApiClient(broker);
+  const message = { topic: 'ways', payload: 'x', qos: 1, retain: true };
+  await api.send('POST /api/v1/publish', message);
+  await api.send('POST /api/v5/publish', { ...message, tenant: 'ways', clientid: 'deprecated' });
+  expect((await api.send('DELETE /api/v1/retained?filter=ways&tenant_id=ways')).body.error).toBe(
+    'this route does not use the query parameter "tenant_id"; it takes filter, tenant',
+  );
+  expect(
+    (await api.send('POST /api/v5/publish/bulk', [{ ...message, retained: true }])).body.message,
+  ).toContain('"0.retained"');
+  expect((await api.send('DELETE /api/v1/retained?filter=ways', { tenant: 'ways' })).body).toEqual({
+    deleted: 1,
+  });
+  expect((await api.send('DELETE /api/v1/retained?filter=ways')).body).toEqual({ deleted: 1 });
+  expect(
+    (await api.send('POST /api/v1/keys?tenant=ways', { name: 'ways', role: 'viewer' })).body.tenant,
+  ).toBe('ways');
+});
+
+it('reads TENANT/USER as a login, and warns of users and rules that no listener consults', async () => {
+  const api = new ApiClient(broker);
+  const put = async (query: string) =>
+    (await api.send(`PUT /api/v1/access-rules/users/acme%2Fbob${query}`, { rules: [] })).body;
+  for (const query of ['', '?tenant=acme'])
+    expect(await put(query)).toMatchObject({
+      tenant: 'acme',
+      name: 'bob',
+      warnings: [expect.stringContaining('auth.rights')],
+    });
+  expect(await put('?tenant=default')).toMatchObject({
+    tenant: 'default',
+    name: 'acme/bob',
+    warnings: { length: 2 },
+  });
+  // The record with the whole name goes first, so that rules of earlier releases can be deleted.
+  for (const status of [204, 204, 404])
+    expect(await api.status('DELETE /api/v1/access-rules/users/acme%2Fbob')).toBe(status);
+  const own = await api.newKey('of-beta', 'administrator', 'beta');
+  expect((await own.send('PUT /api/v1/access-rules/users/acme%2Fbob', { rules: [] })).body.tenant).toBe(
+    'beta',
+  );
+  expect((await api.send('PUT /api/v1/users/acme%2Fbob', { password: 'secret' })).body).toMatchObject({
+    tenant: 'acme',
+    name: 'bob',
+    warnings: [expect.stringContaining('auth.login')],
+  });
+  expect(JSON.stringify((await api.send('GET /cluster/doctor')).body)).toMatch(
+    /stored users have no effect.*stored rules have no effect/,
+  );
+});
+
+it("lists the bans for all tenants among a tenant's, except for its own key", async () => {
+  const api = new ApiClient(broker);
+  const own = await api.newKey('of-banning', 'viewer', 'banning');
+  await api.send('POST /api/v1/bans', { kind: 'clientId', who: 'everywhere' });
+  await api.send('POST /api/v1/bans', { kind: 'clientId', who: 'here', tenant: 'banning' });
+  const listed = async (caller: ApiClient) =>
+    (await caller.send('GET /api/v1/bans?tenant=banning')).body.items.map(({ who }) => who);
+  expect([await listed(api), await listed(own)]).toEqual([['everywhere', 'here'], ['here']]);
+});
+
+it.each([
+  ['clients?prefix=sensor-*', 'no wildcard'],
+  ['clients?node=zz', 'No node is called "zz"'],
+  ['clients?address=10.0.0.0/8', 'not one IP address'],
+  ['clients?client_id=a', '"client_id"'],
+  ['subscriptions?filter=a/%23/b', 'The filter'],
+])('says why %s cannot be understood', async (search, words) => {
+  expect((await new ApiClient(broker).send(`GET /api/v1/${search}`)).body.warnings).toEqual([
+    expect.stringContaining(words),
+  ]);
+});
+
+it("refuses a tenant's key any change to a bridge", async () => {
+  const own = await new ApiClient(broker).newKey('of-bridged', 'administrator', 'bridged');
+  const id = encodeURIComponent('$bridge/cloud');
+  const requests: [string, unknown?][] = [
+    [`POST /api/v1/clients/${id}/kick`],
+    [`DELETE /api/v1/clients/${id}/session`],
+    [`POST /api/v1/clients/${id}/subscribe`, { subscriptions: [{ filter: '#' }] }],
+    [`POST /api/v1/clients/${id}/unsubscribe`, { filters: ['#'] }],
+    [`DELETE /api/v5/clients/${id}`],
+    [`POST /api/v5/clients/${id}/subscribe`, { topic: '#' }],
+    [`POST /api/v5/clients/${id}/unsubscribe/bulk`, [{ topic: '#' }]],
+    ['POST /api/v5/clients/kickout/bulk', ['$bridge/cloud']],
+  ];
+  for (const [line, body] of requests) expect(await own.status(line, body), line).toBe(403);
+});
+
+it('lets commands take other verbs and a bare address, and warns of a new tenant', async () => {
+  const api = new ApiClient(broker);
+  const published = await api.run(
+    'publish',
+    'a',
+    'b',
+    '-q',
+    '1',
+    '-r',
+    '--tenant',
+    'acmee',
+    '--url',
+    new URL(api.url).host,
+  );
+  expect(published).toMatchObject({ code: 0, stderr: expect.stringContaining('The tenant "acmee" is new') });
+  expect((await api.run('keys', 'add', 'guessed')).stdout).toMatch(/^guessed:/);
+});
+
 walkSuite(() => broker);

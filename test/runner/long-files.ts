@@ -33,6 +33,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/disks', 80, 'kv admin'),
   file('long/doctor', 180, 'admin'),
   file('long/emqx-api', 180, 'api'),
+  file('long/openapi-client', 60, 'api'),
   file('long/failures-netns', 180, 'underlay'),
   file('long/explain', 280, 'clients mqtt bridge'),
   file('long/fan-in', 620, 'mqtt inbox'),

@@ -8,6 +8,7 @@ import {
 } from '../../clients/clients.js';
 import { ok } from '../../control/answer.js';
 import { NO_CONTENT, route } from '../../control/route.js';
+import { refuseBridge } from '../../ops/clients/node-topics.js';
 import { timeIn, timeText } from '../io/rfc3339.js';
 import {
   CHANGING,
@@ -80,7 +81,8 @@ const client = z
       TRAFFIC_FIELDS.flatMap(field => [`recv_${field}`, `send_${field}`]).map(name => [name, z.number()]),
     ),
   })
-  .partial();
+  .partial()
+  .meta({ id: 'EmqxClient' });
 
 type Row = z.infer<typeof client>;
 
@@ -120,7 +122,8 @@ export function emqxClientRoutes(clients: Clients) {
       path: '/api/v5/clients/:clientid',
       summary: 'Disconnect a client and end its session, as EMQX does',
       params: clientParams,
-      handle: ({ params, tenant }) =>
+      handle: ({ params, tenant, caller }) =>
+        refuseBridge(caller, params.clientid) ??
         clients.endSession({ tenant, clientId: params.clientid }).then(() => NO_CONTENT, clientRefusalFor),
     }),
     route({
@@ -129,7 +132,8 @@ export function emqxClientRoutes(clients: Clients) {
       path: '/api/v5/clients/kickout/bulk',
       summary: 'Disconnect several clients and end their sessions, as EMQX does',
       body: z.array(z.string()).max(KICKED_MAX),
-      handle: ({ body, tenant }) =>
+      handle: ({ body, tenant, caller }) =>
+        refuseBridge(caller, ...body) ??
         endSessions(clients, tenant, body).then(() => NO_CONTENT, clientRefusalFor),
     }),
   ];

@@ -1,7 +1,13 @@
 import { z } from 'zod';
-import { PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX, type Page, type Paging } from '../../clients/clients.js';
+import { model } from '../../base/data.js';
+import {
+  ClientsError,
+  PAGE_ITEMS_DEFAULT,
+  PAGE_ITEMS_MAX,
+  type Page,
+  type Paging,
+} from '../../clients/clients.js';
 import { type Answer, ok, type Refusal } from '../../control/answer.js';
-import { refusalFor } from '../../ops/clients/schemas.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 
 /**
@@ -29,7 +35,7 @@ interface PageNumber {
   readonly limit: number;
 }
 
-const meta = z.object({
+const meta = model('EmqxPageMeta', {
   page: z.number(),
   limit: z.number(),
   hasnext: z.boolean(),
@@ -65,7 +71,7 @@ export function readPage<Item, Row>(
       data: items.slice(0, limit).map(rowOf),
       meta: { page, limit, hasnext, count, missing: silent },
     });
-  }, refusalFor);
+  });
 }
 
 /** Returns the page with the given number from a complete list. */
@@ -77,9 +83,10 @@ export function slicePage<Row>({ page, limit }: PageNumber, rows: readonly Row[]
   };
 }
 
+/** Gives EMQX's code to a client that was not found, and throws any other error again. */
 export function clientRefusalFor(error: unknown): Refusal {
-  const { status, body } = refusalFor(error);
-  return { status, body: status === 404 ? { ...body, code: 'CLIENTID_NOT_FOUND' } : body };
+  if (!(error instanceof ClientsError) || error.kind !== 'not-found') throw error;
+  return { status: 404, body: { error: error.message, code: 'CLIENTID_NOT_FOUND' } };
 }
 
 /** A query parameter that may be repeated. */

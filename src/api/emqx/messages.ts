@@ -10,7 +10,6 @@ import {
 import { ok } from '../../control/answer.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseNodeTopic } from '../../ops/clients/node-topics.js';
-import { refusalFor } from '../../ops/clients/schemas.js';
 import { timeText } from '../io/rfc3339.js';
 import { CHANGING, flag, pageOf, paging, readPage, VIEWING } from './conventions.js';
 
@@ -22,6 +21,11 @@ const newMessage = z.object({
   payload_encoding: z.enum(['plain', 'base64']).default('plain'),
   qos: z.literal([0, 1, 2]).default(0),
   retain: z.boolean().default(false),
+  clientid: z.unknown().optional().describe('EMQX has deprecated this field, and it has no effect.'),
+  encoding: z
+    .literal('plain')
+    .optional()
+    .describe('Programs for EMQX 4 send this. Base64 needs payload_encoding.'),
   properties: z
     .object({
       payload_format_indicator: flag,
@@ -65,9 +69,7 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
       body: newMessage,
       response: outcome,
       handle: ({ body, tenant }) =>
-        clients
-          .publish({ tenant, messages: [messageOf(body)] })
-          .then(([result]) => answerOf(result!), refusalFor),
+        clients.publish({ tenant, messages: [messageOf(body)] }).then(([result]) => answerOf(result!)),
     }),
     route({
       ...publishing,
@@ -82,7 +84,7 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
             status: Math.max(200, ...answers.map(one => one.status)),
             body: answers.map(one => one.body),
           };
-        }, refusalFor),
+        }),
     }),
   ];
 }
@@ -146,8 +148,7 @@ export function emqxRetainerRoutes(clients: Clients) {
       method: 'DELETE',
       path: '/api/v5/mqtt/retainer/messages',
       summary: 'Delete all retained messages, as EMQX does',
-      handle: ({ tenant }) =>
-        clients.deleteRetained({ tenant, filter: '#' }).then(() => NO_CONTENT, refusalFor),
+      handle: ({ tenant }) => clients.deleteRetained({ tenant, filter: '#' }).then(() => NO_CONTENT),
     }),
     route({
       ...VIEWING,
@@ -161,7 +162,7 @@ export function emqxRetainerRoutes(clients: Clients) {
         clients.getRetained({ ...params, tenant }).then(message => {
           const payload = message.payloadBytes > PAYLOAD_BYTES_MAX ? undefined : message.payloadBase64;
           return ok({ ...rowOf(message), payload });
-        }, refusalFor),
+        }),
     }),
     route({
       ...CHANGING,
@@ -173,7 +174,7 @@ export function emqxRetainerRoutes(clients: Clients) {
         clients
           .getRetained({ ...params, tenant })
           .then(() => clients.deleteRetained({ tenant, filter: params.topic }))
-          .then(() => NO_CONTENT, refusalFor),
+          .then(() => NO_CONTENT),
     }),
   ];
 }

@@ -13,6 +13,18 @@ const node = z.object({
   role: z.string(),
 });
 
+/** EMQX's exporter cannot read fractions, so the rates are whole numbers too. */
+const current = z.object({
+  connections: z.int(),
+  live_connections: z.int(),
+  disconnected_durable_sessions: z.int(),
+  subscriptions: z.int(),
+  retained_msg_count: z.int(),
+  received_msg_rate: z.int(),
+  sent_msg_rate: z.int(),
+  dropped_msg_rate: z.int(),
+});
+
 const figures = z.record(z.string(), z.union([z.number(), z.string()]));
 
 export function emqxNodeRoutes(source: StatsSource) {
@@ -41,6 +53,25 @@ export function emqxNodeRoutes(source: StatsSource) {
       'stats',
       'Get the numbers of clients, subscriptions and retained messages, as EMQX does',
     ),
+    route({
+      ...VIEWING,
+      path: '/api/v5/monitor_current',
+      summary: "Get the cluster's present amounts and message rates, as EMQX does",
+      response: current,
+      handle: async () => {
+        const { total } = await source.stats();
+        return ok({
+          connections: total.connections + total.offlineSessions,
+          live_connections: total.connections,
+          disconnected_durable_sessions: total.offlineSessions,
+          subscriptions: total.subscriptions,
+          retained_msg_count: total.retainedMessages,
+          received_msg_rate: Math.round(total.messagesReceivedRate),
+          sent_msg_rate: Math.round(total.messagesSentRate),
+          dropped_msg_rate: Math.round(total.messagesDroppedRate),
+        });
+      },
+    }),
     figuresRoute(source, 'metrics', 'Get the counters of packets and messages, as EMQX does'),
     route({
       method: 'GET',
@@ -48,6 +79,7 @@ export function emqxNodeRoutes(source: StatsSource) {
       summary: 'Tell whether the asked node is ready, as EMQX does',
       role: 'public',
       scope: 'none',
+      contentType: 'text/plain',
       query: z.object({ format: z.enum(['text', 'json']).default('text') }),
       response: z.object({ node_name: z.string(), broker_status: z.string(), app_status: z.string() }),
       handle: ({ query }) => {

@@ -9,6 +9,7 @@ import {
 } from '../../clients/clients.js';
 import { ok } from '../../control/answer.js';
 import { NO_CONTENT, route } from '../../control/route.js';
+import { refuseBridge } from '../../ops/clients/node-topics.js';
 import { clientParams } from './clients.js';
 import {
   CHANGING,
@@ -110,6 +111,7 @@ function changingRoutes(clients: Clients) {
       body: wanted,
       response: subscription,
       handle: request =>
+        refuseBridge(request.caller, request.params.clientid) ??
         subscribe(clients, nameOf(request), [request.body]).then(([row]) => ok(row!), clientRefusalFor),
     }),
     route({
@@ -118,21 +120,25 @@ function changingRoutes(clients: Clients) {
       summary: 'Subscribe to several filters for a client, as EMQX does',
       body: z.array(wanted),
       response: z.array(subscription),
-      handle: request => subscribe(clients, nameOf(request), request.body).then(ok, clientRefusalFor),
+      handle: request =>
+        refuseBridge(request.caller, request.params.clientid) ??
+        subscribe(clients, nameOf(request), request.body).then(ok, clientRefusalFor),
     }),
     route({
       ...change,
       path: '/api/v5/clients/:clientid/unsubscribe',
       summary: 'Unsubscribe for a client, as EMQX does',
-      body: topic,
-      handle: request => unsubscribe(nameOf(request), [request.body]),
+      body: wanted,
+      handle: request =>
+        refuseBridge(request.caller, request.params.clientid) ?? unsubscribe(nameOf(request), [request.body]),
     }),
     route({
       ...change,
       path: '/api/v5/clients/:clientid/unsubscribe/bulk',
       summary: 'Unsubscribe from several filters for a client, as EMQX does',
-      body: z.array(topic),
-      handle: request => unsubscribe(nameOf(request), request.body),
+      body: z.array(wanted),
+      handle: request =>
+        refuseBridge(request.caller, request.params.clientid) ?? unsubscribe(nameOf(request), request.body),
     }),
   ];
 }

@@ -47,13 +47,22 @@ const STANDALONE_REMEDY =
  * @throws ShoalError SHOAL_ADMIN_UNREACHABLE if no node has written its URL to the data directory.
  */
 export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
-  const url = options.url ?? announcedUrl(node.dataDir);
+  const url = options.url === undefined ? announcedUrl(node.dataDir) : urlOf(options.url);
   if (url === undefined) {
     const message = `no node runs on the data directory ${node.dataDir}`;
     throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', message);
   }
   const certificate = options.url === undefined ? announcedCertificate(node.dataDir) : undefined;
   return { url, token: readToken(options.tokenFile ?? tokenFile(node.dataDir)), certificate };
+}
+
+/** Takes `HOST:PORT` as plain HTTP. */
+function urlOf(text: string): string {
+  const url = text.includes('://') ? text : `http://${text}`;
+  if (/^https?:/i.test(url) && URL.canParse(url)) return url;
+  throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', '--url is not the address of an HTTP port', {
+    remedy: 'Write it as http://127.0.0.1:9465, or with https:// if the port has a certificate.',
+  });
 }
 
 /**

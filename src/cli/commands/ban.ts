@@ -48,7 +48,7 @@ export function addBanCommands(program: Command): void {
       const body = { kind: KINDS[kind], who, seconds, reason };
       printReport(options, await call(portOf(options), 'POST /api/v1/bans', { tenant, body }), banText);
     });
-  ask('list', 'list the bans that are in force')
+  ask('list', 'list the bans that are in force; with --tenant, those that apply to it')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
       const { items } = await callPages(portOf(options), 'GET /api/v1/bans', { tenant: options.tenant });

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import { clean } from '../../control/finding.js';
 import { wholeNumber } from '../arguments.js';
-import { printReport } from '../asking.js';
+import { printReport, warnOfNewTenant } from '../asking.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -17,6 +17,13 @@ Any node answers for the whole cluster. Without --tenant, a list covers all tena
   $ shoalmq clients kick sensor-17
   $ shoalmq clients receivers home/kitchen/temperature
   $ shoalmq explain sensor-17 home/kitchen/temperature    # would it get a message there, and if not, why?`;
+
+const EXPLAIN_HELP = `
+The command publishes nothing. Without --tenant, the client id and the topic are those of the default tenant.
+
+  $ shoalmq explain sensor-17 home/kitchen/temperature
+  $ shoalmq explain sensor-17 firmware/latest --qos 0 --bytes 2000000
+  $ shoalmq explain pump-4 plant/alarm --tenant acme --json`;
 
 const REMEDY =
   '"shoalmq clients list" shows the clients and their tenants, and --help how the command is used.';
@@ -64,10 +71,10 @@ export function addClientCommands(program: Command): void {
     .action(async (topic: string, options: PageOptions) =>
       printResult(options, await requests.list(options, 'GET /api/v1/receivers', { topic }), receiversText),
     );
-  requests
+  new TenantRequests(EXPLAIN_HELP, REMEDY)
     .command(program, 'explain <id> <topic>', 'say whether a client would get a message and, if not, why')
     .addOption(
-      new Option('--qos <qos>', 'the QoS at which it is published').choices(['0', '1', '2']).default('1'),
+      new Option('-q, --qos <qos>', 'the QoS at which it is published').choices(['0', '1', '2']).default('1'),
     )
     .option('--bytes <number>', 'the size of its payload', wholeNumber)
     .action(async (id: string, topic: string, options: TenantOptions & { qos: string; bytes?: number }) => {
@@ -112,6 +119,7 @@ function addList(clients: Command, requests: TenantRequests): void {
       const query = { prefix, contains, connected, user, address, node };
       const page = await requests.list(options, 'GET /api/v1/clients', query);
       const isSearch = Object.values({ ...query, tenant: options.tenant }).some(value => value !== undefined);
+      if (page.items.length === 0) await warnOfNewTenant(options);
       const none = isSearch ? 'No client matches.' : 'No client is connected, and no session is stored.';
       return printResult(options, page, ({ items }) => clientsText(items, none));
     }

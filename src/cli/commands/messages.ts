@@ -4,7 +4,7 @@ import { PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { readAll, wholeNumber } from '../arguments.js';
-import { agrees, print } from '../asking.js';
+import { agrees, print, warnOfNewTenant } from '../asking.js';
 import { payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -48,8 +48,8 @@ export function addMessageCommands(program: Command): void {
       'publish <topic> <payload>',
       'publish a message; - reads the payload from standard input',
     )
-    .addOption(new Option('--qos <qos>', 'quality of service').choices(['0', '1', '2']).default('0'))
-    .option('--retain', 'keep it for later subscribers')
+    .addOption(new Option('-q, --qos <qos>', 'quality of service').choices(['0', '1', '2']).default('0'))
+    .option('-r, --retain', 'keep it for later subscribers')
     .option('--expiry <seconds>', 'Message Expiry Interval', wholeNumber)
     .option('--content-type <type>', 'Content Type')
     .option('--response-topic <topic>', 'Response Topic')
@@ -77,6 +77,7 @@ async function publish(
   options: PublishOptions,
 ): Promise<void> {
   const { qos, retain, contentType, responseTopic, correlationData } = options;
+  await warnOfNewTenant(options);
   const bytes = payload === '-' ? await readAll(process.stdin, PAYLOAD_BYTES_MAX) : Buffer.from(payload);
   const properties = {
     contentType,

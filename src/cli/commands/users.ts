@@ -1,7 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { InputOf } from '../../api/calls.js';
 import { call, callPages } from '../../api/io/client.js';
-import { clean } from '../../control/finding.js';
 import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { askTwice, readLine } from '../prompt.js';
 import { rulesText, usersText } from '../tables/access.js';
@@ -11,6 +10,7 @@ import { rulesText, usersText } from '../tables/access.js';
 const USERS_HELP = `
   $ shoalmq users set alice
   $ printf %s "$SECRET" | shoalmq users set bob --tenant acme --stdin    # logs in as acme/bob
+  $ shoalmq users set acme/bob                                            # the same user
   $ shoalmq users list
   $ shoalmq users delete alice
 
@@ -45,13 +45,15 @@ export function addUserCommands(program: Command): void {
       const port = portOf(options);
       const password = options.stdin ? await readLine(process.stdin) : await askTwice(name);
       const input = { name, tenant: options.tenant, body: { password, scram: options.scram } };
-      print(usersText([await call(port, 'PUT /api/v1/users/:name', input)]));
+      printReport(options, await call(port, 'PUT /api/v1/users/:name', input), user => usersText([user]));
     });
   ask('list', 'list the users')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
-      const { items } = await callPages(portOf(options), 'GET /api/v1/users', { tenant: options.tenant });
-      printReport(options, { items }, () => usersText(items));
+      const { items, warnings } = await callPages(portOf(options), 'GET /api/v1/users', {
+        tenant: options.tenant,
+      });
+      printReport(options, { items, warnings }, () => usersText(items));
     });
   ask('delete <name>', 'delete a user, and disconnect its clients').action(
     async (name: string, options: Options) => {
@@ -75,16 +77,15 @@ function addAclCommands(program: Command): void {
     .action(async (rules: Rule[], options: Options) => {
       const [path, subject] = subjectOf(options);
       const list = await call(portOf(options), `PUT ${path}`, { ...subject, body: { rules } });
-      print(rulesText([list]));
-      for (const warning of list.warnings ?? []) process.stderr.write(`warning: ${clean(warning)}\n`);
+      printReport(options, list, () => rulesText([list]));
     });
   ask('list', 'list the rules')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
-      const { items } = await callPages(portOf(options), 'GET /api/v1/access-rules', {
+      const { items, warnings } = await callPages(portOf(options), 'GET /api/v1/access-rules', {
         tenant: options.tenant,
       });
-      printReport(options, { items }, () => rulesText(items));
+      printReport(options, { items, warnings }, () => rulesText(items));
     });
   targeted(ask('delete', 'delete the rules of a user, a client id or all clients')).action(
     async (options: Options) => {

@@ -207,7 +207,8 @@ function meets({ connection, identity, clientId, inboxConsumer }: Session, filte
   return (
     clientId.includes(contains) &&
     identity.user.includes(userContains) &&
-    filter.users?.includes(identity.user) !== false &&
+    filter.users?.some(name => name === identity.user || name === `${identity.tenant}/${identity.user}`) !==
+      false &&
     is(filter.persistent, inboxConsumer !== null) &&
     is(filter.address, connection.remote.remoteAddress) &&
     is<number>(filter.protocolVersion, connection.version) &&

@@ -1,11 +1,12 @@
 import { z } from 'zod';
+import { model } from '../../base/data.js';
 import { ok } from '../../control/answer.js';
+import { pageOf, paging, readPage } from '../../control/paging.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { BAN_KINDS, type Ban, banId, banIdPrefix } from '../../records/bans.js';
 import { addBan, type BanSources, listBans, removeBan } from './ban-commands.js';
 
 const SECONDS_MAX = 100 * 365 * 86_400;
-const PAGE_ITEMS_MAX = 10_000;
 
 export const banned = z.string().min(1).max(400);
 export const banNote = z.string().max(256);
@@ -15,7 +16,8 @@ const target = z.object({
   who: banned.describe('A client id, a user name, an IP address or a range such as 10.0.0.0/8.'),
 });
 
-const ban = target.extend({
+const ban = model('Ban', {
+  ...target.shape,
   tenant: z.string().optional().describe('The ban applies to all tenants if this is absent.'),
   reason: z.string(),
   by: z.string(),
@@ -32,20 +34,16 @@ export function banRoutes(sources: BanSources) {
       summary: 'List the bans that are in force',
       role: 'viewer',
       scope: 'tenant',
-      query: z.object({
-        limit: z.coerce.number().int().min(1).max(PAGE_ITEMS_MAX).default(100),
-        cursor: z.string().default('').describe('The cursor of the previous page.'),
-      }),
-      response: z.object({ items: z.array(ban), cursor: z.string().optional() }),
-      handle: ({ tenant, query }) => {
-        const after = Buffer.from(query.cursor, 'base64url').toString();
-        const items: Ban[] = [];
-        for (const one of listBans(sources, tenant === undefined ? '' : banIdPrefix(tenant), after)) {
-          if (items.length === query.limit)
-            return ok({ items, cursor: Buffer.from(banId(items.at(-1)!)).toString('base64url') });
-          items.push(one);
+      query: z.object(paging),
+      response: pageOf(ban),
+      handle: ({ tenant, query, caller }) => {
+        // The bans for all tenants apply too, but they may name the clients of others, so a tenant's key sees none.
+        const forAll = caller?.tenant === undefined ? [banIdPrefix()] : [];
+        const prefixes = tenant === undefined ? [''] : [...forAll, banIdPrefix(tenant)];
+        function* bansAfter(id: string): Iterable<Ban> {
+          for (const prefix of prefixes) yield* listBans(sources, prefix, id);
         }
-        return ok({ items });
+        return ok(readPage(query, bansAfter, banId));
       },
     }),
     route({
@@ -54,7 +52,7 @@ export function banRoutes(sources: BanSources) {
       summary: 'Ban a client id, a user or a range of addresses',
       role: 'administrator',
       scope: 'tenant',
-      // Unknown fields are refused, because a misplaced "tenant" or a misspelt "seconds" would widen the ban.
+
       body: z.strictObject({
         ...target.shape,
         seconds: z

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { model } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ok, refusal } from '../../control/answer.js';
 import { tenantId } from '../../control/invoke.js';
@@ -15,7 +16,7 @@ const newKey = z.strictObject({
   tenant: tenantId.optional().describe('The only tenant that the key may see.'),
 });
 
-const keyRow = z.object({
+const keyRow = model('ApiKey', {
   name: z.string(),
   role: z.enum(ROLES),
   tenant: z.string().optional(),

@@ -1,7 +1,10 @@
 import { z } from 'zod';
 import type { Data } from '../../base/data.js';
+import { model, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ok, type Refusal, refusal } from '../../control/answer.js';
+import type { Finding } from '../../control/finding.js';
+import { pageOf, paging, readPage } from '../../control/paging.js';
 import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
 import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
@@ -18,17 +21,18 @@ import {
 } from '../../records/access.js';
 import { bytesOf } from '../../records/budgets.js';
 import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
+import type { StoredLink } from './doctor.js';
 
 /**
  * The routes for the users and rules that are stored in the cluster. A list without a tenant shows all tenants, and any
- * other request without one concerns the default tenant.
+ * other request without one concerns the default tenant, unless it names a user such as `acme/bob`.
  */
 
 export interface AccessSources {
   readonly records: Records;
   readonly env: Pick<Env, 'clock'>;
-  /** Returns false if this node serves clients, and none of its listeners has the link for stored rules. */
-  readonly usesStoredRules?: () => boolean;
+  /** Returns a finding if no listener of this node consults the stored users, or the stored rules. */
+  readonly unusedLink: (link: StoredLink) => Finding | undefined;
 }
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
@@ -36,18 +40,17 @@ const TENANT_RECORDS_MAX = 10_000;
 const TENANT_MEBIBYTES_MAX = 8;
 
 const name = z.string().min(1).max(400);
-const paging = z.object({
-  limit: z.coerce.number().int().min(1).max(10_000).default(100),
-  cursor: z.string().default('').describe('The cursor of the previous page.'),
-});
-const pageOf = <Item extends z.ZodType>(item: Item) =>
-  z.object({ items: z.array(item), cursor: z.string().optional() });
 
-const user = z.object({ tenant: z.string(), name: z.string(), scram: z.boolean(), changedAtMs: z.number() });
+const user = model('User', {
+  tenant: z.string(),
+  name: z.string(),
+  scram: z.boolean(),
+  changedAtMs: z.number(),
+});
 
 export type UserRow = Data<typeof user>;
 
-const rule = z.strictObject({
+const rule = model('AccessRule', {
   permission: z.enum(['allow', 'deny']),
   action: z.enum(['publish', 'subscribe', 'all']),
   topic: z
@@ -58,7 +61,7 @@ const rule = z.strictObject({
   qos: z.array(z.int().min(0).max(2)).min(1).max(3).optional(),
   retain: z.boolean().optional(),
 });
-const ruleList = z.object({
+const ruleList = model('AccessRules', {
   tenant: z.string(),
   kind: z.enum(SUBJECT_KINDS),
   name: z.string(),
@@ -82,11 +85,11 @@ export function userRoutes(sources: AccessSources) {
       summary: 'List the stored users',
       role: 'viewer',
       scope: 'tenant',
-      query: paging,
+      query: z.object(paging),
       response: pageOf(user),
       handle: request => {
         const page = list(sources.records, USER, userId, request);
-        return ok({ ...page, items: page.items.map(shown) });
+        return ok({ ...page, items: page.items.map(shown), warnings: warningsOf(sources, 'users') });
       },
     }),
     route({
@@ -100,13 +103,10 @@ export function userRoutes(sources: AccessSources) {
         password: z.string().min(1).max(4_096),
         scram: z.boolean().default(false).describe('The user may also log in by SCRAM-SHA-256.'),
       }),
-      response: user,
+      response: user.extend({ warnings }),
       handle: async request => {
-        const {
-          params: { name },
-          body,
-          tenant = DEFAULT_TENANT,
-        } = request;
+        const { body } = request;
+        const { tenant, name } = userNamed(request, one => sources.records.get(USER, userId(one)));
         const id = userId({ tenant, name });
         const refused = invalid(userFault(tenant, name)) ?? overLimit(sources.records, USER, id, request);
         if (refused !== undefined) return refused;
@@ -115,7 +115,7 @@ export function userRoutes(sources: AccessSources) {
         const scram = body.scram ? await secretOf(body.password, 'scram') : undefined;
         const stored = { tenant, name, hash, scram, changedAtMs: Math.round(sources.env.clock.wallMs()) };
         await sources.records.update(USER, id, () => stored);
-        return ok(shown(stored));
+        return ok({ ...shown(stored), warnings: warningsOf(sources, 'users') });
       },
     }),
     route({
@@ -125,7 +125,8 @@ export function userRoutes(sources: AccessSources) {
       role: 'administrator',
       scope: 'tenant',
       params: z.object({ name }),
-      handle: async ({ params: { name }, tenant = DEFAULT_TENANT }) => {
+      handle: async request => {
+        const { tenant, name } = userNamed(request, one => sources.records.get(USER, userId(one)));
         const previous =
           !tenantFault(tenant) &&
           (await sources.records.update(USER, userId({ tenant, name }), () => undefined));
@@ -143,9 +144,13 @@ export function ruleRoutes(sources: AccessSources) {
       summary: 'List the stored access rules',
       role: 'viewer',
       scope: 'tenant',
-      query: paging,
+      query: z.object(paging),
       response: pageOf(ruleList),
-      handle: request => ok(list(sources.records, RULE_LIST, ruleListId, request)),
+      handle: request =>
+        ok({
+          ...list(sources.records, RULE_LIST, ruleListId, request),
+          warnings: warningsOf(sources, 'rules'),
+        }),
     }),
     ...subjectRoutes(sources, 'client', 'clients/:name', z.object({ name }), 'a client id'),
     ...subjectRoutes(sources, 'user', 'users/:name', z.object({ name }), 'a user'),
@@ -166,11 +171,11 @@ function subjectRoutes<Path extends string, Params extends object>(
     scope: 'tenant',
     params,
   } as const;
-  const subjectOf = ({ params, tenant = DEFAULT_TENANT }: ApiRequest<{ name?: string }>): Subject => ({
-    tenant,
-    kind,
-    name: params.name ?? '',
-  });
+  const subjectOf = ({ params: { name = '' }, tenant }: ApiRequest<{ name?: string }>): Subject => {
+    if (kind !== 'user') return { tenant: tenant ?? DEFAULT_TENANT, kind, name };
+    const find = (one: UserName) => sources.records.get(RULE_LIST, ruleListId({ ...one, kind }));
+    return { ...userNamed({ params: { name }, tenant }, find), kind };
+  };
   return [
     route({
       ...common,
@@ -179,9 +184,7 @@ function subjectRoutes<Path extends string, Params extends object>(
       body: z.strictObject({
         rules: z.array(rule).max(RULES_MAX).describe('The first rule that matches decides.'),
       }),
-      response: ruleList.extend({
-        warnings: z.array(z.string()).optional().describe('The reasons why the rules may have no effect.'),
-      }),
+      response: ruleList.extend({ warnings }),
       handle: async request => {
         const subject = subjectOf(request);
         const id = ruleListId(subject);
@@ -192,8 +195,7 @@ function subjectRoutes<Path extends string, Params extends object>(
         if (refused !== undefined) return refused;
         const stored = { ...subject, rules, changedAtMs: Math.round(sources.env.clock.wallMs()) };
         await sources.records.update(RULE_LIST, id, () => stored);
-        const warnings = warningsAbout(subject, sources);
-        return ok(warnings.length === 0 ? stored : { ...stored, warnings });
+        return ok({ ...stored, warnings: warningsOf(sources, 'rules', literalNameWarning(subject)) });
       },
     }),
     route({
@@ -211,37 +213,46 @@ function subjectRoutes<Path extends string, Params extends object>(
   ];
 }
 
-/** Such rules are stored all the same, because another node or a later configuration may use them. */
-function warningsAbout({ tenant, kind, name }: Subject, { usesStoredRules }: AccessSources): string[] {
-  const warnings: string[] = [];
-  if (usesStoredRules?.() === false)
-    warnings.push('The rules have no effect on this node. Add the link { kind: rules } to auth.rights.');
+type UserName = Pick<User, 'tenant' | 'name'>;
+
+/**
+ * Reads a user's name as a login, so that `acme/bob` is the user bob of the tenant acme. Tokens and login servers can
+ * give users names with a slash, so the name stays whole if the request names another tenant, or if `find` has a record
+ * with the whole name.
+ */
+function userNamed(
+  { params: { name }, tenant }: Pick<ApiRequest<{ name: string }>, 'params' | 'tenant'>,
+  find: (user: UserName) => unknown,
+): UserName {
   const login = splitLogin(name);
-  if (kind === 'user' && login.user !== name && (tenant === DEFAULT_TENANT || tenant === login.tenant)) {
-    const [user, ofTenant] = [login.user, login.tenant].map(text => JSON.stringify(text));
-    warnings.push(
-      `The rules do not apply to the user ${user} of the tenant ${ofTenant}. For that user, name the tenant separately, and leave it out of the user's name.`,
-    );
-  }
-  return warnings;
+  const whole = { tenant: tenant ?? DEFAULT_TENANT, name };
+  if (login.tenant !== (tenant ?? login.tenant) || find(whole) !== undefined) return whole;
+  return { tenant: login.tenant, name: login.user };
 }
 
-function list<Value extends { readonly tenant: string }>(
+function literalNameWarning({ tenant, kind, name }: Subject): string | undefined {
+  const login = splitLogin(name);
+  if (kind !== 'user' || login.user === name || ![DEFAULT_TENANT, login.tenant].includes(tenant))
+    return undefined;
+  const [whole, user, ofTenant] = [name, login.user, login.tenant].map(text => JSON.stringify(text));
+  return `The rules are for a user whose whole name is ${whole}, and do not apply to ${user} of the tenant ${ofTenant}. If you mean that user, delete them, and set them for ${user} in that tenant.`;
+}
+
+function warningsOf(sources: AccessSources, link: StoredLink, other?: string): string[] | undefined {
+  const finding = sources.unusedLink(link);
+  const all = [finding && `${finding.what} ${finding.remedy}`, other].filter(text => text !== undefined);
+  return all.length === 0 ? undefined : all;
+}
+
+function list<Value>(
   records: Records,
   kind: RecordKind<Value>,
   idOf: (value: Value) => string,
-  { tenant, query }: ApiRequest<unknown, z.infer<typeof paging>>,
+  { tenant, query }: ApiRequest<unknown, Parameters<typeof readPage>[0]>,
 ): { items: Value[]; cursor?: string } {
-  const items: Value[] = [];
   // The prefix of a tenant "a/b" would match records of the tenant "a".
-  if (tenant !== undefined && tenantFault(tenant) !== undefined) return { items };
-  const after = Buffer.from(query.cursor, 'base64url').toString();
-  for (const value of records.list(kind, tenant === undefined ? '' : `${tenant}/`, after)) {
-    if (items.length === query.limit)
-      return { items, cursor: Buffer.from(idOf(items.at(-1)!)).toString('base64url') };
-    items.push(value);
-  }
-  return { items };
+  if (tenant !== undefined && tenantFault(tenant) !== undefined) return { items: [] };
+  return readPage(query, after => records.list(kind, tenant === undefined ? '' : `${tenant}/`, after), idOf);
 }
 
 function invalid(fault: string | undefined): Refusal | undefined {

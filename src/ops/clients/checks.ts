@@ -6,7 +6,6 @@ import {
   type MessageProperties,
   type NewMessage,
   type NewSubscription,
-  PAGE_ITEMS_MAX,
   type Paging,
   type Preview,
   type Scope,
@@ -51,13 +50,10 @@ export function checkCount(name: string, list: readonly unknown[] | undefined): 
 export function checkRequest(
   request: Scope & Paging & Preview & { readonly clientId?: string | undefined },
 ): void {
-  checkText('the tenant', request.tenant);
-  demand(request.tenant !== '', 'the tenant is empty');
   checkText('the client id', request.clientId);
-  checkWhole('limit', request.limit, 1, PAGE_ITEMS_MAX);
+
   checkWhole('skip', request.skip, 0, Number.MAX_SAFE_INTEGER);
   checkWhole('payloadBytesMax', request.payloadBytesMax, 0, PREVIEW_BYTES_MAX);
-  demand(/^[\w-]*$/.test(request.cursor ?? ''), 'the cursor is not one that an earlier page has returned');
 }
 
 export function checkClientFilter(filter: ClientFilter & Paging): void {

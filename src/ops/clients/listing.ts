@@ -30,30 +30,34 @@ import {
   type Slice,
 } from '../../clients/scan.js';
 import { duration, quote } from '../../clients/words.js';
+import { NAMES_MAX } from '../../control/finding.js';
 import { type Inquiry, tenantIn } from './inquiry.js';
+import { searchWarnings } from './search-warnings.js';
 
 const RANKED_DEFAULT = 10;
 
 /** Lists clients in two steps: all threads find the names, and then those that know these clients describe them. */
 export async function listClients(inquiry: Inquiry, query: ClientFilter & Paging): Promise<Page<Client>> {
   const page = await inquiry.page(query, scan => findClients(inquiry, { ...scan, filter: query }));
-  return { ...page, items: await clientsOf(inquiry, page.items) };
+  const warnings = page.items.length === 0 ? searchWarnings(inquiry, query) : undefined;
+  return { ...page, items: await clientsOf(inquiry, page.items), warnings };
 }
 
 export async function findClients(inquiry: Inquiry, scan: ClientScan): Promise<Slice<Found>> {
   return mergeFound(await inquiry.askAll('findClients', scan), scan.limit);
 }
 
-export function listSubscriptions(
+export async function listSubscriptions(
   inquiry: Inquiry,
   query: SubscriptionFilter & Paging,
   isWanted: (subscription: Subscription) => boolean = () => true,
 ): Promise<Page<Subscription>> {
-  return inquiry.page(query, async scan => {
+  const page = await inquiry.page(query, async scan => {
     const slices = await inquiry.askAll('findSubscriptions', { ...scan, filter: query });
     const { items, next } = mergeSubscriptions(slices, scan.limit);
     return { items: items.filter(isWanted), next };
   });
+  return page.items.length === 0 ? { ...page, warnings: searchWarnings(inquiry, query) } : page;
 }
 
 /** Reads all clients and keeps the highest. Once enough are known, threads report only those that would displace one. */
@@ -83,7 +87,7 @@ export async function rankClients(
 export async function getClient(inquiry: Inquiry, name: ClientName): Promise<ClientDetails> {
   const described = await describeOne(inquiry, name);
   const client = clientOf(described, inquiry.silent);
-  if (client === undefined) throw noSuchClient(inquiry, described);
+  if (client === undefined) throw await noSuchClient(inquiry, described, name);
   const { tenant, clientId } = client;
   const [subscriptions, inspection] = await Promise.all([
     listSubscriptions(inquiry, { tenant, clientId }),
@@ -102,12 +106,22 @@ export async function inspect(
   return inspections.sort((one, other) => other.seenAtMs - one.seenAtMs)[0];
 }
 
-export function noSuchClient(
+/** Returns the error for a client that was not found. A request without a tenant learns which tenants have the id. */
+export async function noSuchClient(
   inquiry: Inquiry,
   { tenant, clientId, lastDisconnect }: Described,
-): ClientsError {
+  asked: ClientName,
+): Promise<ClientsError> {
+  const search = { from: '', limit: NAMES_MAX, filter: { clientIds: [clientId] } };
+  const others = asked.tenant === undefined ? (await findClients(inquiry, search)).items : [];
+  const hint =
+    others.length === 0
+      ? ''
+      : `; the id exists in ${others.map(one => `tenant ${quote(one.tenant)}`).join(' and ')}, so name the tenant`;
   const last = lastDisconnect === undefined ? '' : `; ${describeDisconnect(inquiry, lastDisconnect)}`;
-  return inquiry.notFound(`tenant ${quote(tenant)} has no connection or session ${quote(clientId)}${last}`);
+  return inquiry.notFound(
+    `tenant ${quote(tenant)} has no connection or session ${quote(clientId)}${hint}${last}`,
+  );
 }
 
 export function describeDisconnect(inquiry: Inquiry, { by, atMs, reason, node }: Disconnect): string {

@@ -1,18 +1,11 @@
 import { z } from 'zod';
+import { model } from '../../base/data.js';
 import { type Clients, type NewMessage, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { ok, refusal } from '../../control/answer.js';
+import { clusterPageOf, paging } from '../../control/paging.js';
 import { route } from '../../control/route.js';
 import { refuseNodeTopic } from './node-topics.js';
-import {
-  answered,
-  message,
-  pageOf,
-  paging,
-  preview,
-  properties,
-  refusalFor,
-  subscription,
-} from './schemas.js';
+import { message, preview, properties, subscription } from './schemas.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const PUBLISHING = {
@@ -39,7 +32,8 @@ const newMessage = z
   .refine(
     ({ payload, payloadBase64 }) => (payload === undefined) !== (payloadBase64 === undefined),
     'give either payload or payloadBase64',
-  );
+  )
+  .meta({ id: 'NewMessage' });
 
 function messageOf({ payload, payloadBase64, ...rest }: z.infer<typeof newMessage>): NewMessage {
   return { ...rest, payloadBase64: payloadBase64 ?? Buffer.from(payload!).toString('base64') };
@@ -67,7 +61,7 @@ function publishRoutes(clients: Clients) {
             503,
             `not all subscribers have the message, or it is not retained: ${FAILURES[result]}`,
           );
-        }, refusalFor),
+        }),
     }),
     route({
       ...PUBLISHING,
@@ -76,23 +70,24 @@ function publishRoutes(clients: Clients) {
       body: z.strictObject({ messages: z.array(newMessage) }),
       response: z.object({ results: z.array(result) }),
       handle: ({ body, tenant }) =>
-        answered(
-          clients.publish({ tenant, messages: body.messages.map(messageOf) }).then(results => ({ results })),
-        ),
+        clients
+          .publish({ tenant, messages: body.messages.map(messageOf) })
+          .then(results => ({ results }))
+          .then(ok),
     }),
     route({
       ...VIEWING,
       path: '/api/v1/receivers',
       summary: 'List the subscriptions that would receive a topic',
       query: z.object({ ...paging, topic: z.string() }),
-      response: pageOf(subscription),
-      handle: ({ query, tenant }) => answered(clients.receivers({ ...query, tenant })),
+      response: clusterPageOf(subscription),
+      handle: ({ query, tenant }) => clients.receivers({ ...query, tenant }).then(ok),
     }),
   ];
 }
 
 function retainedRoutes(clients: Clients) {
-  const level = z.object({
+  const level = model('TopicLevel', {
     topic: z.string(),
     name: z.string(),
     hasChildren: z.boolean(),
@@ -108,9 +103,9 @@ function retainedRoutes(clients: Clients) {
         ...preview,
         filter: z.string().optional().describe('A topic filter, # by default.'),
       }),
-      response: pageOf(message),
+      response: clusterPageOf(message),
       handle: ({ query, tenant, caller }) =>
-        refuseNodeTopic(caller, query.filter) ?? answered(clients.retained({ ...query, tenant })),
+        refuseNodeTopic(caller, query.filter) ?? clients.retained({ ...query, tenant }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -119,7 +114,7 @@ function retainedRoutes(clients: Clients) {
       query: z.object({ topic: z.string() }),
       response: message,
       handle: ({ query, tenant, caller }) =>
-        refuseNodeTopic(caller, query.topic) ?? answered(clients.getRetained({ ...query, tenant })),
+        refuseNodeTopic(caller, query.topic) ?? clients.getRetained({ ...query, tenant }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -130,15 +125,16 @@ function retainedRoutes(clients: Clients) {
         ...preview,
         parent: z.string().optional().describe('Absent for the first level.'),
       }),
-      response: pageOf(level),
+      response: clusterPageOf(level),
       handle: ({ query, tenant, caller }) =>
         refuseNodeTopic(caller, query.parent) ??
-        answered(
-          clients.retainedChildren({ ...query, tenant }).then(page => ({
+        clients
+          .retainedChildren({ ...query, tenant })
+          .then(page => ({
             ...page,
             items: page.items.filter(({ topic }) => refuseNodeTopic(caller, topic) === undefined),
-          })),
-        ),
+          }))
+          .then(ok),
     }),
     route({
       method: 'DELETE',
@@ -149,7 +145,10 @@ function retainedRoutes(clients: Clients) {
       query: z.object({ filter: z.string().describe('A topic, or a topic filter.') }),
       response: z.object({ deleted: z.number() }),
       handle: ({ query, tenant }) =>
-        answered(clients.deleteRetained({ ...query, tenant }).then(deleted => ({ deleted }))),
+        clients
+          .deleteRetained({ ...query, tenant })
+          .then(deleted => ({ deleted }))
+          .then(ok),
     }),
   ];
 }

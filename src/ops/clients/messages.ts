@@ -56,7 +56,8 @@ export async function listQueue(
   query: ClientName & Paging & Preview,
 ): Promise<Page<MessageView>> {
   const described = await describeOne(inquiry, query);
-  if (described.live === undefined && described.stored === undefined) throw noSuchClient(inquiry, described);
+  if (described.live === undefined && described.stored === undefined)
+    throw await noSuchClient(inquiry, described, query);
   const { tenant, clientId } = described;
   const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   return inquiry.page(query, async scan => {

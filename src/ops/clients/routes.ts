@@ -1,21 +1,13 @@
 import { z } from 'zod';
+import { missing, model, warnings } from '../../base/data.js';
 import type { ClientName, Clients, KickOptions } from '../../clients/clients.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { ok, refusal } from '../../control/answer.js';
+import { clusterPageOf, paging } from '../../control/paging.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { tenantIn } from './inquiry.js';
-import {
-  answered,
-  client,
-  message,
-  missing,
-  pageOf,
-  paging,
-  preview,
-  refusalFor,
-  subscription,
-  whole,
-} from './schemas.js';
+import { refuseBridge } from './node-topics.js';
+import { client, message, preview, subscription, whole } from './schemas.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const STEERING = { method: 'POST', role: 'administrator', scope: 'tenant' } as const;
@@ -55,16 +47,20 @@ function listOf(value: string | string[] | undefined): string[] | undefined {
 }
 
 function listRoutes(clients: Clients) {
-  const ranking = { ...VIEWING, query: z.object({ limit: whole.optional() }), response: pageOf(client) };
+  const ranking = {
+    ...VIEWING,
+    query: z.object({ limit: whole.optional() }),
+    response: clusterPageOf(client),
+  };
   return [
     route({
       ...VIEWING,
       path: '/api/v1/clients',
       summary: 'List connected clients and stored sessions',
       query: clientQuery,
-      response: pageOf(client),
+      response: clusterPageOf(client),
       handle: ({ query: { clientId, user, ...query }, tenant }) =>
-        answered(clients.list({ ...query, clientIds: listOf(clientId), users: listOf(user), tenant })),
+        clients.list({ ...query, clientIds: listOf(clientId), users: listOf(user), tenant }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -79,20 +75,20 @@ function listRoutes(clients: Clients) {
         topic: z.string().optional().describe('A topic that the filter matches.'),
         group: z.string().optional().describe('The name of a shared group.'),
       }),
-      response: pageOf(subscription),
-      handle: ({ query, tenant }) => answered(clients.subscriptions({ ...query, tenant })),
+      response: clusterPageOf(subscription),
+      handle: ({ query, tenant }) => clients.subscriptions({ ...query, tenant }).then(ok),
     }),
     route({
       ...ranking,
       path: '/api/v1/largest-queues',
       summary: 'List the clients with the most queued messages',
-      handle: ({ query, tenant }) => answered(clients.largestQueues({ ...query, tenant })),
+      handle: ({ query, tenant }) => clients.largestQueues({ ...query, tenant }).then(ok),
     }),
     route({
       ...ranking,
       path: '/api/v1/slowest-subscribers',
       summary: 'List the connected clients whose messages have been waiting longest',
-      handle: ({ query, tenant }) => answered(clients.slowestSubscribers({ ...query, tenant })),
+      handle: ({ query, tenant }) => clients.slowestSubscribers({ ...query, tenant }).then(ok),
     }),
   ];
 }
@@ -121,7 +117,7 @@ function detailRoutes(clients: Clients) {
         ),
         missing,
       }),
-      handle: ({ params, tenant }) => answered(clients.get({ clientId: params.id, tenant })),
+      handle: ({ params, tenant }) => clients.get({ clientId: params.id, tenant }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -129,9 +125,9 @@ function detailRoutes(clients: Clients) {
       summary: 'List the messages that wait for a client',
       params,
       query: z.object({ ...paging, ...preview }),
-      response: pageOf(message),
+      response: clusterPageOf(message),
       handle: ({ params, query, tenant }) =>
-        answered(clients.queue({ ...query, clientId: params.id, tenant })),
+        clients.queue({ ...query, clientId: params.id, tenant }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -145,14 +141,14 @@ function detailRoutes(clients: Clients) {
       }),
       response: explanation,
       handle: ({ params, query, tenant, caller }) =>
-        answered(
-          clients.explain({
+        clients
+          .explain({
             ...query,
             clientId: params.id,
             tenant,
             seesAllTenants: caller?.tenant === undefined,
-          }),
-        ),
+          })
+          .then(ok),
     }),
   ];
 }
@@ -165,7 +161,7 @@ const kickOptions = z.strictObject({
     .describe('The address that MQTT 5 clients are told to use instead.'),
   reason: z.string().min(1).optional().describe('The Reason String for MQTT 5 clients.'),
 });
-const kicked = z.object({ kicked: z.number(), missing });
+const kicked = model('Kicked', { kicked: z.int(), missing, warnings });
 
 const kickFilter = z
   .strictObject({
@@ -187,8 +183,8 @@ function kickRoutes(clients: Clients) {
       params,
       body: kickOptions,
       response: kicked,
-      handle: ({ params, body, tenant }) =>
-        kickOne(clients, { clientId: params.id, tenant }, body).catch(refusalFor),
+      handle: ({ params, body, tenant, caller }) =>
+        refuseBridge(caller, params.id) ?? kickOne(clients, { clientId: params.id, tenant }, body),
     }),
     route({
       ...STEERING,
@@ -196,8 +192,10 @@ function kickRoutes(clients: Clients) {
       summary: 'Disconnect all clients that match',
       body: kickOptions.extend({ filter: kickFilter }),
       response: kicked,
-      handle: ({ body: { filter, ...options }, tenant }) =>
-        answered(clients.kick({ ...filter, tenant }, options)),
+      handle: ({ body: { filter, ...options }, tenant, caller }) =>
+        clients
+          .kick({ ...filter, tenant }, { ...options, sparesBridges: caller?.tenant !== undefined })
+          .then(ok),
     }),
   ];
 }
@@ -223,7 +221,7 @@ const newSubscription = z.strictObject({
 function sessionRoutes(clients: Clients) {
   const result = z.object({ filter: z.string(), reasonCode: z.number(), reason: z.string() });
   const changing = { ...STEERING, params, response: z.object({ results: z.array(result) }) };
-  const withResults = <T>(change: Promise<T>) => answered(change.then(results => ({ results })));
+  const withResults = <T>(change: Promise<T>) => change.then(results => ({ results })).then(ok);
   return [
     route({
       ...STEERING,
@@ -231,15 +229,17 @@ function sessionRoutes(clients: Clients) {
       path: '/api/v1/clients/:id/session',
       summary: 'Disconnect a client and delete its session',
       params,
-      handle: ({ params, tenant }) =>
-        clients.endSession({ clientId: params.id, tenant }).then(() => NO_CONTENT, refusalFor),
+      handle: ({ params, tenant, caller }) =>
+        refuseBridge(caller, params.id) ??
+        clients.endSession({ clientId: params.id, tenant }).then(() => NO_CONTENT),
     }),
     route({
       ...changing,
       path: '/api/v1/clients/:id/subscribe',
       summary: 'Subscribe for a client, connected or not',
       body: z.strictObject({ subscriptions: z.array(newSubscription).min(1) }),
-      handle: ({ params, body, tenant }) =>
+      handle: ({ params, body, tenant, caller }) =>
+        refuseBridge(caller, params.id) ??
         withResults(clients.subscribe({ clientId: params.id, tenant }, body.subscriptions)),
     }),
     route({
@@ -247,7 +247,8 @@ function sessionRoutes(clients: Clients) {
       path: '/api/v1/clients/:id/unsubscribe',
       summary: 'Unsubscribe for a client, connected or not',
       body: z.strictObject({ filters: z.array(z.string()).min(1) }),
-      handle: ({ params, body, tenant }) =>
+      handle: ({ params, body, tenant, caller }) =>
+        refuseBridge(caller, params.id) ??
         withResults(clients.unsubscribe({ clientId: params.id, tenant }, body.filters)),
     }),
   ];

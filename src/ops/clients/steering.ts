@@ -9,8 +9,10 @@ import {
 import type { Found, SessionChange } from '../../clients/questions.js';
 import type { Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { type Inquiry, unwrap } from './inquiry.js';
 import { describeOne, findClients, noSuchClient } from './listing.js';
+import { searchWarnings } from './search-warnings.js';
 
 /** Closing a connection costs a system call and perhaps a will, so one question closes only this many. */
 const KICKED_AT_ONCE = 50;
@@ -19,17 +21,22 @@ const KICKED_AT_ONCE = 50;
 export async function kickClients(
   inquiry: Inquiry,
   wanted: ClientFilter,
-  options: KickOptions,
+  { sparesBridges, ...options }: KickOptions,
 ): Promise<Kicked> {
   const filter = { ...wanted, connected: true };
   let kicked = 0;
   for (let from = wanted.connected === false ? undefined : ''; from !== undefined; ) {
     const { items, next }: Slice<Found> = await findClients(inquiry, { from, limit: KICKED_AT_ONCE, filter });
-    if (items.length > 0)
-      for (const count of await inquiry.askAll('kick', { ...options, clients: items })) kicked += count;
+    const clients = items.filter(({ clientId }) => !sparesBridges || !clientId.startsWith(BRIDGE_ID_PREFIX));
+    if (clients.length > 0)
+      for (const count of await inquiry.askAll('kick', { ...options, clients })) kicked += count;
     from = next;
   }
-  return { kicked, missing: inquiry.missing };
+  return {
+    kicked,
+    missing: inquiry.missing,
+    warnings: kicked === 0 ? searchWarnings(inquiry, wanted) : undefined,
+  };
 }
 
 /** Changes a session through its connection or, if it has none, in the store. */
@@ -41,7 +48,7 @@ export async function changeSession(
   const described = await describeOne(inquiry, name);
   const { tenant, clientId, live, stored } = described;
   if (live !== undefined) return changeConnected(inquiry, { tenant, clientId, change }, live.connection.node);
-  if (stored === undefined) throw noSuchClient(inquiry, described);
+  if (stored === undefined) throw await noSuchClient(inquiry, described, name);
   if (stored.isAttached && inquiry.silent.length > 0)
     throw new ClientsError('unavailable', `the client is connected, but ${silenceOf(inquiry.silent)}`);
   if (stored.isAttached && change.kind !== 'end') throw new ClientsError('conflict', JUST_CHANGED);

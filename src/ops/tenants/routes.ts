@@ -1,8 +1,10 @@
 import { z } from 'zod';
+import { model } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import { ok, refusal } from '../../control/answer.js';
 import { tenantId } from '../../control/invoke.js';
+import { pageOf, paging, readPage } from '../../control/paging.js';
 import { route } from '../../control/route.js';
 import { RULE_LIST, USER } from '../../records/access.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
@@ -33,7 +35,7 @@ function changesOf(section: Section) {
   return z.strictObject(Object.fromEntries(fields)).optional();
 }
 
-const tenant = z.object({
+const tenant = model('Tenant', {
   name: z.string(),
   state: z.enum(TENANT_STATES),
   quotas: z.record(z.string(), z.number()),
@@ -62,19 +64,12 @@ function readingRoutes(sources: TenantSources) {
       ...access,
       path: '/api/v1/tenants',
       summary: 'List the tenants with their settings and usage',
-      query: z.object({
-        limit: z.coerce.number().int().min(1).max(10_000).default(100),
-        cursor: z.string().default('').describe('The cursor of the previous page.'),
-      }),
-      response: z.object({ items: z.array(tenant), cursor: z.string().optional() }),
-      handle: ({ tenant: only, query: { limit, cursor } }) => {
-        const after = Buffer.from(cursor, 'base64url').toString();
-        const names = [...knownTenants(sources)]
-          .filter(name => name > after && name === (only ?? name))
-          .sort();
-        const items = names.slice(0, limit).map(name => rowOf(sources, name));
-        if (names.length <= limit) return ok({ items });
-        return ok({ items, cursor: Buffer.from(items.at(-1)!.name).toString('base64url') });
+      query: z.object(paging),
+      response: pageOf(tenant),
+      handle: ({ tenant: only, query }) => {
+        const names = [...knownTenants(sources)].filter(name => name === (only ?? name)).sort();
+        const page = readPage(query, after => names.filter(name => name > after), String);
+        return ok({ ...page, items: page.items.map(name => rowOf(sources, name)) });
       },
     }),
     route({

@@ -1,0 +1,45 @@
+import type { ClientFilter, SubscriptionFilter } from '../../clients/clients.js';
+import { quote } from '../../clients/words.js';
+import { list } from '../../control/finding.js';
+import { parseAddress } from '../../records/address.js';
+import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import type { Inquiry } from './inquiry.js';
+
+/**
+ * Returns the likely mistakes in a search that has found nothing, or undefined if it has none. They are no errors,
+ * because a client id may contain any character, and a node may have been removed.
+ */
+export function searchWarnings(
+  inquiry: Inquiry,
+  search: ClientFilter & SubscriptionFilter,
+): string[] | undefined {
+  const {
+    prefix,
+    contains,
+    userContains,
+    clientId,
+    clientIds = [],
+    users = [],
+    node,
+    address,
+    filter,
+  } = search;
+  const warnings: string[] = [];
+  const pattern = [prefix, contains, userContains, clientId, ...clientIds, ...users].find(text =>
+    /[*?#%]/.test(text ?? ''),
+  );
+  if (pattern !== undefined)
+    warnings.push(
+      `Names are compared literally, so ${quote(pattern)} has no wildcard. Search for the beginning or a part of the name.`,
+    );
+  const nodes = [
+    ...new Set([...inquiry.surroundings.nodes().map(({ name }) => name), ...inquiry.missing]),
+  ].sort();
+  if (node !== undefined && !nodes.includes(node))
+    warnings.push(`No node is called ${quote(node)}. The nodes are ${list(nodes)}.`);
+  if (address && parseAddress(address) === undefined)
+    warnings.push(`${quote(address)} is not one IP address.`);
+  const parsed = filter === undefined ? undefined : parseFilter(filter, PROTOCOL_TOPIC_LIMITS);
+  if (parsed?.kind === 'invalid') warnings.push(`The filter ${parsed.why}.`);
+  return warnings.length === 0 ? undefined : warnings;
+}

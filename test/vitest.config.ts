@@ -32,8 +32,9 @@ const ISOLATED = [
   'test/mqtt/codec/decoder.fuzz.test.ts',
 ];
 
-/** These unit tests replace modules, so vitest must load the source for them. */
+/** These unit tests replace modules, or test files that are not in dist, so vitest must load the source for them. */
 const WITH_MOCKS = [
+  'test/dashboard/values.test.ts',
   'test/kv/replicated/levels.test.ts',
   'test/mqtt/io/tcp-choice.test.ts',
   'test/node/process/garbage.test.ts',

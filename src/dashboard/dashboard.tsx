@@ -1,21 +1,24 @@
 /**
  * Component `dashboard` is the operator's web page, written with Preact. It runs in the browser and reaches the node only
- * through the HTTP API, so it can do nothing that the caller's API key cannot. From other components it imports
- * only types and the tenants' table of settings. node/bundle.js builds it, and api/dashboard-routes.ts serves it.
+ * through the HTTP API, so it can do nothing that the caller's API key cannot. The types of its calls come from the table
+ * of routes. node/bundle.js builds it, and api/dashboard-routes.ts serves it.
  *
  * | files | contents |
  * | --- | --- |
- * | dashboard.tsx, shell.tsx | the start and the login; the navigation and the table of pages |
- * | pages/ | one file for each page |
+ * | dashboard.tsx, shell.tsx, menu.ts | the start and the login; the frame around a page; the table of pages |
+ * | pages/ | one file for each page, and some for the parts of large pages |
  * | widgets/ | tables, forms, charts and payloads, which the pages share |
- * | requests.ts, loading.ts | calls of the API; hooks that load, refresh, page and stream |
+ * | values/ | JSON, bytes, units and the tree of live topics. These files need no browser, and have unit tests |
+ * | requests.ts, loading.ts, tracing.ts | calls of the API; hooks that load, refresh and page; the hook that follows a trace |
  * | location.ts | the page and its parameters, kept in the address after `#` |
- * | session.ts | the caller, and the tenant that the pages show |
- * | format.ts | numbers, sizes and times for people |
+ * | session.ts | the caller, the chosen tenant and the state of health |
  *
  * Invariants
  * - Client ids, topics and payloads are rendered as text nodes, never as markup. `Name` and `Payload` also make control
  *   characters visible, so that one name cannot pass for another.
+ * - The parameter `tenant` of the address is the operator's choice, and every link keeps it. A link to an item names
+ *   the item's tenant in another parameter. A dialog names the tenant that it will change.
+ * - Data that could not be refreshed is marked as old, and the state of health is then red.
  * - Nothing is loaded from another origin, and the content security policy forbids inline scripts and styles.
  * - A page that is hidden asks the node for nothing, except for a trace that runs.
  * - Every list that grows has a bound, and every empty list says what to do next.
@@ -24,7 +27,7 @@ import { render, type VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { Caller } from '../control/route.js';
 import { LoginPage } from './pages/login.js';
-import { currentCaller, logIn, messageOf, onLoggedOut } from './requests.js';
+import { currentCaller, logIn, messageOf, onSessionEnded } from './requests.js';
 import { Shell } from './shell.js';
 
 const LOGIN_LINK = /^#login=(.+)$/;
@@ -47,9 +50,9 @@ async function start(): Promise<Start> {
 }
 
 function Dashboard({ first }: { readonly first: Start }): VNode {
-  const [caller, setCaller] = useState(first.caller);
-  useEffect(() => onLoggedOut(() => setCaller(undefined)), []);
-  if (caller === undefined) return <LoginPage error={first.error} onLogin={setCaller} />;
+  const [{ caller, error }, setState] = useState(first);
+  useEffect(() => onSessionEnded(() => setState({})), []);
+  if (caller === undefined) return <LoginPage error={error} onLogin={one => setState({ caller: one })} />;
   return <Shell caller={caller} />;
 }
 

@@ -1,27 +1,28 @@
-import { useEffect, useRef, useState } from 'preact/hooks';
-import {
-  type InputOf,
-  type ItemOf,
-  type ListName,
-  type ResultOf,
-  type RouteName,
-  requestOf,
-} from '../api/calls.js';
-import type { Page } from '../clients/clients.js';
-import { messageOf, type RequestError, request, stream, withQuery } from './requests.js';
+import { useEffect, useState } from 'preact/hooks';
+import type { InputOf, ItemOf, ListName, Pages, ResultOf, RouteName } from '../api/calls.js';
+import { type RequestError, read, readList } from './requests.js';
 
 export const REFRESH_MS = 3_000;
+/** The refresh interval of data that is loaded only once, because it is costly or hardly changes. */
+export const NEVER = Number.POSITIVE_INFINITY;
 
 export interface Loaded<T> {
   /** The latest answer. It stays while a refresh fails, so that the page does not go blank. */
   readonly data?: T | undefined;
+  /** The time of the latest answer. */
+  readonly atMs?: number | undefined;
   readonly error?: RequestError | undefined;
   reload(): void;
 }
 
-/** Loads `path` unless it is undefined, and again `refreshMs` after each answer while the page is visible. */
-export function useLoad<T>(path: string | undefined, refreshMs = REFRESH_MS): Loaded<T> {
-  return useLoadWith(path, refreshMs, signal => request<T>('GET', path!, undefined, signal));
+/** Calls a route unless `input` is undefined, and again `refreshMs` after each answer while the page is visible. */
+export function useLoad<Name extends RouteName>(
+  name: Name,
+  input: InputOf<Name> | undefined,
+  refreshMs = REFRESH_MS,
+): Loaded<ResultOf<Name>> {
+  const key = input === undefined ? undefined : JSON.stringify([name, input]);
+  return useLoadWith(key, refreshMs, signal => read(name, input!, signal));
 }
 
 function useLoadWith<T>(
@@ -29,29 +30,24 @@ function useLoadWith<T>(
   refreshMs: number,
   fetchData: (signal: AbortSignal) => Promise<T>,
 ): Loaded<T> {
-  const [state, setState] = useState<{ key?: string; data?: T | undefined; error?: RequestError }>({});
+  const [state, setState] = useState<Omit<Loaded<T>, 'reload'> & { key?: string }>({});
   const [round, setRound] = useState(0);
   useEffect(() => {
     if (key === undefined) return;
     const ended = new AbortController();
     const { signal } = ended;
     let timer: number | undefined;
-    const refresh = () => {
-      if (!document.hidden) return void load();
-      document.addEventListener('visibilitychange', refresh, { once: true, signal });
-    };
     const load = async () => {
       try {
         const data = await fetchData(signal);
-        if (!signal.aborted) setState({ key, data });
+        if (!signal.aborted) setState({ key, data, atMs: Date.now() });
       } catch (failure) {
         const error = failure as RequestError;
         const isGone = error.status === 404;
-        if (!signal.aborted)
-          setState(old => ({ key, error, data: old.key === key && !isGone ? old.data : undefined }));
+        if (!signal.aborted) setState(old => ({ ...(old.key === key && !isGone && old), key, error }));
       }
-      if (!signal.aborted && refreshMs < Number.POSITIVE_INFINITY)
-        timer = window.setTimeout(refresh, refreshMs);
+      if (!signal.aborted && refreshMs < NEVER)
+        timer = window.setTimeout(() => whenVisible(load, signal), refreshMs);
     };
     void load();
     return () => {
@@ -59,102 +55,46 @@ function useLoadWith<T>(
       clearTimeout(timer);
     };
   }, [key, round]);
-  const { data, error } = state.key === key ? state : { data: undefined, error: undefined };
-  return { data, error, reload: () => setRound(count => count + 1) };
+  return { ...(state.key === key && state), reload: () => setRound(count => count + 1) };
 }
 
-export interface Paged<T> extends Loaded<Page<T>> {
-  /** The number of the page, from 1. */
-  readonly number: number;
+/** Runs a function now, or as soon as the hidden page is shown again. */
+export function whenVisible(run: () => unknown, signal: AbortSignal): void {
+  if (document.hidden) document.addEventListener('visibilitychange', run, { once: true, signal });
+  else run();
+}
+
+export interface Paged<T> extends Loaded<Pages<T>> {
+  /** The number of items on the earlier pages. */
+  readonly skipped: number;
   readonly next: (() => void) | undefined;
   readonly previous: (() => void) | undefined;
 }
 
-/** Loads one page of a list at a time. A search that finds little takes several requests for a page. */
-export function usePages<T>(path: string, limit: number, refreshMs = REFRESH_MS): Paged<T> {
-  const [trail, setTrail] = useState({ path, cursors: [] as string[] });
-  const cursors = trail.path === path ? trail.cursors : [];
-  const loaded = useLoadWith(withQuery(path, { cursor: cursors.at(-1) }), refreshMs, async signal => {
-    let page: Page<T> = { items: [], missing: [], cursor: cursors.at(-1) };
-    do {
-      const query = { cursor: page.cursor, limit: limit - page.items.length };
-      const more = await request<Page<T>>('GET', withQuery(path, query), undefined, signal);
-      page = { ...more, items: [...page.items, ...more.items] };
-    } while (page.cursor !== undefined && page.items.length < limit);
-    return page;
-  });
-  const cursor = loaded.data?.cursor;
-  return {
-    ...loaded,
-    number: cursors.length + 1,
-    next: cursor === undefined ? undefined : () => setTrail({ path, cursors: [...cursors, cursor] }),
-    previous: cursors.length === 0 ? undefined : () => setTrail({ path, cursors: cursors.slice(0, -1) }),
-  };
-}
-
-export interface Streaming {
-  readonly state: 'starting' | 'running' | 'ended';
-  readonly error?: string;
-  restart(): void;
-  stop(): void;
-}
-
-/** A stream's items are rendered this often at most. */
-const RENDER_MS = 200;
-
-/** Streams `path` unless it is undefined, and passes the items to `onItems` in batches. */
-export function useStream<T>(path: string | undefined, onItems: (items: readonly T[]) => void): Streaming {
-  const [status, setStatus] = useState<Pick<Streaming, 'state' | 'error'>>({ state: 'ended' });
-  const [round, setRound] = useState(0);
-  const current = useRef<AbortController | undefined>(undefined);
-  useEffect(() => {
-    if (path === undefined) return setStatus({ state: 'ended' });
-    const ended = new AbortController();
-    current.current = ended;
-    const read = async () => {
-      setStatus({ state: 'starting' });
-      for await (const items of stream<T>(path, ended.signal)) {
-        setStatus({ state: 'running' });
-        onItems(items);
-        await new Promise(resolve => setTimeout(resolve, RENDER_MS));
-        if (ended.signal.aborted) return;
-      }
-      setStatus({ state: 'ended' });
-    };
-    read().catch(error => ended.signal.aborted || setStatus({ state: 'ended', error: messageOf(error) }));
-    return () => ended.abort();
-  }, [path, round]);
-  const stop = () => {
-    current.current?.abort();
-    setStatus({ state: 'ended' });
-  };
-  return { ...status, restart: () => setRound(count => count + 1), stop };
-}
-
-/** Loads a route with the types of the API's table, unless `input` is undefined. */
-export function useCall<Name extends RouteName & `GET ${string}`>(
-  name: Name,
-  input: InputOf<Name> | undefined,
-  refreshMs?: number,
-): Loaded<ResultOf<Name>> {
-  return useLoad(input === undefined ? undefined : requestOf(name, input).path, refreshMs);
-}
-
-/** Loads a list with the types of the API's table, in pages of `limit` items. */
-export function useList<Name extends ListName>(
+/** Loads one page of a list at a time. The browser's history keeps the place, so Back and a reload return to it. */
+export function usePages<Name extends ListName>(
   name: Name,
   input: InputOf<Name>,
   limit: number,
-  refreshMs?: number,
+  refreshMs = REFRESH_MS,
 ): Paged<ItemOf<Name>> {
-  return usePages(requestOf(name, input).path, limit, refreshMs);
-}
-
-/** Follows a stream with the types of the API's table, unless `input` is undefined. */
-export function useFollow<Name extends RouteName>(
-  name: Name,
-  input: InputOf<Name> | undefined,
-  onItems: (items: readonly ResultOf<Name>[]) => void,
-): Streaming {
-  return useStream(input === undefined ? undefined : requestOf(name, input).path, onItems);
+  const list = JSON.stringify([name, input]);
+  const [trail, setTrail] = useState<{ list: string; cursors: readonly string[] } | undefined>(undefined);
+  const cursors: readonly string[] = trail?.list === list ? trail.cursors : (history.state?.[list] ?? []);
+  // A link within the page makes a new entry in the history, which must have the place too.
+  useEffect(() => {
+    if (String(history.state?.[list] ?? []) !== String(cursors))
+      history.replaceState({ ...history.state, [list]: cursors }, '');
+    if (trail?.list !== list) setTrail({ list, cursors });
+  });
+  const loaded = useLoadWith(list + (cursors.at(-1) ?? ''), refreshMs, signal =>
+    readList(name, { ...input, limit, cursor: cursors.at(-1) }, signal),
+  );
+  const cursor = loaded.data?.cursor;
+  return {
+    ...loaded,
+    skipped: cursors.length * limit,
+    next: cursor === undefined ? undefined : () => setTrail({ list, cursors: [...cursors, cursor] }),
+    previous: cursors.length === 0 ? undefined : () => setTrail({ list, cursors: cursors.slice(0, -1) }),
+  };
 }

@@ -1,23 +1,28 @@
 import { useEffect, useState } from 'preact/hooks';
-import { type Query, withQuery } from './requests.js';
+
+export type Params = Readonly<Record<string, string | undefined>>;
 
 /** The page that the address names, as in `#/client?id=lamp`. Every view can therefore be bookmarked and shared. */
 export interface Place {
   readonly page: string;
-  readonly params: Readonly<Record<string, string | undefined>>;
+  readonly params: Params;
 }
 
-export function linkTo(page: string, params?: Query): string {
-  return withQuery(`#/${page}`, params);
+/** Returns the address of a page. Parameters that are undefined or empty are left out. */
+export function linkTo(page: string, params: Params = {}): string {
+  const given = Object.entries(params).filter((entry): entry is [string, string] => Boolean(entry[1]));
+  return given.length === 0 ? `#/${page}` : `#/${page}?${new URLSearchParams(given)}`;
 }
 
-export function goTo(page: string, params?: Query): void {
-  location.hash = linkTo(page, params);
+/** Opens a page, and keeps the chosen tenant unless `params` names it. */
+export function goTo(page: string, params?: Params): void {
+  location.hash = linkTo(page, { tenant: currentPlace().params.tenant, ...params });
 }
 
 function currentPlace(): Place {
   const [, page = '', query = ''] = /^#\/([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
-  return { page, params: Object.fromEntries(new URLSearchParams(query)) };
+  const given = [...new URLSearchParams(query)].filter(([, value]) => value !== '');
+  return { page, params: Object.fromEntries(given) };
 }
 
 export function usePlace(): Place {

@@ -1,9 +1,21 @@
-import { type InputArguments, type ResultOf, type RouteName, requestOf } from '../api/calls.js';
-import type { Caller, Method } from '../control/route.js';
+import {
+  type HttpRequest,
+  type InputArguments,
+  type InputOf,
+  type ItemOf,
+  type ListName,
+  type Pages,
+  type ResultOf,
+  type RouteName,
+  readPages,
+  requestOf,
+} from '../api/calls.js';
+import type { Caller } from '../control/route.js';
 
-export type Query = Readonly<Record<string, string | number | boolean | undefined>>;
+/** The status of a request that got no answer. */
+export const NO_ANSWER = 0;
 
-/** A request that the node refused or did not answer. `status` is 0 if there was no answer. */
+/** A request that the node refused or did not answer. */
 export class RequestError extends Error {
   readonly status: number;
 
@@ -15,22 +27,21 @@ export class RequestError extends Error {
 
 /** The session's cookie is sent to every port of the host. This token is kept for one origin, and proves the page. */
 const CSRF_TOKEN = 'shoalmq.csrf';
-const SESSION = '/api/v1/session';
+/** A frozen node keeps its connections open, so only a deadline tells it from a working one. */
+const READ_MS_MAX = 10_000;
 
-let loggedOut: () => void = () => undefined;
+let sessionEnded: () => void = () => undefined;
 
-export function onLoggedOut(listener: () => void): void {
-  loggedOut = listener;
+/** Sets the function that is called when the node no longer accepts the session. */
+export function onSessionEnded(listener: () => void): void {
+  sessionEnded = listener;
 }
 
-/** Appends the parameters that are neither undefined nor empty. */
-export function withQuery(path: string, query: Query = {}): string {
-  const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== '');
-  const text = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();
-  return text === '' ? path : `${path}${path.includes('?') ? '&' : '?'}${text}`;
+function noAnswer(): never {
+  throw new RequestError(NO_ANSWER, 'the node does not answer; check that it is running');
 }
 
-async function send(method: Method, path: string, body?: object, signal?: AbortSignal): Promise<Response> {
+async function send({ method, path, body }: HttpRequest, signal: AbortSignal | null): Promise<Response> {
   // A browser resolves these segments, even when they are percent-encoded, and would call another route.
   if (/\/\.\.?(\/|$)/.test(path.split('?', 1)[0]!))
     throw new RequestError(400, 'a browser cannot address the names "." and ".."; use the command line');
@@ -38,68 +49,92 @@ async function send(method: Method, path: string, body?: object, signal?: AbortS
     method,
     headers: { 'X-CSRF-Token': localStorage.getItem(CSRF_TOKEN) ?? '' },
     body: body === undefined ? null : JSON.stringify(body),
-    signal: signal ?? null,
-  }).catch(() => {
-    throw new RequestError(0, 'the node does not answer; check that it is running');
-  });
+    signal,
+  }).catch(noAnswer);
   if (response.ok) return response;
-  if (response.status === 401 && path !== SESSION) loggedOut();
+  if (response.status === 401 && path !== '/api/v1/session') sessionEnded();
   const { error } = await response.json().catch(() => ({}));
   throw new RequestError(response.status, error ?? `the node answered with status ${response.status}`);
 }
 
-export async function request<T>(
-  method: Method,
-  path: string,
-  body?: object,
-  signal?: AbortSignal,
-): Promise<T> {
-  const response = await send(method, path, body, signal);
-  return response.status === 204 ? (undefined as T) : response.json();
+async function resultOf<T>(response: Response): Promise<T> {
+  return response.status === 204 ? (undefined as T) : response.json().catch(noAnswer);
 }
 
-/** Calls a route with the types of the API's table, as in `call('POST /api/v1/clients/:id/kick', { id, tenant, body })`. */
-export function call<Name extends RouteName>(
+/** Calls a route, and waits for as long as it takes, because a change may go on after the page has given up. */
+export async function call<Name extends RouteName>(
   name: Name,
   ...[input]: InputArguments<Name>
 ): Promise<ResultOf<Name>> {
-  const { method, path, body } = requestOf(name, input);
-  return request(method, path, body);
+  return resultOf(await send(requestOf(name, input), null));
+}
+
+/** Gives up when `signal` is aborted, or if the node takes too long. */
+async function get<T>(request: HttpRequest, signal: AbortSignal): Promise<T> {
+  return resultOf(await send(request, AbortSignal.any([signal, AbortSignal.timeout(READ_MS_MAX)])));
+}
+
+export function read<Name extends RouteName>(
+  name: Name,
+  input: InputOf<Name>,
+  signal: AbortSignal,
+): Promise<ResultOf<Name>> {
+  return get(requestOf(name, input), signal);
+}
+
+/** Reads `input.limit` items of a list, or all of them, with as many requests as that takes. */
+export function readList<Name extends ListName>(
+  name: Name,
+  input: InputOf<Name>,
+  signal = new AbortController().signal,
+): Promise<Pages<ItemOf<Name>>> {
+  return readPages(name, input, request => get(request, signal));
 }
 
 /** Yields the items of a streamed response, in the batches in which they arrive. */
-export async function* stream<T>(path: string, signal: AbortSignal): AsyncIterable<T[]> {
-  const response = await send('GET', path, undefined, signal);
+export async function* stream<Name extends RouteName>(
+  name: Name,
+  input: InputOf<Name>,
+  signal: AbortSignal,
+): AsyncIterable<ResultOf<Name>[]> {
+  const response = await send(requestOf(name, input), signal);
   const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
+  const next = () => reader.read().catch(noAnswer);
   let rest = '';
-  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+  for (let chunk = await next(); !chunk.done; chunk = await next()) {
     const lines = (rest + chunk.value).split('\n');
     rest = lines.pop()!;
     yield lines.filter(line => line !== '').map(line => JSON.parse(line));
   }
 }
 
-export async function logIn(
-  credentials: { code: string } | { key: string; secret: string },
-): Promise<Caller> {
-  const { csrfToken, name, role, tenant } = await call('POST /api/v1/session', { body: credentials });
+export async function logIn(body: InputOf<'POST /api/v1/session'>['body']): Promise<Caller> {
+  const { csrfToken, name, role, tenant } = await call('POST /api/v1/session', { body });
   localStorage.setItem(CSRF_TOKEN, csrfToken);
   return { name, role, tenant };
 }
 
+/** Returns whether this browser has logged in before, and not logged out since. */
+export function hadSession(): boolean {
+  return localStorage.getItem(CSRF_TOKEN) !== null;
+}
+
 export async function currentCaller(): Promise<Caller | undefined> {
-  if (localStorage.getItem(CSRF_TOKEN) === null) return undefined;
-  return request<Caller>('GET', SESSION).catch(() => undefined);
+  if (!hadSession()) return undefined;
+  return call('GET /api/v1/session').then(
+    ({ name, role, tenant }) => ({ name, role, tenant }),
+    () => undefined,
+  );
 }
 
 export async function logOut(): Promise<void> {
   await call('DELETE /api/v1/session').catch(() => undefined);
   localStorage.removeItem(CSRF_TOKEN);
-  loggedOut();
+  sessionEnded();
 }
 
 /** Returns an error's message as a sentence. */
 export function messageOf(error: unknown): string {
   const text = error instanceof Error ? error.message : String(error);
-  return `${text.charAt(0).toUpperCase()}${text.slice(1)}${text.endsWith('.') ? '' : '.'}`;
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?]$/.test(text) ? '' : '.'}`;
 }

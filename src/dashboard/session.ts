@@ -1,14 +1,20 @@
 import { createContext } from 'preact';
 import { useContext } from 'preact/hooks';
+import type { ResultOf } from '../api/calls.js';
 import type { Caller } from '../control/route.js';
+import type { Loaded } from './loading.js';
 import type { Place } from './location.js';
+
+export const DEFAULT_TENANT = 'default';
 
 export interface Session {
   readonly caller: Caller;
-  /** The tenant that the pages show. Without one, lists of clients cover all tenants, and topics mean the default one. */
+  /** The tenant that the operator has chosen, or to which the key is bound. Undefined means all tenants. */
   readonly tenant: string | undefined;
   /** True if the caller may change things. Pages leave out the controls that the node would refuse. */
   readonly mayChange: boolean;
+  /** The state of health. It is not loaded for a key that may not see the cluster. */
+  readonly health: Loaded<ResultOf<'GET /api/v1/alarms'>>;
 }
 
 export type PageProps = Pick<Place, 'params'>;
@@ -17,4 +23,13 @@ export const SessionContext = createContext<Session | undefined>(undefined);
 
 export function useSession(): Session {
   return useContext(SessionContext)!;
+}
+
+/** Returns the tenant of a page that cannot show several, because topics of different tenants are unrelated. */
+export function useOneTenant(): string {
+  return useSession().tenant ?? DEFAULT_TENANT;
+}
+
+export function seesCluster({ role, tenant }: Caller): boolean {
+  return role !== 'publisher' && tenant === undefined;
 }

@@ -269,7 +269,9 @@ it('any node reports the figures, the history and the alarms of all', async () =
     const { total, nodes, missing } = await get('stats');
     expect(missing).toEqual([]);
     expect(nodes.map(({ isSelf }) => isSelf)).toEqual([true, false, false]);
-    expect(nodes[1].listeners).toContainEqual({ name: 'tcp', kind: 'tcp', port: hosts[1].broker.ports.tcp });
+    expect(nodes[1].listeners).toContainEqual(
+      expect.objectContaining({ name: 'tcp', kind: 'tcp', port: hosts[1].broker.ports.tcp }),
+    );
     expect(nodes[1].connections).toBeGreaterThan(0);
     expect(total.dropped.no_receiver).toBeGreaterThan(before.dropped.no_receiver ?? 0);
     expect(total.retainedMessages).toBe((await get('retained?filter=%23&limit=1000')).items.length);

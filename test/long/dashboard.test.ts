@@ -32,7 +32,10 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
   let operator: Operator;
 
   async function newPage(): Promise<Page> {
-    const context = await browser.newContext({ viewport: { width: 1360, height: 900 } });
+    const context = await browser.newContext({
+      viewport: { width: 1360, height: 900 },
+      permissions: ['clipboard-read', 'clipboard-write'],
+    });
     context.setDefaultTimeout(DEADLINE_MS);
     const opened = await context.newPage();
     opened.on('pageerror', error => faults.push(error.message));
@@ -59,10 +62,20 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     within.getByText(text).first().waitFor();
   const card = (name: string) => page.getByRole('region', { name, exact: true });
 
-  async function confirm(action: string, within: Page | Locator = page): Promise<void> {
+  const dialog = () => page.getByRole('dialog');
+  const tenant = (within: Page | Locator = page) => within.getByLabel('Tenant', { exact: true });
+  const visit = (address: string) => page.goto(`${hosts[0].port.url}/#/${address}`);
+
+  /** Opens the dialog of an action, fills in its fields, and submits it. */
+  async function submit(action: string, within: Page | Locator = page, fields = {}): Promise<void> {
     await press(action, within);
-    await press(action, page.getByRole('dialog'));
-    await page.getByRole('dialog').waitFor({ state: 'detached' });
+    for (const [label, text] of Object.entries<string>(fields)) await dialog().getByLabel(label).fill(text);
+    await press(action, dialog());
+  }
+
+  async function confirm(...parameters: Parameters<typeof submit>): Promise<void> {
+    await submit(...parameters);
+    await dialog().waitFor({ state: 'detached' });
   }
 
   async function picture(name: string): Promise<void> {
@@ -94,6 +107,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
   it('asks for a login, and takes the link of the command once', SMOKE, async () => {
     await page.goto(hosts[0].port.url);
     await sees('There is no default password');
+    await sees('npx shoalmq dashboard');
     await picture('login');
     const { stdout } = await runCli(['dashboard', '--set', `node.dataDir=${hosts[0].dataDir}`]);
     const link = /http\S+#login=\S+/.exec(stdout)![0];
@@ -112,7 +126,14 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('sensor-0000');
     await picture('clients');
     await press('Next');
-    await sees('sensor-0050');
+    await sees('5,000 clients');
+    await page.getByRole('link', { name: 'sensor-0050' }).click();
+    await sees('Keep-alive');
+    await page.goBack();
+    await sees('51 to 100');
+    await fill('Text', 'sensor-4*');
+    await page.keyboard.press('Enter');
+    await sees('The search has no wildcards');
     await fill('Text', 'sensor-499');
     await page.keyboard.press('Enter');
     await sees('sensor-4990');
@@ -130,8 +151,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     const answer = card('Would this client get a message?');
     await sees((await operator.explain('lamp', 'home/light/set')).summary, answer);
     await picture('client');
-    await fill('Filter', 'home/light/#');
-    await press('Subscribe for the client');
+    await confirm('Subscribe', page, { Filter: 'home/light/#' });
     await sees('home/light/#', card('Subscriptions'));
     await operator.ask('POST /publish', {}, { topic: 'home/light/set', payload: 'on' });
     await lamp.receive({ payload: 'on' });
@@ -141,6 +161,13 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('waits', card('Queued messages'));
     await confirm('End session');
     expect((await operator.send('GET /clients/lamp')).status).toBe(404);
+    await sees('The client has no connection and no stored session');
+    // The only red box is the earlier answer of Explain.
+    expect(await page.getByRole('alert').allTextContents()).toEqual(
+      await answer.getByRole('alert').allTextContents(),
+    );
+    await page.getByRole('link', { name: 'All clients' }).click();
+    expect(await tenant().inputValue()).toBe('');
   });
 
   it('shows client ids, topics and payloads as text, and binary payloads as such', async () => {
@@ -177,17 +204,65 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await picture('topics');
   });
 
+  it('formats, copies, lists and charts the values of a topic, and publishes to it', async () => {
+    await visit('topics?filter=lab/%23&topic=lab/oven');
+    await page.reload();
+    await page.getByText('live', { exact: true }).waitFor();
+    await hosts[0].ask('POST', '/api/v1/publish?tenant=other', { topic: 'lab/oven', payload: '{"heat":1}' });
+    const payloadWith = (heat: number) => `{"ts":9007199254740993,"heat":${heat},"note":"${MARKUP}"}`;
+    for (const heat of [180.5, 220]) {
+      await fill('Payload', payloadWith(heat));
+      await press('Publish');
+      await sees(`"heat": ${heat},`, page.locator('pre'));
+    }
+    await sees('Published to lab/oven in the tenant default');
+    expect(await page.locator('pre').textContent()).toBe(
+      `{\n  "ts": 9007199254740993,\n  "heat": 220,\n  "note": "${MARKUP}"\n}\n`,
+    );
+    expect(await page.locator('mark').allTextContents()).toEqual(['220']);
+    await page.getByRole('img', { name: 'Chart of heat' }).waitFor();
+    await sees('from 180.5 to 220');
+    const values = page.getByRole('list', { name: 'Last values' }).getByRole('button');
+    expect(await values.count()).toBe(2);
+    await values.last().press('Enter');
+    await press('Copy payload');
+    await sees('Copied.');
+    expect(await page.evaluate('navigator.clipboard.readText()')).toBe(payloadWith(180.5));
+  });
+
+  it('loads a seventh tab, because older tabs stop their traces', async () => {
+    const tabs: Page[] = [];
+    while (tabs.length < 7) {
+      tabs.push(await page.context().newPage());
+      await tabs.at(-1)!.goto(`${hosts[0].port.url}/#/topics?filter=quiet`);
+      await tabs.at(-1)!.getByText('live', { exact: true }).waitFor();
+    }
+    await sees('This tab has stopped following', tabs[0]);
+    for (const tab of tabs) await tab.close();
+  });
+
+  it('lists subscriptions and listeners, and warns of a tenant that does not exist', async () => {
+    await visit('subscriptions?text=plant/line-2/sensor-0001/set');
+    await sees('plant/line-2/sensor-0001/#');
+    expect(await page.locator('tbody tr').count()).toBe(1);
+    await visit('clients?tenant=Default');
+    await sees('There is no tenant Default');
+    await tenant().selectOption('All tenants');
+    await sees('sensor-0000');
+    await open('Listeners');
+    await sees(`:${hosts[2].broker.ports.tcp}`, card('Node c'));
+    await sees('1,666', card('Node c'));
+  });
+
   it('bans a client id, traces its refusal, and lifts the ban', async () => {
     const client = await connect(hosts[2].broker, { version: 5, clientId: 'noisy' });
     await open('Bans');
-    await fill('Who', 'noisy');
-    await fill('Reason (optional)', 'It floods its topic.');
-    await press('Ban');
+    await confirm('Ban', page, { Who: 'noisy', Reason: 'It floods its topic.' });
     await client.expect('disconnect');
     await sees('It floods its topic.', page.getByRole('table'));
     await picture('bans');
     await open('Trace');
-    await fill('Which', 'noisy');
+    await fill('Text', 'noisy');
     await press('Start');
     await page.getByText('running', { exact: true }).waitFor();
     await expect(connect(hosts[2].broker, { version: 5, clientId: 'noisy' })).rejects.toThrow();
@@ -204,29 +279,32 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     async () => {
       const stored = async (path: string) => hosts[0].ask('GET', `/api/v1/${path}`);
       await open('Tenants');
-      // The page of a client has chosen that client's tenant.
-      await page.getByRole('link', { name: 'All tenants' }).click();
       await page.getByRole('link', { name: 'default', exact: true }).waitFor();
       await picture('tenants');
-      await fill('Name', 'acme');
-      await press('Create');
-      await fill('Value', 'many');
-      await press('Set');
-      await sees(/connectionsMax/, page.getByRole('alert'));
-      await fill('Value', '1200');
-      await press('Set');
-      await sees('1,200', card('Usage'));
+      await confirm('Create tenant', page, { Name: 'acme' });
+      await fill('Size of all queues', 'much');
+      await press('Save');
+      await sees('takes a size such as 10 MB', page.getByRole('alert'));
+      await fill('Size of all queues', '10MB');
+      await fill('Longest session expiry', '2h');
+      await press('Save');
+      await sees('Saved 2 settings of the tenant acme');
+      expect(await stored('tenants/acme')).toMatchObject({
+        quotas: { queuedBytesMax: 10_000_000 },
+        limits: { sessionExpirySecondsMax: 7_200 },
+      });
       await picture('tenant');
       await open('Users');
-      await fill('New or existing user', MARKUP);
-      await page.getByLabel('Password').fill('secret');
-      await press('Set password');
+      await tenant().selectOption('acme');
+      await sees('Stored users have no effect', card('Users'));
+      await sees('Stored rules have no effect', card('Access rules'));
+      await confirm('Add user', page, { Name: MARKUP, Password: 'secret' });
       await sees(MARKUP, card('Users'));
-      await fill('Name', 'bob');
-      await page
-        .getByLabel(/^Rules/)
-        .fill('deny all home/secret/#\nallow publish qos=0,1 retain=false home/#');
-      await press('Set rules');
+      await confirm('Add rules', page, { Name: 'bob', 'Rules, one': 'allow all old/#' });
+      const rules = 'deny all home/secret/#\nallow publish qos=0,1 retain=false home/#';
+      await submit('Add rules', page, { Name: 'bob', 'Rules, one': rules });
+      await sees('allow all old/#', dialog());
+      await press('Replace');
       await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
       await picture('users');
       await confirm('Change');
@@ -240,14 +318,12 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
       for (const title of ['Users', 'Access rules']) await confirm('Delete', card(title));
       await sees('There are no stored users');
       await sees('There are no stored rules');
-      await open('Tenants');
-      await confirm('Remove');
-      await sees('Nothing is set');
+      await visit('tenant?name=acme');
       await confirm('Suspend');
       await press('Resume');
-      await sees('active');
+      await sees('is active again');
       await confirm('Delete');
-      await card('New tenant').waitFor();
+      await page.getByRole('button', { name: 'Create tenant' }).waitFor();
       await expect(stored('tenants/acme')).rejects.toThrow();
     },
   );
@@ -265,8 +341,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
 
   it('makes a key, whose holder sees only what its role allows', async () => {
     await open('API keys');
-    await fill('Name', 'support');
-    await press('Create');
+    await confirm('Create key', page, { Name: 'support' });
     const secret = await page.locator('.secret').textContent();
     await picture('keys');
     const viewer = await newPage();
@@ -277,11 +352,11 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('Keep-alive', viewer);
     expect(await viewer.getByText(/^(Kick|End session|API keys)$/).count()).toBe(0);
     await confirm('Delete');
-    await sees('There is no default password', viewer);
+    await sees('Your session has ended', viewer);
     await viewer.close();
   });
 
-  it('shows the figures of the cluster, in light and dark and on a narrow screen', async () => {
+  it('shows the figures of the cluster, in light and dark', async () => {
     await open('Overview');
     await page.locator('.tiles').getByText('5,000', { exact: true }).first().waitFor();
     await page.locator('canvas').nth(2).waitFor();
@@ -289,16 +364,26 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await press('Dark');
     await picture('overview-dark');
     await press('Light');
-    await page.setViewportSize({ width: 380, height: 800 });
-    for (const title of ['Overview', 'Clients', 'Cluster']) {
-      await open(title);
-      await page.getByRole('table').first().waitFor();
-      await eventually(async () =>
-        expect(await page.evaluate('document.documentElement.scrollWidth'), title).toBe(380),
-      );
-      await picture(`narrow-${title.toLowerCase()}`);
+  });
+
+  it.each([390, 1360])('fits every page into a width of %i pixels', async width => {
+    await page.setViewportSize({ width, height: 900 });
+    const lists = ['', 'clients', 'subscriptions', 'retained', 'tenants', 'cluster', 'listeners'];
+    const details = [
+      'client?id=sensor-0001',
+      'topics?topic=plant/line-1/sensor-0000/temperature',
+      'trace?by=topic&text=plant/%23',
+    ];
+    const others = ['try', 'users', 'bans', 'keys', 'bridges', 'tenant?name=default'];
+    for (const address of [...lists, ...details, ...others]) {
+      await visit(address);
+      await page.reload();
+      await (others.includes(address) ? page.locator('.card') : page.locator('tbody td')).first().waitFor();
+      await page.getByText('Loading…').first().waitFor({ state: 'detached' });
+      const tooWide = `[...document.querySelectorAll('html, .table')].filter(one => one.scrollWidth > one.clientWidth).length`;
+      expect(await page.evaluate(tooWide), address).toBe(0);
+      await picture(`${width}-${address.split('?')[0] || 'overview'}`);
     }
-    await page.setViewportSize({ width: 1360, height: 900 });
   });
 
   it('shows the nodes and their ranges, and drains a node', async () => {
@@ -307,10 +392,23 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await card("The doctor's findings").locator('.notice').first().waitFor();
     await picture('cluster');
     fleet.close();
-    await confirm('Drain', card('c'));
+    await confirm('Drain', card('c'), { 'Notice in seconds': '1' });
     await card('c').getByText('drained', { exact: true }).waitFor();
     await confirm('Undrain', card('c'));
     await card('c').getByText('serving', { exact: true }).waitFor();
+  });
+
+  it('is red while another node or its own does not answer', async () => {
+    const health = (tone: string) => card('Health').and(page.locator(`.${tone}`));
+    await open('Overview');
+    for (const [host, text] of [
+      [hosts[2], /\bc\b/],
+      [hosts[0], /This node does not answer/],
+    ] as const) {
+      host.signal('SIGSTOP');
+      await sees(text, health('bad')).finally(() => host.signal('SIGCONT'));
+      await health('good').waitFor();
+    }
   });
 
   it('is under 250 kB compressed, and forgets its session at a logout', async () => {

@@ -29,7 +29,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/cluster-threads', 30, 'routes node'),
   file('long/cluster-time', 180, 'underlay node'),
   file('long/copied-directory', 80, 'underlay kv'),
-  file('long/dashboard', 80, 'dashboard api'),
+  file('long/dashboard', 200, 'dashboard api'),
   file('long/disks', 80, 'kv admin'),
   file('long/doctor', 180, 'admin'),
   file('long/emqx-api', 180, 'api'),

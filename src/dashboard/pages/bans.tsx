@@ -1,12 +1,15 @@
 import type { VNode } from 'preact';
-import type { Ban } from '../../records/bans.js';
-import { visible } from '../format.js';
+import type { ItemOf } from '../../api/calls.js';
 import { usePages } from '../loading.js';
-import { request, withQuery } from '../requests.js';
-import { type PageProps, useSession } from '../session.js';
-import { Confirm, Form, Input, Select, type Values } from '../widgets/forms.js';
+import { call } from '../requests.js';
+import { useSession } from '../session.js';
+import { visible } from '../values/format.js';
+import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
 import { PagedTable } from '../widgets/table.js';
+import { TenantSelect } from '../widgets/tenant-choice.js';
+
+type Ban = ItemOf<'GET /api/v1/bans'>;
 
 const PER_PAGE = 50;
 const KINDS: Readonly<Record<Ban['kind'], string>> = {
@@ -16,30 +19,21 @@ const KINDS: Readonly<Record<Ban['kind'], string>> = {
 };
 const DURATIONS = { 300: '5 minutes', 3600: '1 hour', 86400: '1 day', 604800: '1 week', '': 'For good' };
 
-export function BansPage({ params }: PageProps): VNode {
-  const { tenant, mayChange } = useSession();
-  const path = withQuery('/api/v1/bans', { tenant });
-  const paged = usePages<Ban>(path, PER_PAGE);
-  const add = ({ seconds, ...ban }: Values) =>
-    request('POST', path, { ...ban, seconds: seconds === '' ? undefined : Number(seconds) }).then(
-      paged.reload,
+export function BansPage(): VNode {
+  const { tenant, caller, mayChange } = useSession();
+  const paged = usePages('GET /api/v1/bans', { tenant }, PER_PAGE);
+  const removal = (ban: Ban) =>
+    (caller.tenant === undefined || ban.tenant !== undefined) && (
+      <Removal ban={ban} onRemoved={paged.reload} />
     );
   return (
     <>
       <Heading
         title="Bans"
         about="A ban disconnects the clients that it matches, and refuses them on all nodes."
-      />
-      {mayChange && (
-        <Card title={tenant === undefined ? 'New ban for all tenants' : 'New ban for this tenant'}>
-          <Form action="Ban" onSubmit={add} isDangerous>
-            <Select label="Kind" name="kind" options={KINDS} />
-            <Input label="Who" name="who" value={params.who} required />
-            <Select label="Duration" name="seconds" value="3600" options={DURATIONS} />
-            <Input label="Reason (optional)" name="reason" />
-          </Form>
-        </Card>
-      )}
+      >
+        {mayChange && <NewBan tenant={tenant} onAdded={paged.reload} />}
+      </Heading>
       <Card>
         <PagedTable
           paged={paged}
@@ -49,8 +43,7 @@ export function BansPage({ params }: PageProps): VNode {
             { title: 'Kind', cell: ({ kind }) => KINDS[kind] },
             {
               title: 'Tenant',
-              cell: ban => (ban.tenant === undefined ? 'all' : <Name text={ban.tenant} />),
-              isOptional: true,
+              cell: ban => (ban.tenant === undefined ? 'all tenants' : <Name text={ban.tenant} />),
             },
             {
               title: 'Ends',
@@ -58,11 +51,10 @@ export function BansPage({ params }: PageProps): VNode {
             },
             {
               title: 'Reason',
-              cell: ({ reason }) => <bdi class="prose">{visible(reason)}</bdi>,
-              isOptional: true,
+              cell: ({ reason }) => reason !== '' && <bdi class="prose">{visible(reason)}</bdi>,
             },
-            { title: 'By', cell: ({ by }) => by, isOptional: true },
-            mayChange && { title: '', cell: ban => <Removal ban={ban} onRemoved={paged.reload} /> },
+            { title: 'By', cell: ({ by }) => by },
+            mayChange && { title: '', cell: removal },
           ]}
           empty={
             <Empty title="Nobody is banned">
@@ -75,19 +67,46 @@ export function BansPage({ params }: PageProps): VNode {
   );
 }
 
-function Removal({ ban, onRemoved }: { readonly ban: Ban; readonly onRemoved: () => void }): VNode {
-  const target = withQuery(`/api/v1/bans/${ban.kind}/${encodeURIComponent(ban.who)}`, {
-    tenant: ban.tenant,
-  });
+/** Renders the button and the dialog for a new ban. `who` is a client id to begin with. */
+export function NewBan(props: {
+  readonly who?: string;
+  readonly tenant: string | undefined;
+  readonly onAdded: () => void;
+}): VNode {
+  const add = async ({ tenant, kind, who = '', seconds, reason }: Values) => {
+    const body = { kind: kind as Ban['kind'], who, reason, seconds: seconds ? Number(seconds) : undefined };
+    await call('POST /api/v1/bans', { tenant: tenant || undefined, body });
+    props.onAdded();
+    return `${who} is banned in ${tenant ? `the tenant ${tenant}` : 'all tenants'}.`;
+  };
   return (
-    <Confirm
-      action="Remove"
-      question="Remove this ban?"
-      onSubmit={() => request('DELETE', target).then(onRemoved)}
-    >
+    <Dialog action="Ban" title="New ban" onSubmit={add} isPrimary={props.who === undefined} isDangerous>
+      <TenantSelect value={props.tenant ?? ''} allowsAll />
+      <Select label="Kind" name="kind" options={KINDS} />
+      <Input label="Who" name="who" value={props.who} required />
+      <Select label="Duration" name="seconds" value="3600" options={DURATIONS} />
+      <Input label="Reason (optional)" name="reason" />
+    </Dialog>
+  );
+}
+
+function Removal({
+  ban: { kind, who, tenant },
+  onRemoved,
+}: {
+  readonly ban: Ban;
+  readonly onRemoved: () => void;
+}): VNode {
+  const remove = async () => {
+    await call('DELETE /api/v1/bans/:kind/:who', { kind, who, tenant });
+    onRemoved();
+    return `The ban of ${who} was removed.`;
+  };
+  return (
+    <Dialog action="Remove" title="Remove this ban?" tenant={tenant} onSubmit={remove} isDangerous>
       <p>
-        <Name text={ban.who} /> may then connect again.
+        <Name text={who} /> may then connect again{tenant === undefined && ', in all tenants'}.
       </p>
-    </Confirm>
+    </Dialog>
   );
 }

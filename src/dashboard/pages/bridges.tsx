@@ -1,13 +1,24 @@
 import type { VNode } from 'preact';
-import { type BridgeRow, type BridgeState, type BridgesReport, droppedOf } from '../../contract/bridges.js';
-import { count, visible } from '../format.js';
+import type { ItemOf } from '../../api/calls.js';
 import { useLoad } from '../loading.js';
-import { withQuery } from '../requests.js';
 import { useSession } from '../session.js';
-import { Await, Badge, Card, Empty, Heading, Name, Notice, type Tone, When } from '../widgets/layout.js';
-import { type Column, Table } from '../widgets/table.js';
+import { count, plural, size, visible } from '../values/format.js';
+import {
+  Await,
+  Badge,
+  Card,
+  Empty,
+  Facts,
+  Heading,
+  Name,
+  Notice,
+  type Tone,
+  When,
+} from '../widgets/layout.js';
 
-const TONES: Readonly<Record<BridgeState, Tone>> = {
+type Bridge = ItemOf<'GET /api/v1/bridges'>;
+
+const TONES: Readonly<Record<Bridge['state'], Tone>> = {
   connected: 'good',
   starting: 'plain',
   connecting: 'warn',
@@ -15,55 +26,67 @@ const TONES: Readonly<Record<BridgeState, Tone>> = {
   unassigned: 'bad',
 };
 
-const COLUMNS: readonly Column<BridgeRow>[] = [
-  { title: 'Bridge', cell: ({ name }) => <Name text={name} /> },
-  { title: 'Other broker', cell: ({ url }) => <Name text={url} />, isOptional: true },
-  { title: 'Tenant', cell: ({ tenant }) => <Name text={tenant} />, isOptional: true },
-  { title: 'Node', cell: ({ node }) => node && <Name text={node} />, isOptional: true },
-  { title: 'State', cell: ({ state }) => <Badge tone={TONES[state]}>{state}</Badge> },
-  { title: 'Since', cell: ({ sinceMs }) => <When atMs={sinceMs} />, isOptional: true },
-  { title: 'Backlog', cell: ({ backlog }) => backlog && count(backlog.messages), isNumber: true },
-  { title: 'Out', cell: row => count(row.out.forwarded), isNumber: true, isOptional: true },
-  { title: 'In', cell: row => count(row.in.forwarded), isNumber: true, isOptional: true },
-  {
-    title: 'Dropped',
-    cell: row => count(droppedOf(row.in) + droppedOf(row.out) + (row.backlog?.dropped ?? 0)),
-    isNumber: true,
-  },
-];
-
 export function BridgesPage(): VNode {
-  const { tenant } = useSession();
-  const loaded = useLoad<BridgesReport>(withQuery('/api/v1/bridges', { tenant }));
+  const loaded = useLoad('GET /api/v1/bridges', { tenant: useSession().tenant });
   return (
     <>
       <Heading title="Bridges" about="A bridge passes messages to and from another broker." />
-      <Card>
-        <Await loaded={loaded}>
-          {({ items }) => (
-            <>
-              {items.map(
-                ({ name, problem }) =>
-                  problem && (
-                    <Notice key={name} tone="warn">
-                      {name}: {visible(problem)}
-                    </Notice>
-                  ),
-              )}
-              <Table
-                rows={items}
-                keyOf={({ name }) => name}
-                columns={COLUMNS}
-                empty={
-                  <Empty title="There are no bridges">
-                    The section <code>bridges</code> of the configuration adds them.
-                  </Empty>
-                }
-              />
-            </>
-          )}
-        </Await>
-      </Card>
+      <Await loaded={loaded}>
+        {({ items }) =>
+          items.length === 0 ? (
+            <Card>
+              <Empty title="There are no bridges">
+                The section <code>bridges</code> of the configuration adds them.
+              </Empty>
+            </Card>
+          ) : (
+            <div class="columns">
+              {items.map(bridge => (
+                <BridgeCard key={bridge.name} bridge={bridge} />
+              ))}
+            </div>
+          )
+        }
+      </Await>
     </>
+  );
+}
+
+/** Returns the numbers of a bridge's dropped messages, each with its direction and reason in words. */
+export function dropsOf(bridge: Bridge): (readonly [reason: string, messages: number])[] {
+  const flow = (direction: string, { dropped }: Bridge['in']) =>
+    Object.entries(dropped).map(
+      ([reason, messages]) => [`${direction}, ${reason.replace('_', ' ')}`, messages] as const,
+    );
+  return [
+    ['outgoing, queue full', bridge.backlog?.dropped ?? 0] as const,
+    ...flow('outgoing', bridge.out),
+    ...flow('incoming', bridge.in),
+  ].filter(([, messages]) => messages > 0);
+}
+
+function BridgeCard({ bridge }: { readonly bridge: Bridge }): VNode {
+  const { name, state, problem, backlog } = bridge;
+  const drops = dropsOf(bridge).map(([reason, messages]) => (
+    <div key={reason} class="bad text">
+      {count(messages)} {reason}
+    </div>
+  ));
+  return (
+    <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
+      {problem && <Notice tone={state === 'connected' ? 'warn' : 'bad'}>{visible(problem)}</Notice>}
+      <Facts
+        facts={{
+          'Other broker': <Name text={bridge.url} />,
+          Tenant: <Name text={bridge.tenant} />,
+          Node: bridge.node,
+          'In this state since': <When atMs={bridge.sinceMs} />,
+          Sent: plural(bridge.out.forwarded, 'message'),
+          Received: plural(bridge.in.forwarded, 'message'),
+          Backlog: backlog ? `${plural(backlog.messages, 'message')}, ${size(backlog.bytes)}` : 'unknown',
+          Dropped: drops.length === 0 ? 'none' : drops,
+        }}
+      />
+    </Card>
   );
 }

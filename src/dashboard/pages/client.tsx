@@ -1,87 +1,134 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type {
-  ClientDetails,
-  Explanation,
-  FilterResult,
-  MessageView,
-  Subscription,
-  Traffic,
-} from '../../clients/clients.js';
-import { count, duration, plural, protocolName, size, visible } from '../format.js';
+import type { ResultOf } from '../../api/calls.js';
 import { useLoad, usePages } from '../loading.js';
-import { linkTo } from '../location.js';
-import { type Query, request, withQuery } from '../requests.js';
-import { type PageProps, useSession } from '../session.js';
-import { Confirm, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
-import { Await, Card, Empty, Facts, Heading, Name, Notice, type Tone, When } from '../widgets/layout.js';
-import { PayloadPreview, payloadOf } from '../widgets/payload.js';
+import { call, messageOf } from '../requests.js';
+import { type PageProps, useOneTenant, useSession } from '../session.js';
+import { payloadOf } from '../values/bytes.js';
+import { count, duration, plural, protocolName, size, visible } from '../values/format.js';
+import { Dialog, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
+import {
+  Await,
+  Card,
+  Empty,
+  Facts,
+  Heading,
+  Link,
+  Name,
+  Notice,
+  type Tone,
+  When,
+} from '../widgets/layout.js';
+import { PayloadPreview } from '../widgets/payload.js';
+import { ClientState, SUBSCRIPTION, type Subscription } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
-import { ClientState } from './clients.js';
+import { NewBan } from './bans.js';
+
+type ClientDetails = ResultOf<'GET /api/v1/clients/:id'>;
+type Traffic = NonNullable<ClientDetails['connection']>['sent'];
+type Explanation = ResultOf<'GET /api/v1/clients/:id/explain'>;
+type FilterResults = ResultOf<'POST /api/v1/clients/:id/subscribe'>;
 
 const PER_PAGE = 20;
 const FOR_EVER = 0xffff_ffff;
 
+/** Names a client as the routes do. */
 interface ClientProps {
-  readonly clientId: string;
-  /** Returns the path of one of the client's routes. */
-  readonly pathOf: (rest: string, query?: Query) => string;
+  readonly id: string;
+  readonly tenant: string;
 }
 
-export function ClientPage({ params: { id: clientId = '' } }: PageProps): VNode {
-  const { tenant, mayChange } = useSession();
-  const pathOf = (rest: string, query?: Query) =>
-    withQuery(`/api/v1/clients/${encodeURIComponent(clientId)}${rest}`, { ...query, tenant });
-  const loaded = useLoad<ClientDetails>(clientId === '' ? undefined : pathOf(''));
+/** The parameter `of` names the client's tenant, so that a visit leaves the chosen tenant as it is. */
+export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
+  const chosen = useOneTenant();
+  const name = { id, tenant: of ?? chosen };
+  const loaded = useLoad('GET /api/v1/clients/:id', name);
   const client = loaded.data;
-  const kick = ({ serverReference }: Values) =>
-    request('POST', pathOf('/kick'), serverReference ? { serverReference } : {}).then(loaded.reload);
-  const endSession = () => request('DELETE', pathOf('/session')).then(loaded.reload);
   const title = (
     <>
-      <Name text={clientId} /> {client && <ClientState client={client} />}
+      <Name text={id} /> {client && !loaded.error && <ClientState connected={client.connected} />}
+    </>
+  );
+  const about = (
+    <>
+      Tenant <Name text={name.tenant} /> · <Link to="clients">All clients</Link>
     </>
   );
   return (
     <>
-      <Heading title={title} about={<a href={linkTo('clients', { tenant })}>All clients</a>}>
-        <a class="button" href={linkTo('trace', { by: 'clientId', text: clientId, tenant })}>
+      <Heading title={title} about={about}>
+        <Link to="trace" params={{ by: 'clientId', text: id }} class="button">
           Trace
-        </a>
-        {mayChange && client?.connected && (
-          <Confirm action="Kick" question="Disconnect this client?" onSubmit={kick}>
-            <p>Its will is published, and a persistent session stays. It may connect again.</p>
-            <Input
-              label="Server to use instead (optional, MQTT 5)"
-              name="serverReference"
-              placeholder="host:port"
-            />
-          </Confirm>
-        )}
-        {mayChange && client && (
-          <Confirm action="End session" question="Delete this session?" onSubmit={endSession}>
-            <p>The client is disconnected, and its subscriptions and queued messages are deleted.</p>
-          </Confirm>
-        )}
-        {mayChange && (
-          <a class="button" href={linkTo('bans', { who: clientId, tenant })}>
-            Ban
-          </a>
-        )}
+        </Link>
+        {useSession().mayChange && <Actions {...name} client={client} onChange={loaded.reload} />}
       </Heading>
-      <Explain key={clientId} clientId={clientId} pathOf={pathOf} />
-      <Await loaded={loaded}>
-        {details => (
-          <>
-            <div class="columns">
-              <ConnectionCard client={details} />
-              <SessionCard client={details} />
-            </div>
-            <Subscriptions clientId={clientId} pathOf={pathOf} />
-            <Queue clientId={clientId} pathOf={pathOf} />
-          </>
-        )}
-      </Await>
+      <Explain key={JSON.stringify(name)} {...name} />
+      {loaded.error?.status === 404 ? (
+        <Card>
+          <Empty title="The client has no connection and no stored session">
+            {visible(messageOf(loaded.error))}
+          </Empty>
+        </Card>
+      ) : (
+        <Await loaded={loaded}>
+          {details => (
+            <>
+              <div class="columns">
+                <ConnectionCard client={details} />
+                <SessionCard client={details} />
+              </div>
+              <Subscriptions {...name} />
+              <Queue {...name} />
+            </>
+          )}
+        </Await>
+      )}
+    </>
+  );
+}
+
+function Actions(
+  props: ClientProps & { readonly client: ClientDetails | undefined; readonly onChange: () => void },
+): VNode {
+  const { id, tenant, client, onChange } = props;
+  const kick = async ({ serverReference }: Values) => {
+    await call('POST /api/v1/clients/:id/kick', {
+      id,
+      tenant,
+      body: serverReference ? { serverReference } : {},
+    });
+    onChange();
+    return `${id} was disconnected.`;
+  };
+  const endSession = async () => {
+    await call('DELETE /api/v1/clients/:id/session', { id, tenant });
+    onChange();
+    return `The session of ${id} was deleted.`;
+  };
+  return (
+    <>
+      {client?.connected && (
+        <Dialog action="Kick" title="Disconnect this client?" tenant={tenant} onSubmit={kick} isDangerous>
+          <p>Its will is published, and a persistent session stays. It may connect again.</p>
+          <Input
+            label="Server to use instead (optional, MQTT 5)"
+            name="serverReference"
+            placeholder="host:port"
+          />
+        </Dialog>
+      )}
+      {client && (
+        <Dialog
+          action="End session"
+          title="Delete this session?"
+          tenant={tenant}
+          onSubmit={endSession}
+          isDangerous
+        >
+          <p>The client is disconnected, and its subscriptions and queued messages are deleted.</p>
+        </Dialog>
+      )}
+      <NewBan who={id} tenant={tenant} onAdded={onChange} />
     </>
   );
 }
@@ -93,11 +140,16 @@ const TONES: Readonly<Record<Explanation['verdict'], Tone>> = {
   no: 'bad',
 };
 
-function Explain({ pathOf }: ClientProps): VNode {
+function Explain(name: ClientProps): VNode {
   const [answer, setAnswer] = useState<Explanation | undefined>(undefined);
-  const ask = async (values: Values) => {
+  const ask = async ({ topic = '', qos, payloadBytes }: Values) => {
     setAnswer(undefined);
-    setAnswer(await request<Explanation>('GET', pathOf('/explain', values)));
+    const message = {
+      topic,
+      qos: Number(qos),
+      payloadBytes: payloadBytes ? Number(payloadBytes) : undefined,
+    };
+    setAnswer(await call('GET /api/v1/clients/:id/explain', { ...name, ...message }));
   };
   return (
     <Card title="Would this client get a message?">
@@ -122,7 +174,10 @@ function Explain({ pathOf }: ClientProps): VNode {
 }
 
 function trafficText({ messages, bytes, dropped }: Traffic): string {
-  const text = `${plural(messages[0] + messages[1] + messages[2], 'message')}, ${size(bytes)}`;
+  const text = `${plural(
+    messages.reduce((sum, one) => sum + one),
+    'message',
+  )}, ${size(bytes)}`;
   return dropped === 0 ? text : `${text}, ${count(dropped)} dropped`;
 }
 
@@ -164,7 +219,6 @@ function SessionCard({ client }: { readonly client: ClientDetails }): VNode {
     <Card title="Session">
       <Facts
         facts={{
-          Tenant: <Name text={client.tenant} />,
           Kept: client.persistent ? kept : 'until the connection ends',
           Expires: expiresAtMs === undefined ? undefined : <When atMs={expiresAtMs} />,
           Queued: `${plural(client.queuedMessages, 'message')}, ${size(client.queuedBytes)}`,
@@ -182,63 +236,68 @@ function SessionCard({ client }: { readonly client: ClientDetails }): VNode {
   );
 }
 
-function optionsOf({ noLocal, retainAsPublished, subscriptionId }: Subscription): string {
-  const options = [
-    noLocal && 'no local',
-    retainAsPublished && 'retain as published',
-    subscriptionId && `id ${subscriptionId}`,
-  ];
-  return options.filter(Boolean).join(', ');
-}
-
-function Subscriptions({ clientId, pathOf }: ClientProps): VNode {
-  const { tenant, mayChange } = useSession();
-  const paged = usePages<Subscription>(withQuery('/api/v1/subscriptions', { clientId, tenant }), PER_PAGE);
-  const change = async (route: string, body: object) => {
-    const { results } = await request<{ results: FilterResult[] }>('POST', pathOf(route), body);
-    if (results[0]!.reasonCode >= 0x80) throw new Error(`the broker refused it: ${results[0]!.reason}`);
+function Subscriptions({ id, tenant }: ClientProps): VNode {
+  const { mayChange } = useSession();
+  const paged = usePages('GET /api/v1/subscriptions', { clientId: id, tenant }, PER_PAGE);
+  const confirm = ({ results: [result] }: FilterResults, verb: string) => {
+    if (result!.reasonCode >= 0x80) throw new Error(`the broker refused it: ${result!.reason}`);
     paged.reload();
+    return `${id} ${verb} ${result!.filter}.`;
   };
-  const subscribe = ({ filter, qos }: Values) =>
-    change('/subscribe', { subscriptions: [{ filter, qos: Number(qos) }] });
-  const unsubscribe = ({ filter }: Subscription) => (
-    <Confirm
+  const subscribe = async ({ filter = '', qos }: Values) => {
+    const body = { subscriptions: [{ filter, qos: Number(qos) }] };
+    return confirm(
+      await call('POST /api/v1/clients/:id/subscribe', { id, tenant, body }),
+      'now subscribes to',
+    );
+  };
+  const unsubscribe = async (filter: string) => {
+    const body = { filters: [filter] };
+    return confirm(
+      await call('POST /api/v1/clients/:id/unsubscribe', { id, tenant, body }),
+      'no longer subscribes to',
+    );
+  };
+  const removal = ({ filter }: Subscription) => (
+    <Dialog
       action="Unsubscribe"
-      question="Remove this subscription?"
-      onSubmit={() => change('/unsubscribe', { filters: [filter] })}
+      title="Remove this subscription?"
+      tenant={tenant}
+      onSubmit={() => unsubscribe(filter)}
+      isDangerous
     >
       <p>
         The client stops getting <Name text={filter} />, and is not told.
       </p>
-    </Confirm>
+    </Dialog>
+  );
+  const addition = mayChange && (
+    <Dialog action="Subscribe" title="Subscribe for this client" tenant={tenant} onSubmit={subscribe}>
+      <Input label="Filter" name="filter" placeholder="home/#" required />
+      <QosSelect />
+    </Dialog>
   );
   return (
-    <Card title="Subscriptions">
+    <Card title="Subscriptions" aside={addition}>
       <PagedTable
         paged={paged}
         keyOf={({ filter }) => filter}
         columns={[
-          { title: 'Filter', cell: ({ filter }) => <Name text={filter} /> },
-          { title: 'QoS', cell: ({ qos }) => qos },
-          { title: 'Options', cell: optionsOf, isOptional: true },
-          mayChange && { title: '', cell: unsubscribe },
+          SUBSCRIPTION.filter,
+          SUBSCRIPTION.qos,
+          SUBSCRIPTION.options,
+          mayChange && { title: '', cell: removal },
         ]}
         empty={
           <Empty title="The client has no subscriptions">It gets no messages until it subscribes.</Empty>
         }
       />
-      {mayChange && (
-        <Form action="Subscribe for the client" onSubmit={subscribe}>
-          <Input label="Filter" name="filter" placeholder="home/#" required />
-          <QosSelect />
-        </Form>
-      )}
     </Card>
   );
 }
 
-function Queue({ pathOf }: ClientProps): VNode {
-  const paged = usePages<MessageView>(pathOf('/queue'), PER_PAGE);
+function Queue(name: ClientProps): VNode {
+  const paged = usePages('GET /api/v1/clients/:id/queue', name, PER_PAGE);
   return (
     <Card title="Queued messages">
       <PagedTable
@@ -247,11 +306,10 @@ function Queue({ pathOf }: ClientProps): VNode {
         columns={[
           { title: 'Topic', cell: ({ topic }) => <Name text={topic} /> },
           { title: 'Payload', cell: message => <PayloadPreview payload={payloadOf(message)} /> },
-          { title: 'QoS', cell: ({ qos }) => qos, isOptional: true },
+          { title: 'QoS', cell: ({ qos }) => String(qos) },
           {
             title: 'Published',
             cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} />,
-            isOptional: true,
           },
         ]}
         empty={

@@ -1,31 +1,33 @@
 import type { VNode } from 'preact';
-import type { Client, Page } from '../../clients/clients.js';
-import { count, duration, protocolName, size } from '../format.js';
-import { useLoad, usePages } from '../loading.js';
-import { goTo, linkTo } from '../location.js';
-import { withQuery } from '../requests.js';
+import type { ItemOf } from '../../api/calls.js';
+import { NEVER, REFRESH_MS, useLoad, usePages } from '../loading.js';
+import { linkTo } from '../location.js';
 import { type PageProps, useSession } from '../session.js';
-import { Form, Input, Select, Tabs } from '../widgets/forms.js';
-import { Await, Badge, Card, ClientLink, Empty, Heading, Name, When } from '../widgets/layout.js';
-import { type Column, PagedTable, Table } from '../widgets/table.js';
+import { count, duration, plural, protocolName, size } from '../values/format.js';
+import { Select, Tabs } from '../widgets/forms.js';
+import { Await, Card, ClientLink, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
+import { queryOf, SearchForm } from '../widgets/search.js';
+import { ClientState } from '../widgets/subscriptions.js';
+import { type Column, PagedTable, Table, useTenantColumn } from '../widgets/table.js';
+
+type Client = ItemOf<'GET /api/v1/clients'>;
 
 const PER_PAGE = 50;
 const VIEWS = { all: 'All', queues: 'Largest queues', slow: 'Slowest' };
-/** The keys are the query parameters of the list. */
-const SEARCHES = {
-  prefix: 'Client id begins with',
-  contains: 'Client id contains',
-  userContains: 'User contains',
-  address: 'Address is',
-  node: 'Node is',
+const CONDITIONS = {
+  prefix: { label: 'Client id begins with', example: 'sensor-' },
+  contains: { label: 'Client id contains', example: 'boiler' },
+  userContains: { label: 'User contains', example: 'bob' },
+  address: { label: 'Address is', example: '10.1.4.9' },
+  node: { label: 'Node is', example: 'the name of a node' },
 };
 
 export function ClientsPage({ params }: PageProps): VNode {
   const { tenant } = useSession();
-  const { view = 'all' } = params;
+  const view = params.view === 'queues' || params.view === 'slow' ? params.view : 'all';
   return (
     <>
-      <Heading title="Clients" about="Connected clients and stored sessions, on all nodes.">
+      <Heading title="Clients" about={<Total />}>
         <Tabs
           label="View"
           options={VIEWS}
@@ -38,16 +40,34 @@ export function ClientsPage({ params }: PageProps): VNode {
   );
 }
 
-export function ClientState({ client: { connected } }: { readonly client: Client }): VNode {
-  return connected ? <Badge tone="good">connected</Badge> : <Badge tone="plain">offline</Badge>;
+/** The totals come from the nodes' counters, because counting a list would read every client. */
+function Total(): VNode {
+  const { tenant } = useSession();
+  const stats = useLoad('GET /api/v1/stats', tenant === undefined ? {} : undefined);
+  const one = useLoad('GET /api/v1/tenants/:name', tenant === undefined ? undefined : { name: tenant });
+  if (stats.data && !stats.error) {
+    const { connections, offlineSessions } = stats.data.total;
+    return (
+      <>
+        <strong>{plural(connections + offlineSessions, 'client')}</strong> in all tenants:{' '}
+        {count(connections)} connected, {count(offlineSessions)} offline
+      </>
+    );
+  }
+  if (!one.data || one.error) return <>Connected clients and stored sessions, on all nodes.</>;
+  return (
+    <>
+      <strong>{plural(one.data.usage.connections, 'connected client')}</strong> in this tenant, and{' '}
+      {plural(one.data.usage.persistentSessions, 'stored session')} with or without a connection
+    </>
+  );
 }
 
 const keyOf = ({ tenant, clientId }: Client) => `${tenant}\0${clientId}`;
 
-/** The tenant has a column only if the rows differ in it. */
-function columnsFor(rows: readonly Client[] = []): (Column<Client> | false)[] {
+function useColumns(): (Column<Client> | false)[] {
   const connected =
-    (cell: (connection: NonNullable<Client['connection']>) => VNode | string) => (client: Client) =>
+    (cell: (connection: NonNullable<Client['connection']>) => VNode | string | false) => (client: Client) =>
       client.connection && cell(client.connection);
   const since = ({ connection, disconnectedAtMs }: Client) => {
     const atMs = connection?.connectedAtMs ?? disconnectedAtMs;
@@ -58,13 +78,10 @@ function columnsFor(rows: readonly Client[] = []): (Column<Client> | false)[] {
       title: 'Client id',
       cell: ({ clientId, tenant }) => <ClientLink clientId={clientId} tenant={tenant} />,
     },
-    rows.some(({ tenant }) => tenant !== rows[0]!.tenant) && {
-      title: 'Tenant',
-      cell: ({ tenant }) => <Name text={tenant} />,
-    },
-    { title: 'State', cell: client => <ClientState client={client} /> },
+    useTenantColumn(),
+    { title: 'State', cell: client => <ClientState connected={client.connected} /> },
     { title: 'Since', cell: since, isOptional: true },
-    { title: 'User', cell: connected(({ user }) => <Name text={user} />), isOptional: true },
+    { title: 'User', cell: connected(({ user }) => user !== '' && <Name text={user} />), isOptional: true },
     { title: 'Address', cell: connected(({ address }) => address), isOptional: true },
     { title: 'Node', cell: connected(({ node }) => node), isOptional: true },
     {
@@ -79,71 +96,88 @@ function columnsFor(rows: readonly Client[] = []): (Column<Client> | false)[] {
 
 function Search({ params }: PageProps): VNode {
   const { tenant } = useSession();
-  const { by = 'prefix', text = '', connected = '' } = params;
-  const path = withQuery('/api/v1/clients', { [by]: text, connected, tenant });
+  const { by = 'prefix', text = '' } = params;
+  const state = params.connected === 'true' || params.connected === 'false' ? params.connected : '';
+  const connected = state === '' ? undefined : state === 'true';
   // A search that reads all clients is not repeated by itself.
-  const isCheap = (text === '' || by === 'prefix') && connected === '';
-  const paged = usePages<Client>(path, PER_PAGE, isCheap ? undefined : Number.POSITIVE_INFINITY);
-  const search = (values: object) => {
-    goTo('clients', { ...values, tenant });
-    paged.reload();
-  };
+  const isCheap = (text === '' || by === 'prefix') && state === '';
+  const query = { ...queryOf(CONDITIONS, by, text), connected, tenant };
+  const paged = usePages('GET /api/v1/clients', query, PER_PAGE, isCheap ? REFRESH_MS : NEVER);
   const empty =
-    text === '' && connected === '' ? (
-      <Empty title="There are no clients yet">
-        Connect one with the <a href={linkTo('try')}>MQTT client</a>. If a device should be here, a{' '}
-        <a href={linkTo('trace', { tenant })}>trace</a> of its client id or address shows why it is refused.
+    text === '' && state === '' ? (
+      <Empty title="There are no clients">
+        Connect one with the <Link to="try">MQTT client</Link>. If a device should be here, a{' '}
+        <Link to="trace">trace</Link> of its client id or address shows why it is refused.
       </Empty>
     ) : (
-      <Empty title="No client matches">
-        Search for less, or{' '}
-        <a href={linkTo('client', { id: text, tenant })}>ask why this client id is absent</a>.
-      </Empty>
+      <NoMatch by={by} text={text} />
     );
   return (
     <Card>
-      <Form action="Search" onSubmit={search}>
-        <Select label="Condition" name="by" value={by} options={SEARCHES} />
-        <Input label="Text" name="text" value={text} />
+      <SearchForm page="clients" conditions={CONDITIONS} by={by} text={text} onSearch={paged.reload}>
         <Select
           label="State"
           name="connected"
-          value={connected}
+          value={state}
           options={{ '': 'Any', true: 'Connected', false: 'Offline' }}
         />
-      </Form>
-      <PagedTable paged={paged} columns={columnsFor(paged.data?.items)} keyOf={keyOf} empty={empty} />
+      </SearchForm>
+      <PagedTable paged={paged} columns={useColumns()} keyOf={keyOf} empty={empty} />
     </Card>
+  );
+}
+
+function NoMatch({ by, text }: { readonly by: string; readonly text: string }): VNode {
+  // A name may contain these characters, so the search is not refused.
+  const [longestPart = ''] = text.split(/[*?%]/).sort((one, other) => other.length - one.length);
+  const isAboutId = by === 'prefix' || by === 'contains';
+  if (longestPart !== text && (isAboutId || by === 'userContains'))
+    return (
+      <Empty title="The search has no wildcards">
+        No name has the very characters <Name text={text} />.{' '}
+        <Link to="clients" params={{ by: isAboutId ? 'contains' : by, text: longestPart }}>
+          Search for names that contain <Name text={longestPart} />
+        </Link>
+      </Empty>
+    );
+  return (
+    <Empty title="No client matches">
+      {text !== '' && isAboutId && (
+        <>
+          Upper and lower case differ.{' '}
+          <Link to="client" params={{ id: text }}>
+            Ask why this client id is absent
+          </Link>
+        </>
+      )}
+      {text !== '' && !isAboutId && 'Only connected clients have a user, an address and a node.'}
+    </Empty>
   );
 }
 
 function Ranking({ isByDelay }: { readonly isByDelay: boolean }): VNode {
   const { tenant } = useSession();
-  const path = isByDelay ? '/api/v1/slowest-subscribers' : '/api/v1/largest-queues';
-  const loaded = useLoad<Page<Client>>(
-    withQuery(path, { tenant, limit: PER_PAGE }),
-    Number.POSITIVE_INFINITY,
-  );
+  const route = isByDelay ? 'GET /api/v1/slowest-subscribers' : 'GET /api/v1/largest-queues';
+  const loaded = useLoad(route, { tenant, limit: PER_PAGE }, NEVER);
   const measure: Column<Client> = isByDelay
     ? { title: 'Delay', cell: ({ connection }) => duration(connection?.delayMs ?? 0), isNumber: true }
     : { title: 'Size', cell: ({ queuedBytes }) => size(queuedBytes), isNumber: true };
+  const columns = [...useColumns(), measure];
   const refresh = (
-    <button type="button" onClick={loaded.reload}>
+    <button type="button" class="small" onClick={loaded.reload}>
       Refresh
     </button>
   );
   return (
     <Card
-      title={
-        isByDelay ? 'Clients whose messages have waited longest' : 'Clients with the most queued messages'
-      }
+      title={`Up to ${PER_PAGE} clients ${isByDelay ? 'whose messages have waited longest' : 'with the most queued messages'}`}
       aside={refresh}
     >
       <Await loaded={loaded}>
         {({ items }) => (
           <Table
             rows={items}
-            columns={[...columnsFor(items), measure]}
+            columns={columns}
             keyOf={keyOf}
             empty={<Empty title="No messages are waiting">Clients appear here when they fall behind.</Empty>}
           />

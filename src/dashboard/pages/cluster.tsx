@@ -1,26 +1,27 @@
 import type { VNode } from 'preact';
-import type { Finding } from '../../control/finding.js';
-import type { NodeRow } from '../../ops/maintenance/commands.js';
-import type { MemberRow, MembersReport } from '../../ops/members/report.js';
-import type { RangeRow, RangeState, RangesReport } from '../../ops/storage/ranges.js';
-import { compact, count, duration, plural, size, visible } from '../format.js';
+import type { ResultOf } from '../../api/calls.js';
 import { useLoad } from '../loading.js';
-import { request } from '../requests.js';
+import { call } from '../requests.js';
 import { useSession } from '../session.js';
-import { Confirm, Input, type Values } from '../widgets/forms.js';
+import { compact, count, duration, percent, plural, size, visible } from '../values/format.js';
+import { Dialog, Input, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Empty, Facts, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';
+
+type Finding = ResultOf<'GET /cluster/doctor'>['findings'][number];
+type MemberRow = ResultOf<'GET /cluster/members'>['members'][number];
+type NodeRow = ResultOf<'GET /node/maintenance'>['nodes'][number];
+type RangeRow = ResultOf<'GET /kv/ranges'>['ranges'][number];
 
 /** The doctor probes the ports of all nodes, so it is asked less often than the other reports. */
 const DOCTOR_REFRESH_MS = 30_000;
 const NO_CLUSTER = 409;
 
 export function ClusterPage(): VNode {
-  const members = useLoad<MembersReport>('/cluster/members');
-  const isCluster = members.data !== undefined;
-  const maintenance = useLoad<{ nodes: NodeRow[] }>(isCluster ? '/node/maintenance' : undefined);
-  const doctor = useLoad<{ findings: Finding[] }>('/cluster/doctor', DOCTOR_REFRESH_MS);
-  const ranges = useLoad<RangesReport>('/kv/ranges');
+  const members = useLoad('GET /cluster/members', {});
+  const maintenance = useLoad('GET /node/maintenance', members.data && {});
+  const doctor = useLoad('GET /cluster/doctor', {}, DOCTOR_REFRESH_MS);
+  const ranges = useLoad('GET /kv/ranges', {});
   return (
     <>
       <Heading title="Cluster" about="The nodes, and the ranges of stored data that they replicate." />
@@ -44,7 +45,7 @@ export function ClusterPage(): VNode {
               ))}
               {report.lost.map(({ id, name, address, sinceMs }) => (
                 <Card key={id} title={name} aside={<Badge tone="bad">lost</Badge>}>
-                  <Facts facts={{ Address: address, 'Lost for': duration(sinceMs) }} />
+                  <Facts facts={{ Address: address, 'Lost for': duration(report.atMs - sinceMs) }} />
                 </Card>
               ))}
             </div>
@@ -54,7 +55,7 @@ export function ClusterPage(): VNode {
       <Card
         title="The doctor's findings"
         aside={
-          <button type="button" onClick={doctor.reload}>
+          <button type="button" class="small" onClick={doctor.reload}>
             Check again
           </button>
         }
@@ -101,9 +102,17 @@ function NodeCard(props: NodeProps): VNode {
   const { load } = member;
   const [tone, state] = stateOf(props);
   const node = String(member.id);
-  const start = ({ rate }: Values) =>
-    request('POST', '/node/drain', { node, clientsPerSecond: Number(rate) }).then(onChange);
-  const undo = () => request('POST', '/node/undrain', { node }).then(onChange);
+  const start = async ({ rate, notice }: Values) => {
+    const body = { node, clientsPerSecond: Number(rate), noticeSeconds: Number(notice) };
+    await call('POST /node/drain', { body });
+    onChange();
+    return `${member.name} is draining.`;
+  };
+  const undo = async () => {
+    await call('POST /node/undrain', { body: { node } });
+    onChange();
+    return `${member.name} serves again.`;
+  };
   return (
     <Card title={member.name} aside={<Badge tone={tone}>{state}</Badge>}>
       <p class="muted">
@@ -113,7 +122,7 @@ function NodeCard(props: NodeProps): VNode {
       {load && (
         <label class="load">
           Busiest thread <meter value={load.utilization} low={0.7} high={0.9} optimum={0} />{' '}
-          {Math.round(load.utilization * 100)} %
+          {percent(load.utilization)}
         </label>
       )}
       <Facts
@@ -125,19 +134,23 @@ function NodeCard(props: NodeProps): VNode {
         }}
       />
       {mayChange && state === 'serving' && (
-        <Confirm action="Drain" question={`Drain ${member.name}?`} onSubmit={start}>
-          <p>Its clients are sent to other nodes, and its leaderships move, so that it can be stopped.</p>
+        <Dialog isDangerous action="Drain" title={`Drain ${member.name}?`} onSubmit={start}>
+          <p>
+            First its <code>/readyz</code> fails, so that load balancers send it no new clients. After the
+            notice, its clients and leaderships move to other nodes, and it can be stopped.
+          </p>
+          <Input label="Notice in seconds" name="notice" type="number" value="10" required />
           <Input label="Clients a second" name="rate" type="number" value="500" required />
-        </Confirm>
+        </Dialog>
       )}
       {mayChange && tone === 'warn' && (
-        <Confirm action="Undrain" question={`Let ${member.name} serve again?`} onSubmit={undo} />
+        <Dialog action="Undrain" title={`Let ${member.name} serve again?`} onSubmit={undo} />
       )}
     </Card>
   );
 }
 
-const RANGE_TONES: Readonly<Record<RangeState, Tone>> = {
+const RANGE_TONES: Readonly<Record<RangeRow['state'], Tone>> = {
   well: 'good',
   changing: 'accent',
   degraded: 'warn',
@@ -160,7 +173,7 @@ const LEGEND = (
 );
 
 /** Renders a row for each range and a column for each store, with the replicas where they cross. */
-function Ranges({ ranges }: RangesReport): VNode {
+function Ranges({ ranges }: { readonly ranges: readonly RangeRow[] }): VNode {
   const stores = [...new Set(ranges.flatMap(({ members }) => members.map(({ name }) => name)))].sort();
   const columnOf = (store: string): Column<RangeRow> => ({
     title: store.replace(/^apply-0@/, ''),
@@ -179,7 +192,6 @@ function Ranges({ ranges }: RangesReport): VNode {
         {
           title: 'Keys',
           cell: ({ from, to }) => (from || to ? <Name text={`${from} … ${to}`} /> : 'all'),
-          isOptional: true,
         },
         {
           title: 'State',
@@ -190,20 +202,17 @@ function Ranges({ ranges }: RangesReport): VNode {
           title: 'Sessions',
           cell: ({ service, sessions }) => (service === 'sessions' ? count(sessions) : null),
           isNumber: true,
-          isOptional: true,
         },
-        { title: 'Size', cell: ({ bytes }) => size(bytes), isNumber: true, isOptional: true },
+        { title: 'Size', cell: ({ bytes }) => size(bytes), isNumber: true },
         {
           title: 'Writes/s',
           cell: range => compact(range.writesPerSecond),
           isNumber: true,
-          isOptional: true,
         },
         {
           title: 'Busy',
-          cell: ({ applyShare }) => `${Math.round(applyShare * 100)} %`,
+          cell: ({ applyShare }) => percent(applyShare),
           isNumber: true,
-          isOptional: true,
         },
       ]}
       empty={

@@ -1,73 +1,89 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { KeyRow } from '../../ops/access/key-routes.js';
+import type { ItemOf } from '../../api/calls.js';
 import { useLoad } from '../loading.js';
-import { request } from '../requests.js';
-import { Confirm, Form, Input, Select, type Values } from '../widgets/forms.js';
+import { call } from '../requests.js';
+import { useSession } from '../session.js';
+import { CopyButton } from '../widgets/copy.js';
+import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
 import { Await, Card, Empty, Heading, Name, Notice, When } from '../widgets/layout.js';
-import { Table } from '../widgets/table.js';
+import { type Column, Table } from '../widgets/table.js';
+import { TenantSelect } from '../widgets/tenant-choice.js';
 
-const KEYS = '/api/v1/keys';
+type KeyRow = ItemOf<'GET /api/v1/keys'>;
+
 const ROLES: Readonly<Record<KeyRow['role'], string>> = {
   viewer: 'Viewer: reads',
   publisher: 'Publisher: publishes',
   administrator: 'Administrator: everything',
 };
 
+const origin = ({ createdAtMs }: KeyRow) =>
+  createdAtMs === undefined ? 'in admin.keysFile' : <When atMs={createdAtMs} />;
+
+const COLUMNS: readonly Column<KeyRow>[] = [
+  { title: 'Name', cell: ({ name }) => <Name text={name} /> },
+  { title: 'Role', cell: ({ role }) => role },
+  {
+    title: 'Tenant',
+    cell: ({ tenant }) => (tenant === undefined ? 'all tenants' : <Name text={tenant} />),
+  },
+  { title: 'Created', cell: origin },
+];
+
 export function KeysPage(): VNode {
-  const loaded = useLoad<{ items: KeyRow[] }>(KEYS);
+  const { tenant: chosen = '' } = useSession();
+  const loaded = useLoad('GET /api/v1/keys', {});
   const [made, setMade] = useState<{ name: string; secret: string } | undefined>(undefined);
-  const create = async ({ name, role, tenant }: Values) => {
-    setMade(await request<typeof made>('POST', KEYS, { name, role, tenant: tenant || undefined }));
+  const create = async ({ name = '', role, tenant }: Values) => {
+    const body = { name, role: role as KeyRow['role'], tenant: tenant || undefined };
+    setMade(await call('POST /api/v1/keys', { body }));
     loaded.reload();
   };
-  const deletion = ({ name, source }: KeyRow) =>
+  const remove = async (name: string) => {
+    await call('DELETE /api/v1/keys/:name', { name });
+    if (name === made?.name) setMade(undefined);
+    loaded.reload();
+    return `The key ${name} was deleted.`;
+  };
+  const deletion = ({ name, source, tenant }: KeyRow) =>
     source === 'stored' && (
-      <Confirm
+      <Dialog
         action="Delete"
-        question={`Delete the key ${name}?`}
-        onSubmit={() => request('DELETE', `${KEYS}/${name}`).then(loaded.reload)}
+        title={`Delete the key ${name}?`}
+        tenant={tenant}
+        onSubmit={() => remove(name)}
+        isDangerous
       >
         <p>Programs that use it are refused, and its dashboard sessions end.</p>
-      </Confirm>
+      </Dialog>
     );
-  const origin = ({ createdAtMs }: KeyRow) =>
-    createdAtMs === undefined ? 'in admin.keysFile' : <When atMs={createdAtMs} />;
   return (
     <>
       <Heading
         title="API keys"
         about="Programs and people use a key for the HTTP API and for this dashboard."
-      />
-      <Card title="New key">
-        <Form action="Create" onSubmit={create}>
+      >
+        <Dialog action="Create key" title="New key" onSubmit={create} isPrimary>
           <Input label="Name" name="name" required />
           <Select label="Role" name="role" options={ROLES} />
-          <Input label="Only for the tenant (optional)" name="tenant" />
-        </Form>
-        {made && (
-          <Notice tone="good">
-            <strong>Copy the secret of {made.name} now. It cannot be shown again.</strong>
-            <pre class="secret">{made.secret}</pre>
-          </Notice>
-        )}
-      </Card>
+          <TenantSelect value={chosen} allowsAll />
+        </Dialog>
+      </Heading>
+      {made && (
+        <Notice tone="good">
+          <strong>Copy the secret of {made.name} now. It cannot be shown again.</strong>
+          <pre class="secret">{made.secret}</pre>
+          <CopyButton label="Copy secret" text={() => made.secret} />
+        </Notice>
+      )}
       <Card>
         <Await loaded={loaded}>
           {({ items }) => (
             <Table
               rows={items}
               keyOf={({ name, source }) => `${source} ${name}`}
-              columns={[
-                { title: 'Name', cell: ({ name }) => <Name text={name} /> },
-                { title: 'Role', cell: ({ role }) => role },
-                {
-                  title: 'Tenant',
-                  cell: ({ tenant }) => (tenant === undefined ? 'all' : <Name text={tenant} />),
-                },
-                { title: 'Created', cell: origin, isOptional: true },
-                { title: '', cell: deletion },
-              ]}
+              columns={[...COLUMNS, { title: '', cell: deletion }]}
               empty={
                 <Empty title="There are no keys yet">
                   Create one for each program or person that needs access.

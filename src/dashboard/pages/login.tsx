@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import type { Caller } from '../../control/route.js';
-import { logIn } from '../requests.js';
+import { hadSession, logIn } from '../requests.js';
 import { Form, Input, type Values } from '../widgets/forms.js';
 import { Card, Notice } from '../widgets/layout.js';
 
@@ -15,12 +15,25 @@ export function LoginPage(props: {
       <h1 class="brand">
         <img src="dashboard/icon.svg" alt="" width="36" height="36" /> ShoalMQ
       </h1>
-      {props.error && <Notice tone="bad">{props.error}</Notice>}
+      {props.error ? (
+        <Notice tone="bad">{props.error}</Notice>
+      ) : hadSession() ? (
+        <Notice tone="warn">
+          Your session has ended. That happens after 12 hours, when the node restarts, and when the key is
+          deleted.
+        </Notice>
+      ) : (
+        <p>You are not logged in. The dashboard shows clients and their messages, so it needs a login.</p>
+      )}
       <Card title="Log in with a link">
         <p>
-          There is no default password. Run this on the broker's machine, and open the link that it prints:
+          There is no default password. Run this in the folder in which the broker was started, and open the
+          link that it prints:
         </p>
-        <pre>shoalmq dashboard</pre>
+        <pre>npx shoalmq dashboard</pre>
+        <p class="muted">
+          Leave out <code>npx</code> if <code>shoalmq</code> is on the PATH.
+        </p>
       </Card>
       <Card title="Log in with an API key">
         <Form action="Log in" onSubmit={submit} isStacked>

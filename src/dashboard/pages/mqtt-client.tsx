@@ -1,12 +1,13 @@
 import type { MqttClient } from 'mqtt';
 import type { VNode } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { timeOfDay } from '../format.js';
-import { useLoad } from '../loading.js';
+import { NEVER, useLoad } from '../loading.js';
 import { messageOf } from '../requests.js';
+import type { PayloadBytes } from '../values/bytes.js';
+import { timeOfDay } from '../values/format.js';
 import { Checkbox, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
 import { Badge, Card, Empty, Heading, Name, Notice } from '../widgets/layout.js';
-import { type PayloadBytes, PayloadPreview } from '../widgets/payload.js';
+import { PayloadPreview } from '../widgets/payload.js';
 import { Table } from '../widgets/table.js';
 
 const MESSAGES_MAX = 200;
@@ -20,12 +21,6 @@ interface Received {
   readonly qos: number;
   readonly retain: boolean;
   readonly payload: PayloadBytes;
-}
-
-interface WebSocketListener {
-  readonly kind: string;
-  readonly port: number;
-  readonly path: string;
 }
 
 const qosOf = ({ qos }: Values) => Number(qos) as 0 | 1 | 2;
@@ -67,10 +62,7 @@ export function MqttClientPage(): VNode {
   const isShown = useRef(true);
   useEffect(() => () => void (isShown.current = false), []);
   useEffect(() => () => void client?.end(), [client]);
-  const listeners = useLoad<{ items: WebSocketListener[] }>(
-    '/api/v1/websocket-listeners',
-    Number.POSITIVE_INFINITY,
-  );
+  const listeners = useLoad('GET /api/v1/websocket-listeners', {}, NEVER);
   const listener = listeners.data?.items[0];
   const url = listener && `${listener.kind}://${location.hostname}:${listener.port}${listener.path}`;
   const open = async (values: Values) => {
@@ -94,7 +86,7 @@ export function MqttClientPage(): VNode {
     <>
       <Heading
         title="MQTT client"
-        about="A real MQTT 5 client over WebSocket, with the logins and rights of any other. It disconnects when you leave this page."
+        about="A real MQTT 5 client over WebSocket, whose login decides its tenant and its rights. It disconnects when you leave this page."
       >
         {client && <Badge tone="good">connected as {client.options.clientId}</Badge>}
         {client && (
@@ -132,8 +124,13 @@ function Commands({ client }: { readonly client: MqttClient }): VNode {
   };
   const unsubscribe = (filter: string) =>
     client.unsubscribe(filter, () => setFilters(old => old.filter(one => one !== filter)));
-  const publish = (values: Values) =>
-    client.publishAsync(values.topic!, values.payload!, { qos: qosOf(values), retain: 'retain' in values });
+  const publish = async (values: Values) => {
+    await client.publishAsync(values.topic!, values.payload!, {
+      qos: qosOf(values),
+      retain: 'retain' in values,
+    });
+    return `Sent to ${values.topic}.`;
+  };
   return (
     <div class="columns">
       <Card title="Subscribe">
@@ -173,10 +170,10 @@ function Messages({ messages }: { readonly messages: readonly Received[] }): VNo
         rows={messages}
         keyOf={({ number }) => number}
         columns={[
-          { title: 'Time', cell: ({ atMs }) => <time>{timeOfDay(atMs)}</time>, isOptional: true },
+          { title: 'Time', cell: ({ atMs }) => <time>{timeOfDay(atMs)}</time> },
           { title: 'Topic', cell: ({ topic }) => <Name text={topic} /> },
           { title: 'Payload', cell: ({ payload }) => <PayloadPreview payload={payload} /> },
-          { title: 'QoS', cell: ({ qos, retain }) => (retain ? `${qos}, retained` : qos), isOptional: true },
+          { title: 'QoS', cell: ({ qos, retain }) => (retain ? `${qos}, retained` : String(qos)) },
         ]}
         empty={
           <Empty title="No message has arrived">

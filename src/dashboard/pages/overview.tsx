@@ -1,30 +1,52 @@
 import type { VNode } from 'preact';
-import type { AlarmsReport, HistoryReport, StatsReport } from '../../ops/monitor/reports.js';
-import { compact, count, duration, plural, size } from '../format.js';
+import type { ResultOf } from '../../api/calls.js';
 import { useLoad } from '../loading.js';
 import { linkTo } from '../location.js';
+import { NO_ANSWER } from '../requests.js';
 import type { PageProps } from '../session.js';
-import { Chart } from '../widgets/chart.js';
+import { compact, count, duration, percent, plural, size } from '../values/format.js';
+import { Chart, RED, TEAL, VIOLET } from '../widgets/chart.js';
 import { Tabs } from '../widgets/forms.js';
-import { Await, Badge, Card, Empty, Heading, Notice, When } from '../widgets/layout.js';
-import { Table } from '../widgets/table.js';
+import { HealthPanel } from '../widgets/health.js';
+import { Await, Badge, Card, Empty, Heading, Link, Notice } from '../widgets/layout.js';
+import { type Column, Table } from '../widgets/table.js';
+import { dropsOf } from './bridges.js';
+
+type Stats = ResultOf<'GET /api/v1/stats'>;
+type Drop = readonly [reason: string, messages: number];
 
 const SPANS = { 900: '15 min', 3600: '1 hour', 21600: '6 hours', 86400: '1 day' };
 const HISTORY_REFRESH_MS = 10_000;
-const [TEAL, VIOLET, RED] = ['#15a0b5', '#8b6cf0', '#e5534b'];
 
-export function OverviewPage({ params }: PageProps): VNode {
-  const { seconds = '900', tenant } = params;
-  const stats = useLoad<StatsReport>('/api/v1/stats');
-  const alarms = useLoad<AlarmsReport>('/api/v1/alarms');
-  const history = useLoad<HistoryReport>(`/api/v1/history?seconds=${Number(seconds)}`, HISTORY_REFRESH_MS);
-  const self = stats.data?.nodes.find(({ isSelf }) => isSelf);
+/** The counters of drops in words, with the names that events have for them. */
+const DROP_LABELS: Readonly<Record<string, string>> = {
+  queue_full: 'Full queue (queue_full, displaced)',
+  slow_consumer: 'Client reads too slowly (slow_consumer)',
+  expired: 'Expired (expired)',
+  too_large: 'Too large for the client (too_large)',
+  not_authorized: 'Publisher has no right (not_authorized)',
+  read_denied: 'Subscriber has no right (read_denied)',
+  limit: 'Quota or limit (rate_quota, queue_quota, retain_limit, topic_limit)',
+  session_gone: 'Session had ended (session_gone)',
+  store_unavailable: 'Store unavailable (store_unavailable)',
+  payload_format: 'Payload is not UTF-8 (payload_format)',
+  link_congested: 'Link to a node congested (link_congested)',
+};
+
+export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps): VNode {
+  const stats = useLoad('GET /api/v1/stats', {});
+  const history = useLoad('GET /api/v1/history', { seconds: Number(seconds) }, HISTORY_REFRESH_MS);
+  const bridges = useLoad('GET /api/v1/bridges', {}).data?.items ?? [];
+  const bridgeDrops = bridges.flatMap(bridge =>
+    dropsOf(bridge).map(([reason, messages]): Drop => [`Bridge ${bridge.name}, ${reason}`, messages]),
+  );
+  const nodes = stats.data?.nodes;
   const about =
-    self && `${plural(stats.data!.nodes.length, 'node')} · version ${self.version} · all tenants together`;
+    nodes &&
+    `${plural(nodes.length, 'node')}, version ${[...new Set(nodes.map(({ version }) => version))].join(' and ')}`;
   return (
     <>
-      <Heading title="Overview" about={about}>
-        {alarms.data?.items.length === 0 && <Badge tone="good">No alarms</Badge>}
+      <Heading title="Overview" about="All tenants together.">
         <Tabs
           label="Period"
           options={SPANS}
@@ -32,59 +54,80 @@ export function OverviewPage({ params }: PageProps): VNode {
           linkOf={one => linkTo('', { seconds: one, tenant })}
         />
       </Heading>
-      {alarms.data?.items.map(({ name, node, what, remedy, sinceMs }) => (
-        <Notice key={`${node} ${name} ${what}`} tone="bad">
-          <strong>
-            Alarm on {node}, raised <When atMs={sinceMs} />.
-          </strong>{' '}
-          {what} {remedy}
-        </Notice>
-      ))}
-      <Await loaded={stats}>{report => <Tiles report={report} />}</Await>
-      <div class="columns">
-        {history.data && <Charts history={history.data} />}
-        {stats.data && <Drops dropped={stats.data.total.dropped} />}
-      </div>
-      {stats.data && <Nodes nodes={stats.data.nodes} />}
+      <HealthPanel about={about} />
+      <Await loaded={stats}>
+        {report => (
+          <>
+            {report.total.connections === 0 && <FirstClient report={report} />}
+            <Tiles total={report.total} bridgeDrops={bridgeDrops} />
+            {history.error && history.error.status !== NO_ANSWER && (
+              <Notice tone="bad">{history.error.message}</Notice>
+            )}
+            <div class="charts">{history.data && <Charts history={history.data} />}</div>
+            <div class="columns wide-first">
+              <Nodes report={report} />
+              <Drops dropped={report.total.dropped} bridgeDrops={bridgeDrops} />
+            </div>
+          </>
+        )}
+      </Await>
     </>
   );
 }
 
-function Tiles({ report: { total, nodes } }: { readonly report: StatsReport }): VNode {
+function FirstClient({ report: { nodes } }: { readonly report: Stats }): VNode {
   const port = nodes.find(({ isSelf }) => isSelf)?.listeners.find(({ kind }) => kind === 'tcp')?.port;
+  return (
+    <Notice tone="accent">
+      No client is connected. Connect one with the <Link to="try">MQTT client</Link> of this page
+      {port && (
+        <>
+          , or run <code>{`mosquitto_sub -h ${location.hostname} -p ${port} -t 'demo/#' -v`}</code>
+        </>
+      )}
+    </Notice>
+  );
+}
+
+/** A message that nobody subscribes to is not lost, so it is no drop here. */
+function nodeDrops(dropped: Stats['total']['dropped']): Drop[] {
+  return Object.entries(dropped)
+    .filter(([reason]) => reason !== 'no_receiver')
+    .map(([reason, messages]) => [DROP_LABELS[reason] ?? reason, messages]);
+}
+
+function Tiles({
+  total,
+  bridgeDrops,
+}: Pick<Stats, 'total'> & { readonly bridgeDrops: readonly Drop[] }): VNode {
+  const sum = (drops: readonly Drop[]) => drops.reduce((all, [, messages]) => all + messages, 0);
+  const byBridges = bridgeDrops.length === 0 ? '' : `, and ${count(sum(bridgeDrops))} by bridges`;
   const tiles = [
-    ['Connections', count(total.connections), `${plural(total.offlineSessions, 'session')} offline`],
-    ['Subscriptions', count(total.subscriptions), `${count(total.retainedMessages)} retained`],
+    ['Connected clients', count(total.connections), `${count(total.offlineSessions)} more offline`],
     ['Received', `${compact(total.messagesReceivedRate)}/s`, `${size(total.bytesReceivedRate)}/s`],
     ['Sent', `${compact(total.messagesSentRate)}/s`, `${size(total.bytesSentRate)}/s`],
-    ['Dropped', `${compact(total.messagesDroppedRate)}/s`, `${count(total.queuedMessages)} queued`],
+    [
+      'Dropped',
+      `${compact(total.messagesDroppedRate)}/s`,
+      `${count(sum(nodeDrops(total.dropped)))} so far${byBridges}`,
+    ],
+    ['Queued', count(total.queuedMessages), 'in stored sessions'],
+    ['Retained', count(total.retainedMessages), 'topics'],
   ];
   return (
-    <>
-      {total.connections === 0 && (
-        <Notice tone="accent">
-          No client is connected. Connect one with the <a href={linkTo('try')}>MQTT client</a> of this page
-          {port && (
-            <>
-              , or run <code>{`mosquitto_sub -h ${location.hostname} -p ${port} -t 'demo/#' -v`}</code>
-            </>
-          )}
-        </Notice>
-      )}
-      <dl class="tiles">
-        {tiles.map(([label, value, note]) => (
-          <div key={label} class="card">
-            <dt>{label}</dt>
-            <dd class="value">{value}</dd>
-            <dd class="muted">{note}</dd>
-          </div>
-        ))}
-      </dl>
-    </>
+    <dl class="tiles">
+      {tiles.map(([label, value, note]) => (
+        <div key={label} class="card">
+          <dt>{label}</dt>
+          <dd class="value">{value}</dd>
+          <dd class="muted">{note}</dd>
+        </div>
+      ))}
+    </dl>
   );
 }
 
-function Charts({ history: { atMs, series } }: { readonly history: HistoryReport }): VNode {
+function Charts({ history: { atMs, series } }: { readonly history: ResultOf<'GET /api/v1/history'> }): VNode {
   const charts = [
     {
       label: 'Messages a second',
@@ -96,7 +139,7 @@ function Charts({ history: { atMs, series } }: { readonly history: HistoryReport
       ],
     },
     {
-      label: 'Connections and subscriptions',
+      label: 'Clients',
       format: compact,
       lines: [
         { label: 'Connections', values: series.connections, colour: TEAL },
@@ -123,48 +166,57 @@ function Charts({ history: { atMs, series } }: { readonly history: HistoryReport
   );
 }
 
-function Drops({ dropped }: Pick<StatsReport['total'], 'dropped'>): VNode {
+function Drops({
+  dropped,
+  bridgeDrops,
+}: Pick<Stats['total'], 'dropped'> & { readonly bridgeDrops: readonly Drop[] }): VNode {
+  const queues = (
+    <Link to="clients" params={{ view: 'queues' }}>
+      Largest queues
+    </Link>
+  );
   return (
-    <Card
-      title="Dropped messages since the start"
-      aside={<a href={linkTo('clients', { view: 'queues' })}>Largest queues</a>}
-    >
+    <Card title="Dropped since the start" aside={queues}>
       <Table
-        rows={Object.entries(dropped).sort(([, one], [, other]) => other - one)}
+        rows={[...nodeDrops(dropped), ...bridgeDrops].sort(([, one], [, other]) => other - one)}
         keyOf={([reason]) => reason}
         columns={[
-          { title: 'Reason', cell: ([reason]) => reason.replaceAll('_', ' ') },
+          { title: 'Reason', cell: ([reason]) => <span class="prose">{reason}</span> },
           { title: 'Messages', cell: ([, messages]) => count(messages), isNumber: true },
         ]}
         empty={<Empty title="No message was dropped">Drops appear here with their reasons.</Empty>}
       />
+      {dropped.no_receiver && (
+        <p class="muted">{plural(dropped.no_receiver, 'message')} had no subscriber.</p>
+      )}
     </Card>
   );
 }
 
-function Nodes({ nodes }: Pick<StatsReport, 'nodes'>): VNode {
+function Nodes({ report: { nodes, missing } }: { readonly report: Stats }): VNode {
+  const figure = (title: string, text: (node: Stats['nodes'][number]) => string): Column<string> => ({
+    title,
+    isNumber: true,
+    cell: name => nodes.filter(node => node.name === name).map(text)[0],
+  });
+  const nameCell = (name: string) => (
+    <>
+      <strong>{name}</strong> {missing.includes(name) && <Badge tone="bad">no answer</Badge>}
+    </>
+  );
   return (
-    <Card title="Nodes" aside={<a href={linkTo('cluster')}>Cluster</a>}>
+    <Card title="Nodes" aside={<Link to="cluster">Cluster</Link>}>
       <Table
-        rows={nodes}
-        keyOf={({ name }) => name}
+        rows={[...nodes.map(({ name }) => name), ...missing].sort()}
+        keyOf={name => name}
         columns={[
-          { title: 'Node', cell: ({ name }) => <strong>{name}</strong> },
-          { title: 'Connections', cell: node => count(node.connections), isNumber: true },
-          {
-            title: 'Received/s',
-            cell: node => compact(node.messagesReceivedRate),
-            isNumber: true,
-            isOptional: true,
-          },
-          { title: 'Sent/s', cell: node => compact(node.messagesSentRate), isNumber: true, isOptional: true },
-          {
-            title: 'Busiest thread',
-            cell: node => `${Math.round(node.utilization * 100)} %`,
-            isNumber: true,
-          },
-          { title: 'Memory', cell: node => size(node.residentBytes), isNumber: true, isOptional: true },
-          { title: 'Up', cell: node => duration(node.uptimeMs), isNumber: true, isOptional: true },
+          { title: 'Node', cell: nameCell },
+          figure('Clients', node => count(node.connections)),
+          figure('Received/s', node => compact(node.messagesReceivedRate)),
+          figure('Sent/s', node => compact(node.messagesSentRate)),
+          figure('Busiest thread', node => percent(node.utilization)),
+          figure('Memory', node => size(node.residentBytes)),
+          figure('Up', node => duration(node.uptimeMs)),
         ]}
         empty={null}
       />

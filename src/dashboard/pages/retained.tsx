@@ -1,41 +1,32 @@
 import type { VNode } from 'preact';
-import type { MessageView } from '../../clients/clients.js';
-import { size } from '../format.js';
-import { useLoad, usePages } from '../loading.js';
-import { goTo, linkTo } from '../location.js';
-import { request, withQuery } from '../requests.js';
-import { type PageProps, useSession } from '../session.js';
-import { Confirm, Form, Input } from '../widgets/forms.js';
-import { Await, Card, Empty, Heading, Name, When } from '../widgets/layout.js';
-import { Message } from '../widgets/message.js';
-import { PayloadPreview, payloadOf } from '../widgets/payload.js';
+import { NEVER, usePages } from '../loading.js';
+import { goTo } from '../location.js';
+import { call } from '../requests.js';
+import { DEFAULT_TENANT, type PageProps, useOneTenant, useSession } from '../session.js';
+import { payloadOf } from '../values/bytes.js';
+import { plural, size } from '../values/format.js';
+import { Dialog, Form, Input } from '../widgets/forms.js';
+import { Card, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
+import { PayloadPreview } from '../widgets/payload.js';
 import { PagedTable } from '../widgets/table.js';
 
 const PER_PAGE = 50;
 
-export function RetainedPage({ params: { filter = '#', topic } }: PageProps): VNode {
-  const { tenant, mayChange } = useSession();
-  const pathOf = (matching: string) => withQuery('/api/v1/retained', { filter: matching, tenant });
-  const paged = usePages<MessageView>(pathOf(filter), PER_PAGE, Number.POSITIVE_INFINITY);
+export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
+  const { mayChange, caller } = useSession();
+  const tenant = useOneTenant();
+  const paged = usePages('GET /api/v1/retained', { filter, tenant }, PER_PAGE, NEVER);
   const search = (values: object) => {
-    goTo('retained', { ...values, tenant });
+    goTo('retained', { ...values });
     paged.reload();
   };
   const deletion = (action: string, matching: string) => (
-    <Confirm
-      action={action}
-      question="Delete for good?"
-      onSubmit={() => request('DELETE', pathOf(matching)).then(() => search({ filter }))}
-    >
-      <p>
-        Every retained message that matches <Name text={matching} /> is deleted. Subscribers are not told.
-      </p>
-    </Confirm>
+    <RetainedDeletion action={action} filter={matching} onDeleted={paged.reload} />
   );
-  const link = (message: MessageView) => (
-    <a href={linkTo('retained', { filter, topic: message.topic, tenant })} onClick={() => scrollTo(0, 0)}>
-      <Name text={message.topic} />
-    </a>
+  const link = ({ topic }: { readonly topic: string }) => (
+    <Link to="topics" params={{ topic }}>
+      <Name text={topic} />
+    </Link>
   );
   return (
     <>
@@ -45,14 +36,13 @@ export function RetainedPage({ params: { filter = '#', topic } }: PageProps): VN
       >
         {mayChange && paged.data?.items[0] && deletion('Delete all that match', filter)}
       </Heading>
-      {topic && <Selected topic={topic} back={linkTo('retained', { filter, tenant })} />}
       <Card>
         <Form action="Search" onSubmit={search}>
           <Input label="Topic filter" name="filter" value={filter} required />
         </Form>
         <PagedTable
           paged={paged}
-          keyOf={message => message.topic}
+          keyOf={({ topic }) => topic}
           columns={[
             { title: 'Topic', cell: link },
             { title: 'Payload', cell: message => <PayloadPreview payload={payloadOf(message)} /> },
@@ -62,35 +52,53 @@ export function RetainedPage({ params: { filter = '#', topic } }: PageProps): VN
               isNumber: true,
               isOptional: true,
             },
-            { title: 'QoS', cell: ({ qos }) => qos, isNumber: true, isOptional: true },
-            {
-              title: 'Published',
-              cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} />,
-              isOptional: true,
-            },
-            mayChange && { title: '', cell: message => deletion('Delete', message.topic) },
+            { title: 'QoS', cell: ({ qos }) => String(qos), isNumber: true, isOptional: true },
+            { title: 'Published', cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} /> },
+            mayChange && { title: '', cell: ({ topic }) => deletion('Delete', topic) },
           ]}
           empty={
             <Empty title="No retained message matches">
-              Publish one with the retain flag, for example in the <a href={linkTo('try')}>MQTT client</a>.
+              A filter matches whole levels, and its wildcards are <code>+</code> and <code>#</code>, as in{' '}
+              <code>home/+/state</code>. The page <Link to="topics">Topics</Link> can publish a message.
             </Empty>
           }
         />
+        {/^[#+]/.test(filter) && (
+          <p class="muted">
+            This filter leaves out the topics that begin with <code>$</code>
+            {tenant === DEFAULT_TENANT && caller.tenant === undefined && (
+              <>
+                , such as{' '}
+                <Link to="retained" params={{ filter: '$SYS/#' }}>
+                  $SYS/#
+                </Link>
+              </>
+            )}
+            .
+          </p>
+        )}
       </Card>
     </>
   );
 }
 
-function Selected({ topic, back }: { readonly topic: string; readonly back: string }): VNode {
-  const { tenant } = useSession();
-  const loaded = useLoad<MessageView>(
-    withQuery('/api/v1/retained/message', { topic, tenant }),
-    Number.POSITIVE_INFINITY,
-  );
+export function RetainedDeletion(props: {
+  readonly action: string;
+  readonly filter: string;
+  readonly onDeleted: () => void;
+}): VNode {
+  const { action, filter, onDeleted } = props;
+  const tenant = useOneTenant();
+  const remove = async () => {
+    const { deleted } = await call('DELETE /api/v1/retained', { filter, tenant });
+    onDeleted();
+    return `Deleted ${plural(deleted, 'retained message')} of the tenant ${tenant}.`;
+  };
   return (
-    <Card title="Message" aside={<a href={back}>Close</a>}>
-      <Name text={topic} />
-      <Await loaded={loaded}>{message => <Message message={message} />}</Await>
-    </Card>
+    <Dialog action={action} title="Delete for good?" tenant={tenant} onSubmit={remove} isDangerous>
+      <p>
+        Every retained message that matches <Name text={filter} /> is deleted. Subscribers are not told.
+      </p>
+    </Dialog>
   );
 }

@@ -1,20 +1,21 @@
 import type { VNode } from 'preact';
-import { useState } from 'preact/hooks';
-import type { TraceEvent } from '../../contract/trace.js';
-import { timeOfDay, visible } from '../format.js';
-import { useStream } from '../loading.js';
-import { goTo } from '../location.js';
-import { withQuery } from '../requests.js';
+import { useEffect, useState } from 'preact/hooks';
 import { type PageProps, useSession } from '../session.js';
-import { Form, Input, Select } from '../widgets/forms.js';
+import { type TraceEvent, useTrace } from '../tracing.js';
+import { payloadOf } from '../values/bytes.js';
+import { timeOfDay, visible } from '../values/format.js';
 import { Badge, Card, ClientLink, Empty, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
-import { PayloadPreview, payloadOf } from '../widgets/payload.js';
+import { PayloadPreview } from '../widgets/payload.js';
+import { queryOf, SearchForm } from '../widgets/search.js';
 import { type Column, Table } from '../widgets/table.js';
 
 const ROWS_MAX = 300;
 const SECONDS = 300;
-/** The keys are the query parameters of a trace. */
-const SUBJECTS = { clientId: 'Client id', topic: 'Topic filter', address: 'Address' };
+const CONDITIONS = {
+  clientId: { label: 'Client id is', example: 'sensor-17' },
+  topic: { label: 'Topic matches', example: 'home/#' },
+  address: { label: 'Address is in', example: '10.1.0.0/16' },
+};
 const TONES: Readonly<Record<TraceEvent['kind'], Tone>> = {
   in: 'accent',
   out: 'good',
@@ -28,43 +29,55 @@ interface Row extends TraceEvent {
   readonly number: number;
 }
 
+function clientCell({ clientId, tenant, address, node }: Row): VNode {
+  return (
+    <div>
+      {clientId ? <ClientLink clientId={clientId} tenant={tenant} /> : address}
+      <div class="muted origin">
+        {tenant !== undefined && `tenant ${visible(tenant)}, `}node {node}
+      </div>
+    </div>
+  );
+}
+
+function messageCell(row: Row): VNode | false {
+  return (
+    row.topic !== undefined && (
+      <div>
+        <Name text={row.topic} />
+        {row.payloadBase64 !== undefined && <PayloadPreview payload={payloadOf(row)} />}
+      </div>
+    )
+  );
+}
+
 const COLUMNS: readonly Column<Row>[] = [
   { title: 'Time', cell: ({ atMs }) => <time>{timeOfDay(atMs)}</time> },
-  { title: 'Node', cell: ({ node }) => node, isOptional: true },
-  {
-    title: 'Client',
-    cell: ({ clientId, tenant, address }) =>
-      clientId ? <ClientLink clientId={clientId} tenant={tenant} /> : address,
-  },
   {
     title: 'Event',
     cell: ({ kind, packet }) => <Badge tone={TONES[kind]}>{`${packet ?? ''} ${kind}`}</Badge>,
   },
-  { title: 'Topic', cell: ({ topic }) => topic !== undefined && <Name text={topic} /> },
-  {
-    title: 'Payload',
-    cell: row => row.payloadBase64 !== undefined && <PayloadPreview payload={payloadOf(row)} />,
-    isOptional: true,
-  },
-  { title: 'Details', cell: ({ detail }) => <bdi class="prose">{visible(detail)}</bdi> },
+  { title: 'Client', cell: clientCell },
+  { title: 'Message', cell: messageCell },
+  { title: 'Details', cell: ({ detail }) => detail !== '' && <bdi class="prose">{visible(detail)}</bdi> },
 ];
 
 export function TracePage({ params: { by = 'clientId', text = '' } }: PageProps): VNode {
   const { tenant } = useSession();
   const [rows, setRows] = useState<readonly Row[]>([]);
-  const path = text === '' ? undefined : withQuery('/api/v1/trace', { [by]: text, seconds: SECONDS, tenant });
-  const trace = useStream<TraceEvent>(path, events =>
+  const query = queryOf(CONDITIONS, by, text);
+  useEffect(() => setRows([]), [by, text]);
+  const trace = useTrace(by in query ? { ...query, seconds: SECONDS, tenant } : undefined, events =>
     setRows(old => {
       const added = events.map((event, index) => ({ ...event, number: (old[0]?.number ?? 0) + index + 1 }));
       return [...added.reverse(), ...old].slice(0, ROWS_MAX);
     }),
   );
-  const start = (values: object) => {
+  const start = () => {
     setRows([]);
-    goTo('trace', { ...values, tenant });
     trace.restart();
   };
-  const isRunning = trace.state !== 'ended';
+  const isRunning = trace.state !== 'stopped';
   const stop = isRunning && (
     <button type="button" onClick={trace.stop}>
       Stop
@@ -74,16 +87,22 @@ export function TracePage({ params: { by = 'clientId', text = '' } }: PageProps)
     <>
       <Heading
         title="Trace"
-        about="Packets, denials and drops as they happen on all nodes, newest first. A trace ends after five minutes."
+        about={`The last ${ROWS_MAX} packets, denials and drops on all nodes, newest first. A trace ends after five minutes.`}
       >
         {isRunning && <Badge tone="good">{trace.state}</Badge>}
       </Heading>
       <Card>
-        <Form action="Start" onSubmit={start} buttons={stop}>
-          <Select label="Follow" name="by" value={by} options={SUBJECTS} />
-          <Input label="Which" name="text" value={text} required />
-        </Form>
-        {trace.error && <Notice tone="bad">{trace.error}</Notice>}
+        <SearchForm
+          page="trace"
+          action="Start"
+          conditions={CONDITIONS}
+          by={by}
+          text={text}
+          onSearch={start}
+          buttons={stop}
+          isRequired
+        />
+        {trace.problem && <Notice tone="warn">{visible(trace.problem)}</Notice>}
         <Table
           rows={rows}
           keyOf={({ number }) => number}

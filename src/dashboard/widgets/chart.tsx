@@ -14,10 +14,16 @@ interface ChartProps {
   readonly atMs: readonly number[];
   readonly lines: readonly Line[];
   readonly format: (value: number) => string;
+  /** True for the values of single messages. They get points, and an axis that need not begin at 0. */
+  readonly isMeasured?: boolean;
 }
 
-const HEIGHT = 190;
+export const [TEAL, VIOLET, RED] = ['#15a0b5', '#8b6cf0', '#e5534b'];
+
+const HEIGHT = 180;
 const POINTS_MIN = 12;
+const SECONDS_MIN = 10;
+const DIGIT_PIXELS = 7;
 const AXIS = {
   stroke: '#7d8b99',
   font: '12px system-ui, sans-serif',
@@ -25,7 +31,7 @@ const AXIS = {
   ticks: { show: false },
 };
 
-function optionsOf({ lines, format }: ChartProps, width: number): uPlot.Options {
+function optionsOf({ lines, format, isMeasured }: ChartProps, width: number): uPlot.Options {
   const time = (seconds: number, hasSeconds: boolean) =>
     new Date(seconds * 1000).toLocaleTimeString('en-GB', { timeStyle: hasSeconds ? 'medium' : 'short' });
   return {
@@ -33,7 +39,11 @@ function optionsOf({ lines, format }: ChartProps, width: number): uPlot.Options 
     height: HEIGHT,
     padding: [10, 24, 0, 0],
     cursor: { y: false, drag: { x: false }, sync: { key: 'time' } },
-    scales: { y: { range: (_, _min, max) => [0, Math.max(4, (max ?? 0) * 1.1)] } },
+    scales: {
+      // Without a span of its own, a single point would get an axis of years.
+      x: { range: (_, min, max) => [Math.min(min, max - SECONDS_MIN), max] },
+      y: isMeasured ? {} : { range: (_, _min, max) => [0, Math.max(4, (max ?? 0) * 1.1)] },
+    },
     axes: [
       {
         ...AXIS,
@@ -41,18 +51,22 @@ function optionsOf({ lines, format }: ChartProps, width: number): uPlot.Options 
         space: 90,
         values: (_, ticks, _axis, _space, step) => ticks.map(at => time(at, step < 60)),
       },
-      { ...AXIS, size: 64, values: (_, ticks) => ticks.map(format) },
+      {
+        ...AXIS,
+        size: (_, texts) => 16 + DIGIT_PIXELS * Math.max(4, ...(texts ?? []).map(text => text.length)),
+        values: (_, ticks) => ticks.map(format),
+      },
     ],
     series: [
       { label: 'Time', value: (_, at) => (at === null ? '' : time(at, true)) },
       ...lines.map(({ label, colour }, index) => ({
         label,
         stroke: colour,
-        fill: `${colour}1a`,
+        fill: `${colour}${isMeasured ? '00' : '1a'}`,
         width: 2,
         // The second line often equals the first, which then shows through the gaps.
         dash: index === 1 ? [6, 6] : [],
-        points: { show: false },
+        points: isMeasured ? { size: 5, fill: colour } : { show: false },
         // Without a cursor, the legend shows the latest values.
         value: ({ data }: uPlot, value: number | null, line: number, cursor: number | null) => {
           const shown = cursor === null ? data[line]?.at(-1) : value;

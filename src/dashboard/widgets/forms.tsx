@@ -1,8 +1,9 @@
 import type { ComponentChildren, VNode } from 'preact';
-import { useEffect, useRef, useState } from 'preact/hooks';
-import { visible } from '../format.js';
+import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { messageOf } from '../requests.js';
-import { Notice } from './layout.js';
+import { visible } from '../values/format.js';
+import { Name, Notice } from './layout.js';
+import { announce } from './toast.js';
 
 /** The values of a form's fields by name. A checkbox that is not checked is absent. */
 export type Values = Readonly<Record<string, string>>;
@@ -10,37 +11,49 @@ export type Values = Readonly<Record<string, string>>;
 interface FormProps {
   /** The label of the submit button. */
   readonly action: string;
+  /** A sentence that it returns is announced as the confirmation. */
   readonly onSubmit: (values: Values) => unknown;
+  /** Returns a warning if the values would replace something. The operator must then submit them a second time. */
+  readonly warningFor?: ((values: Values) => Promise<ComponentChildren>) | undefined;
   readonly isStacked?: boolean;
-  readonly isDangerous?: boolean;
+  readonly isDangerous?: boolean | undefined;
   readonly children?: ComponentChildren;
   /** Further buttons beside the submit button. */
   readonly buttons?: ComponentChildren;
 }
 
 /** Renders a form that waits for `onSubmit`, and shows the error that it throws. */
-export function Form({ action, onSubmit, isStacked, isDangerous, children, buttons }: FormProps): VNode {
-  const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
+export function Form(props: FormProps): VNode {
+  const [state, setState] = useState<{ isBusy?: boolean; error?: string; warning?: ComponentChildren }>({});
   const submit = async (event: Event) => {
     event.preventDefault();
     if (state.isBusy) return;
     const values = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement)) as Values;
     setState({ isBusy: true });
     try {
-      await onSubmit(values);
+      const warning = !state.warning && (await props.warningFor?.(values));
+      if (warning) return setState({ warning });
+      const confirmation = await props.onSubmit(values);
+      if (typeof confirmation === 'string') announce(confirmation);
       setState({});
     } catch (error) {
       setState({ error: messageOf(error) });
     }
   };
   return (
-    <form class={isStacked ? 'stacked' : 'inline'} onSubmit={submit} aria-busy={state.isBusy}>
-      {children}
+    <form
+      class={props.isStacked ? 'stacked' : 'inline'}
+      onSubmit={submit}
+      onInput={() => state.warning && setState({})}
+      aria-busy={state.isBusy}
+    >
+      {props.children}
+      {state.warning && <Notice tone="warn">{state.warning}</Notice>}
       <div class="row">
-        <button type="submit" class={isDangerous ? 'danger' : 'primary'}>
-          {action}
+        <button type="submit" class={props.isDangerous || state.warning ? 'danger' : 'primary'}>
+          {state.warning ? 'Replace' : props.action}
         </button>
-        {buttons}
+        {props.buttons}
       </div>
       {state.error && <Notice tone="bad">{visible(state.error)}</Notice>}
     </form>
@@ -77,32 +90,52 @@ export function Input({ label, value, type, ...input }: InputProps): VNode {
   );
 }
 
-/** `options` maps each value to its label. */
-export function Select({ label, name, value, options }: FieldProps & { readonly options: Values }): VNode {
+interface SelectProps extends FieldProps {
+  /** The values with their labels. A list keeps its order, which an object does not for keys that are numbers. */
+  readonly options: Values | readonly (readonly [value: string, label: string])[];
+  readonly onChange?: (value: string) => void;
+  readonly onFocus?: () => void;
+}
+
+export function Select({ label, name, value, options, onChange, onFocus }: SelectProps): VNode {
+  const id = useId();
   const select = useRef<HTMLSelectElement>(null);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (value !== undefined) select.current!.value = value;
   }, [value]);
   return (
-    <label class="field">
-      <span>{label}</span>
-      <select name={name} ref={select}>
-        {Object.entries(options).map(([option, text]) => (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <select
+        id={id}
+        name={name}
+        ref={select}
+        onChange={event => onChange?.(event.currentTarget.value)}
+        onFocus={onFocus}
+      >
+        {(Array.isArray(options) ? options : Object.entries(options)).map(([option, text]) => (
           <option key={option} value={option}>
             {text}
           </option>
         ))}
       </select>
-    </label>
+    </div>
   );
 }
 
-export function TextArea({ label, value, ...area }: FieldProps & { readonly placeholder: string }): VNode {
+interface TextAreaProps extends FieldProps {
+  readonly placeholder?: string;
+  readonly required?: boolean;
+  readonly rows: number;
+}
+
+export function TextArea({ label, value, ...area }: TextAreaProps): VNode {
+  const id = useId();
   return (
-    <label class="field grow">
-      <span>{label}</span>
-      <textarea {...area} key={value} defaultValue={value ?? ''} rows={5} spellcheck={false} required />
-    </label>
+    <div class="field whole">
+      <label for={id}>{label}</label>
+      <textarea {...area} id={id} key={value} defaultValue={value ?? ''} spellcheck={false} />
+    </div>
   );
 }
 
@@ -110,27 +143,36 @@ export function QosSelect({ value = '1' }: { readonly value?: string | undefined
   return <Select label="QoS" name="qos" value={value} options={{ 0: '0', 1: '1', 2: '2' }} />;
 }
 
-export function Checkbox({ label, name }: FieldProps): VNode {
+export function Checkbox({
+  label,
+  name,
+  isChecked = false,
+}: FieldProps & { readonly isChecked?: boolean }): VNode {
   return (
     <label class="check">
-      <input type="checkbox" name={name} /> {label}
+      <input type="checkbox" name={name} defaultChecked={isChecked} /> {label}
     </label>
   );
 }
 
-interface ConfirmProps extends Pick<FormProps, 'action' | 'onSubmit' | 'children'> {
-  readonly question: ComponentChildren;
+interface DialogProps extends Omit<FormProps, 'isStacked' | 'buttons'> {
+  readonly title: ComponentChildren;
+  /** The tenant that the action changes. A dialog that lets the operator choose it has a field instead. */
+  readonly tenant?: string | undefined;
+  readonly isPrimary?: boolean;
 }
 
-/** Renders a button that opens a dialog with the consequences of an action, and acts when it is confirmed there. */
-export function Confirm({ action, question, onSubmit, children }: ConfirmProps): VNode {
+/** Renders a button that opens a form in a dialog. The form is empty again each time. */
+export function Dialog({ title, tenant, isPrimary, children, ...form }: DialogProps): VNode {
   const [isOpen, setOpen] = useState(false);
   const dialog = useRef<HTMLDialogElement>(null);
+  const titleId = useId();
   useEffect(() => dialog.current?.showModal(), [isOpen]);
   const close = () => dialog.current?.close();
   const submit = async (values: Values) => {
-    await onSubmit(values);
+    const confirmation = await form.onSubmit(values);
     close();
+    return confirmation;
   };
   const cancel = (
     <button type="button" onClick={close}>
@@ -139,13 +181,20 @@ export function Confirm({ action, question, onSubmit, children }: ConfirmProps):
   );
   return (
     <>
-      <button type="button" onClick={() => setOpen(true)}>
-        {action}
+      <button type="button" class={isPrimary ? 'primary' : undefined} onClick={() => setOpen(true)}>
+        {form.action}
       </button>
       {isOpen && (
-        <dialog ref={dialog} onClose={() => setOpen(false)} aria-label={action}>
-          <h2>{question}</h2>
-          <Form action={action} onSubmit={submit} buttons={cancel} isStacked isDangerous>
+        <dialog ref={dialog} onClose={() => setOpen(false)} aria-labelledby={titleId}>
+          <header>
+            <h2 id={titleId}>{title}</h2>
+            {tenant !== undefined && (
+              <p class="muted">
+                Tenant <Name text={tenant} />
+              </p>
+            )}
+          </header>
+          <Form {...form} onSubmit={submit} buttons={cancel} isStacked>
             {children}
           </Form>
         </dialog>

@@ -1,8 +1,9 @@
 import type { ComponentChildren, VNode } from 'preact';
-import { duration, visible } from '../format.js';
 import type { Loaded } from '../loading.js';
-import { linkTo } from '../location.js';
+import { linkTo, type Params } from '../location.js';
 import { messageOf } from '../requests.js';
+import { useSession } from '../session.js';
+import { duration, visible } from '../values/format.js';
 
 interface Parent {
   readonly children?: ComponentChildren;
@@ -65,14 +66,26 @@ export function Name({ text }: { readonly text: string }): VNode {
   return <bdi class="name">{visible(text)}</bdi>;
 }
 
+/** Renders a link to a page. It keeps the chosen tenant, which only the operator changes. */
+export function Link(
+  props: Parent & { readonly to: string; readonly params?: Params; readonly class?: string },
+): VNode {
+  const { tenant } = useSession();
+  return (
+    <a class={props.class} href={linkTo(props.to, { tenant, ...props.params })}>
+      {props.children}
+    </a>
+  );
+}
+
 export function ClientLink(props: {
   readonly clientId: string;
   readonly tenant?: string | undefined;
 }): VNode {
   return (
-    <a href={linkTo('client', { id: props.clientId, tenant: props.tenant })}>
+    <Link to="client" params={{ id: props.clientId, of: props.tenant }}>
       <Name text={props.clientId} />
-    </a>
+    </Link>
   );
 }
 
@@ -102,20 +115,29 @@ export function Facts({ facts }: { readonly facts: Readonly<Record<string, Compo
   );
 }
 
-/** Renders loaded data, below its latest error and the nodes that did not answer. */
+/** Renders loaded data, below its latest error and the nodes that did not answer. Data that is old is dimmed. */
 export function Await<T extends object>(props: {
   readonly loaded: Loaded<T>;
   readonly children: (data: T) => ComponentChildren;
 }): VNode {
-  const { data, error } = props.loaded;
+  const { data, error, atMs } = props.loaded;
   const { missing = [] } = (data ?? {}) as { readonly missing?: readonly string[] };
   return (
     <>
-      {error && <Notice tone="bad">{visible(messageOf(error))}</Notice>}
+      {error && (
+        <Notice tone="bad">
+          {visible(messageOf(error))}
+          {atMs !== undefined && ` This is the state of ${new Date(atMs).toLocaleTimeString('en-GB')}.`}
+        </Notice>
+      )}
       {missing.length > 0 && (
         <Notice tone="warn">This is incomplete, because {missing.join(', ')} did not answer.</Notice>
       )}
-      {data === undefined ? !error && <p class="empty muted">Loading…</p> : props.children(data)}
+      {data === undefined ? (
+        !error && <p class="empty muted">Loading…</p>
+      ) : (
+        <div class={error ? 'stack old' : 'stack'}>{props.children(data)}</div>
+      )}
     </>
   );
 }

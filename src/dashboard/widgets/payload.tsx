@@ -1,71 +1,112 @@
 import type { VNode } from 'preact';
-import { size, visible } from '../format.js';
+import { useState } from 'preact/hooks';
+import { cut, hexOf, isCut, type PayloadBytes, textOf } from '../values/bytes.js';
+import { size, visible } from '../values/format.js';
+import { type JsonLine, jsonLines } from '../values/json.js';
+import { CopyButton } from './copy.js';
 import { Badge } from './layout.js';
-
-/** A payload, or its beginning. */
-export interface PayloadBytes {
-  readonly bytes: Uint8Array;
-  readonly length: number;
-}
 
 const PREVIEW_BYTES = 160;
 const PREVIEW_HEX_BYTES = 12;
 const SHOWN_BYTES_MAX = 64 * 1024;
-const HEX_LINE_BYTES = 16;
-
-export function payloadOf(message: {
-  readonly payloadBase64?: string | undefined;
-  readonly payloadBytes?: number | undefined;
-}): PayloadBytes {
-  const bytes = Uint8Array.from(atob(message.payloadBase64 ?? ''), character => character.charCodeAt(0));
-  return { bytes, length: message.payloadBytes ?? bytes.length };
-}
-
-/** Returns the bytes as text, or undefined if they are binary. If they are cut, their last character may be partial. */
-function textOf(bytes: Uint8Array, isCut: boolean): string | undefined {
-  try {
-    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes, { stream: isCut });
-    return /[^\P{Cc}\t\n\r]/u.test(text) ? undefined : text;
-  } catch {
-    return undefined;
-  }
-}
-
-function hex(bytes: Uint8Array): string {
-  return Array.from(bytes, byte => byte.toString(16).padStart(2, '0')).join(' ');
-}
+const JSON_LINES_MAX = 2_000;
+const HEX_LINE_BYTES = 8;
 
 /** Renders the beginning of a payload on one line. */
 export function PayloadPreview({ payload }: { readonly payload: PayloadBytes }): VNode {
   if (payload.length === 0) return <span class="muted">empty</span>;
-  const bytes = payload.bytes.subarray(0, PREVIEW_BYTES);
-  const isCut = bytes.length < payload.length;
-  const text = textOf(bytes, isCut);
-  if (text !== undefined) return <bdi class="preview">{`${visible(text, true)}${isCut ? '…' : ''}`}</bdi>;
+  const shown = cut(payload, PREVIEW_BYTES);
+  const text = textOf(shown);
+  if (text !== undefined)
+    return <bdi class="preview">{`${visible(text, true)}${isCut(shown) ? '…' : ''}`}</bdi>;
   return (
     <span class="preview">
-      <Badge tone="plain">binary</Badge> {hex(bytes.subarray(0, PREVIEW_HEX_BYTES))}
+      <Badge tone="plain">binary</Badge> {hexOf(shown.bytes.subarray(0, PREVIEW_HEX_BYTES))}
       {payload.length > PREVIEW_HEX_BYTES && ' …'}
     </span>
   );
 }
 
-/** Renders a payload as text, or as a hexadecimal dump. */
-export function Payload({ payload }: { readonly payload: PayloadBytes }): VNode {
-  const bytes = payload.bytes.subarray(0, SHOWN_BYTES_MAX);
-  const isCut = bytes.length < payload.length;
-  const text = textOf(bytes, isCut);
-  const dump = () =>
-    Array.from({ length: Math.ceil(bytes.length / HEX_LINE_BYTES) }, (_, line) =>
-      hex(bytes.subarray(line * HEX_LINE_BYTES, (line + 1) * HEX_LINE_BYTES)),
-    ).join('\n');
+function linesOf(payload: PayloadBytes): JsonLine[] | undefined {
+  const shown = cut(payload, SHOWN_BYTES_MAX);
+  const lines = jsonLines(textOf(shown) ?? '', isCut(shown));
+  return lines?.[0]?.kind === 'bracket' ? lines : undefined;
+}
+
+interface PayloadProps {
+  readonly payload: PayloadBytes;
+  /** The payload of the message before. The values of JSON that differ from it are marked. */
+  readonly previous?: PayloadBytes | undefined;
+}
+
+/** Renders a payload as formatted JSON, as text or as bytes. The first form that fits is the default. */
+export function Payload({ payload, previous }: PayloadProps): VNode {
+  const [chosen, choose] = useState('');
+  const shown = cut(payload, SHOWN_BYTES_MAX);
+  const text = textOf(shown);
+  const lines = linesOf(payload);
+  const forms = [lines && 'JSON', text !== undefined && 'Text', 'Hex'].filter(one => typeof one === 'string');
+  const form = forms.includes(chosen) ? chosen : forms[0];
+  const copied = () => (form === 'Hex' ? undefined : textOf(payload)) ?? hexOf(payload.bytes);
   return (
     <figure class="payload">
-      <pre>{text === undefined ? dump() : visible(text, true)}</pre>
-      <figcaption class="muted">
-        {text === undefined ? 'Binary' : 'Text'}, {size(payload.length)}
-        {isCut && `, of which the first ${size(bytes.length)} are shown`}
+      <figcaption class="row">
+        <span class="tabs">
+          {forms.map(one => (
+            <button key={one} type="button" aria-pressed={one === form} onClick={() => choose(one)}>
+              {one}
+            </button>
+          ))}
+        </span>
+        <span class="muted grow">
+          {size(payload.length)}
+          {isCut(shown) && `, of which the first ${size(shown.bytes.length)} are shown`}
+        </span>
+        <CopyButton label={isCut(payload) ? 'Copy the beginning' : 'Copy payload'} text={copied} />
       </figcaption>
+      <pre>
+        {form === 'JSON' && <Json lines={lines!} previous={previous && linesOf(previous)} />}
+        {form === 'Text' && visible(text!, true)}
+        {form === 'Hex' && dumpOf(shown.bytes)}
+      </pre>
     </figure>
   );
+}
+
+function Json(props: {
+  readonly lines: readonly JsonLine[];
+  readonly previous: readonly JsonLine[] | undefined;
+}): VNode {
+  const { lines, previous } = props;
+  const before = new Map(previous?.map(({ path, text }) => [path, text]));
+  const rendered = lines.slice(0, JSON_LINES_MAX).map(({ depth, key, text, kind, path, hasComma }, at) => {
+    const Value = previous && kind !== 'bracket' && before.get(path) !== text ? 'mark' : 'span';
+    const isEmpty = /^(\[\]|\{\})$/.test(text + lines[at + 1]?.text);
+    const closesEmpty = /^(\[\]|\{\})$/.test(lines[at - 1]?.text + text);
+    return (
+      <span key={at}>
+        {!closesEmpty && '  '.repeat(depth)}
+        {key !== undefined && <bdi>{visible(key)}</bdi>}
+        {key !== undefined && ': '}
+        <Value class={`json-${kind}`}>{visible(text)}</Value>
+        {hasComma && ','}
+        {!isEmpty && '\n'}
+      </span>
+    );
+  });
+  return (
+    <>
+      {rendered}
+      {lines.length > JSON_LINES_MAX && '… Choose Text to see the rest.'}
+    </>
+  );
+}
+
+function dumpOf(bytes: Uint8Array): string {
+  return Array.from({ length: Math.ceil(bytes.length / HEX_LINE_BYTES) }, (_, line) => {
+    const part = bytes.subarray(line * HEX_LINE_BYTES, (line + 1) * HEX_LINE_BYTES);
+    const offset = (line * HEX_LINE_BYTES).toString(16).padStart(4, '0');
+    const characters = String.fromCharCode(...part).replace(/[^ -~]/g, '.');
+    return `${offset}  ${hexOf(part).padEnd(3 * HEX_LINE_BYTES)} ${characters}`;
+  }).join('\n');
 }

@@ -1,13 +1,15 @@
 import type { ComponentChildren, VNode } from 'preact';
 import type { Paged } from '../loading.js';
-import { Await } from './layout.js';
+import { useSession } from '../session.js';
+import { count } from '../values/format.js';
+import { Await, Name } from './layout.js';
 
 export interface Column<Row> {
   /** An empty title marks the column of a row's buttons. */
   readonly title: string;
   readonly cell: (row: Row) => ComponentChildren;
   readonly isNumber?: boolean;
-  /** True if narrow screens leave the column out. */
+  /** True if the column is left out where space is short, because a linked page has it too. */
   readonly isOptional?: boolean;
 }
 
@@ -18,23 +20,27 @@ interface TableProps<Row> {
   readonly empty: ComponentChildren;
 }
 
+/** This many columns fit side by side on a phone. */
+const NARROW_COLUMNS_MAX = 2;
+
 function classOf<Row>({ title, isNumber, isOptional }: Column<Row>): string {
   return [isNumber && 'number', isOptional && 'optional', title === '' && 'actions']
     .filter(Boolean)
     .join(' ');
 }
 
+/** Renders rows. Where space is short, each row becomes a block with the columns' titles as labels. */
 export function Table<Row>(props: TableProps<Row> & { readonly rows: readonly Row[] }): VNode {
   const columns = props.columns.filter(column => column !== false);
   if (props.rows.length === 0) return <div>{props.empty}</div>;
   return (
-    <div class="scroll">
+    <div class={columns.length > NARROW_COLUMNS_MAX ? 'table wide' : 'table'}>
       <table>
         <thead>
           <tr>
             {columns.map(column => (
               <th key={column.title} scope="col" class={classOf(column)}>
-                {column.title}
+                {column.title || <span class="unseen">Actions</span>}
               </th>
             ))}
           </tr>
@@ -43,7 +49,7 @@ export function Table<Row>(props: TableProps<Row> & { readonly rows: readonly Ro
           {props.rows.map((row, index) => (
             <tr key={props.keyOf(row, index)}>
               {columns.map(column => (
-                <td key={column.title} class={classOf(column)}>
+                <td key={column.title} class={classOf(column)} data-title={column.title}>
                   {column.cell(row)}
                 </td>
               ))}
@@ -59,21 +65,35 @@ export function PagedTable<Row>({
   paged,
   ...table
 }: TableProps<Row> & { readonly paged: Paged<Row> }): VNode {
-  const { next, previous, number } = paged;
+  const { next, previous, skipped, data } = paged;
+  const end = skipped + (data?.items.length ?? 0);
   return (
     <>
       <Await loaded={paged}>{({ items }) => <Table {...table} rows={items} />}</Await>
       {(next || previous) && (
         <footer class="row pager">
-          <span class="muted">Page {number}</span>
-          <button type="button" disabled={!previous} onClick={previous}>
+          <span class="muted">
+            {end > skipped && `${count(skipped + 1)} to ${count(end)}${next ? '' : ` of ${count(end)}`}`}
+          </span>
+          {/* A disabled button would lose the keyboard's focus while the next page loads. */}
+          <button type="button" aria-disabled={!previous} onClick={previous}>
             Previous
           </button>
-          <button type="button" disabled={!next} onClick={next}>
+          <button type="button" aria-disabled={!next} onClick={next}>
             Next
           </button>
         </footer>
       )}
     </>
+  );
+}
+
+/** Returns the column that names each row's tenant, or false if the page shows only one tenant. */
+export function useTenantColumn(): Column<{ readonly tenant?: string | undefined }> | false {
+  return (
+    useSession().tenant === undefined && {
+      title: 'Tenant',
+      cell: ({ tenant }) => tenant !== undefined && <Name text={tenant} />,
+    }
   );
 }

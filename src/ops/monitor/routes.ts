@@ -11,6 +11,19 @@ const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
 const missing = z.array(z.string()).describe('The names of the nodes that did not answer.');
 const figures = z.object(eachFigure(() => z.number()));
 
+const listenerDetails = z
+  .object({
+    host: z.string().describe('The bound address, or the file of a Unix socket.'),
+    tenant: z.string().optional(),
+    connections: z.number(),
+    connectionsMax: z.number().optional(),
+    refused: z.number().describe('The connections above the limit of the listener or of the node.'),
+    logins: z.array(z.string()).describe('The kinds of its sources of logins.'),
+    rights: z.array(z.string()).describe('The kinds of its sources of access rules.'),
+    anonymous: z.boolean(),
+  })
+  .describe('Nodes of release 0.3 leave it out.');
+
 const stats = z.object({
   atMs: z.number(),
   total: figures.extend({
@@ -30,7 +43,13 @@ const stats = z.object({
       utilization: z.number().describe('The share of time for which the busiest thread works, from 0 to 1.'),
       residentBytes: z.number(),
       listeners: z.array(
-        z.object({ name: z.string(), kind: z.string(), port: z.number(), path: z.string().optional() }),
+        z.object({
+          name: z.string(),
+          kind: z.string(),
+          port: z.number(),
+          path: z.string().optional(),
+          details: listenerDetails.optional(),
+        }),
       ),
     }),
   ),

@@ -28,7 +28,7 @@ import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { MODULE } from '../../contract/hosts.js';
 import { groupsOf, modulesOf } from '../../node/modules.js';
-import type { OpenListener } from '../../node/threads/listeners.js';
+import type { SharedListener } from '../../node/threads/listeners.js';
 import type { Thread } from '../../node/threads/threads.js';
 import { AMOUNT, FIGURE, type Figures as UsageFigures } from '../../tenants/tenants.js';
 import {
@@ -39,6 +39,7 @@ import {
   type MemoryReading,
 } from './alarms.js';
 import { History } from './history.js';
+import { describeListener } from './listeners.js';
 import { Meter, rounded } from './meter.js';
 import type { NodeState } from './monitor.js';
 import { probeCertificates, probeDisk, probeMemory } from './probes.js';
@@ -62,7 +63,7 @@ export interface SampledNode {
   /** The counters of the main thread. */
   readonly block: CounterBlock;
   readonly threads: readonly Pick<Thread, 'name' | 'role' | 'block'>[];
-  readonly listeners: () => readonly OpenListener[];
+  readonly listeners: () => readonly SharedListener[];
   readonly hasQuorum: () => boolean;
   /** Returns the usage of all tenants on the whole cluster. */
   readonly usage: () => UsageFigures;
@@ -146,10 +147,7 @@ export class Sampler {
         uptimeMs: Math.round(process.uptime() * 1_000),
         utilization: rounded(Math.max(...blocks.map(({ values }) => values[LOOP_UTILIZATION]!))),
         residentBytes: process.memoryUsage.rss(),
-        listeners: listeners().map(({ name, kind, port }) => {
-          const settings = config.listeners[name];
-          return { name, kind, port, path: settings && 'path' in settings ? settings.path : undefined };
-        }),
+        listeners: listeners().map(listener => describeListener(config, listener)),
       },
       offlineSessions: total(blocks, SESSIONS + CONNECTED_KINDS),
       queuedMessages: total(blocks, LED_QUEUED),

@@ -10,6 +10,18 @@ export function compact(value: number): string {
   return COMPACT.format(value < 10 ? Math.round(value * 10) / 10 : Math.round(value));
 }
 
+const PRECISE = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 15 });
+
+/** Returns a measured value with all its digits, and with an exponent if it is very large or small. */
+export function precise(value: number): string {
+  const isExtreme = Math.abs(value) >= 1e15 || (value !== 0 && Math.abs(value) < 1e-6);
+  return isExtreme ? value.toExponential(3) : PRECISE.format(value);
+}
+
+export function percent(share: number): string {
+  return `${Math.round(share * 100)} %`;
+}
+
 export function plural(value: number, noun: string): string {
   return `${count(value)} ${noun}${value === 1 ? '' : 's'}`;
 }

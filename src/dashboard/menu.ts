@@ -1,0 +1,148 @@
+import type { VNode } from 'preact';
+import type { Caller } from '../control/route.js';
+import { BansPage } from './pages/bans.js';
+import { BridgesPage } from './pages/bridges.js';
+import { ClientPage } from './pages/client.js';
+import { ClientsPage } from './pages/clients.js';
+import { ClusterPage } from './pages/cluster.js';
+import { KeysPage } from './pages/keys.js';
+import { ListenersPage } from './pages/listeners.js';
+import { MqttClientPage } from './pages/mqtt-client.js';
+import { OverviewPage } from './pages/overview.js';
+import { RetainedPage } from './pages/retained.js';
+import { SubscriptionsPage } from './pages/subscriptions.js';
+import { TenantPage } from './pages/tenant.js';
+import { TenantsPage } from './pages/tenants.js';
+import { TopicsPage } from './pages/topics.js';
+import { TracePage } from './pages/trace.js';
+import { UsersPage } from './pages/users.js';
+import { type PageProps, seesCluster } from './session.js';
+
+type View = (props: PageProps) => VNode;
+
+export interface MenuEntry {
+  readonly name: string;
+  readonly title: string;
+  readonly View: View;
+  /** The page of one item of the list. */
+  readonly item?: { readonly name: string; readonly View: View };
+  readonly isFor: (caller: Caller) => boolean;
+  /** `any` shows the chosen tenant or all, and `one` the chosen or the default tenant. Other pages ignore the choice. */
+  readonly tenants?: 'any' | 'one';
+  /** The outline of the icon, on a grid of 24. */
+  readonly icon: string;
+}
+
+const views = ({ role }: Caller) => role !== 'publisher';
+
+/** The pages, in the groups in which the menu shows them. */
+export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
+  Traffic: [
+    { name: '', title: 'Overview', View: OverviewPage, isFor: seesCluster, icon: 'M3 13h4l3-8 4 14 3-6h4' },
+    {
+      name: 'clients',
+      title: 'Clients',
+      View: ClientsPage,
+      item: { name: 'client', View: ClientPage },
+      isFor: views,
+      tenants: 'any',
+      icon: 'M7 7h10v10H7zM10 3v4m4-4v4m-4 10v4m4-4v4M3 10h4m-4 4h4m10-4h4m-4 4h4',
+    },
+    {
+      name: 'subscriptions',
+      title: 'Subscriptions',
+      View: SubscriptionsPage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M4 5h16l-6 8v6l-4-2v-4z',
+    },
+    {
+      name: 'topics',
+      title: 'Topics',
+      View: TopicsPage,
+      isFor: views,
+      tenants: 'one',
+      icon: 'M4 5h9M7 5v14h4m-4-7h4m3 0h6m-6 7h6',
+    },
+    {
+      name: 'retained',
+      title: 'Retained',
+      View: RetainedPage,
+      isFor: views,
+      tenants: 'one',
+      icon: 'M6 4h12v16l-6-4-6 4z',
+    },
+    {
+      name: 'trace',
+      title: 'Trace',
+      View: TracePage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M4 10.5a6.5 6.5 0 1 0 13 0 6.5 6.5 0 1 0-13 0M15.5 15.5 21 21',
+    },
+    {
+      name: 'try',
+      title: 'MQTT client',
+      View: MqttClientPage,
+      isFor: () => true,
+      icon: 'M21 3 3 10l7 4 4 7zM10 14 21 3',
+    },
+  ],
+  Access: [
+    {
+      name: 'tenants',
+      title: 'Tenants',
+      View: TenantsPage,
+      item: { name: 'tenant', View: TenantPage },
+      isFor: views,
+      icon: 'M3 21h18M5 21V4h9v17m0-12h5v12M8 8h3m-3 4h3m-3 4h3',
+    },
+    {
+      name: 'users',
+      title: 'Users',
+      View: UsersPage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M8 8a4 4 0 1 0 8 0 4 4 0 1 0-8 0M4 21a8 6 0 0 1 16 0',
+    },
+    {
+      name: 'bans',
+      title: 'Bans',
+      View: BansPage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0m3-6 12 12',
+    },
+    {
+      name: 'keys',
+      title: 'API keys',
+      View: KeysPage,
+      isFor: caller => seesCluster(caller) && caller.role === 'administrator',
+      icon: 'M3 12a4 4 0 1 0 8 0 4 4 0 1 0-8 0m8 0h10v4m-4-4v3',
+    },
+  ],
+  Broker: [
+    {
+      name: 'cluster',
+      title: 'Cluster',
+      View: ClusterPage,
+      isFor: seesCluster,
+      icon: 'M9 3h6v6H9zM3 15h6v6H3zm12 0h6v6h-6zM12 9v3m-6 3v-3h12v3',
+    },
+    {
+      name: 'listeners',
+      title: 'Listeners',
+      View: ListenersPage,
+      isFor: seesCluster,
+      icon: 'M9 3v5m6-5v5M6 8h12v4a6 6 0 0 1-12 0zm6 10v3',
+    },
+    {
+      name: 'bridges',
+      title: 'Bridges',
+      View: BridgesPage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M3 8h17m-4-4 4 4-4 4m5 4H4m4-4-4 4 4 4',
+    },
+  ],
+};

@@ -1,0 +1,95 @@
+import type { VNode } from 'preact';
+import type { ResultOf } from '../../api/calls.js';
+import { useLoad } from '../loading.js';
+import { seesCluster, useSession } from '../session.js';
+import { count } from '../values/format.js';
+import { Await, Card, Empty, Heading, Link, Name, Notice } from '../widgets/layout.js';
+import { type Column, Table } from '../widgets/table.js';
+
+type Listener = ResultOf<'GET /api/v1/stats'>['nodes'][number]['listeners'][number];
+type Details = NonNullable<Listener['details']>;
+
+/** A node of an older release gives no details. */
+function detail(
+  title: string,
+  cell: (details: Details) => VNode | string,
+  isNumber = false,
+): Column<Listener> {
+  return { title, isNumber, cell: ({ details }) => (details ? cell(details) : 'unknown') };
+}
+
+function addressOf({ kind, port, path = '', details }: Listener): string {
+  const host = details?.host ?? '';
+  return kind === 'unix'
+    ? `unix:${host}`
+    : `${kind}://${host.includes(':') ? `[${host}]` : host}:${port}${path}`;
+}
+
+const listed = (words: readonly string[], none: string) => (
+  <span class="prose">{words.join(', ') || none}</span>
+);
+
+const COLUMNS: readonly Column<Listener>[] = [
+  { title: 'Listener', cell: ({ name }) => <strong>{name}</strong> },
+  { title: 'Address', cell: listener => <Name text={addressOf(listener)} /> },
+  detail('Tenant', ({ tenant }) => (tenant === undefined ? 'by login' : <Name text={tenant} />)),
+  detail('Logins', ({ logins, anonymous }) => listed(anonymous ? [...logins, 'anonymous'] : logins, 'none')),
+  detail('Rights', ({ rights }) => listed(rights, 'no rules')),
+  detail(
+    'Connections',
+    ({ connections, connectionsMax: max }) => `${count(connections)}${max ? ` of ${count(max)}` : ''}`,
+    true,
+  ),
+  detail('Refused at a limit', ({ refused }) => count(refused), true),
+];
+
+export function ListenersPage(): VNode {
+  const loaded = useLoad('GET /api/v1/stats', {});
+  return (
+    <>
+      <Heading title="Listeners" about="The ports of each node, with their sources of logins and rights." />
+      <Await loaded={loaded}>
+        {({ nodes }) =>
+          nodes.map(({ name, listeners }) => (
+            <Card key={name} title={`Node ${name}`}>
+              <Table
+                rows={listeners}
+                keyOf={listener => listener.name}
+                columns={COLUMNS}
+                empty={
+                  <Empty title="This node serves no clients">
+                    The section listeners of the configuration opens ports.
+                  </Empty>
+                }
+              />
+            </Card>
+          ))
+        }
+      </Await>
+    </>
+  );
+}
+
+const LINKS = { users: ['logins', 'auth.login'], rules: ['rights', 'auth.rights'] } as const;
+
+/** Warns if no listener consults the stored users or rules. A key that is bound to a tenant cannot see the listeners. */
+export function UnusedWarning({ link }: { readonly link: keyof typeof LINKS }): VNode | null {
+  const { caller, tenant } = useSession();
+  const { data } = useLoad('GET /api/v1/stats', seesCluster(caller) ? {} : undefined);
+  const [chain, key] = LINKS[link];
+  const mayConsult = ({ details }: Listener) =>
+    details === undefined ||
+    (details[chain].includes(link) && (tenant === undefined || (details.tenant ?? tenant) === tenant));
+  if (
+    data === undefined ||
+    data.missing.length > 0 ||
+    data.nodes.some(node => node.listeners.some(mayConsult))
+  )
+    return null;
+  return (
+    <Notice tone="warn">
+      Stored {link} have no effect, because no <Link to="listeners">listener</Link> consults them. Add the
+      link <code>{`{ kind: ${link} }`}</code> to <code>{key}</code>.
+    </Notice>
+  );
+}

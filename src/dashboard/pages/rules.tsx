@@ -1,0 +1,149 @@
+import type { VNode } from 'preact';
+import type { ItemOf } from '../../api/calls.js';
+import { usePages } from '../loading.js';
+import { call, readList } from '../requests.js';
+import { useOneTenant, useSession } from '../session.js';
+import { parseRules, ruleText } from '../values/rules.js';
+import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.js';
+import { Card, Empty, Name } from '../widgets/layout.js';
+import { PagedTable, useTenantColumn } from '../widgets/table.js';
+import { TenantSelect } from '../widgets/tenant-choice.js';
+import { UnusedWarning } from './listeners.js';
+
+type RuleList = ItemOf<'GET /api/v1/access-rules'>;
+type Subject = Pick<RuleList, 'tenant' | 'kind' | 'name'>;
+
+const PER_PAGE = 20;
+const SUBJECTS: Readonly<Record<RuleList['kind'], string>> = {
+  user: 'User',
+  client: 'Client id',
+  all: 'All clients',
+};
+const EXAMPLE =
+  'deny all home/secret/#\nallow subscribe home/#\nallow publish qos=0,1 retain=false home/+/state';
+
+function subjectOf({ tenant = '', kind, name = '' }: Values): Subject {
+  // A name with "all clients" is a slip that would give one user's rights to everybody.
+  if ((kind === 'all') !== (name === ''))
+    throw new Error('give a name for a user or a client id, and none for all clients');
+  return { tenant, kind: kind as RuleList['kind'], name };
+}
+
+async function store({ tenant, kind, name }: Subject, text = ''): Promise<string> {
+  const body = { rules: parseRules(text) };
+  const { warnings = [] } = await (kind === 'all'
+    ? call('PUT /api/v1/access-rules/all', { tenant, body })
+    : call(`PUT /api/v1/access-rules/${kind}s/:name`, { tenant, name, body }));
+  return [`The rules are stored in the tenant ${tenant}.`, ...warnings].join(' ');
+}
+
+async function remove({ tenant, kind, name }: Subject): Promise<string> {
+  await (kind === 'all'
+    ? call('DELETE /api/v1/access-rules/all', { tenant })
+    : call(`DELETE /api/v1/access-rules/${kind}s/:name`, { tenant, name }));
+  return 'The rules were deleted.';
+}
+
+async function warningFor(values: Values): Promise<VNode | undefined> {
+  const { tenant, kind, name } = subjectOf(values);
+  const { items } = await readList('GET /api/v1/access-rules', { tenant });
+  const present = items.find(list => list.kind === kind && list.name === name);
+  return present && <>The new rules replace these: {rulesCell(present)}</>;
+}
+
+function rulesCell({ rules }: RuleList): VNode {
+  return (
+    <div>
+      {rules.map(ruleText).map((text, at) => (
+        <div key={at}>
+          <Name text={text} />
+        </div>
+      ))}
+    </div>
+  );
+}
+
+function subjectCell({ kind, name }: Subject): VNode {
+  return (
+    <span>
+      {SUBJECTS[kind]} <Name text={name} />
+    </span>
+  );
+}
+
+function RulesField({ list }: { readonly list?: RuleList }): VNode {
+  return (
+    <TextArea
+      label="Rules, one in each line; the first that matches decides"
+      name="rules"
+      value={list?.rules.map(ruleText).join('\n')}
+      placeholder={EXAMPLE}
+      rows={5}
+      required
+    />
+  );
+}
+
+export function Rules(): VNode {
+  const { tenant, mayChange } = useSession();
+  const firstTenant = useOneTenant();
+  const paged = usePages('GET /api/v1/access-rules', { tenant }, PER_PAGE);
+  const set = (subject: Subject, { rules }: Values) => store(subject, rules).finally(paged.reload);
+  const actions = (list: RuleList) => (
+    <>
+      <Dialog
+        action="Change"
+        title="Change these rules"
+        tenant={list.tenant}
+        onSubmit={values => set(list, values)}
+      >
+        {subjectCell(list)}
+        <RulesField list={list} />
+      </Dialog>{' '}
+      <Dialog
+        action="Delete"
+        title="Delete these rules?"
+        tenant={list.tenant}
+        onSubmit={() => remove(list).finally(paged.reload)}
+        isDangerous
+      >
+        {subjectCell(list)}
+        <p>Connected clients are checked against the remaining rules.</p>
+      </Dialog>
+    </>
+  );
+  const addition = mayChange && (
+    <Dialog
+      action="Add rules"
+      title="New rules"
+      onSubmit={values => set(subjectOf(values), values)}
+      warningFor={warningFor}
+      isPrimary
+    >
+      <TenantSelect value={firstTenant} />
+      <Select label="For" name="kind" options={SUBJECTS} />
+      <Input label="Name" name="name" />
+      <RulesField />
+    </Dialog>
+  );
+  return (
+    <Card title="Access rules" aside={addition}>
+      <UnusedWarning link="rules" />
+      <PagedTable<RuleList>
+        paged={paged}
+        keyOf={list => `${list.tenant}/${list.kind}/${list.name}`}
+        columns={[
+          { title: 'For', cell: subjectCell },
+          useTenantColumn(),
+          { title: 'Rules', cell: rulesCell },
+          mayChange && { title: '', cell: actions },
+        ]}
+        empty={
+          <Empty title="There are no stored rules">
+            The rules of a client id come first, then those of its user, then those for all clients.
+          </Empty>
+        }
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,264 @@
+import type { VNode } from 'preact';
+import { useMemo, useState } from 'preact/hooks';
+import { NEVER, useLoad, usePages } from '../loading.js';
+import { call } from '../requests.js';
+import { useOneTenant, useSession } from '../session.js';
+import type { TraceEvent } from '../tracing.js';
+import { base64OfHex, isCut, payloadOf, textOf } from '../values/bytes.js';
+import { count, precise, timeOfDay, visible } from '../values/format.js';
+import { jsonLines, numbersIn } from '../values/json.js';
+import { matches } from '../values/live-tree.js';
+import { Chart, TEAL } from '../widgets/chart.js';
+import { CopyButton } from '../widgets/copy.js';
+import { Checkbox, Form, Input, QosSelect, Select, TextArea, type Values } from '../widgets/forms.js';
+import { Await, Card, ClientLink, Empty, Link, Name, Notice } from '../widgets/layout.js';
+import { Message } from '../widgets/message.js';
+import { Payload, PayloadPreview } from '../widgets/payload.js';
+import { keyOfSubscription, SUBSCRIPTION } from '../widgets/subscriptions.js';
+import { PagedTable } from '../widgets/table.js';
+import { RetainedDeletion } from './retained.js';
+
+const RECEIVERS_PER_PAGE = 8;
+const VALUES_PER_STEP = 50;
+
+interface TopicProps {
+  readonly topic: string;
+  /** The filter that the page follows. */
+  readonly filter: string;
+  /** The last messages, oldest first. */
+  readonly values: readonly TraceEvent[];
+  /** Is called when the retained message may have changed. */
+  readonly onChange: () => void;
+}
+
+export function TopicDetails({ topic, filter, values, onChange }: TopicProps): VNode {
+  const { mayChange } = useSession();
+  const retained = useLoad('GET /api/v1/retained/message', { topic, tenant: useOneTenant() });
+  const changed = () => {
+    retained.reload();
+    onChange();
+  };
+  const retainedCard = retained.error?.status !== 404 && (retained.data || retained.error) && (
+    <Card
+      title="Retained message"
+      aside={mayChange && <RetainedDeletion action="Delete" filter={topic} onDeleted={changed} />}
+    >
+      <Await loaded={retained}>{message => <Message message={message} />}</Await>
+    </Card>
+  );
+  return (
+    <>
+      <Link to="topics" params={{ filter }} class="narrow-only">
+        All topics
+      </Link>
+      <Card>
+        <header>
+          <h2 class="grow">
+            <Name text={topic} />
+          </h2>
+          <CopyButton label="Copy topic" text={() => topic} />
+        </header>
+        {values.length > 0 ? (
+          <LiveValues values={values} />
+        ) : matches(filter, topic) ? (
+          <p class="muted">No message has been seen since this page opened.</p>
+        ) : (
+          <Notice tone="plain">
+            The filter <Name text={filter} /> does not match this topic.{' '}
+            <Link to="topics" params={{ filter: topic, topic }}>
+              Follow this topic
+            </Link>
+          </Notice>
+        )}
+      </Card>
+      {values.length === 0 && retainedCard}
+      {mayChange && <Publish topic={topic} onPublished={changed} />}
+      {values.length > 0 && retainedCard}
+      <Receivers topic={topic} />
+    </>
+  );
+}
+
+/** Renders one message, which is the latest until the operator chooses another, a chart, and the list of all. */
+function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
+  const [pinned, pin] = useState<TraceEvent | undefined>(undefined);
+  const [listedMax, setListedMax] = useState(VALUES_PER_STEP);
+  const shown = pinned ?? values.at(-1)!;
+  const previous = values[values.indexOf(shown) - 1];
+  const row = (value: TraceEvent) => (
+    <li key={value}>
+      <button
+        type="button"
+        aria-pressed={value === pinned}
+        onClick={() => pin(value === pinned ? undefined : value)}
+      >
+        <time>{timeOfDay(value.atMs)}</time>
+        <PayloadPreview payload={payloadOf(value)} />
+      </button>
+    </li>
+  );
+  return (
+    <>
+      <p class="muted">
+        {pinned ? 'Earlier' : 'Latest'} message at <time>{timeOfDay(shown.atMs)}</time>, QoS {shown.qos}
+        {shown.retain && ', retained'}
+        {shown.clientId && (
+          <>
+            , from <ClientLink clientId={shown.clientId} tenant={shown.tenant} />
+          </>
+        )}{' '}
+        {pinned && (
+          <button type="button" class="small" onClick={() => pin(undefined)}>
+            Show the latest
+          </button>
+        )}
+      </p>
+      <Payload payload={payloadOf(shown)} previous={previous && payloadOf(previous)} />
+      <NumberChart values={values} shown={shown} />
+      <h3>Last values ({count(values.length)})</h3>
+      <ol class="values" aria-label="Last values">
+        {values.slice(-listedMax).reverse().map(row)}
+        {values.length > listedMax && (
+          <li>
+            <button type="button" onClick={() => setListedMax(listedMax + VALUES_PER_STEP)}>
+              Show older values
+            </button>
+          </li>
+        )}
+      </ol>
+    </>
+  );
+}
+
+const numbersByMessage = new WeakMap<TraceEvent, ReadonlyMap<string, number>>();
+
+function numbersOf(message: TraceEvent): ReadonlyMap<string, number> {
+  if (!numbersByMessage.has(message)) {
+    const payload = payloadOf(message);
+    numbersByMessage.set(message, numbersIn(textOf(payload) ?? '', isCut(payload)));
+  }
+  return numbersByMessage.get(message)!;
+}
+
+/** A chart of the time in a payload is a straight line, so another number is the default. */
+const TIME_PATH = /\.(ts|time|timestamp)$/i;
+
+function NumberChart({
+  values,
+  shown,
+}: Pick<TopicProps, 'values'> & { readonly shown: TraceEvent }): VNode | null {
+  const [chosen, choose] = useState<string | undefined>(undefined);
+  const paths = [
+    ...new Set([values[0]!, shown].flatMap(value => [...numbersOf(value).keys()]).concat(chosen ?? [])),
+  ];
+  const path = chosen ?? paths.find(one => !TIME_PATH.test(one)) ?? paths[0];
+  const chart = useMemo(() => {
+    // Messages from different threads may arrive out of order.
+    const points = values
+      .filter(value => numbersOf(value).has(path!))
+      .sort((one, other) => one.atMs - other.atMs);
+    return {
+      atMs: points.map(({ atMs }) => atMs),
+      numbers: points.map(value => numbersOf(value).get(path!)!),
+    };
+  }, [values.at(-1), path]);
+  if (path === undefined) return null;
+  const labelOf = (one: string) => (one === '.' ? 'value' : visible(one.replace(/^\./, '')));
+  const { atMs, numbers } = chart;
+  return (
+    <>
+      <div class="inline">
+        <Select
+          label="Chart of"
+          name="path"
+          value={path}
+          options={paths.map(one => [one, labelOf(one)] as const)}
+          onChange={choose}
+        />
+        {numbers.length > 0 && (
+          <p class="muted">
+            from {precise(Math.min(...numbers))} to {precise(Math.max(...numbers))}
+          </p>
+        )}
+      </div>
+      <Chart
+        key={path}
+        label={`Chart of ${labelOf(path)}`}
+        atMs={atMs}
+        lines={[{ label: labelOf(path), values: numbers, colour: TEAL }]}
+        format={precise}
+        isMeasured
+      />
+    </>
+  );
+}
+
+function payloadIn({ payload = '', format }: Values): { payload: string } | { payloadBase64: string } {
+  if (format === 'json' && jsonLines(payload) === undefined) throw new Error('the payload is not valid JSON');
+  if (format !== 'hex') return { payload };
+  const payloadBase64 = base64OfHex(payload);
+  if (payloadBase64 === undefined) throw new Error('give pairs of hexadecimal digits, such as 00 ff 1a');
+  return { payloadBase64 };
+}
+
+export function Publish(props: {
+  readonly topic: string;
+  readonly onPublished: (topic: string) => void;
+}): VNode {
+  const tenant = useOneTenant();
+  const publish = async (values: Values) => {
+    const { topic = '', qos } = values;
+    const body = { topic, ...payloadIn(values), qos: Number(qos), retain: 'retain' in values };
+    const { result } = await call('POST /api/v1/publish', { tenant, body });
+    props.onPublished(topic);
+    return `Published to ${topic} in the tenant ${tenant}${result === 'no-subscribers' ? ', where nobody subscribes to it' : ''}.`;
+  };
+  const warningFor = async ({ payload = '', format, retain }: Values) =>
+    retain !== undefined &&
+    (format === 'hex' ? payload.trim() : payload) === '' &&
+    'An empty retained message deletes the retained message of the topic.';
+  const where = (
+    <span class="muted">
+      Tenant <Name text={tenant} />
+    </span>
+  );
+  return (
+    <Card title="Publish" aside={where}>
+      <Form action="Publish" onSubmit={publish} warningFor={warningFor}>
+        <Input label="Topic" name="topic" value={props.topic} placeholder="home/lamp/set" required />
+        <TextArea label="Payload" name="payload" rows={3} />
+        <Select label="Format" name="format" options={{ text: 'Text', json: 'JSON', hex: 'Hex' }} />
+        <QosSelect />
+        <Checkbox label="Retain" name="retain" />
+      </Form>
+    </Card>
+  );
+}
+
+function Receivers({ topic }: { readonly topic: string }): VNode {
+  const paged = usePages(
+    'GET /api/v1/receivers',
+    { topic, tenant: useOneTenant() },
+    RECEIVERS_PER_PAGE,
+    NEVER,
+  );
+  const refresh = (
+    <button type="button" class="small" onClick={paged.reload}>
+      Refresh
+    </button>
+  );
+  return (
+    <Card title="Receivers" aside={refresh}>
+      <PagedTable
+        paged={paged}
+        keyOf={keyOfSubscription}
+        columns={[SUBSCRIPTION.client, SUBSCRIPTION.filter, SUBSCRIPTION.state]}
+        empty={
+          <Empty title="No client subscribes to this topic">
+            If one should, open its page and use Explain.
+          </Empty>
+        }
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,78 @@
+/** The messages that were published while the page of topics was open, as a tree of topic levels. */
+
+export const LEVELS_MAX = 20_000;
+export const VALUES_PER_TOPIC_MAX = 500;
+/** The most values that the tree keeps beside the latest of each topic. A trace gives 1 kB of each at most. */
+export const EARLIER_VALUES_MAX = 30_000;
+
+export class LiveLevel<Value> {
+  readonly children = new Map<string, LiveLevel<Value>>();
+  /** The last messages to this very topic, oldest first. */
+  readonly values: Value[] = [];
+  /** The number of messages to this level and below it. */
+  messages = 0;
+  /** The number of topics with a message at this level and below it. */
+  topics = 0;
+}
+
+export class LiveTree<Value> {
+  readonly root = new LiveLevel<Value>();
+  /** The topic that is on display. It gets its levels and its values even if the tree is full. */
+  watched: string | undefined;
+  /** True if a topic was left out, because the tree has {@link LEVELS_MAX} levels. */
+  isFull = false;
+  private levels = 0;
+  private earlierValues = 0;
+
+  add(topic: string, value: Value): void {
+    const isWatched = topic === this.watched;
+    if (this.levels >= LEVELS_MAX && !isWatched && this.find(topic) === undefined) {
+      this.isFull = true;
+      return;
+    }
+    const path = [this.root];
+    for (const name of topic.split('/')) {
+      const { children } = path.at(-1)!;
+      if (!children.has(name)) {
+        children.set(name, new LiveLevel());
+        this.levels++;
+      }
+      path.push(children.get(name)!);
+    }
+    const { values } = path.at(-1)!;
+    const isNew = values.push(value) === 1;
+    for (const level of path) {
+      level.messages++;
+      if (isNew) level.topics++;
+    }
+    if (isNew) return;
+    const hasRoom = isWatched || this.earlierValues < EARLIER_VALUES_MAX;
+    if (hasRoom && values.length <= VALUES_PER_TOPIC_MAX) this.earlierValues++;
+    else values.shift();
+  }
+
+  find(topic: string): LiveLevel<Value> | undefined {
+    return topic
+      .split('/')
+      .reduce<LiveLevel<Value> | undefined>((level, name) => level?.children.get(name), this.root);
+  }
+
+  /** Yields the topics that have a message. */
+  *topics(level = this.root, parent?: string): Iterable<string> {
+    for (const [name, child] of level.children) {
+      const topic = parent === undefined ? name : `${parent}/${name}`;
+      if (child.values.length > 0) yield topic;
+      yield* this.topics(child, topic);
+    }
+  }
+}
+
+/** Returns whether a filter matches a topic. The function of topic/topic.ts cannot be used, because that file needs Node.js. */
+export function matches(filter: string, topic: string): boolean {
+  if (topic.startsWith('$') && /^[+#]/.test(filter)) return false;
+  const [wanted, levels] = [filter.split('/'), topic.split('/')];
+  const hasRest = wanted.at(-1) === '#';
+  if (hasRest) wanted.pop();
+  const hasDepth = hasRest ? levels.length >= wanted.length : levels.length === wanted.length;
+  return hasDepth && wanted.every((level, at) => level === '+' || level === levels[at]);
+}

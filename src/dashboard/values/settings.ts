@@ -1,0 +1,77 @@
+/** The settings of a tenant as the fields of a form. */
+import { SETTINGS, type Section, type Settings } from '../../tenants/settings.js';
+import { amountText, EXAMPLES, parseAmount, type Unit } from './units.js';
+
+export type SettingValue = number | string | boolean;
+
+/** The type makes the build fail if a setting has no label. */
+export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings[One], string>> } = {
+  quotas: {
+    connectionsMax: 'Connections',
+    persistentSessionsMax: 'Stored sessions',
+    subscriptionsMax: 'Subscriptions',
+    queuedBytesMax: 'Size of all queues',
+    retainedMessagesMax: 'Retained messages',
+    retainedBytesMax: 'Size of retained messages',
+    connectsPerSecondMax: 'Connects a second',
+    messagesInPerSecondMax: 'Messages received a second',
+    bytesInPerSecondMax: 'Data received a second',
+    messagesOutPerSecondMax: 'Messages sent a second',
+    bytesOutPerSecondMax: 'Data sent a second',
+  },
+  limits: {
+    packetBytesMax: 'Largest packet',
+    willBytesMax: 'Largest will',
+    qosMax: 'Highest QoS',
+    clientMessagesPerSecondMax: 'Messages a second (0 is unlimited)',
+    clientBytesPerSecondMax: 'Data a second (0 is unlimited)',
+    subscriptionsPerSessionMax: 'Subscriptions of a session',
+    queueMessagesMax: 'Messages in a queue',
+    queueBytesMax: 'Size of a queue',
+    queueDropPolicy: 'Message that a full queue drops',
+    sessionExpirySecondsMax: 'Longest session expiry',
+    keepAliveSecondsMax: 'Longest keep-alive',
+    keepAliveSecondsDefault: 'Default keep-alive',
+    inflightInboundMax: 'In flight from a client',
+    inflightOutboundMax: 'In flight to a client',
+    connectionBufferBytesMax: 'Unread output of a connection',
+    topicBytesMax: 'Longest topic',
+    topicLevelsMax: 'Levels of a topic',
+    topicLevelBytesMax: 'Longest topic level',
+    topicAliasMax: 'Topic aliases',
+    clientIdBytesMax: 'Longest client id',
+  },
+  features: {
+    mqtt31: 'MQTT 3.1',
+    mqtt311: 'MQTT 3.1.1',
+    mqtt5: 'MQTT 5',
+    retain: 'Retain flag',
+    wildcards: 'Wildcards',
+    sharedSubscriptions: 'Shared subscriptions',
+    subscriptionIdentifiers: 'Subscription identifiers',
+    copyPerSubscription: 'A copy for each subscription',
+  },
+};
+
+export function unitOf(key: string): Unit {
+  return /bytes/i.test(key) ? 'bytes' : key.includes('Seconds') ? 'seconds' : 'count';
+}
+
+/** Returns the text of a field, which is empty if the setting is not set. */
+export function settingText(key: string, value: SettingValue | undefined): string {
+  return typeof value === 'number' ? amountText(value, unitOf(key)) : String(value ?? '');
+}
+
+/** Returns the value that the text of a field means, or null if it is empty. Throws an error that names the field. */
+export function parseSetting(section: Section, key: string, text: string): SettingValue | null {
+  if (text.trim() === '') return null;
+  const domain = SETTINGS[section][key]!;
+  if ('choices' in domain) return domain.choices.find(choice => String(choice) === text)!;
+  const label = (LABELS[section] as Readonly<Record<string, string>>)[key];
+  const value = parseAmount(text, unitOf(key));
+  if (value === undefined) throw new Error(`"${label}" takes ${EXAMPLES[unitOf(key)]}, and not "${text}"`);
+  if (value >= domain.min && value <= domain.max) return value;
+  throw new Error(
+    `"${label}" must be from ${settingText(key, domain.min)} to ${settingText(key, domain.max)}`,
+  );
+}

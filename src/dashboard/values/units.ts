@@ -1,0 +1,49 @@
+/** Reads and writes the amounts of settings with their units. A written amount is exact, so it is read back unchanged. */
+
+export type Unit = 'count' | 'bytes' | 'seconds';
+
+/** The factors of each unit. An amount is written with the largest that divides it. */
+const FACTORS: Readonly<Record<Unit, Readonly<Record<string, number>>>> = {
+  count: { '': 1 },
+  bytes: {
+    B: 1,
+    kB: 1e3,
+    KiB: 2 ** 10,
+    MB: 1e6,
+    MiB: 2 ** 20,
+    GB: 1e9,
+    GiB: 2 ** 30,
+    TB: 1e12,
+    TiB: 2 ** 40,
+  },
+  seconds: { s: 1, min: 60, h: 3_600, d: 86_400 },
+};
+
+export const EXAMPLES: Readonly<Record<Unit, string>> = {
+  count: 'a whole number such as 1,000',
+  bytes: 'a size such as 10 MB or 64 KiB',
+  seconds: 'a time such as 90 s, 5 min, 2 h or 7 d',
+};
+
+/** A comma must separate thousands, so that `1,5 MB` is refused and not taken for 15 MB. */
+const AMOUNT = /^(\d+|\d{1,3}(?:,\d{3})+)(?:\.(\d+))? *([a-z]*)$/i;
+
+/** Returns the whole number that a text such as `10MB` means, or undefined if it means none. */
+export function parseAmount(text: string, unit: Unit): number | undefined {
+  const [, whole, fraction = '', suffix = ''] = AMOUNT.exec(text.trim()) ?? [];
+  const factor =
+    suffix === ''
+      ? 1
+      : Object.entries(FACTORS[unit]).find(([name]) => name.toLowerCase() === suffix.toLowerCase())?.[1];
+  // Many countries write a thousand as 1.000.
+  if (whole === undefined || factor === undefined || (factor === 1 && fraction !== '')) return undefined;
+  const scaled = BigInt(whole.replaceAll(',', '') + fraction) * BigInt(factor);
+  const divisor = 10n ** BigInt(fraction.length);
+  return scaled % divisor === 0n ? Number(scaled / divisor) : undefined;
+}
+
+export function amountText(value: number, unit: Unit): string {
+  const factors = Object.entries(FACTORS[unit]);
+  const [name, factor] = factors.findLast(([, one]) => value >= one && value % one === 0) ?? factors[0]!;
+  return `${(value / factor).toLocaleString('en-US')} ${name}`.trim();
+}

@@ -1,0 +1,64 @@
+import type { VNode } from 'preact';
+import { messageOf, NO_ANSWER } from '../requests.js';
+import { useSession } from '../session.js';
+import { plural, visible } from '../values/format.js';
+import { Badge, Link, type Tone } from './layout.js';
+
+interface Finding {
+  readonly tone: Tone;
+  readonly what: string;
+  readonly remedy: string;
+}
+
+interface Health {
+  readonly tone: Tone;
+  readonly summary: string;
+  readonly findings: readonly Finding[];
+}
+
+/** A state that could not be refreshed is not shown, because it may be green although the node is dead. */
+function useHealth(): Health {
+  const { data, error } = useSession().health;
+  if (error) {
+    const summary =
+      error.status === NO_ANSWER ? 'This node does not answer' : 'The state of health is unknown';
+    const remedy =
+      'The page keeps trying. In a cluster, the dashboard of another node shows the present state.';
+    return { tone: 'bad', summary, findings: [{ tone: 'bad', what: messageOf(error), remedy }] };
+  }
+  if (data === undefined) return { tone: 'plain', summary: 'Checking…', findings: [] };
+  const findings = [
+    ...data.missing.map(node => ({
+      what: `The node ${node} does not answer.`,
+      remedy: 'Check that it is running.',
+    })),
+    ...data.items.map(({ node, what, remedy }) => ({ what: `${node}: ${what}`, remedy })),
+  ].map(({ what, remedy }) => ({ tone: 'bad' as const, what, remedy }));
+  if (findings.length === 0) return { tone: 'good', summary: 'Healthy', findings };
+  return { tone: 'bad', summary: plural(findings.length, 'problem'), findings };
+}
+
+export function HealthBadge(): VNode {
+  const { tone, summary } = useHealth();
+  return (
+    <Link to="" class="health-link">
+      <Badge tone={tone}>{summary}</Badge>
+    </Link>
+  );
+}
+
+export function HealthPanel({ about }: { readonly about: string | undefined }): VNode {
+  const { tone, summary, findings } = useHealth();
+  return (
+    <section class={`health notice ${tone}`} aria-label="Health">
+      <p role="status">
+        <strong>{summary}</strong> {tone === 'good' && <span class="muted">{about}</span>}
+      </p>
+      {findings.map(({ tone, what, remedy }) => (
+        <p key={what} class={`finding ${tone}`}>
+          <b>{visible(what)}</b> {visible(remedy)}
+        </p>
+      ))}
+    </section>
+  );
+}

@@ -1,0 +1,36 @@
+import type { VNode } from 'preact';
+import type { ItemOf } from '../../api/calls.js';
+import { Badge, ClientLink, Name } from './layout.js';
+import type { Column } from './table.js';
+
+export type Subscription = ItemOf<'GET /api/v1/subscriptions'>;
+
+export function ClientState({ connected }: { readonly connected: boolean }): VNode {
+  return connected ? <Badge tone="good">connected</Badge> : <Badge tone="plain">offline</Badge>;
+}
+
+function optionsOf({ noLocal, retainAsPublished, subscriptionId }: Subscription): string {
+  const options = [
+    noLocal && 'no local',
+    retainAsPublished && 'retain as published',
+    subscriptionId && `id ${subscriptionId}`,
+  ];
+  return options.filter(Boolean).join(', ');
+}
+
+/** The columns from which the tables of subscriptions choose. */
+export const SUBSCRIPTION = {
+  client: { title: 'Client', cell: row => <ClientLink clientId={row.clientId} tenant={row.tenant} /> },
+  filter: { title: 'Filter', cell: ({ filter }) => <Name text={filter} /> },
+  qos: { title: 'QoS', cell: ({ qos }) => String(qos) },
+  options: { title: 'Options', cell: optionsOf },
+  state: {
+    title: 'State',
+    cell: ({ denied, connected }) =>
+      denied ? <Badge tone="bad">denied</Badge> : <ClientState connected={connected} />,
+  },
+} as const satisfies Readonly<Record<string, Column<Subscription>>>;
+
+export function keyOfSubscription({ tenant, clientId, filter }: Subscription): string {
+  return `${tenant}\0${clientId}\0${filter}`;
+}

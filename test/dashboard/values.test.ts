@@ -1,0 +1,91 @@
+import fc from 'fast-check';
+import { describe, expect, it } from 'vitest';
+import { jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
+import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
+import { amountText, parseAmount } from '../../src/dashboard/values/units.js';
+import { matches as brokerMatches } from '../../src/topic/topic.js';
+
+const joined = (text: string, isCut = false) =>
+  jsonLines(text, isCut)
+    ?.map(line => `${line.key ? `${line.key}:` : ''}${line.text}${line.hasComma ? ',' : ''}`)
+    .join('');
+
+describe('the layout of JSON', () => {
+  it('keeps every character but the spaces', () => {
+    fc.assert(
+      fc.property(fc.jsonValue(), value => joined(JSON.stringify(value, null, 1)) === JSON.stringify(value)),
+    );
+    expect(joined('{"2":1.0,"1":9007199254740993,"1":1e3}')).toBe('{"2":1.0,"1":9007199254740993,"1":1e3}');
+  });
+
+  it('finds no wrong number in the beginning of a payload', () => {
+    const text = '{"a": [12.5, -3e-7, {"b c": "41"}], "on": true, "d": 1234}';
+    const all = numbersIn(text);
+    expect(Object.fromEntries(all)).toEqual({
+      '.a[0]': 12.5,
+      '.a[1]': -3e-7,
+      '.a[2]["b c"]': 41,
+      '.d': 1234,
+    });
+    for (let length = 1; length < text.length; length++) {
+      expect(
+        text.replace(/([,:]) /g, '$1').startsWith(joined(text.slice(0, length), true)!),
+        `${length}`,
+      ).toBe(true);
+      for (const [path, value] of numbersIn(text.slice(0, length), true)) expect(value).toBe(all.get(path));
+    }
+  });
+
+  it.each(['', '{"a" 1}', '[1,]', '[1] x', '{', ']', '1,2'])('takes %j for text', text => {
+    expect(jsonLines(text)).toBeUndefined();
+  });
+});
+
+describe('amounts with units', () => {
+  it('reads back what it writes', () => {
+    const amount = fc
+      .tuple(fc.nat(2_000), fc.constantFrom(1, 60, 1e3, 1e6, 2 ** 20, 86_400))
+      .map(([one, factor]) => one * factor);
+    const unit = fc.constantFrom('count', 'bytes', 'seconds');
+    fc.assert(fc.property(amount, unit, (value, one) => parseAmount(amountText(value, one), one) === value));
+  });
+
+  it.each([
+    ['10MB', 1e7],
+    ['1.5 kib', 1_536],
+    ['1,200', 1_200],
+    ['1,5 MB', undefined],
+    ['1.000', undefined],
+    ['2 h', undefined],
+    ['0.0001 kB', undefined],
+  ])('reads the size %j as %j', (text, value) => {
+    expect(parseAmount(text, 'bytes')).toBe(value);
+  });
+});
+
+describe('the tree of live topics', () => {
+  it('is bounded, and still follows the topic on display', () => {
+    const tree = new LiveTree<number>();
+    tree.watched = 'a/b';
+    for (let at = 0; at <= LEVELS_MAX; at++) tree.add(String(at), at);
+    for (let at = 0; at <= VALUES_PER_TOPIC_MAX; at++) tree.add('a/b', at);
+    expect([tree.isFull, tree.root.topics]).toEqual([true, LEVELS_MAX + 1]);
+    expect(tree.find('a/b')!.values).toEqual(Array.from({ length: VALUES_PER_TOPIC_MAX }, (_, at) => at + 1));
+  });
+
+  it('matches topics as the broker does', () => {
+    const levels = (...names: string[]) =>
+      fc.array(fc.constantFrom(...names), { minLength: 1, maxLength: 3 }).map(all => all.join('/'));
+    const filter = fc.oneof(
+      fc.constant('#'),
+      fc.tuple(levels('a', '$b', '+'), fc.constantFrom('', '/#')).map(parts => parts.join('')),
+    );
+    fc.assert(
+      fc.property(
+        filter,
+        levels('a', '$b'),
+        (one, topic) => matches(one, topic) === brokerMatches(one, topic),
+      ),
+    );
+  });
+});

@@ -107,7 +107,8 @@ describe('a message for stored sessions', () => {
     publisher.publish('t', 'x', { qos: 1 });
     expect(receiversOf(broker, 't').spans).toBeNull();
     broker.kill(broker.storePeer);
-    broker.routesService.peerLost(broker.storePeer);
+    broker.kill(broker.matchPeer);
+    broker.replace(broker.matchPeer);
     broker.pump();
     publisher.sendPublish('t', 'y', { qos: 1 });
     broker.pump();

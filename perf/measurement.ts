@@ -5,7 +5,7 @@ import { metric } from './statistics.js';
 import { LOAD, type Running, startTarget, type Variant } from './targets.js';
 
 const LOAD_TIMEOUT_MS = 180_000;
-/** A short load whose persistent subscribers need the stores and the links of all nodes. */
+/** A short load that needs the links between the nodes and, for its persistent sessions, their stores. */
 const PROBE =
   'pairs -P 16 --rate 20 --qos 1 --sub-qos 0 --persistent-subscribers --warmup 0 --seconds 0.5 --drain 1';
 const PROBES_MAX = 20;

@@ -32,6 +32,10 @@ static bool read_one(int pid, bool with_memory, struct process_usage *usage) {
   char path[64];
   *usage = (struct process_usage){0};
   if (!read_cpu(pid, usage)) return false;
+  const char *io_names[] = {"write_bytes"};
+  uint64_t *io_values[] = {&usage->disk_bytes};
+  snprintf(path, sizeof path, "/proc/%d/io", pid);
+  read_fields(path, io_names, io_values, 1);
   if (!with_memory) return true;
   const char *status_names[] = {"VmRSS", "RssAnon", "Threads"};
   uint64_t *status_values[] = {&usage->rss_kb, &usage->anonymous_kb, &usage->threads};
@@ -50,6 +54,7 @@ bool process_read(const struct numbers *pids, bool with_memory, struct process_u
     struct process_usage usage;
     if (!read_one(pids->items[i], with_memory, &usage)) return false;
     sum->cpu_s += usage.cpu_s;
+    sum->disk_bytes += usage.disk_bytes;
     sum->rss_kb += usage.rss_kb;
     sum->anonymous_kb += usage.anonymous_kb;
     sum->pss_kb += usage.pss_kb;

@@ -9,6 +9,7 @@
 
 struct process_usage {
   double cpu_s; /* user and system time of all its threads */
+  uint64_t disk_bytes; /* what they have caused to be written to disks */
   uint64_t rss_kb, anonymous_kb, pss_kb, threads;
 };
 

@@ -99,10 +99,12 @@ void report_usage(const struct usage_span *span, uint64_t messages) {
   double own_s = span->own_to_s - span->own_from_s;
   if (span->known) {
     double cpu_s = span->broker_to.cpu_s - span->broker_from.cpu_s;
+    uint64_t disk_bytes = span->broker_to.disk_bytes - span->broker_from.disk_bytes;
     report_open("broker");
     report_number("cpuSeconds", cpu_s);
     report_number("cores", span->seconds > 0 ? cpu_s / span->seconds : 0);
     if (messages) report_number("cpuUsPerMessage", cpu_s * 1e6 / (double)messages);
+    if (messages) report_number("diskBytesPerMessage", (double)disk_bytes / (double)messages);
     report_count("threads", span->broker_to.threads);
     report_count("rssKb", span->broker_to.rss_kb);
     report_count("anonymousKb", span->broker_to.anonymous_kb);

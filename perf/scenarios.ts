@@ -104,6 +104,22 @@ function storedPairs(name: string, who: string, qos: 1 | 2, ...flags: readonly s
   };
 }
 
+/** `load` has the options for persistent subscribers whose QoS 1 messages arrive one at a time. */
+function commits(name: string, title: string, load: string, goals: readonly Goal[], nodes?: number): Row {
+  const args = ['pairs', '--qos', '1', '--persistent-subscribers', ...load.split(' ')];
+  const row = { name: `commits-${name}`, title, load: args, transport: 'tcp', goals, ...ALONE } as const;
+  return nodes === undefined ? row : { ...row, nodes };
+}
+
+function steadyGoals(cpuUs: number, diskBytes: number, latencyUs: number): Goal[] {
+  const limit = { against: { kind: 'number' }, bound: 'at-most' } as const;
+  return [
+    { ...CPU, ...limit, value: cpuUs },
+    { metric: 'broker.diskBytesPerMessage', label: 'disk bytes/message', ...limit, value: diskBytes },
+    { metric: 'latencyUs.p50', label: 'median µs', ...limit, value: latencyUs },
+  ];
+}
+
 /** With this many connections, fixed memory and uncollected garbage barely affect the figure. */
 function idle(transport: 'tcp' | 'ws', bytes: number): Row {
   return {
@@ -235,6 +251,24 @@ function retained(name: string, count: number, readers: number): Row {
   };
 }
 
+const STEADY = '-P 2000 --rate 1';
+/** Clients that paused for 2 ms in each round could not reach this rate. */
+const unpaused = (clients: number): Goal[] => [
+  { ...DELIVERIES, against: { kind: 'number' }, bound: 'at-least', value: 500 * clients },
+];
+
+const COMMIT_ROWS: readonly Row[] = [
+  commits(
+    'steady',
+    '2,000 persistent subscribers, one message a second each',
+    STEADY,
+    steadyGoals(225, 7000, 2500),
+  ),
+  commits('nodes', 'the same on three nodes', STEADY, steadyGoals(675, 21_000, 6000), 3),
+  commits('lone', 'one publisher that waits for each acknowledgement', '-P 1 --window 1', unpaused(1)),
+  commits('few', 'eight such publishers', '-P 8 --window 1', unpaused(8)),
+];
+
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
 /** The rows that `npm run perf` measures, in the order of its table. */
@@ -322,6 +356,7 @@ export const ROWS: readonly Row[] = [
   storedPairs('stored-subscribers', 'subscribers', 1),
   storedPairs('stored-both-q1', 'subscribers and publishers', 1, '--persistent-publishers'),
   storedPairs('stored-both-q2', 'subscribers and publishers', 2, '--persistent-publishers'),
+  ...COMMIT_ROWS,
   idle('tcp', 4 * 1024),
   {
     name: 'subscribe',

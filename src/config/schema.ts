@@ -355,6 +355,12 @@ export const configSchema = z.strictObject({
         'flush',
         'acknowledge messages when they are on disk (flush) or in the page cache (async)',
       ),
+      commitDelayMs: whole(
+        2,
+        0,
+        50,
+        'under a steady load of single stored messages, they wait this long to share a flush; 0 never waits',
+      ),
       groups: groupNames.describe(
         'groups of tenants that have stores of their own, each with a thread on every node; the same on all nodes, see "shoalmq traffic place"',
       ),

@@ -56,7 +56,8 @@ import { Survey } from './transfer/survey.js';
  *
  * A turn has four steps.
  * 1. The messages of other gateways, and the answers of remote replicas, are handled (kv/propose/gateway-wire.ts).
- * 2. The requests that arrived since the last turn become one log entry per range (`RangeProposer`).
+ * 2. The requests that arrived since the last turn become one log entry per range (`RangeProposer`). Under a
+ *    steady load of single requests they first wait a moment for more (kv/replicated/commit-pacer.ts).
  * 3. All replicas append and apply their entries in one transaction of the storage engine.
  * 4. The services send the replies and pushes that the applied entries have produced.
  *
@@ -69,7 +70,8 @@ import { Survey } from './transfer/survey.js';
  *   refuses requests. Commands that record facts, such as acknowledgements and DETACH, are never dropped.
  */
 
-export interface StoreTuning extends Pick<RaftStoreOptions, 'timing' | 'limits' | 'snapshots'> {
+export interface StoreTuning
+  extends Pick<RaftStoreOptions, 'timing' | 'limits' | 'snapshots' | 'commitDelayMs'> {
   /** The number of sessions for which one log entry queues a message. */
   readonly chunkSessions?: number | undefined;
   readonly journalLimits?: Partial<JournalLimits> | undefined;
@@ -112,7 +114,7 @@ export interface StoreRangesOptions {
   readonly hasSiblings?: boolean;
   /** True for a store besides its group's first, which creates the first ranges and reports their key space. */
   readonly isFurther?: boolean;
-  /** Overrides of timings and limits. A node sets only those of the journal. */
+  /** Overrides of timings and limits. A node sets only the commit delay and those of the journal. */
   readonly tuning?: StoreTuning;
 }
 
@@ -342,11 +344,12 @@ export class StoreRanges {
 
   // -- Turns ---------------------------------------------------------------------------------------------------
 
-  /** True if the store needs another turn even if no frame arrives. */
+  /** True if the store needs another turn even if no frame arrives. It also needs one at `raft.pacer.dueMs`. */
   get pending(): boolean {
     const { raft, readBarrier, proposers, inbox, retain, writeBarrier } = this;
     if (raft.pending || readBarrier.pending || proposers.some(({ pending }) => pending)) return true;
     return (
+      raft.pacer.pending ||
       this.wire.pending ||
       inbox.behind ||
       inbox.memory.tallies.hasWork ||
@@ -360,6 +363,7 @@ export class StoreRanges {
     writeBarrier.polled();
     this.reads.flush();
     this.wire.deliver();
+    raft.pacer.turn();
     for (const proposer of proposers) proposer.flush();
     this.readBarrier.flush();
     if (raft.begin()) {

@@ -32,11 +32,14 @@ export class StoreCluster {
   private view: ClusterView | undefined;
   private readonly frames: { readonly from: number; readonly to: number; readonly arrive: () => void }[] = [];
 
+  private readonly commitDelayMs: number;
+
   /**
    * These stores are the voters of the sessions and retained messages. Until their restart, they serve an old `level` as
    * the gateways of an older release did.
    */
-  constructor(voters: number, level = RANGE_VERSION) {
+  constructor(voters: number, level = RANGE_VERSION, commitDelayMs = 0) {
+    this.commitDelayMs = commitDelayMs;
     for (let index = 0; index < voters; index++) this.add();
     for (const service of TENANT_SERVICES) {
       if (level < RANGE_VERSION_MIN) for (const store of this.stores) serveUnconverted(store, service);
@@ -81,7 +84,7 @@ export class StoreCluster {
         answer: (peer, round, marks) =>
           send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.answered(from + 1, round, marks)),
       },
-      tuning: TUNING,
+      tuning: { ...TUNING, commitDelayMs: this.commitDelayMs },
       clusterView: () => this.view,
     };
   }

@@ -243,12 +243,15 @@ export class ProposalQueue<Call = number> {
 
   /**
    * Completes a command. With `canWait`, a small command is deferred until another command or the next tick arrives.
+   * It returns the command's size.
    */
-  end(canWait = false): void {
+  end(canWait = false): number {
     const { gathered, lengthAt } = this;
-    gathered.bytes.writeUInt32LE(gathered.length - lengthAt - 4, lengthAt);
+    const bytes = gathered.length - lengthAt - 4;
+    gathered.bytes.writeUInt32LE(bytes, lengthAt);
     if (!canWait || gathered.length > DEFERRED_BYTES_MAX) this.isUrgent = true;
     if (gathered.length > BATCH_BYTES_MAX) this.cut();
+    return bytes;
   }
 
   /** Stops reporting results to a caller that is gone. Its commands are still applied. */

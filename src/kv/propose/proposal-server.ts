@@ -51,7 +51,9 @@ export class ProposalServer {
     this.directory = directory;
     this.localQueueOf = localQueueOf;
     this.wire = wire;
-    wire?.on(GATEWAY_MESSAGE.PROPOSE, (from, body) => this.receive(from, body));
+    wire?.on(GATEWAY_MESSAGE.PROPOSE, (from, body) =>
+      store.pacer.defer(body.remaining, () => this.receive(from, body)),
+    );
     wire?.on(GATEWAY_MESSAGE.OUTCOME, (_, body) =>
       localQueueOf(body.u53())?.outcome(body.u53(), body.u8(), body.bytes, body.position, body.end),
     );

@@ -253,7 +253,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
 
   end(canWait = false): void {
     const { rangeQueues, staged } = this;
-    if (!staged.isUsed) rangeQueues[0]!.queue.end(canWait);
+    if (!staged.isUsed) this.endIn(rangeQueues[0]!.queue, canWait);
     else this.owner.route(new RangeRequest(staged.caller, staged.callId, staged.command.copy(), canWait));
   }
 
@@ -292,7 +292,12 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     const writer = queue.begin(caller, callId);
     if (write === undefined) writer.raw(command);
     else write(writer);
-    queue.end(canWait);
+    this.endIn(queue, canWait);
+  }
+
+  private endIn(queue: ProposalQueue<Call>, canWait: boolean): void {
+    const bytes = queue.end(canWait);
+    if (!canWait) this.store.pacer.add(bytes);
   }
 
   /**
@@ -316,7 +321,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
       if (mustApply === false) continue;
       const scope = intersection(boundary, span);
       round.write(queue.begin(caller, { round, scope }), scope, boundary);
-      queue.end(canWait);
+      this.endIn(queue, canWait);
     }
   }
 
@@ -397,13 +402,14 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
 
   get pending(): boolean {
     const isChanged = this.seenChanges !== this.directory.changes;
-    return (isChanged && !this.store.isCommitting) || this.rangeQueues.some(({ queue }) => queue.pending);
+    if (isChanged && !this.store.isCommitting) return true;
+    return !this.store.pacer.isPausing && this.rangeQueues.some(({ queue }) => queue.pending);
   }
 
   flush(): void {
     const mustFollow = this.isFollowing || this.seenChanges !== this.directory.changes;
     if (mustFollow && !this.store.isCommitting) this.followRanges();
-    for (const { queue } of this.rangeQueues) queue.flush();
+    if (!this.store.pacer.isPausing) for (const { queue } of this.rangeQueues) queue.flush();
   }
 
   tick(): void {

@@ -43,6 +43,8 @@ export interface MessageDispatchHost {
   destroy(replica: Replica, target: number): void;
   /** Handles the body of a RUNS item. */
   runs(from: number, body: Uint8Array): void;
+  /** Calls `propose` now or after a pause (commit-pacer.ts). */
+  defer(bytes: number, propose: () => void): void;
   gateway(from: number, kind: number, body: Uint8Array): void;
 }
 
@@ -95,7 +97,8 @@ export class MessageDispatch {
     if (kind === ITEM.RAFT) {
       const message = decodeMessage(body);
       if (message === undefined || !isWellFormed(message)) this.dropped++;
-      else this.message(from, range, message);
+      else if (message.kind !== MESSAGE.PROPOSE) this.message(from, range, message);
+      else this.host.defer(body.length, () => this.message(from, range, message));
     } else if (kind === ITEM.GONE) this.gone(range, body);
     else if (kind === ITEM.CHUNK) this.chunk(from, range, body);
     else if (kind === ITEM.CHUNK_ANSWER) {

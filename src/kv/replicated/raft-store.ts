@@ -17,6 +17,7 @@ import {
   OUTCOME,
   splitCommand,
 } from './commands.js';
+import { CommitPacer } from './commit-pacer.js';
 import { type Descriptor, randomId } from './descriptor.js';
 import { MessageDispatch } from './dispatch.js';
 import { Frames, ITEM, readFrameHead } from './frames.js';
@@ -62,6 +63,7 @@ import { Unflushed } from './unflushed.js';
  *   liveness.ts                   failure detection between stores
  *   run-history.ts                detecting that the store was put back to an older copy
  *   turn.ts, unflushed.ts         a turn's transaction, and when its flush can be deferred
+ *   commit-pacer.ts               when new proposals wait for others, to share a commit
  *   descriptor.ts, commands.ts    the formats of a range's metadata and of its commands
  *   identity.ts, records.ts       the store's id, the kinds of records, and their versions
  *   store-options.ts              options and default limits
@@ -77,6 +79,7 @@ export class RaftStore implements ReplicaHost {
   readonly journal: StoreJournal | undefined;
   readonly cache: StoreCache | undefined;
   readonly identity: StoreIdentity;
+  readonly pacer: CommitPacer;
   readonly applied = { entries: 0, commands: 0, ms: 0 };
   readonly reportsOutputsOf: (range: Descriptor) => boolean;
   readonly nowMs: () => number;
@@ -122,6 +125,7 @@ export class RaftStore implements ReplicaHost {
     this.timing = { ...RAFT_TIMING, ...options.timing };
     this.raftLimits = { ...RAFT_LIMITS, applyBytesMax: APPLY_BYTES_MAX, ...options.raftLimits };
     this.limits = { ...REPLICA_LIMITS, ...options.limits };
+    this.pacer = new CommitPacer(options.commitDelayMs ?? 0, env.clock);
     this.identity = openIdentity(engine, env.random);
     this.history = new RunHistory(engine, env.clock, this.timing.heartbeatMs);
     this.sink = interceptSink(
@@ -140,6 +144,7 @@ export class RaftStore implements ReplicaHost {
       runs: (from, body) => {
         if (this.history.receive(from, body)) this.restored(from);
       },
+      defer: (bytes, propose) => this.pacer.defer(bytes, propose),
       gateway: (from, kind, body) => this.onGatewayItem?.(from, kind, body),
     });
     const { heartbeatMs, electionTimeoutMinMs: silenceMs } = this.timing;

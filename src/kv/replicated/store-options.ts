@@ -23,6 +23,8 @@ export interface RaftStoreOptions {
   readonly reportsOutputsOf?: (range: Descriptor) => boolean;
   /** Sends a frame to another store; see `RaftStore.step`. */
   readonly send: StoreSender;
+  /** The length of the pauses of `RaftStore.pacer`, which the owner must then drive. The default is 0, for none. */
+  readonly commitDelayMs?: number;
   readonly timing?: Partial<RaftTiming>;
   readonly raftLimits?: Partial<RaftLimits>;
   readonly limits?: Partial<ReplicaLimits>;

@@ -279,7 +279,7 @@ class StoreWorker {
 
   private openRanges(input: StoreWorkerInput, engine: SnapshotEngine): StoreRanges {
     const { mesh, env, time, wire, kv, storeProxy, modules } = this;
-    const { limits } = input.config;
+    const { limits, storage } = input.config;
     const { mqttPeers, matchPeer, stored } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
@@ -315,7 +315,10 @@ class StoreWorker {
       hasSiblings: input.siblings !== undefined,
       isFurther: input.further !== undefined,
       onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.port),
-      tuning: { journalLimits: journalLimitsFor(memoryBytes / (input.stores ?? 1)) },
+      tuning: {
+        journalLimits: journalLimitsFor(memoryBytes / (input.stores ?? 1)),
+        commitDelayMs: storage.kind === 'disk' && storage.durability === 'flush' ? storage.commitDelayMs : 0,
+      },
     });
   }
 
@@ -434,6 +437,7 @@ class StoreWorker {
       ranges.turn();
       this.diskGuard?.check(ranges.raft.failures);
       this.host.setFull(this.diskGuard?.isFull === true);
+      this.host.turnAfterPause();
       this.kv.turned();
       this.storeProxy?.turned();
       this.links?.deliverer.flush();
@@ -546,6 +550,7 @@ class StoreWorker {
   /** Completes all received requests that need no other node, and empties the queue journal. */
   private finish(): void {
     this.ranges.journal.stop();
+    this.ranges.raft.pacer.stop();
     this.ranges.tick(); // also proposes the deferred commands
     for (let turns = 0; turns < FINISHING_TURNS_MAX && !this.failed; turns++) {
       const frames = this.mesh.poll();

@@ -79,6 +79,7 @@ export class StoreDriver implements Closable, StoreHandler {
   private readonly options: StoreDriverOptions;
   private readonly hints = new WeakMap<RangeState, CachedHints>();
   private ticker: NodeJS.Timeout | undefined;
+  private pauseTimer: NodeJS.Timeout | undefined;
   private managerTimer: NodeJS.Timeout | undefined;
   private managerDueMs = Number.POSITIVE_INFINITY;
   /** The duration of the manager's last run, and the time at which it ended. */
@@ -226,6 +227,16 @@ export class StoreDriver implements Closable, StoreHandler {
     if (this.ticker === undefined) this.tickSoon();
   }
 
+  /** Asks for a turn at the end of the commit pacer's pause, if it has one. Call it after each turn of the store. */
+  turnAfterPause(): void {
+    const { pacer, env } = this.store;
+    if (!pacer.isPausing || this.pauseTimer !== undefined || this.isClosed) return;
+    this.pauseTimer = this.later(Math.ceil(pacer.dueMs - env.clock.monotonicMs()), () => {
+      this.pauseTimer = undefined;
+      this.options.turnSoon();
+    });
+  }
+
   private wake(): void {
     if (this.store.pending) this.options.turnSoon();
     if (this.ticker === undefined) this.tickSoon();
@@ -286,6 +297,7 @@ export class StoreDriver implements Closable, StoreHandler {
     if (this.isClosed) return;
     this.isClosed = true;
     clearTimeout(this.ticker);
+    clearTimeout(this.pauseTimer);
     clearTimeout(this.managerTimer);
     this.store.close();
   }

@@ -57,6 +57,7 @@ export class StoreNode implements Process {
   #peers = new Set<number>();
   #isReplaced = false;
   readonly #journalLimits: Partial<JournalLimits>;
+  readonly #commitDelayMs: number;
   #nextTickMs = 0;
   #nextManagerMs = 0;
   #ticks = 0;
@@ -73,6 +74,8 @@ export class StoreNode implements Process {
       queueBytesMax: this.random.pick([2 ** 30, 2 ** 40]),
       queueDropPolicy: this.random.pick(['newest', 'oldest']),
     };
+    // The clients here are few, so only the longer delays make many pauses.
+    this.#commitDelayMs = this.random.fork('pacer').pick([0, 2, 20, 50]);
     const random = this.random.fork('journal');
     this.#journalLimits = {
       recordsBytes: random.pick([4000, 30_000, 300_000]),
@@ -110,7 +113,11 @@ export class StoreNode implements Process {
       env,
       rings: this.#rings,
       isLone: false,
-      tuning: { ...world.settings.tuning, journalLimits: this.#journalLimits },
+      tuning: {
+        ...world.settings.tuning,
+        journalLimits: this.#journalLimits,
+        commitDelayMs: this.#commitDelayMs,
+      },
       nowMs: () => node.clock.wallMs(),
       limits: { inbox: this.limits, retain: { messagesMax: 1_000_000, bytesMax: 2 ** 40 } },
       hashKeys: hashKeys(random.u32()),
@@ -236,7 +243,8 @@ export class StoreNode implements Process {
   unreachable(): void {}
 
   nextWakeMs(): number {
-    return Math.min(this.#nextTickMs, this.#nextManagerMs);
+    const pauseEndsMs = this.isStorePaused ? Number.POSITIVE_INFINITY : this.ranges.raft.pacer.dueMs;
+    return Math.min(this.#nextTickMs, this.#nextManagerMs, pauseEndsMs);
   }
 
   wake(): void {

@@ -45,7 +45,7 @@ it.skipIf(lacksProgram('python3'))('openapi-python-client makes a working client
     join(broker.dataDir, 'openapi.json'),
     JSON.stringify((await api.send('GET /api/v1/openapi.json')).body),
   );
-  const options = ['--path', 'openapi.json', '--meta', 'none', '--output-path', 'shoal', '--fail-on-warning'];
+  const options = ['--path', 'openapi.json', '--meta', 'none', '--output-path', 'shoal'];
   const generated = await run(join(bin, 'openapi-python-client'), 'generate', ...options);
   // The generator cannot read streams.
   expect((generated.stdout + generated.stderr).match(/WARNING.*/g)).toEqual([

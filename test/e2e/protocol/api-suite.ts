@@ -37,11 +37,11 @@ export function apiSuite(broker: Broker): void {
     );
 
     it('is listed page by page', async () => {
-      const bans = `/api/v1/bans?tenant=${unique('t')}`;
-      for (const who of ['c', 'a', 'b']) await api.send(`POST ${bans}`, { kind: 'user', who });
-      const { items, cursor } = (await api.send(`GET ${bans}&limit=2`)).body;
+      const own = await api.newKey(unique('k'), 'administrator', unique('t'));
+      for (const who of ['c', 'a', 'b']) await own.send('POST /api/v1/bans', { kind: 'user', who });
+      const { items, cursor } = (await own.send('GET /api/v1/bans?limit=2')).body;
       expect(items).toMatchObject([{ who: 'a' }, { who: 'b' }]);
-      expect((await api.send(`GET ${bans}&limit=1&cursor=${cursor}`)).body).toEqual({
+      expect((await own.send(`GET /api/v1/bans?limit=1&cursor=${cursor}`)).body).toEqual({
         items: [expect.objectContaining({ who: 'c' })],
       });
     });

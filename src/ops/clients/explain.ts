@@ -2,6 +2,7 @@ import type { Client, ExplainRequest, Explanation, Forecast, Subscription } from
 import { type CopyForecast, maybe, refused } from '../../clients/forecast.js';
 import type { Described, Inspection } from '../../clients/questions.js';
 import { duration, quote, silenceOf } from '../../clients/words.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { Inquiry } from './inquiry.js';
 import {
@@ -42,13 +43,14 @@ function sentence(clause: string): string {
   return `${clause[0]!.toUpperCase()}${clause.slice(1)}.`;
 }
 
-function stateOf(inquiry: Inquiry, { connection, connected, disconnectedAtMs }: Client): string {
+function stateOf(inquiry: Inquiry, { clientId, connection, connected, disconnectedAtMs }: Client): string {
   const nowMs = inquiry.surroundings.clock.wallMs();
   if (connection === undefined) {
     if (connected) return 'The client has a stored session, which is in use.';
     return `The client has a stored session, and has not been connected for ${duration(nowMs - (disconnectedAtMs ?? nowMs))}.`;
   }
   const { node, address, user, connectedAtMs } = connection;
+  if (clientId.startsWith(BRIDGE_ID_PREFIX)) return `The client is a bridge, which runs on node ${node}.`;
   const as = user === '' ? 'without a user name' : `as user ${quote(user)}`;
   return `The client has been connected to node ${node} for ${duration(nowMs - connectedAtMs)}, from ${address}, ${as}.`;
 }

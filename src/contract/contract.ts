@@ -138,6 +138,7 @@ export const OP = {
   KV_STEER: 79,
   KV_STATE: 80,
 } as const;
+export type Op = (typeof OP)[keyof typeof OP];
 
 /** The first byte of every reply body. */
 export const STATUS = {
@@ -161,6 +162,7 @@ export const STATUS = {
    */
   NAMED: 6,
 } as const;
+export type Status = (typeof STATUS)[keyof typeof STATUS];
 
 /** This byte may follow STATUS.UNAVAILABLE. It means that the disk is full, so an early retry is useless. */
 export const DISK_FULL = 1;

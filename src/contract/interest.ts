@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { OP } from './contract.js';
+import { OP, type Op } from './contract.js';
 import { FRAME_VERSION } from './hosts.js';
 
 /**
@@ -19,7 +19,7 @@ import { FRAME_VERSION } from './hosts.js';
  * the bit GROUP also text group, u8 ordered, u32 weight, or with the bit WEIGHTED u32 weight. Wants of 0 withdraw the
  * filter. contract/range-sets.ts has the frames for the filters of stored sessions.
  */
-export function beginInterest(writer: ByteWriter, op: number, version = FRAME_VERSION): ByteWriter {
+export function beginInterest(writer: ByteWriter, op: Op, version = FRAME_VERSION): ByteWriter {
   return writer.reset().u8(op).u32(0).u8(version);
 }
 

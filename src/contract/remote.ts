@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { STATUS } from './contract.js';
+import { STATUS, type Status } from './contract.js';
 
 /**
  * HOST_PUBLISH carries a message from an mqtt thread to the subscribers on another node. Only this file writes and
@@ -43,7 +43,7 @@ export class FrameStatuses {
   private readonly statuses: number[] = [];
 
   /** Records the status of the next packet. A `count` above 1 is for a burst of packets that are all OK. */
-  add(status: number, count = 1): void {
+  add(status: Status, count = 1): void {
     if (status !== STATUS.OK) {
       this.places.push(this.count);
       this.statuses.push(status);
@@ -57,11 +57,11 @@ export class FrameStatuses {
 }
 
 /** Returns the status of each of `count` packets, given the reply's first status `last` and a reader for the rest. */
-export function readStatuses(reader: ByteReader, count: number, last: number): number[] {
-  const statuses = new Array<number>(count).fill(STATUS.OK);
+export function readStatuses(reader: ByteReader, count: number, last: Status): Status[] {
+  const statuses = new Array<Status>(count).fill(STATUS.OK);
   while (reader.remaining >= 3) {
     const place = reader.u16();
-    const status = reader.u8();
+    const status = reader.u8() as Status;
     if (place < count) statuses[place] = status;
   }
   statuses[count - 1] = last;

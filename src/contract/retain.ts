@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
+import type { Status } from './contract.js';
 import { type Message, writeMessage } from './message.js';
 import { readWillNumber, writeWillNumber } from './will.js';
 
@@ -115,7 +116,7 @@ export function cursorAt(topic: string): string {
 }
 
 /** Starts a page of results, and returns the offset of its message count, which {@link endPage} fills in. */
-export function beginPage(writer: ByteWriter, status: number): number {
+export function beginPage(writer: ByteWriter, status: Status): number {
   writer.u8(status).u32(0);
   return writer.length - 4;
 }

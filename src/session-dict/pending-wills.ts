@@ -1,5 +1,5 @@
 import { ByteWriter } from '../base/bytes.js';
-import { OP, STATUS } from '../contract/contract.js';
+import { OP, STATUS, type Status } from '../contract/contract.js';
 
 /** The pseudo peer that owns a client id while the will of a dead node's client is published. */
 export const WILL_PEER = -1;
@@ -43,7 +43,7 @@ export class PendingWills {
   }
 
   /** Publishes the will if its claim on the client id was granted, and drops it otherwise. */
-  onClaimed(callId: number, status: number): void {
+  onClaimed(callId: number, status: Status): void {
     if (status === STATUS.OK) this.publish(callId, this.inFlight.get(callId)!);
     else this.inFlight.delete(callId);
   }

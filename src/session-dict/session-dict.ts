@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { renewedMap } from '../base/renewed-map.js';
 import { TIMINGS } from '../base/timings.js';
-import { OP, STATUS } from '../contract/contract.js';
+import { OP, STATUS, type Status } from '../contract/contract.js';
 import { KICK, readOwnership } from '../contract/session-dict.js';
 import type { DictHost, OutboundLink } from './links.js';
 import { type DictMessage, MESSAGE } from './messages.js';
@@ -182,7 +182,7 @@ export class SessionDict {
     const callId = reader.u32();
     const op = bytes[start];
     if (op === OP.REPLY) {
-      this.onPublished(callId, reader.u8());
+      this.onPublished(callId, reader.u8() as Status);
       this.onKickAnswered(callId);
     } else {
       const { tenant, clientId, connection } = readOwnership(reader);
@@ -230,7 +230,7 @@ export class SessionDict {
     if (!awaitsRegistrar) this.settle(owner);
   }
 
-  private answer(owner: Owner, callId: number, status: number): void {
+  private answer(owner: Owner, callId: number, status: Status): void {
     const { writer } = this;
     owner.isOpen = status === STATUS.OK;
     if (owner.peer === WILL_PEER) {
@@ -407,7 +407,7 @@ export class SessionDict {
   }
 
   /** Handles the reply to an INBOX_WILL call, and ignores the replies to other calls. */
-  private onPublished(callId: number, status: number): void {
+  private onPublished(callId: number, status: Status): void {
     const pendingWill = this.pendingWills?.end(callId);
     if (pendingWill === undefined) return;
     const { key, message, isRetry } = pendingWill;

@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { STATUS } from '../../contract/contract.js';
+import { type Op, STATUS, type Status } from '../../contract/contract.js';
 import { callback } from '../peers/caller.js';
 import type { Shard } from '../shard.js';
 
@@ -13,12 +13,12 @@ export const STORE_UNAVAILABLE = {
 export function call<T>(
   shard: Shard,
   peer: number,
-  op: number,
+  op: Op,
   write: (frame: ByteWriter) => void,
   read: (body: ByteReader) => T,
 ): Promise<T | undefined> {
   return new Promise(resolve => {
-    const onReply = (status: number, body: ByteReader) =>
+    const onReply = (status: Status, body: ByteReader) =>
       resolve(status === STATUS.OK ? read(body) : undefined);
     write(
       shard.caller.begin(

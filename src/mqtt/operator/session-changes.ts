@@ -2,7 +2,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
 import type { Outcome, RequestOf, SessionChange } from '../../clients/questions.js';
-import { OP } from '../../contract/contract.js';
+import { OP, type Op } from '../../contract/contract.js';
 import {
   type Attached,
   readAttached,
@@ -135,7 +135,7 @@ async function attachAndChange(shard: Shard, request: RequestOf<'changeStored'>)
   if (attached === undefined) return STORE_UNAVAILABLE;
   if (change.kind === 'end') return changed(change, []);
   const { attachment, sessionPresent } = attached;
-  const send = (op: number, write: (frame: ByteWriter) => void) => call(shard, store, op, write, accept);
+  const send = (op: Op, write: (frame: ByteWriter) => void) => call(shard, store, op, write, accept);
   const { op, codes, write } =
     change.kind === 'subscribe'
       ? subscribing(shard.tenants.accountOf(tenant), attached, change.subscriptions)
@@ -155,7 +155,7 @@ async function attachAndChange(shard: Shard, request: RequestOf<'changeStored'>)
 }
 
 interface StoreRequest {
-  readonly op: number;
+  readonly op: Op;
   readonly codes: readonly number[];
   write(frame: ByteWriter): void;
 }

@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { OP } from '../../contract/contract.js';
+import { OP, type Op, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
 import { CallTable } from './call-table.js';
 
@@ -17,7 +17,7 @@ export interface Wire {
 /** Receives the outcome of a request. Exactly one of the two methods is called, once. */
 export interface Call {
   /** `status` is a STATUS. `body` is positioned after it, and is valid during the call only. */
-  onReply(status: number, body: ByteReader): void;
+  onReply(status: Status, body: ByteReader): void;
   /** Called if the peer died, so that it is unknown whether it carried out the request. */
   onLost(): void;
 }
@@ -25,7 +25,7 @@ export interface Call {
 interface Waiting {
   readonly id: number;
   readonly peer: number;
-  readonly op: number;
+  readonly op: Op;
   readonly call: Call;
 }
 
@@ -44,7 +44,7 @@ export class Caller {
   private readonly incarnations = new Map<number, number>();
   private lastId = 0;
   private call: Call | null = null;
-  private op = 0;
+  private op: Op = OP.REPLY;
   private open = false;
   /** Other nodes that were gone when they were called. */
   private unreached: number[] = [];
@@ -63,7 +63,7 @@ export class Caller {
   }
 
   /** Starts a frame; the caller writes the body and then calls `send`. `call` is null when no reply is wanted. */
-  begin(op: number, call: Call | null): ByteWriter {
+  begin(op: Op, call: Call | null): ByteWriter {
     assert(!this.open, 'one frame at a time');
     this.open = true;
     this.call = call;
@@ -113,7 +113,7 @@ export class Caller {
   }
 
   /** Starts a reply to the request `callId`. The caller writes the body and then calls `send`. */
-  beginReply(callId: number, status: number): ByteWriter {
+  beginReply(callId: number, status: Status): ByteWriter {
     assert(!this.open, 'one frame at a time');
     this.open = true;
     this.call = null;
@@ -129,7 +129,7 @@ export class Caller {
    * Answers a request, unless the peer has been replaced since `incarnation`: its replacement does not know the
    * request.
    */
-  reply(peer: number, incarnation: number, callId: number, status: number): void {
+  reply(peer: number, incarnation: number, callId: number, status: Status): void {
     if (this.incarnationOf(peer) !== incarnation) return;
     this.beginReply(callId, status);
     this.send(peer);
@@ -142,7 +142,7 @@ export class Caller {
     const waiting = this.waiting.get(id);
     if (waiting?.peer !== peer) return; // The reply predates the peer's replacement.
     this.waiting.delete(waiting);
-    waiting.call.onReply(reader.u8(), reader);
+    waiting.call.onReply(reader.u8() as Status, reader);
     if (this.watches.length > 0) this.unwatch(waiting);
   }
 
@@ -173,7 +173,7 @@ export class Caller {
   }
 
   /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
-  giveUp(peer: number, isLost: (op: number, call: Call) => boolean): void {
+  giveUp(peer: number, isLost: (op: Op, call: Call) => boolean): void {
     const lost: Waiting[] = [];
     for (const waiting of this.waiting.all()) {
       if (waiting.peer !== peer || !isLost(waiting.op, waiting.call)) continue;
@@ -188,6 +188,6 @@ export class Caller {
 }
 
 /** Builds a `Call` from two functions. Calls made per message use classes instead, to avoid the closures. */
-export function callback(onReply: (status: number, body: ByteReader) => void, onLost: () => void): Call {
+export function callback(onReply: (status: Status, body: ByteReader) => void, onLost: () => void): Call {
   return { onReply, onLost };
 }

@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, HOST_HOPS, LINK_DROPS } from '../../base/metrics.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { WANTS } from '../../contract/interest.js';
 import { ASKS_NAME, isPacket, readStatuses, writeHostPublish } from '../../contract/remote.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
@@ -338,7 +338,7 @@ class HostCall implements FrameCall {
     this.publications.push(publication);
   }
 
-  onReply(status: number, body: ByteReader): void {
+  onReply(status: Status, body: ByteReader): void {
     const publications = this.end();
     if (status !== STATUS.OK || body.remaining > 0) {
       const statuses = readStatuses(

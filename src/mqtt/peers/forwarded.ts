@@ -1,5 +1,5 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { STATUS } from '../../contract/contract.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPackets, readPublishTenant } from '../../contract/shard.js';
 import { readWillNumber } from '../../contract/will.js';
@@ -29,7 +29,7 @@ export class ForwardCall implements Call {
     this.publisher = publisher;
   }
 
-  onReply(status: number): void {
+  onReply(status: Status): void {
     if (status === STATUS.FULL) reportQueueFull(this.publication, this.publisher);
     this.publisher.settle(this.publication);
   }

@@ -1,7 +1,7 @@
 /** The work of an mqtt thread for the messages that members return to their shared groups (contract/inbox.ts). */
 import type { ByteReader } from '../../base/bytes.js';
 import { DROP, DROPS } from '../../base/metrics.js';
-import { STATUS } from '../../contract/contract.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { Router } from '../routing/router.js';
 import type { Tenant } from '../tenant.js';
@@ -32,7 +32,7 @@ export function publishReturned(router: Router, peer: number, callId: number, re
   const group = reader.text();
   const nowMs = router.wallMs();
   const message = new Message();
-  let status: number = STATUS.OK;
+  let status: Status = STATUS.OK;
   let open = 1;
   const settle = () => {
     if (--open === 0) caller.reply(peer, incarnation, callId, status);

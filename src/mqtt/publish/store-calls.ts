@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
-import { DISK_FULL, STATUS } from '../../contract/contract.js';
+import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
 import { countLimitDrop, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import { readInserted } from '../../contract/inbox-messages.js';
@@ -17,13 +17,13 @@ import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
 
 /** Returns the STATUS with which to answer the thread or node that sent a publication to this thread. */
-export function statusOf({ failure }: Publication): number {
+export function statusOf({ failure }: Publication): Status {
   if (failure === 0 || failure === STATUS.NO_QUORUM || failure === STATUS.NAMED) return failure;
   return failure === REASON.quotaExceeded ? STATUS.FULL : STATUS.UNAVAILABLE;
 }
 
 /** Converts the STATUS of a reply into a `Publication.failure`, which is 0 for OK. */
-export function failureOf(status: number): number {
+export function failureOf(status: Status): number {
   if (status === STATUS.OK) return 0;
   return status === STATUS.FULL || status === STATUS.NO_QUORUM ? REASON.quotaExceeded : STATUS.UNAVAILABLE;
 }
@@ -32,7 +32,7 @@ export function failureOf(status: number): number {
  * Returns the failure of a will that a store refused. NO_QUORUM makes the will be retried, and its client's reconnect
  * waits for that. A full disk keeps its own status, because that client may be the one that would empty the queues.
  */
-export function failureOfWill(status: number, body: ByteReader): number {
+export function failureOfWill(status: Status, body: ByteReader): Status {
   return body.remaining > 0 && body.u8() === DISK_FULL ? status : STATUS.NO_QUORUM;
 }
 
@@ -57,14 +57,14 @@ export abstract class AckCall implements Call {
    * message may have been stored anyway, which only a resend with the same packet id can resolve. Closing also
    * preserves the order when later messages are deferred.
    */
-  protected endsConnection(status: number): boolean {
+  protected endsConnection(status: Status): boolean {
     const { publication, publisher } = this;
     if (status === STATUS.OK || publication.isWill) return false;
     if (status === STATUS.NO_QUORUM && publication.qos === 2 && publisher.attachment !== 0) return true;
     return status !== STATUS.FULL && publisher.closesOnRefusal === true;
   }
 
-  onReply(status: number, body: ByteReader): void {
+  onReply(status: Status, body: ByteReader): void {
     if (this.endsConnection(status)) return this.onLost();
     // A publisher that cannot be told of a refusal waits while the call is retried.
     if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.send();
@@ -73,7 +73,7 @@ export abstract class AckCall implements Call {
     this.publisher.settle(this.publication);
   }
 
-  protected countRefusal(status: number): void {
+  protected countRefusal(status: Status): void {
     const { router, publisher, publication } = this;
     countRefusal(router.counters, status);
     router.monitor?.droppedFrom(
@@ -83,7 +83,7 @@ export abstract class AckCall implements Call {
     );
   }
 
-  private refuse(status: number): void {
+  private refuse(status: Status): void {
     this.countRefusal(status);
     const { publication } = this;
     // The thread that sent a will or an offer retries after NO_QUORUM, and must not mistake it for a full queue.
@@ -106,7 +106,7 @@ export class RetainCall extends AckCall {
    * Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). A client
    * is told only if a quota of its tenant is the reason.
    */
-  override onReply(status: number, body: ByteReader): void {
+  override onReply(status: Status, body: ByteReader): void {
     if (status === STATUS.LIMIT) {
       this.countRefusal(status);
       const quota = readExceededQuota(body);
@@ -131,7 +131,7 @@ export class Qos0RetainCall implements Call {
     this.counters = counters;
   }
 
-  onReply(status: number): void {
+  onReply(status: Status): void {
     if (status !== STATUS.OK) countRefusal(this.counters, status);
   }
 
@@ -140,7 +140,7 @@ export class Qos0RetainCall implements Call {
   }
 }
 
-export function countRefusal(counters: CounterBlock, status: number): void {
+export function countRefusal(counters: CounterBlock, status: Status): void {
   if (status === STATUS.LIMIT) countLimitDrop(counters, 'retain_limit');
   else counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += 1;
 }
@@ -233,7 +233,7 @@ export class InsertCall extends AckCall {
     super.onLost();
   }
 
-  override onReply(status: number, body: ByteReader): void {
+  override onReply(status: Status, body: ByteReader): void {
     if (this.endsConnection(status)) return this.onLost();
     if (status !== STATUS.NO_QUORUM || this.publisher.supportsReasonCodes) this.releasePendingShared();
     if (status === STATUS.OK) {

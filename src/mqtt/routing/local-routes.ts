@@ -1,5 +1,5 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { OP } from '../../contract/contract.js';
+import { OP, type Op } from '../../contract/contract.js';
 import { WANTS } from '../../contract/interest.js';
 import { readResult, readResultCount } from '../../contract/results.js';
 import { ROUTE_RESULT, type Route, writeRouteChange } from '../../contract/routes.js';
@@ -148,14 +148,14 @@ const REQUEST_ROUTES = 64;
 
 /** One ROUTES_ADD or ROUTES_REMOVE, which holds consecutive changes of one turn. */
 class RouteRequest implements Call {
-  readonly op: number;
+  readonly op: Op;
   readonly tenant: Tenant;
   readonly routes: Route[] = [];
   /** The changes that wait for the reply, each with the position of its first route. */
   readonly waiting: { readonly change: RouteChange; readonly at: number }[] = [];
   private readonly owner: LocalRoutes;
 
-  constructor(owner: LocalRoutes, op: number, tenant: Tenant) {
+  constructor(owner: LocalRoutes, op: Op, tenant: Tenant) {
     this.owner = owner;
     this.op = op;
     this.tenant = tenant;
@@ -227,7 +227,7 @@ export class LocalRoutes {
   }
 
   /** Adds routes to a request that leaves by the end of this turn. */
-  send(op: number, tenant: Tenant, routes: readonly Route[], change?: RouteChange): void {
+  send(op: Op, tenant: Tenant, routes: readonly Route[], change?: RouteChange): void {
     if (this.open !== null && (this.open.op !== op || this.open.tenant !== tenant)) this.flush();
     const request = (this.open ??= new RouteRequest(this, op, tenant));
     if (change !== undefined) request.waiting.push({ change, at: request.routes.length });

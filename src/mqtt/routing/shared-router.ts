@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { DROP, DROPS, SHARD_HOPS } from '../../base/metrics.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
 import { addressee, readTarget, writeTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
@@ -115,7 +115,7 @@ export class SharedRouter {
   }
 
   /** Handles the reply to an offer. If no member took the message, it is offered again with `others`. */
-  answered(publication: Publication, others: Offer, publisher: Source, status: number): void {
+  answered(publication: Publication, others: Offer, publisher: Source, status: Status): void {
     // A member took the message but could not queue or store it. That is reported, not retried on another member.
     if (status === STATUS.UNAVAILABLE || status === STATUS.FULL) publication.refuse(failureOf(status));
     else if (status === STATUS.NO_QUORUM) this.onNoQuorum(publication, others.group, publisher);
@@ -225,7 +225,7 @@ export class SharedRouter {
     this.router.caller.send(peer);
   }
 
-  reply(peer: number, incarnation: number, callId: number, status: number): void {
+  reply(peer: number, incarnation: number, callId: number, status: Status): void {
     this.router.caller.reply(peer, incarnation, callId, status);
   }
 }
@@ -289,7 +289,7 @@ class OfferCall implements Call {
     this.peer = peer;
   }
 
-  onReply(status: number, body?: ByteReader): void {
+  onReply(status: Status, body?: ByteReader): void {
     if (status === STATUS.NAMED)
       return this.shared.named(this.publication, this.offer.group, this.publisher, body!);
     const others = status === STATUS.OK ? this.offer : this.offer.without(this.peer);
@@ -326,7 +326,7 @@ class HostOffer implements FrameCall {
     this.publications.push(publication);
   }
 
-  onReply(status: number, body: ByteReader): void {
+  onReply(status: Status, body: ByteReader): void {
     const { shared, offer, source, publications } = this;
     if (status !== STATUS.NAMED) return this.end(readStatuses(body, publications.length, status));
     const named = publications.splice(0);
@@ -343,11 +343,11 @@ class HostOffer implements FrameCall {
    * Returns the status to assume for a lost offer. A QoS 2 message is not offered again, because a member may have it,
    * unless the node was only asked to name a persistent member.
    */
-  private presumedStatus({ qos }: Publication): number {
+  private presumedStatus({ qos }: Publication): Status {
     return qos < 2 || this.offer.group.isStored ? STATUS.GONE : STATUS.OK;
   }
 
-  private end(statuses: readonly number[]): void {
+  private end(statuses: readonly Status[]): void {
     const { shared, source, isExpired } = this;
     shared.overduePeers.delete(this.peer);
     this.isDone = true;

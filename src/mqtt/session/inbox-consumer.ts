@@ -1,5 +1,5 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
 import {
   type PushReader,
@@ -312,7 +312,7 @@ export class InboxConsumer {
     return true;
   }
 
-  private onPubrecStored(id: number, status: number): void {
+  private onPubrecStored(id: number, status: Status): void {
     if (this.session.ended) return;
     if (status !== STATUS.OK) {
       this.session.onStoreLost();
@@ -330,7 +330,7 @@ export class InboxConsumer {
   }
 
   /** Deletes the store's record that the client published a QoS 2 message with this id. `done` receives the STATUS. */
-  release(packetId: number, done: (status: number) => void): void {
+  release(packetId: number, done: (status: Status) => void): void {
     const { router } = this.session.shard;
     const call = callback(done, () => done(STATUS.UNAVAILABLE));
     writeReleased(router.caller.begin(OP.INBOX_RELEASED, call), this.attachment, packetId);

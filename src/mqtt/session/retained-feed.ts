@@ -1,5 +1,5 @@
 import { ByteReader, NO_BYTES } from '../../base/bytes.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { MessageHead } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
 import { matches } from '../../topic/topic.js';
@@ -249,7 +249,7 @@ export class RetainedFeed implements Source {
     this.pump();
   }
 
-  private onPage(status: number, reply: ByteReader): void {
+  private onPage(status: Status, reply: ByteReader): void {
     this.isAwaitingPage = false;
     const { current, session } = this;
     if (session.ended) return;

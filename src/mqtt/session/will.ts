@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
-import { STATUS } from '../../contract/contract.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { WILL_NUMBER_MIN } from '../../contract/will.js';
 import type { WillMessage } from '../codec/packet.js';
@@ -61,7 +61,7 @@ export class RetainWillStep extends Step {
     this.publisher.router.sendRetained(this.publication, this);
   }
 
-  onReply(status: number, body: ByteReader): void {
+  onReply(status: Status, body: ByteReader): void {
     if (status !== STATUS.OK) countRefusal(this.publisher.router.counters, status);
     if (status !== STATUS.OK && status !== STATUS.LIMIT) this.publication.refuse(failureOfWill(status, body));
     this.publisher.end(this);

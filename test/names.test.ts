@@ -103,8 +103,10 @@ function metrics(): string {
   ]);
 }
 
-function routes(): string {
-  const all = routeTable(NOBODY).filter(({ path }) => !path.startsWith('/groups/'));
+async function routes(): Promise<string> {
+  const all = (await routeTable({ context: { use: () => NOBODY } } as never)).filter(
+    ({ path }) => !path.startsWith('/groups/'),
+  );
   return ['GET /metrics', 'GET /healthz', 'GET /readyz', ...all.map(one => `${one.method} ${one.path}`)].join(
     '\n',
   );
@@ -129,7 +131,7 @@ it('names that others program against are those of docs/names.md', async () => {
     plugin: members('src/plugin/plugin.ts'),
     embedding: members('src/embed/broker.ts'),
     metrics: metrics(),
-    routes: routes(),
+    routes: await routes(),
     sys: sysTopics(),
   };
   const page = readFileSync(PAGE, 'utf8');

@@ -59,9 +59,6 @@ const RANKS: Readonly<Record<string, number>> = {
 };
 const ENTRY_RANK = 13;
 
-/** The files of `node` that features still import, until `control` offers their contents. */
-const FEATURES_IMPORT = /^src\/node\/(threads\/(threads|questions|listeners)|modules|cluster\/rpc-host)\.ts$/;
-
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
   'mqtt-packet': 'src/',
@@ -86,9 +83,7 @@ const OUTER_WORLD: ReadonlySet<string> = new Set([
 /** Components without an entry file, and why. */
 const NO_ENTRY: Readonly<Record<string, string>> = {
   base: 'its files are independent of each other',
-  control: 'feature.ts describes it',
   api: 'table.ts describes it',
-  ops: 'each of its folders is a feature',
 };
 
 const TOP_LEVEL: ReadonlySet<string> = new Set([
@@ -168,7 +163,7 @@ describe('layers', () => {
         if (file === undefined || (component(path) !== undefined && component(file) === component(path)))
           continue;
         const isLower = file.startsWith('src/') && rankOf(file)! < rankOf(path)!;
-        if (!isLower && !(component(path) === 'ops' && FEATURES_IMPORT.test(file))) yield `imports ${from}`;
+        if (!isLower) yield `imports ${from}`;
       }
     });
     expect(faults).toEqual([]);

@@ -6,7 +6,9 @@ import type { routeTable } from './table.js';
  * commands and the dashboard build on this file. It loads no schema, so it also runs in a browser.
  */
 
-type Calls = { [Row in ReturnType<typeof routeTable>[number] as Row['types']['name']]: Row['types'] };
+type Calls = {
+  [Row in Awaited<ReturnType<typeof routeTable>>[number] as Row['types']['name']]: Row['types'];
+};
 
 /** The method and path of a route, such as `GET /api/v1/clients/:id`. */
 export type RouteName = keyof Calls;

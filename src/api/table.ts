@@ -25,32 +25,12 @@
  * - A node loads fastify and the table at the port's first request, so an unused API costs one listening socket.
  */
 
-import type { Env } from '../base/env.js';
-import type { Clients } from '../clients/clients.js';
-import type { Traces } from '../contract/trace.js';
-import type { Finding } from '../control/finding.js';
+import type { FeatureContext } from '../control/control.js';
 import type { Route } from '../control/route.js';
-import { banRoutes } from '../ops/access/ban-routes.js';
-import { keyRoutes } from '../ops/access/key-routes.js';
-import type { ApiKeys } from '../ops/access/keys.js';
-import { type AccessSources, ruleRoutes, userRoutes } from '../ops/access/routes.js';
-import { bridgeRoutes } from '../ops/bridges/routes.js';
-import { messageRoutes } from '../ops/clients/message-routes.js';
-import { clientRoutes } from '../ops/clients/routes.js';
-import type { MaintenanceSource } from '../ops/maintenance/commands.js';
-import { maintenanceRoutes } from '../ops/maintenance/routes.js';
-import { clusterRoutes, type Membership } from '../ops/members/routes.js';
-import { type ServiceControl, serviceRoutes } from '../ops/members/service-routes.js';
-import { monitorRoutes } from '../ops/monitor/routes.js';
-import type { StatsSource } from '../ops/monitor/stats-service.js';
-import type { Places } from '../ops/places/places.js';
-import { placeRoutes } from '../ops/places/routes.js';
-import { recordRoutes } from '../ops/records/routes.js';
-import type { KvSource, Timers } from '../ops/storage/ranges-commands.js';
-import { kvRoutes } from '../ops/storage/routes.js';
-import { type TenantSources, tenantRoutes } from '../ops/tenants/routes.js';
-import { traceRoutes } from '../ops/traces/routes.js';
-import type { Records } from '../records/records.js';
+import { clientsFeature } from '../ops/clients/feature.js';
+import { monitorFeature } from '../ops/monitor/feature.js';
+import { featureRoutes } from '../ops/ops.js';
+import { recordsFeature } from '../ops/records/feature.js';
 import { type DashboardSource, dashboardRoutes } from './dashboard-routes.js';
 import { emqxBanRoutes } from './emqx/banned.js';
 import { emqxClientRoutes } from './emqx/clients.js';
@@ -65,57 +45,27 @@ import { sessionRoutes } from './session-routes.js';
 /** The interfaces through which the routes reach the node. node/api-sources.ts provides them. */
 export interface ApiSources {
   readonly version: string;
-  readonly env: Env;
-  readonly timers: Timers;
+  readonly context: FeatureContext;
   readonly gate: Gate;
-  readonly keys: ApiKeys;
-  readonly records: Records;
-  readonly unusedLink: AccessSources['unusedLink'];
   readonly dashboard: DashboardSource;
-  readonly stats: StatsSource;
-  readonly usage: TenantSources['usage'];
-  readonly traces: Traces;
-  /** Undefined on a standalone node. */
-  readonly cluster: (Membership & ServiceControl) | undefined;
-  /** Returns the doctor's findings about everything but the membership. */
-  readonly self: { readonly id: number; readonly name: string };
-  readonly examine: () => Promise<readonly Finding[]>;
-  readonly clients: Clients;
-  readonly maintenance: MaintenanceSource;
   readonly reload: Reload;
-  readonly places: Places;
-  /** The stores of each group by group name, including the default group ''. */
-  readonly groups: ReadonlyMap<string, KvSource>;
 }
 
 /** Returns all routes of the administration port. */
-export function routeTable(sources: ApiSources) {
+export async function routeTable(sources: ApiSources) {
+  const { env, use } = sources.context;
+  const { clients } = use(clientsFeature);
   const routes = [
-    ...clusterRoutes(sources.cluster, sources.examine, sources.self),
-    ...serviceRoutes(sources.cluster),
-    ...maintenanceRoutes(sources.maintenance),
+    ...(await featureRoutes(sources.context)),
     ...reloadRoutes(sources.reload),
-    ...kvRoutes(sources),
-    ...placeRoutes(sources.places),
-    ...clientRoutes(sources.clients),
-    ...messageRoutes(sources.clients),
-    ...monitorRoutes(sources.stats),
-    ...bridgeRoutes(sources),
-    ...traceRoutes(sources.traces),
-    ...sessionRoutes(sources.gate, sources.env),
+    ...sessionRoutes(sources.gate, env),
     ...dashboardRoutes(sources.dashboard),
-    ...keyRoutes(sources.keys, sources.env),
-    ...tenantRoutes(sources),
-    ...banRoutes(sources),
-    ...userRoutes(sources),
-    ...ruleRoutes(sources),
-    ...recordRoutes(sources.records),
-    ...emqxClientRoutes(sources.clients),
-    ...emqxSubscriptionRoutes(sources.clients),
-    ...emqxPublishRoutes(sources.clients, sources.env),
-    ...emqxRetainerRoutes(sources.clients),
-    ...emqxBanRoutes(sources),
-    ...emqxNodeRoutes(sources.stats),
+    ...emqxClientRoutes(clients),
+    ...emqxSubscriptionRoutes(clients),
+    ...emqxPublishRoutes(clients, env),
+    ...emqxRetainerRoutes(clients),
+    ...emqxBanRoutes({ env, records: use(recordsFeature).records }),
+    ...emqxNodeRoutes(use(monitorFeature)),
     openApiRoute((): readonly Route[] => routes, sources.version),
   ];
   return routes;

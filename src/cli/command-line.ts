@@ -33,6 +33,7 @@ import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addReloadCommand } from './commands/reload.js';
 import { addServiceCommands } from './commands/services.js';
+import { addStatusCommand } from './commands/status.js';
 import { addTenantCommands } from './commands/tenants.js';
 import { addTraceCommand } from './commands/trace.js';
 import { addUserCommands } from './commands/users.js';
@@ -114,7 +115,7 @@ async function checkConfig(options: ConfigOptions): Promise<void> {
   readTls(config, 'rpc');
   const { checkListenerFiles } = await import('../node/threads/listeners.js');
   await checkListenerFiles(config);
-  await (await import('../ops/bridges/feature.js')).checkBridgeFiles(config);
+  for (const feature of (await import('../ops/ops.js')).FEATURES) await feature.check?.(config);
   const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
   const log = createLog(config.log, 'main');
   await (await import('../node/admin-port.js')).checkAdminFiles(config, log);
@@ -189,6 +190,7 @@ export function commandLine(): Command {
     .description('list every configuration key with its default and meaning')
     .option('--markdown', 'as the table of docs/configuration.md')
     .action(configKeys);
+  addStatusCommand(program);
   addClientCommands(program);
   addMessageCommands(program);
   addTraceCommand(program);

@@ -1,4 +1,3 @@
-import { type Codec, defineService, unary } from '../rpc/service.js';
 import type {
   ClientFilter,
   Connection,
@@ -204,43 +203,3 @@ export function condense({ kind, request }: Question, answers: readonly unknown[
   if (kind === 'findSubscriptions') return [mergeSubscriptions(answers as Slice<Subscription>[], limit)];
   return answers;
 }
-
-function json<T>(isValid: (value: Partial<T> | null) => boolean): Codec<T> {
-  return {
-    encode: value => Buffer.from(JSON.stringify(value)),
-    decode(bytes) {
-      try {
-        const value = JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString());
-        return isValid(value) ? value : undefined;
-      } catch {
-        return undefined;
-      }
-    },
-  };
-}
-
-function isQuestion(value: Partial<Question> | null): boolean {
-  return typeof value?.kind === 'string' && typeof value.request === 'object' && value.request !== null;
-}
-
-/** Every node serves this, under its host id. The response holds the answers of its threads. */
-export const clientsService = defineService('clients', {
-  ask: unary({
-    request: json<Question & { readonly server: string }>(isQuestion),
-    response: json<readonly unknown[]>(Array.isArray),
-    balance: 'direct',
-    key: ({ server }) => server,
-  }),
-});
-
-/**
- * The nodes with the mqtt module serve this to the nodes without it, for the questions that any mqtt thread answers.
- * The tenant's traffic directive chooses among them.
- */
-export const messagesService = defineService('messages', {
-  ask: unary({
-    request: json<Question>(isQuestion),
-    response: json<readonly unknown[]>(Array.isArray),
-    balance: 'weighted-round-robin',
-  }),
-});

@@ -224,3 +224,8 @@ function readPem(name: string, file: string): Buffer {
     throw new ShoalError('SHOAL_TLS_CERTIFICATE', `cannot read ${name}: ${reason}`, { cause });
   }
 }
+
+/** Returns whether the node keeps files. A cluster node that stores nothing has a data directory only for its admin port. */
+export function hasDataFiles(config: Config): boolean {
+  return config.storage.kind === 'disk' || (isClustered(config) && config.admin.enabled === true);
+}

@@ -53,6 +53,8 @@ export interface BridgeRow extends BridgeStatus {
   readonly node?: string | undefined;
   /** The outgoing queue, with the messages in flight. It is absent if the store does not answer. */
   readonly backlog?: Backlog | undefined;
+  /** The time at which the bridge last lost a message, if it has done so on its present node. */
+  readonly lastLossMs?: number | undefined;
 }
 
 export interface Backlog {

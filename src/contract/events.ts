@@ -20,12 +20,6 @@ export interface ClientEvent {
   readonly [field: string]: unknown;
 }
 
-/** Carries events between the main thread and a worker thread. */
-export interface EventBatch {
-  readonly kind: 'events';
-  readonly events: readonly ClientEvent[];
-}
-
 /** The settings under `events` that threads need. */
 export interface EventSettings {
   readonly sys: boolean;

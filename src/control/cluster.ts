@@ -1,7 +1,11 @@
 import type { AgentOutput } from '../overlay/agent.js';
+import type { Overlay } from '../overlay/overlay.js';
+import type { RpcHost } from '../rpc/io/rpc-host.js';
 import type { AgentHost, Rpc, RunningServer } from '../rpc/rpc.js';
-import type { HostRecord } from '../underlay/message.js';
-import type { HostEvent } from '../underlay/underlay.js';
+import type { UnderlayDriver } from '../underlay/io/driver.js';
+import type { HostId, HostRecord } from '../underlay/message.js';
+import type { HostEvent, Underlay } from '../underlay/underlay.js';
+import type { Finding } from './finding.js';
 
 /** The cluster facilities that a {@link ClusterPart} may use. */
 export interface ClusterContext {
@@ -14,6 +18,8 @@ export interface ClusterContext {
   overlayUsed(): void;
   /** Returns the hosts in the view, including this one. */
   hosts(): readonly HostRecord[];
+  /** Returns the hosts that have failed, and that this node still tries to reach. */
+  lost(): readonly HostRecord[];
   /** Returns whether this node has no seed but itself, so that it waits for others to contact it. */
   isFirst(): boolean;
   /** Registers a server to be closed when this node leaves. */
@@ -25,11 +31,61 @@ export interface ClusterPart {
   /** Called when the node's RPC port is open, before any other host is known. */
   join(context: ClusterContext): void;
   /** Receives the output of all agents. A part ignores agents that are not its own. */
-  onAgentOutput(output: AgentOutput): void;
+  onAgentOutput?(output: AgentOutput): void;
   /** Called when the membership view has changed. */
   refresh?(event: HostEvent): void;
   /** Called when certificates or keys have changed on disk. */
   onCredentialsRenewed?(): void;
   /** Called when this node has left the cluster or was evicted. */
-  leftCluster(): void;
+  leftCluster?(): void;
+}
+
+/** This node's membership, for reports and metrics. node/cluster/cluster.ts implements it. */
+export interface ClusterState {
+  readonly underlay: Underlay;
+  readonly machine: Overlay;
+  readonly driver: UnderlayDriver;
+  /** Undefined until the RPC port is open. */
+  readonly services: RpcHost | undefined;
+  readonly standing: MembershipStatus;
+  /** The membership events counted by kind, such as `joined`, `suspected` and `gone_failed`. */
+  readonly events: ReadonlyMap<string, number>;
+  /** Says why the node serves no clients, if it has yielded to a node with other data or the same store. */
+  readonly yielded: Finding | undefined;
+  links(): LinkHealth;
+  modules(): Modules;
+  leave(): Promise<void>;
+}
+
+/** A node's membership status. `left` and `evicted` last until the process restarts. */
+export type MembershipStatus = 'member' | 'left' | 'evicted';
+
+/** The names of the modules that each host runs. */
+export type Modules = ReadonlyMap<HostId, readonly string[]>;
+
+/** A link from a local thread to another node that is down, although the membership protocol sees that node. */
+export interface BrokenLink {
+  /** The name of the local thread, as the log shows it. */
+  readonly from: string;
+  /** The name of the other node. */
+  readonly host: string;
+  /** The wall-clock time at which the link went down, in milliseconds. */
+  readonly sinceMs: number;
+  /** The system's error message, or '' if no connection has been attempted yet. */
+  readonly why: string;
+}
+
+/** Another node that has not confirmed some of this node's subscriptions. */
+export interface LateHost {
+  readonly host: string;
+  /** The wall-clock time of the node's last confirmation, in milliseconds. */
+  readonly sinceMs: number;
+  /** True while SUBACKs are waiting for the node. */
+  readonly isWaitedFor: boolean;
+}
+
+/** The state of the message links between this node's threads and other nodes. */
+export interface LinkHealth {
+  readonly links: readonly BrokenLink[];
+  readonly laggards: readonly LateHost[];
 }

@@ -1,10 +1,15 @@
-/** Defines the findings of `shoalmq cluster doctor`, and the formatting helpers that they share. */
+/** Defines the findings that make up the state of health, and the formatting helpers that they share. */
 
 /** A problem (`wrong`) or a fact worth knowing (`note`), described in plain words, with its remedy. */
 export interface Finding {
   readonly severity: 'wrong' | 'note';
   readonly what: string;
   readonly remedy: string;
+  /** The name of the alarm, if the finding is one. */
+  readonly name?: string | undefined;
+  /** The node that the finding concerns, and the time at which the problem began, if they are known. */
+  readonly node?: string | undefined;
+  readonly sinceMs?: number | undefined;
 }
 
 /** The most names that one sentence of a finding lists. */

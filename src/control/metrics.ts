@@ -84,3 +84,19 @@ function histogramSamples({ name, base, bounds }: MetricFamily, { thread, block 
     { metricName: `${name}_count`, labels: { thread }, value: count },
   ];
 }
+
+export type Values = readonly (readonly [labels: Readonly<Record<string, string>>, value: number])[];
+
+/** Creates a metric family whose values are read at each scrape. */
+export function collected(
+  type: 'counter' | 'gauge',
+  name: string,
+  help: string,
+  read: () => Values,
+): CollectedMetric {
+  const get = async () => {
+    const values: Sample[] = read().map(([labels, value]) => ({ labels, value }));
+    return { name, help, type, values, aggregator: 'sum' };
+  };
+  return { name, help, type, get };
+}

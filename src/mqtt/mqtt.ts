@@ -84,7 +84,6 @@
 
 import type { Env } from '../base/env.js';
 import type { CounterBlock } from '../base/metrics.js';
-import type { FullQueue } from '../contract/events.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { GuardedIntercept } from '../plugin/guard.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
@@ -163,8 +162,6 @@ export interface ShardOptions {
   readonly takeConnect: () => boolean;
   /** Without it, this thread has the whole budget for queues. */
   readonly sharedUsage?: SharedUsage;
-  /** Is told of each session that the log names for its full queue. */
-  readonly onFullQueue?: (queue: FullQueue) => void;
   /** Schedules `flushTurn` for the end of the turn. It may be called many times per turn. */
   readonly schedule: () => void;
   /** Without it, every turn ends through `schedule`. */

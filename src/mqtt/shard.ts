@@ -155,7 +155,7 @@ export class Shard {
       this.router.cacheLease.watch(() => this.monotonicMs());
     }
     const policyOf = (tenant: string) => this.tenants.policyOf(tenant);
-    this.router.dropLog = new DropLog(this.log, policyOf, () => this.monotonicMs(), options.onFullQueue);
+    this.router.dropLog = new DropLog(this.log, policyOf, () => this.monotonicMs());
     this.queueBudget = new QueueBudget(limits, counters, options.sharedUsage);
     this.frames = new FrameDispatcher(this, this.ingress);
     this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());

@@ -8,7 +8,8 @@ import { ShoalError } from '../base/errors.js';
 import type { Scope } from '../base/scope.js';
 import { isAdminExposed, readTls } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
-import { ApiKeys, parseKeysFile } from '../ops/access/keys.js';
+import { accessFeature } from '../ops/access/feature.js';
+import { type ApiKeys, parseKeysFile } from '../ops/access/keys.js';
 import { newSecret } from '../ops/access/secrets.js';
 import { WatchedFile } from '../plugin/io/watched-file.js';
 import { formatAddress } from '../underlay/io/address.js';
@@ -37,11 +38,11 @@ const HEADER_BYTES_MAX = 32 * 1024;
  * loaded at the first request, so it adds nothing to the start-up time and the memory of a node that nobody asks.
  */
 export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListener> {
-  const { config, env, control } = node;
+  const { config, env, use } = node.context;
   const { host, keysFile, tls: files } = config.admin;
   const { dataDir } = config.node;
   const tls = readAdminTls(config);
-  const keys = new ApiKeys(control.records);
+  const { keys } = use(accessFeature);
   if (keysFile !== undefined) scope.own(await watchKeys(keysFile, keys, env.log));
   const token = unlessFull(env.log, () => renewToken(dataDir)) ?? newSecret();
   const staleRecords = () => config.auth.staleRecords;
@@ -49,7 +50,7 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
   let api: Promise<RequestListener> | undefined;
   const server = scope.own(
     await listen(config, env, tls, async (request, response) => {
-      api ??= import('./api-sources.js').then(({ serveApi }) => serveApi(node, gate, keys));
+      api ??= import('./api-sources.js').then(({ serveApi }) => serveApi(node, gate));
       (await api)(request, response);
     }),
   );

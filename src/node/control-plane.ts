@@ -2,25 +2,13 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync } from 'node:fs';
 import type { Env } from '../base/env.js';
 import { PRIVATE_FOLDER } from '../base/io/private-file.js';
-import { SteadyClock } from '../base/io/steady-clock.js';
 import { type Closable, Scope } from '../base/scope.js';
-import type { Clients } from '../clients/clients.js';
-import { isClustered } from '../config/cluster.js';
+import { hasDataFiles, isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
-import { strictListenersOf } from '../config/listeners.js';
-import { BridgeControl, checkBridgeFiles } from '../ops/bridges/feature.js';
-import { ClientAccess } from '../ops/clients/feature.js';
-import { EventRelay } from '../ops/events/feature.js';
-import { NodeMaintenance } from '../ops/maintenance/feature.js';
-import { ClusterStats, type StatsOptions } from '../ops/monitor/feature.js';
-import { TenantMover } from '../ops/places/feature.js';
-import type { RecordReplicator } from '../ops/records/record-replicator.js';
-import { absentHolders } from '../ops/storage/holes.js';
-import { TenantUsage } from '../ops/tenants/feature.js';
-import { TicketSharing } from '../ops/tickets/feature.js';
-import { TraceAccess } from '../ops/traces/feature.js';
-import { FileJournal } from '../records/io/journal.js';
-import { Records } from '../records/records.js';
+import { Features, type LocalNode } from '../control/control.js';
+import { Nodes } from '../control/nodes.js';
+import { Threads } from '../control/threads.js';
+import { FEATURES } from '../ops/ops.js';
 import { SessionDict } from '../session-dict/session-dict.js';
 import { AsyncBell } from '../shard/io/async-bell.js';
 import { TurnLoop } from '../shard/io/loop.js';
@@ -31,7 +19,7 @@ import { type KvRelay, STANDALONE_STATUS } from '../store/relay/relay.js';
 import { StoreGroups } from '../store/relay/store-groups.js';
 import type { HostId } from '../underlay/message.js';
 import { ClientIds } from './cluster/client-ids.js';
-import type { Cluster, NodeLoad } from './cluster/cluster.js';
+import type { Cluster } from './cluster/cluster.js';
 import { MembersFile } from './cluster/members-file.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
@@ -39,9 +27,7 @@ import { StoredData } from './cluster/stored-data.js';
 import type { FurtherStore } from './further-stores.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
-import type { Reloads } from './reload.js';
 import type { LinksControl } from './threads/links.js';
-import { ThreadQuestions } from './threads/questions.js';
 import type { Thread } from './threads/threads.js';
 
 export interface ControlPlaneOptions {
@@ -58,44 +44,30 @@ export interface ControlPlaneOptions {
   /** The configuration of each group's store thread (modules.ts). */
   readonly stores: readonly Config[];
   readonly further: readonly FurtherStore[];
-  readonly mqtt: () => readonly Thread[];
-  readonly threads: () => readonly Thread[];
+  /** The node fills this list before it starts the first thread. */
+  readonly threads: readonly Thread[];
   /** Sends a control message to every worker thread that has links to other nodes. */
   readonly sendToLinkedThreads: (control: LinksControl) => void;
-  /** Returns a description of the data directory's disk while it is full. */
-  readonly fullDisk: () => string | undefined;
+  readonly node: LocalNode;
+  /** Disconnects and refuses all clients, or accepts them again. */
+  readonly setRefusing: (isRefusing: boolean) => void;
   /** Called when an operator has evicted this node from its cluster. */
   readonly evicted: () => void;
-  readonly stats: Omit<StatsOptions, 'usage'>;
-  readonly reloads: Reloads;
 }
 
 /**
- * The services of the main thread: it registers the owners of client ids, relays between local and remote stores, and
- * tracks the other nodes. It handles only control traffic, never a PUBLISH.
+ * The services of the main thread: it registers the owners of client ids, relays between local and remote stores, tracks
+ * the other nodes and runs the features. It handles only control traffic, never a PUBLISH.
  */
 export class ControlPlane implements Closable {
   readonly mesh: Mesh;
   readonly groups: StoreGroups;
   readonly data: StoredData;
-  readonly tenantMover: TenantMover;
   readonly remote: RemoteHosts;
-  readonly stats: ClusterStats;
-  readonly events: EventRelay;
-  readonly traces: TraceAccess;
-  readonly tickets: TicketSharing;
-  readonly reloads: Reloads;
-  readonly bridges: BridgeControl;
-  readonly usage: TenantUsage;
-  readonly questions = new ThreadQuestions();
-  private readonly clientAccess: ClientAccess;
+  readonly threads: Threads;
+  readonly features = new Features(FEATURES);
   /** Undefined on a standalone node. */
   cluster: Cluster | undefined;
-  /** The stored records, such as API keys and bans. They exist after `open`. */
-  records!: Records;
-  /** Undefined on a standalone node. */
-  replicator: RecordReplicator | undefined;
-  private readonly mqtt: () => readonly Thread[];
   private readonly config: Config;
   private readonly stores: readonly Config[];
   private readonly env: Env;
@@ -103,29 +75,16 @@ export class ControlPlane implements Closable {
   private readonly loop: TurnLoop;
   private readonly dict: SessionDict;
   private readonly clientIds: ClientIds;
-  readonly maintenance: NodeMaintenance;
   private readonly options: ControlPlaneOptions;
 
   constructor(options: ControlPlaneOptions) {
-    const { config, env, part, mqttThreads, stores, mqtt, sendToLinkedThreads } = options;
+    const { config, env, part, mqttThreads, stores, sendToLinkedThreads } = options;
     const { scope } = this;
     this.config = config;
     this.stores = stores;
     this.env = env;
     this.options = options;
-    this.mqtt = mqtt;
-    this.reloads = options.reloads;
-    const lost = () => this.cluster?.view().lost.map(({ name }) => name) ?? [];
-    const { isReady } = options.stats;
-    this.bridges = scope.own(new BridgeControl({ config, clock: env.clock, mqtt, isReady }));
-    this.reloads.subscribe({
-      check: checkBridgeFiles,
-      apply: ({ bridges }) => this.bridges.configure(bridges),
-    });
-    this.reloads.subscribe({ apply: () => this.sendRecordsStatus(mqtt()) });
-    const parts = { bridges: () => this.bridges.statuses, usage: () => this.usage.exchange.total };
-    this.stats = scope.own(new ClusterStats({ ...options.stats, ...parts }, lost));
-    this.events = scope.own(new EventRelay(config.events, mqtt));
+    this.threads = new Threads(options.threads, ({ peer }, bytes, end) => this.send(peer, bytes, 0, end));
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
       else this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
@@ -138,37 +97,10 @@ export class ControlPlane implements Closable {
     this.data = new StoredData(this.groups.byName);
     const publishers = Array.from({ length: mqttThreads }, (_, at) => at + 1);
     this.clientIds = scope.own(new ClientIds(this.dict, env, publishers, this.loop.schedule));
-    this.maintenance = scope.own(new NodeMaintenance(env, this.groups.all, mqtt));
     const self = { id: newHostId(), name: config.node.name };
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
     const further = options.further.map(({ number }) => number);
     this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads, further);
-    this.tenantMover = scope.own(this.makeTenantMover(mqtt));
-    this.traces = scope.own(new TraceAccess(env, self, mqttThreads, mqtt));
-    const absent = () =>
-      this.groups.all.flatMap(({ statuses, bootstrappedServices }) =>
-        absentHolders(statuses.view(), bootstrappedServices),
-      );
-    this.tickets = scope.own(new TicketSharing(env.clock, mqtt, options.stats.listeners));
-    this.clientAccess = new ClientAccess(config, env, this.questions, options.threads, lost, absent);
-    this.usage = scope.own(new TenantUsage(env.log, mqtt));
-  }
-
-  /** The clients and messages of the whole cluster, for operators. */
-  get clients(): Clients {
-    return this.clientAccess.clients;
-  }
-
-  private makeTenantMover(mqtt: () => readonly Thread[]): TenantMover {
-    const { env, groups, remote } = this;
-    return new TenantMover({
-      env,
-      groups,
-      hosts: () => remote.list,
-      announce: places => {
-        for (const thread of mqtt()) thread.send({ kind: 'places', places });
-      },
-    });
   }
 
   private makeGroups({ config, storePeer }: ControlPlaneOptions): StoreGroups {
@@ -184,95 +116,51 @@ export class ControlPlane implements Closable {
   }
 
   /** Sends a frame to a worker thread. */
-  readonly send = (peer: number, bytes: Uint8Array, start: number, end: number): void => {
+  private readonly send = (peer: number, bytes: Uint8Array, start: number, end: number): void => {
     this.mesh.send(peer, bytes, start, end);
     this.loop.schedule();
   };
 
-  /** Loads the markers and rules from the data directory and prepares the cluster membership. No port is opened yet. */
-  async open(time: PersistentClock, load: () => NodeLoad): Promise<void> {
-    const { config, env, scope, groups, remote, clientIds, maintenance, tenantMover } = this;
+  /** Loads the markers and rules, prepares the cluster membership and starts the features. No port is opened yet. */
+  async open(time: PersistentClock): Promise<void> {
+    const { config, env, scope, groups, remote, threads } = this;
     for (const [at, relay] of groups.all.entries()) this.attachFiles(relay, this.stores[at]!);
-    await this.openRecords();
-    await this.events.open(env.log, this.options.stats.block);
-    if (!isClustered(config)) return;
-    const replicator = (this.replicator = scope.own(await this.makeReplicator(time)));
-    const { makeCluster } = await import('./cluster/cluster.js');
-    const { id } = remote.list.self;
-    this.cluster = scope.own(
-      await makeCluster(config, env, {
-        id,
-        time,
-        load,
-        stores: groups,
-        links: () => ({ links: remote.broken(), laggards: remote.laggards }),
-        modules: () => remote.modulesByHost(),
-        parts: [
-          clientIds,
-          remote,
-          maintenance,
-          tenantMover,
-          this.clientAccess,
-          replicator,
-          this.stats,
-          this.traces,
-          this.tickets,
-          this.bridges,
-          this.usage,
-        ],
-        data: this.data,
-        membersFile: this.keepsFiles
-          ? scope.own(new MembersFile(config.node.dataDir, config.cluster, env.log))
-          : undefined,
-        fullDisk: this.options.fullDisk,
-        evicted: this.options.evicted,
-        setRefusing: isClosed => {
-          const count = isClosed ? Number.MAX_SAFE_INTEGER : 0;
-          for (const thread of this.options.mqtt())
-            thread.send({ kind: 'move', count, isClosed, isForGood: false });
-        },
-      }),
-    );
-  }
-
-  /** A cluster node that stores nothing has a data directory only for its admin port. */
-  private get keepsFiles(): boolean {
-    const { storage, admin } = this.config;
-    return storage.kind === 'disk' || (isClustered(this.config) && admin.enabled === true);
-  }
-
-  private async openRecords(): Promise<void> {
-    const { node } = this.config;
-    const journal = this.keepsFiles ? this.scope.own(await FileJournal.open(node.dataDir)) : undefined;
-    this.records = new Records(journal, this.env.log);
-    this.records.onChange = change => {
-      for (const thread of this.mqtt()) thread.send({ kind: 'records', changes: [change] });
-    };
-  }
-
-  private async makeReplicator({ origin }: PersistentClock): Promise<RecordReplicator> {
-    const { RecordReplicator } = await import('../ops/records/record-replicator.js');
-    const clock = new SteadyClock(origin);
-    return new RecordReplicator({
-      records: this.records,
-      relay: this.groups.all[0]!,
-      env: this.env,
-      nowMs: () => clock.elapsedMs(),
-      onStatus: () => this.sendRecordsStatus(this.mqtt()),
+    const nodes = new Nodes(remote.list.self, env.log);
+    // The features close after the cluster, because they hear that the node leaves it.
+    const features = scope.own(this.features);
+    if (isClustered(config)) this.cluster = scope.own(await this.makeCluster(time, nodes));
+    const { cluster, options } = this;
+    const hosts = () => remote.list;
+    await features.start({
+      config,
+      env,
+      origin: time.origin,
+      nodes,
+      threads,
+      groups,
+      cluster,
+      node: options.node,
+      hosts,
     });
   }
 
-  private sendRecordsStatus(threads: readonly Thread[]): void {
-    const status = this.replicator?.status;
-    if (status === undefined) return;
-    const strictListeners = status.state === 'stale' ? strictListenersOf(this.config) : [];
-    for (const thread of threads) thread.send({ kind: 'records-status', ...status, strictListeners });
-  }
-
-  /** Sends all records to an mqtt thread that has just started. */
-  sendRecords(thread: Thread): void {
-    thread.send({ kind: 'records', changes: [...this.records.stored].map(([key, { text }]) => [key, text]) });
-    this.sendRecordsStatus([thread]);
+  private async makeCluster(time: PersistentClock, nodes: Nodes): Promise<Cluster> {
+    const { config, env, scope, remote, options } = this;
+    const { makeCluster } = await import('./cluster/cluster.js');
+    return makeCluster(config, env, {
+      id: nodes.self.id,
+      time,
+      stores: this.groups,
+      links: () => ({ links: remote.broken(), laggards: remote.laggards }),
+      modules: () => remote.modulesByHost(),
+      parts: [this.clientIds, remote, nodes],
+      data: this.data,
+      membersFile: hasDataFiles(config)
+        ? scope.own(new MembersFile(config.node.dataDir, config.cluster, env.log))
+        : undefined,
+      evicted: options.evicted,
+      setRefusing: options.setRefusing,
+    });
   }
 
   /** Connects a group's relay to the bootstrap marker and the rules file in the group's folder. */

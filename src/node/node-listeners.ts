@@ -2,10 +2,11 @@ import type { Log } from '../base/env.js';
 import type { Closable } from '../base/scope.js';
 import type { Config } from '../config/config.js';
 import { type ListenerSettings, listenersOf } from '../config/listeners.js';
+import type { Threads, WorkerThread } from '../control/threads.js';
 import { listenerMemory } from '../mqtt/connection/listener-slots.js';
 import { openSharedPort, openSharedSocket, type SharedPort } from '../mqtt/io/shared-port.js';
 import { messageBytesFor, type SharedListener, webSocketsOf } from './threads/listeners.js';
-import type { Thread } from './threads/threads.js';
+import { LISTEN } from './threads/mqtt-messages.js';
 
 interface Entry {
   shared: SharedListener;
@@ -17,11 +18,11 @@ interface Entry {
 
 /** The listeners as the main thread sees them. It binds their sockets, so that they outlive any mqtt thread. */
 export class NodeListeners implements Closable {
-  private readonly threads: number;
+  private readonly threads: Threads;
   private readonly log: Log;
   private readonly entries = new Map<string, Entry>();
 
-  constructor(threads: number, log: Log) {
+  constructor(threads: Threads, log: Log) {
     this.threads = threads;
     this.log = log;
   }
@@ -37,7 +38,7 @@ export class NodeListeners implements Closable {
       const { name, kind } = settings;
       const socket = await this.socketOf(settings);
       const { host, port } = socket ?? (settings as Exclude<ListenerSettings, { kind: 'unix' }>);
-      const memory = listenerMemory(this.threads);
+      const memory = listenerMemory(this.threads.mqtt.length);
       this.entries.set(name, {
         shared: { name, kind, host, port, memory, fd: -1, isBound: socket !== undefined },
         socket,
@@ -59,12 +60,12 @@ export class NodeListeners implements Closable {
   }
 
   /** Lets a thread accept on the named listeners. They open one by one, so that a failure leaves no descriptor unowned. */
-  async listen(thread: Thread, names: readonly string[] = [...this.entries.keys()]): Promise<void> {
+  async listen(thread: WorkerThread, names: readonly string[] = [...this.entries.keys()]): Promise<void> {
     for (const name of names) {
       const entry = this.entries.get(name)!;
       const { shared, socket } = entry;
       const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd };
-      const { port, fd } = await thread.ask({ kind: 'listen', listener }, 'listening');
+      const { port, fd } = await this.threads.ask(thread, LISTEN, listener);
       if (!shared.isBound) entry.shared = { ...shared, port, fd, isBound: true };
     }
   }

@@ -3,21 +3,21 @@
  *
  * | path | purpose |
  * | --- | --- |
- * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes |
+ * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes, the features |
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
  * | further-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
  * | node-listeners.ts, reload.ts | the sockets of the listeners; the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
- * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, draining, the tenant mover |
+ * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, the files of keys and certificates |
  * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
- * | metrics/ | Prometheus, `/healthz` and `/readyz`, `$SYS`, the vitals of each thread, the sampler of figures and alarms |
+ * | metrics/ | Prometheus, `/healthz` and `/readyz`, the vitals of each thread |
  * | process/ | logging, systemd, the limit of open files, the disk watch, the persistent clock, V8's collector |
  * | bundle.js, prepare.js | scripts that build and pack the npm package |
  *
  * The main thread holds the data directory's lock and runs the session directory, the cluster membership, the metrics
- * and `$SYS`. It has mesh index 0, followed by the mqtt, match and apply threads. A node starts from the bottom:
+ * and the features. It has mesh index 0, followed by the mqtt, match and apply threads. A node starts from the bottom:
  * stores, cluster, mqtt threads, listeners. It stops from the top: it transfers its leaderships, disconnects its
  * clients and then leaves the cluster.
  *
@@ -44,35 +44,23 @@ import type { HttpListener } from '../api/io/http.js';
 import type { Env, Log } from '../base/env.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
-import {
-  CONNECTIONS,
-  CONNECTIONS_MAX,
-  CounterBlock,
-  LOOP_UTILIZATION,
-  STORE_FULL,
-  THREAD_RESTARTS,
-  TRANSPORT_INDEX,
-  total,
-} from '../base/metrics.js';
-import { type Closable, Scope } from '../base/scope.js';
+import { CONNECTIONS_MAX, STORE_FULL, THREAD_RESTARTS, total } from '../base/metrics.js';
+import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
 import type { ReloadReport } from '../config/reload.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
+import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
-import { checkBridgeFiles } from '../ops/bridges/feature.js';
-import { announceSys } from '../ops/monitor/sys-topics.js';
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory } from '../shard/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import type { AdminListener } from './admin-port.js';
-import type { NodeLoad } from './cluster/cluster.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
 import { type FurtherStore, Gateways, planWithStores } from './further-stores.js';
 import { sampleRings } from './metrics/rings.js';
-import type { NodeStatus } from './metrics/server.js';
 import { startVitals, type Vitals } from './metrics/vitals.js';
 import { configOf, groupsOf } from './modules.js';
 import { NodeListeners } from './node-listeners.js';
@@ -85,6 +73,7 @@ import { Reloads } from './reload.js';
 import { prepareStoreFolders } from './store-folders.js';
 import { ThreadInputs } from './threads/inputs.js';
 import type { OpenListener } from './threads/listeners.js';
+import { REFUSING } from './threads/mqtt-messages.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
 import type { ThreadPlan } from './threads/plan.js';
 import {
@@ -120,7 +109,6 @@ export interface RunningNode {
 const CLOCK = { wallMs: () => Date.now(), monotonicMs };
 const RANDOM = { u32: () => randomInt(2 ** 32) };
 const MAIN = 0;
-const TRANSPORTS = Object.keys(TRANSPORT_INDEX).length;
 const SAMPLE_MS = 1000;
 const RESTARTS_MAX = 5;
 const RESTART_WINDOW_MS = 60_000;
@@ -165,7 +153,8 @@ class Node {
   private readonly threads: Thread[] = [];
   private readonly pools: TaskPool[] = [];
   private readonly openPool: OpenPool;
-  private readonly block = new CounterBlock();
+  private readonly reloads: Reloads;
+  private vitals!: Vitals;
   private readonly deaths = new Map<Thread, number[]>();
   private readonly down = new Set<string>();
   private readonly watchdog = new Watchdog(
@@ -214,7 +203,6 @@ class Node {
       hashSeed: randomBytes(4).readInt32LE(0),
     });
     this.env = { clock: CLOCK, log, random: RANDOM };
-    this.listeners = new NodeListeners(mqtt, log);
     this.quorumWatches = stores.map(() => this.scope.own(new QuorumWatch(log)));
     this.control = this.scope.own(
       new ControlPlane({
@@ -225,25 +213,23 @@ class Node {
         stores,
         further,
         storePeer: 1 + mqtt + match,
-        mqtt: () => this.threadsOf('mqtt'),
-        threads: () => this.threads,
+        threads: this.threads,
         sendToLinkedThreads: control => this.inputs.broadcast(control),
-        stats: {
-          config: this.config,
-          env: this.env,
-          block: this.block,
-          threads: this.threads,
-          listeners: () => this.listeners.all,
+        node: {
+          status: () => this.status(),
           hasQuorum: () => this.noQuorumReason === undefined,
-          isReady: () => this.status().ready,
+          fullDisk: () => this.disk?.fault(),
+          loopDelayMs: () => this.vitals.loopDelayMs(),
+          listeners: () => this.listeners.all,
         },
-        reloads: this.openReloads(config, read),
-        fullDisk: () => this.disk?.fault(),
+        setRefusing: isRefusing => this.control.threads.publish(REFUSING, isRefusing),
         evicted: () => {
           for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
         },
       }),
     );
+    this.listeners = new NodeListeners(this.control.threads, log);
+    this.reloads = this.openReloads(config, read);
   }
 
   private openReloads(loaded: Config, read: (() => Config) | undefined): Reloads {
@@ -251,10 +237,10 @@ class Node {
       config: this.config,
       env: this.env,
       listeners: this.listeners,
-      mqtt: () => this.threadsOf('mqtt'),
+      threads: this.control.threads,
+      features: this.control.features,
       stores: () => this.threadsOf('apply').filter(({ hasWork }) => hasWork),
       isSteady: () => this.ready && this.stopping === undefined && this.down.size === 0,
-      sendRecords: thread => this.control.sendRecords(thread),
       admission: () => this.limitConnections(),
     });
   }
@@ -270,12 +256,12 @@ class Node {
     this.time = scope.own(new PersistentClock(await this.openData(), log));
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(authSettingsOf(config), env)).close();
-    await checkBridgeFiles(config);
-    const vitals = scope.own(startVitals(this.block));
+    await control.features.check(config);
+    this.vitals = scope.own(startVitals(this.control.threads.block));
     scope.own(watchDescriptors(log));
-    const sampling = setInterval(() => sampleRings(control.mesh, this.block), SAMPLE_MS);
+    const sampling = setInterval(() => sampleRings(control.mesh, this.control.threads.block), SAMPLE_MS);
     scope.own({ close: () => clearInterval(sampling) });
-    await control.open(this.time, () => this.loadOf(vitals));
+    await control.open(this.time);
     const { cluster } = control;
     const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
     if (config.threads.match !== 'auto' && config.threads.match > 1)
@@ -303,11 +289,9 @@ class Node {
     await this.unlessDead(stored);
     control.remote.assertCompatible();
     await this.gateways.assign(this.threadsOf('mqtt'));
-    await this.unlessDead(control.tenantMover.start());
-    await control.bridges.start();
+    await this.unlessDead(control.features.open());
     await scope.own(this.listeners).bind(config);
-    for (const thread of this.threadsOf('mqtt')) await this.listen(thread);
-    if (this.plan.mqtt > 0) scope.own(this.startSys());
+    for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);
     this.ready = true;
     return {
       listeners: this.listeners.all.map(({ name, kind, host, port }) => ({
@@ -321,7 +305,7 @@ class Node {
       admin,
       clusterAddress: cluster?.address,
       isHealthy: () => this.status().healthy,
-      reload: () => control.reloads.reload(),
+      reload: () => this.reloads.reload(),
       stop: () => (this.stopping ??= this.stop()),
     };
   }
@@ -367,7 +351,7 @@ class Node {
       connectionsMax: Math.min(connectionsMax, fitting),
       isLimitedByOpenFiles: fitting < connectionsMax,
     };
-    this.block.values[CONNECTIONS_MAX] = this.admission.connectionsMax;
+    this.control.threads.block.values[CONNECTIONS_MAX] = this.admission.connectionsMax;
     return this.admission;
   }
 
@@ -387,12 +371,8 @@ class Node {
         if (report.kind === 'linked') this.control.remote.setPort(linkedAs, report.port);
         else if (report.kind === 'link-states') this.control.remote.setLinkStates(linkedAs, report.states);
         else if (report.kind === 'laggards') this.control.remote.setLaggards(report.laggards);
-        else if (report.kind === 'answer') this.control.questions.onAnswer(report);
-        else if (report.kind === 'usage') this.control.usage.onReport(thread, report);
-        else if (report.kind === 'traced') this.control.traces.hub.onBatch(report);
-        else if (report.kind === 'events') this.control.events.onBatch(thread, report);
-        else if (report.kind === 'bridge-statuses') this.control.bridges.onReport(thread, report.statuses);
-        else if (report.kind === 'full-queue') this.control.stats.onFullQueue(report.queue);
+        else if (report.kind === 'message' || report.kind === 'answer')
+          this.control.threads.receive(thread, report);
         else if (report.kind === 'opened') this.control.data.opened(i, report);
       };
     }
@@ -406,12 +386,7 @@ class Node {
     const { admission, control } = this;
     const { origin } = this.time;
     const { list } = control.remote;
-    const started = thread.start(
-      this.inputs.of(thread, { admission, origin, hosts: list, places: control.tenantMover.peers }),
-    );
-    // The records come first, because a bridge needs no listener and must find its tenant suspended.
-    if (thread.role === 'mqtt') control.sendRecords(thread);
-    await started;
+    await control.threads.start(thread, this.inputs.of(thread, { admission, origin, hosts: list }));
     const onEnd = (error: unknown) => this.onEnd(thread, error);
     thread.ended.then(
       end => onEnd(end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'),
@@ -427,16 +402,10 @@ class Node {
     await Promise.race([settled, ...deaths]);
   }
 
-  private listen(thread: Thread): Promise<void> {
-    this.control.tickets.sendTo(thread);
-    thread.send({ kind: 'traces', traces: this.control.traces.hub.threadTraces });
-    return this.listeners.listen(thread);
-  }
-
   private onEnd(thread: Thread, error: unknown): void {
     if (this.stopping !== undefined || !this.ready) return;
     this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
-    this.block.values[THREAD_RESTARTS]! += 1;
+    this.control.threads.block.values[THREAD_RESTARTS]! += 1;
     this.down.add(thread.name);
     this.restart(thread).catch(failure => {
       this.log.error({ thread: thread.name, err: failure }, 'the thread does not start');
@@ -457,7 +426,7 @@ class Node {
     const recent = (this.deaths.get(dead) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
     this.deaths.set(dead, [...recent, nowMs]);
     if (recent.length > 0) await new Promise(resolve => setTimeout(resolve, RESTART_DELAY_MS));
-    await this.control.reloads.settled();
+    await this.reloads.settled();
     this.memory.renew(peer);
     this.control.replace(peer, this.memory.link(MAIN, peer));
     for (const other of this.threads)
@@ -465,7 +434,7 @@ class Node {
         other.send({ kind: 'peer-replaced', peer, link: this.memory.link(other.peer, peer) });
     await this.launch(dead);
     this.control.remote.resendList();
-    if (dead.role === 'mqtt') await this.listen(dead);
+    if (dead.role === 'mqtt') await this.listeners.listen(dead);
     this.down.delete(dead.name);
     this.log.info({ thread: dead.name }, 'the thread runs again');
   }
@@ -474,36 +443,25 @@ class Node {
 
   private async openAdmin(): Promise<AdminListener> {
     const { openAdmin } = await import('./admin-port.js');
-    const { config, env, control } = this;
-    return openAdmin({ config, env, control }, this.scope);
+    return openAdmin(
+      { context: this.control.features.context, reload: () => this.reloads.reload() },
+      this.scope,
+    );
   }
 
   private async openMetrics(): Promise<HttpListener> {
     const { openMetricsServer } = await import('./metrics/server.js');
-    const { kvMetrics } = await import('../ops/storage/metrics.js');
-    const { bridgeMetrics } = await import('../ops/bridges/metrics.js');
-    const { tenantMetrics } = await import('../ops/tenants/metrics.js');
-    const { host, port, tenantsMax } = this.config.metrics;
+    const { listenerMetrics } = await import('./metrics/listeners.js');
+    const { host, port } = this.config.metrics;
     const threads = () => [
-      { thread: 'main', block: this.block },
+      { thread: 'main', block: this.control.threads.block },
       ...this.threads.map(({ name, block }) => ({ thread: name, block })),
     ];
-    const { cluster, groups, usage, records } = this.control;
-    const { listenerMetrics } = await import('./metrics/listeners.js');
-    const more = listenerMetrics(this.listeners, this.config);
-    if (cluster !== undefined) more.push(...cluster.metrics, ...kvMetrics(...groups.all));
-    more.push(...bridgeMetrics(this.control));
-    more.push(...tenantMetrics(usage.exchange, records, tenantsMax));
+    const more = [
+      ...listenerMetrics(this.listeners, this.config),
+      ...(await this.control.features.metrics()),
+    ];
     return openMetricsServer({ host, port, threads, status: () => this.status(), more });
-  }
-
-  private loadOf(vitals: Vitals): NodeLoad {
-    const blocks = [this.block, ...this.threads.map(({ block }) => block)];
-    return {
-      connections: total(blocks, CONNECTIONS, TRANSPORTS),
-      utilization: Math.max(...blocks.map(({ values }) => values[LOOP_UTILIZATION]!)),
-      loopDelayMs: vitals.loopDelayMs(),
-    };
   }
 
   private status(): NodeStatus {
@@ -511,12 +469,13 @@ class Node {
     const healthy = ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
-    const { cluster, maintenance, replicator } = this.control;
-    for (const fault of [cluster?.reason, maintenance.reason, replicator?.reason])
-      if (fault !== undefined) reasons.push(fault);
+    const { cluster, features } = this.control;
+    const yielded = cluster?.yielded;
+    if (yielded !== undefined) reasons.push(`${yielded.what} ${yielded.remedy}`);
+    reasons.push(...features.reasons('unready'));
     const ready = reasons.length === 0;
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
-    for (const fault of [this.disk?.fault(), this.noQuorumReason, replicator?.fault])
+    for (const fault of [this.disk?.fault(), this.noQuorumReason, ...features.reasons('fault')])
       if (fault !== undefined) reasons.push(fault);
     return { healthy, ready, reasons };
   }
@@ -525,20 +484,10 @@ class Node {
     return this.quorumWatches.find(({ reason }) => reason !== undefined)?.reason;
   }
 
-  private startSys(): Closable {
-    const blocks = [this.block, ...this.threads.map(({ block }) => block)];
-    const [shard] = this.threadsOf('mqtt');
-    return announceSys(this.config.sys.intervalSeconds, blocks, (bytes, end) =>
-      this.control.send(shard!.peer, bytes, 0, end),
-    );
-  }
-
   // -- the end -----------------------------------------------------------------------------------------------
 
   private async stop(): Promise<void> {
-    this.control.bridges.close();
-    this.control.maintenance.close();
-    this.control.tenantMover.close();
+    this.control.features.notify('stop');
     const endMs = performance.now() + this.config.shutdown.timeoutMs;
     /** Each step gets a fraction of the remaining time, because the nodes that it waits for may be stopping too. */
     const timeLeft = (part: number) => Math.max(0, endMs - performance.now()) * part;

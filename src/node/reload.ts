@@ -3,20 +3,15 @@ import { ShoalError } from '../base/errors.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
 import { copyKey, planReload, type ReloadReport } from '../config/reload.js';
+import type { Features } from '../control/control.js';
+import type { Threads } from '../control/threads.js';
 import { openAuth } from '../plugin/io/auth.js';
 import type { NodeListeners } from './node-listeners.js';
 import { setLogLevel } from './process/log.js';
 import { checkListenerFiles } from './threads/listeners.js';
+import { END_RELOAD, PREPARE_RELOAD } from './threads/mqtt-messages.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
 import type { Thread } from './threads/threads.js';
-
-/** A part of the main thread that follows the configuration. */
-export interface ReloadSubscriber {
-  /** Throws a ShoalError if the part could not use this configuration. Nothing changes then. */
-  check?(next: Config): Promise<void>;
-  /** Called when the node's configuration has changed in place. It must not fail. */
-  apply(config: Config): void;
-}
 
 /** The parts of a node that a reload changes. */
 export interface ReloadedNode {
@@ -24,11 +19,11 @@ export interface ReloadedNode {
   readonly config: Config;
   readonly env: Env;
   readonly listeners: NodeListeners;
-  readonly mqtt: () => readonly Thread[];
+  readonly threads: Threads;
+  readonly features: Features;
   readonly stores: () => readonly Thread[];
   /** Returns false while the node starts or stops, or a thread is down. */
   readonly isSteady: () => boolean;
-  readonly sendRecords: (thread: Thread) => void;
   /** Returns the connection limits that follow from the present configuration. */
   readonly admission: () => AdmissionInput;
 }
@@ -41,7 +36,6 @@ export interface ReloadedNode {
 export class Reloads {
   private readonly node: ReloadedNode;
   private readonly read: (() => Config) | undefined;
-  private readonly subscribers: ReloadSubscriber[] = [];
   /** The values in force as they were loaded, without the node's adjustments. */
   private running: Config;
   private last: Promise<unknown> = Promise.resolve();
@@ -52,10 +46,6 @@ export class Reloads {
     this.running = structuredClone(loaded);
     this.read = read;
     this.node = node;
-  }
-
-  subscribe(subscriber: ReloadSubscriber): void {
-    this.subscribers.push(subscriber);
   }
 
   /** Reloads after any reload under way, and logs the outcome. All callers that wait for that share one reload. */
@@ -90,7 +80,8 @@ export class Reloads {
   }
 
   private async run(): Promise<ReloadReport> {
-    const { node, subscribers } = this;
+    const { node } = this;
+    const { threads, features } = node;
     if (this.read === undefined)
       throw new ShoalError('SHOAL_CONFIG_UNREADABLE', 'an embedded broker has no configuration to reload', {
         remedy: 'Close the broker, and start it with other options.',
@@ -98,16 +89,17 @@ export class Reloads {
     this.assertSteady();
     const { config, applied, needRestart } = planReload(this.running, this.read());
     await checkListenerFiles(config);
-    if (node.mqtt().length > 0) await (await openAuth(authSettingsOf(config), node.env)).close();
-    for (const subscriber of subscribers) await subscriber.check?.(config);
+    if (threads.mqtt.length > 0) await (await openAuth(authSettingsOf(config), node.env)).close();
+    await features.check(config);
     try {
       const added = await node.listeners.bind(config);
-      for (const thread of node.mqtt()) {
-        await thread.ask({ kind: 'prepare-reload', config }, 'prepared');
+      for (const thread of threads.mqtt) {
+        await threads.ask(thread, PREPARE_RELOAD, config);
         // A chain may now use stored users or rules for the first time.
-        if (applied.some(key => /^(auth|listeners)\./.test(key))) node.sendRecords(thread);
+        if (applied.some(key => /^(auth|listeners)\./.test(key)))
+          for (const envelope of threads.state) thread.send(envelope);
       }
-      for (const thread of node.mqtt()) await node.listeners.listen(thread, added);
+      for (const thread of threads.mqtt) await node.listeners.listen(thread, added);
       this.assertSteady();
     } catch (error) {
       await this.end(false);
@@ -118,7 +110,7 @@ export class Reloads {
     setLogLevel(node.env.log, config.log.level);
     for (const store of node.stores()) store.send({ kind: 'limits', limits: config.limits });
     await this.end(true);
-    for (const subscriber of subscribers) subscriber.apply(node.config);
+    features.notify('reload');
     const narrow = node.listeners.tooNarrowFor(config.limits);
     return {
       applied,
@@ -135,10 +127,9 @@ export class Reloads {
 
   private async end(isCommitted: boolean): Promise<void> {
     const { node } = this;
-    const admission = node.admission();
-    const request = { kind: 'end-reload', isCommitted, admission } as const;
+    const end = { isCommitted, admission: node.admission() };
     // A thread that dies now is restarted with the configuration in force.
-    await Promise.allSettled(node.mqtt().map(thread => thread.ask(request, 'reloaded')));
+    await Promise.allSettled(node.threads.mqtt.map(thread => node.threads.ask(thread, END_RELOAD, end)));
     await node.listeners.keepOnly(this.running);
   }
 }

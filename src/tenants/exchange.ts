@@ -114,10 +114,6 @@ export class UsageExchange {
     this.remote.drop(host);
   }
 
-  allNodesLeft(): void {
-    for (const host of this.nodes.keys()) this.nodeLeft(host);
-  }
-
   fromNode(host: number, report: NodeReport): void {
     const node = this.nodes.get(host);
     if (node === undefined) return;
@@ -175,15 +171,4 @@ export class UsageExchange {
     }
     return parts;
   }
-}
-
-/** Checks a report that came from another node. */
-export function isNodeReport(json: unknown): json is NodeReport {
-  const rows = (json as Partial<NodeReport> | null)?.rows;
-  const isRow = (row: unknown) =>
-    Array.isArray(row) &&
-    typeof row[0] === 'string' &&
-    Array.isArray(row[1]) &&
-    row[1].every(Number.isInteger);
-  return Array.isArray(rows) && rows.every(isRow);
 }

@@ -53,7 +53,7 @@ describe('pages that are merged from the slices of several threads', () => {
           );
           return mergeSlices(slices, scan.limit, one => one);
         };
-        const inquiry = new Inquiry({ clock: clockOf(400), nodes: () => [], lost: () => [] } as never);
+        const inquiry = new Inquiry({ clock: clockOf(400), lost: () => [] } as never);
         let page = await inquiry.page({ limit, skip }, read);
         const found = [...page.items];
         while (page.cursor !== undefined) {

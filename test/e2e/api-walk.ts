@@ -8,7 +8,7 @@ import { type Operation, operationsOf, RequestGenerator } from './api-requests.j
 import type { Broker } from './broker.js';
 import { connect } from './client/client.js';
 
-const ROUTES = routeTable({} as never);
+const ROUTES = await routeTable({ context: { use: () => ({}) } } as never);
 const nameOf = ({ method, path }: Route | Operation) =>
   `${method} ${path.replace(/\{(\w+)\}/g, ':$1').replace('{*}', '*')}`;
 

@@ -38,7 +38,7 @@ it('the node stops being ready, and the commands that the doctor prints keep the
   await eventually(async () => {
     expect(await readiness()).toMatchObject({ status: 503, body: expect.stringContaining('an older copy') });
     const remedies = (await b.findings()).map(({ remedy }) => remedy).join();
-    commands = [...new Set(remedies.match(/(?<="shoalmq kv )recover [^"]+/g))];
+    commands = remedies.match(/(?<="shoalmq kv )recover [^"]+/g) ?? [];
     // The map has no learner, so only a can continue it.
     expect(commands.map(command => command.at(-1)).sort()).toEqual(['a', 'b', 'b']);
   });

@@ -31,12 +31,12 @@ const services = (host: ClusterHost) => host.ask<ServicesReport>('GET', '/servic
 
 async function directivesOf(host: ClusterHost) {
   const { services: known } = await host.ask<TrafficReport>('GET', '/traffic');
-  return known.find(({ name }) => name === 'node')?.directives ?? [];
+  return known.find(({ name }) => name === 'members')?.directives ?? [];
 }
 
 /** Returns the servers of the service `node`, sorted by the names of their hosts. */
 async function servers(host: ClusterHost) {
-  const found = (await services(host)).services.find(({ name }) => name === 'node');
+  const found = (await services(host)).services.find(({ name }) => name === 'members');
   return found?.servers ?? [];
 }
 
@@ -59,15 +59,17 @@ describe('three nodes', () => {
     const { code, stdout } = await b.services();
     expect(code).toBe(0);
     expect(stdout).toMatch(/^SERVICE +NODE +ADDRESS +GROUPS +STATE/);
-    expect(stdout).toMatch(/^node +c +127\.0\.0\.1:\d+ +canary +serving/m);
-    expect(stdout).toContain('7 services, 21 servers; the calls are those of b, which was asked.');
+    expect(stdout).toMatch(/^members +c +127\.0\.0\.1:\d+ +canary +serving/m);
+    expect(stdout).toContain('9 services, 27 servers; the calls are those of b, which was asked.');
     const json = JSON.parse((await b.services('--json')).stdout) as ServicesReport;
     expect(json.services.map(({ name }) => name)).toEqual([
+      'bridges',
       'clients',
+      'health',
       'kv',
       'maintenance',
+      'members',
       'messages',
-      'node',
       'session-dict',
       'stats',
     ]);

@@ -1,8 +1,11 @@
 import type { Env } from '../../src/base/env.js';
+import { CONNECTIONS, CounterBlock } from '../../src/base/metrics.js';
 import { loadConfig } from '../../src/config/config.js';
+import { Nodes } from '../../src/control/nodes.js';
 import { ClientIds } from '../../src/node/cluster/client-ids.js';
 import { type Cluster, makeCluster } from '../../src/node/cluster/cluster.js';
 import { StoredData } from '../../src/node/cluster/stored-data.js';
+import { Members } from '../../src/ops/members/members.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 import type { RelayWire } from '../../src/store/relay/main-side.js';
 import { KvRelay } from '../../src/store/relay/relay.js';
@@ -12,17 +15,16 @@ const nothing = () => undefined;
 const random = randomFor('cluster nodes');
 
 /** For a cluster without stores. */
-export const NO_THREADS: RelayWire = { send: nothing, congested: () => false, depthBytes: () => 0 };
+const NO_THREADS: RelayWire = { send: nothing, congested: () => false, depthBytes: () => 0 };
 
 /** For a cluster that holds no data. */
-export const noData = () => ({
+const noData = () => ({
   data: new StoredData(new Map([['', new KvRelay(envAhead(0), NO_THREADS)]])),
-  fullDisk: nothing,
   setRefusing: nothing,
 });
 
 /** For a cluster without clients. */
-export function noClients(env: Env): ClientIds {
+function noClients(env: Env): ClientIds {
   return new ClientIds(new SessionDict(nothing), env, [], nothing);
 }
 
@@ -35,26 +37,38 @@ function envAhead(aheadMs: number): Env {
   };
 }
 
-/** A started node's cluster on a port of the loopback. */
+export interface Started {
+  readonly cluster: Cluster;
+  readonly members: Members;
+  readonly nodes: Nodes;
+}
+
+/** A started node's cluster on a port of the loopback. It claims seven connections. `prepare` runs before it joins. */
 export async function startCluster(
   port: number,
-  seed: number,
+  seed: number | undefined,
   aheadMs = 0,
   more: readonly string[] = [],
-): Promise<Cluster> {
-  const set = [`cluster.port=${port}`, `cluster.seeds=127.0.0.1:${seed}`, `node.name=n${port}`, 'rpc.port=0'];
-  const load = () => ({ connections: 0, loopDelayMs: 0, utilization: 0 });
+  prepare: (nodes: Nodes) => void = nothing,
+): Promise<Started> {
+  const seeds = seed === undefined ? [] : [`cluster.seeds=127.0.0.1:${seed}`];
+  const set = [`cluster.port=${port}`, ...seeds, `node.name=n${port}`, 'rpc.port=0', ...more];
+  const config = loadConfig({ set, env: {} });
   const env = envAhead(aheadMs);
-  const stores = new KvRelay(env, NO_THREADS);
-  const cluster = await makeCluster(loadConfig({ set: [...set, ...more], env: {} }), env, {
-    id: 1 + random.below(2 ** 52),
-    load,
-    stores,
+  const nodes = new Nodes({ id: 1 + random.below(2 ** 52), name: config.node.name }, env.log);
+  const cluster = await makeCluster(config, env, {
+    id: nodes.self.id,
+    stores: new KvRelay(env, NO_THREADS),
     ...noData(),
     links: () => ({ links: [], laggards: [] }),
     modules: () => new Map(),
-    parts: [noClients(env)],
+    parts: [noClients(env), nodes],
   });
+  const block = new CounterBlock();
+  block.values[CONNECTIONS] = 7;
+  const node = { loopDelayMs: () => 1, fullDisk: nothing };
+  const members = new Members(cluster, { config, env, nodes, threads: { blocks: [block] }, node });
+  prepare(nodes);
   await cluster.start();
-  return cluster;
+  return { cluster, members, nodes };
 }

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { configSchema } from '../../src/config/schema.js';
-import { isNodeReport, UsageExchange } from '../../src/tenants/exchange.js';
+import { nodeReport } from '../../src/ops/tenants/feature.js';
+import { UsageExchange } from '../../src/tenants/exchange.js';
 import { RecentAdmissions } from '../../src/tenants/recent-admissions.js';
 import { changeSettings, NO_SETTINGS, SETTINGS } from '../../src/tenants/settings.js';
 import { SharedRate } from '../../src/tenants/shared-rate.js';
@@ -129,7 +130,7 @@ describe('the exchange of usage', () => {
   });
 
   it.each([null, {}, { rows: [['a', [0.5]]] }, { rows: [[1, []]] }])('refuses the report %j', json => {
-    expect(isNodeReport(json)).toBe(false);
+    expect(nodeReport.safeParse({ isFirst: true, wantsAll: false, ...json }).success).toBe(false);
   });
 });
 

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { ok, refusal } from '../../control/answer.js';
 import { route } from '../../control/route.js';
-import type { NodeStats, StatsSource } from '../../ops/monitor/stats-service.js';
+import type { NodeStats, StatsSource } from '../../ops/monitor/monitor.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
 
@@ -28,14 +28,13 @@ const current = z.object({
 const figures = z.record(z.string(), z.union([z.number(), z.string()]));
 
 export function emqxNodeRoutes(source: StatsSource) {
-  const nodes = async () => (await source.all()).map(({ name, answer }) => rowOf(name, answer));
   return [
     route({
       ...VIEWING,
       path: '/api/v5/nodes',
       summary: 'List the nodes, as EMQX does',
       response: z.array(node),
-      handle: async () => ok(await nodes()),
+      handle: async () => ok(await rowsOf(source)),
     }),
     route({
       ...VIEWING,
@@ -44,7 +43,7 @@ export function emqxNodeRoutes(source: StatsSource) {
       params: z.object({ node: z.string() }),
       response: node,
       handle: async ({ params }) => {
-        const found = (await nodes()).find(row => row.node === params.node);
+        const found = (await rowsOf(source)).find(row => row.node === params.node);
         return found === undefined ? refusal(404, 'no node has this name') : ok(found);
       },
     }),
@@ -96,6 +95,15 @@ export function emqxNodeRoutes(source: StatsSource) {
   ];
 }
 
+async function rowsOf(source: StatsSource): Promise<z.infer<typeof node>[]> {
+  const { answers, missing } = await source.all();
+  const rows = [
+    ...answers.map(({ name, value }) => rowOf(name, value)),
+    ...missing.map(name => rowOf(name, undefined)),
+  ];
+  return rows.sort((one, other) => (one.node < other.node ? -1 : 1));
+}
+
 function rowOf(name: string, stats: NodeStats | undefined): z.infer<typeof node> {
   const status = stats === undefined ? 'stopped' : 'running';
   return {
@@ -116,9 +124,7 @@ function figuresRoute<Kind extends 'stats' | 'metrics'>(source: StatsSource, kin
     query: z.object({ aggregate: z.stringbool().default(false) }),
     response: z.union([figures, z.array(figures)]),
     handle: async ({ query }) => {
-      const answered = (await source.all()).flatMap(({ name, answer }) =>
-        answer ? [{ name, own: answer[kind] }] : [],
-      );
+      const answered = (await source.all()).answers.map(({ name, value }) => ({ name, own: value[kind] }));
       if (!query.aggregate) return ok(answered.map(({ name, own }) => ({ node: name, ...own })));
       const sums: Record<string, number> = {};
       // Each node counts the retained messages of its own replicas, so a sum would count them several times.

@@ -24,8 +24,8 @@ export function originOf({ remote, access }: Connection, identity: Identity, wil
 export class WillRights {
   /** The number of wills that wait for the authorizer. */
   pendingCount = 0;
-  /** Returns the hooks of this node's listener with a name. It is null while a new thread waits for the stored records. */
-  hooksOf: ((listener: string) => Hooks | undefined) | null;
+  /** Returns the hooks of this node's listener with a name. */
+  hooksOf: (listener: string) => Hooks | undefined;
   private readonly shard: Shard;
 
   constructor(shard: Shard, hooks: Hooks) {
@@ -53,7 +53,6 @@ export class WillRights {
     will: DueWill,
     proceed: (decision: Decision) => void,
   ): void {
-    if (this.hooksOf === null) return proceed(null);
     const passGate = () => {
       this.shard.beginTurn();
       this.judgeStored(tenant, origin, will, proceed);

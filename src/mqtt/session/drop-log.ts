@@ -26,20 +26,14 @@ export class DropLog {
   private readonly log: Log;
   private readonly policyOf: (tenant: string) => Policy;
   private readonly nowMs: () => number;
-  private readonly report: ((queue: FullQueue) => void) | undefined;
+  report: ((queue: FullQueue) => void) | undefined;
   private readonly named = new Set<string>();
   private sinceMs = 0;
 
-  constructor(
-    log: Log,
-    policyOf: (tenant: string) => Policy,
-    nowMs: () => number,
-    report?: (queue: FullQueue) => void,
-  ) {
+  constructor(log: Log, policyOf: (tenant: string) => Policy, nowMs: () => number) {
     this.log = log;
     this.policyOf = policyOf;
     this.nowMs = nowMs;
-    this.report = report;
   }
 
   /** Reports that a session's full queue has dropped a message, either the new one or an older one. */

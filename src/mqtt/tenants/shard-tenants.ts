@@ -52,7 +52,7 @@ export class ShardTenants implements AccountOwner {
   nodePolicy: Policy;
   readonly active = new Set<TenantAccount>();
   private readonly shard: Shard;
-  private readonly report: TenantOptions['report'];
+  report: TenantOptions['report'];
   private hooks: TenantHooks;
   private readonly faults: LimitedLog;
   private readonly records = new Map<string, TenantRecord>();

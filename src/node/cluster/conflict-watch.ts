@@ -44,7 +44,7 @@ export class ConflictWatch implements Closable {
   private check(): void {
     const { underlay, log, setRefusing, withdrawn } = this.options;
     const { yielded } = underlay.conflicts;
-    // The order is repeated, because a thread that has just started has missed it.
+    // The order is repeated, because a client may have been in the middle of its login.
     if (yielded !== undefined || this.handled !== undefined) setRefusing(yielded !== undefined);
     if (yielded === this.handled) return;
     this.handled = yielded;

@@ -18,9 +18,8 @@ import {
   SOLE_THREAD,
   type StoreGroup,
 } from '../../contract/hosts.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
+import type { BrokenLink, ClusterContext, ClusterPart, LateHost } from '../../control/cluster.js';
 import type { LinkState } from '../../deliverer/deliverer.js';
-import type { BrokenLink, LateHost } from '../../ops/members/links-doctor.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import type { Laggard } from '../../routes/host-stream.js';
 import type { HostId, HostRecord } from '../../underlay/message.js';

@@ -1,7 +1,7 @@
 import type { Config } from '../../config/config.js';
 import type { CollectedMetric } from '../../control/metrics.js';
+import { collected, type Values } from '../../control/metrics.js';
 import { type ListenerCounts, listenerCounts } from '../../mqtt/connection/listener-slots.js';
-import { collected, type Values } from '../../ops/members/metrics.js';
 import type { NodeListeners } from '../node-listeners.js';
 
 /** Returns the metrics that have the name of a listener as their label. They are sums over all threads. */

@@ -2,18 +2,13 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client';
 import { type HttpListener, openHttp, sendBody } from '../../api/io/http.js';
 import { packageVersion } from '../../base/io/version.js';
-import { type CollectedMetric, collectFamilies, type ThreadCounters } from '../../control/metrics.js';
-import { collected } from '../../ops/members/metrics.js';
-
-/** The status that `/healthz` and `/readyz` report. */
-export interface NodeStatus {
-  /** False when the node cannot recover by itself and must be restarted. */
-  readonly healthy: boolean;
-  /** False while clients should go elsewhere, for example during start-up, shutdown or the restart of a thread. */
-  readonly ready: boolean;
-  /** Describes each problem. Empty when there is none. */
-  readonly reasons: readonly string[];
-}
+import type { NodeStatus } from '../../control/control.js';
+import {
+  type CollectedMetric,
+  collected,
+  collectFamilies,
+  type ThreadCounters,
+} from '../../control/metrics.js';
 
 export interface MetricsServerOptions {
   readonly host: string;

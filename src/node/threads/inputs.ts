@@ -2,7 +2,7 @@ import type { TimeOrigin } from '../../base/io/steady-clock.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { forGroup, type HostList } from '../../contract/hosts.js';
-import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
+import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../shard/mesh.js';
 import { configOfFurther, type FurtherStore, type Gateways } from '../further-stores.js';
 import { groupsOf } from '../modules.js';
@@ -30,7 +30,6 @@ export interface ThreadStartState {
   readonly admission: AdmissionInput;
   readonly origin: TimeOrigin;
   readonly hosts: HostList;
-  readonly places: StorePeers;
 }
 
 /** Builds the start-up input of each worker thread, and sends the threads later changes of the host list. */
@@ -45,7 +44,7 @@ export class ThreadInputs {
     return this.options.threads.filter(thread => thread.role === role).map(({ peer }) => peer);
   }
 
-  of(thread: Thread, { admission, origin, hosts, places }: ThreadStartState): object {
+  of(thread: Thread, { admission, origin, hosts }: ThreadStartState): object {
     const { config, stores, plan, memory, hashSeed, stored } = this.options;
     const { role, index, peer, linkedAs } = thread;
     const remote = isClustered(config) && linkedAs !== undefined ? this.remoteOf(thread, hosts) : undefined;
@@ -58,8 +57,7 @@ export class ThreadInputs {
       remote,
       stored,
     };
-    if (role === 'mqtt')
-      return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index, places) };
+    if (role === 'mqtt') return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index) };
     const storePeers = this.peersOf('apply').slice(0, stores.length);
     const further = role === 'apply' ? this.options.further[index - stores.length] : undefined;
     const own = further ? configOfFurther(stores[0]!, further) : role === 'apply' ? stores[index] : undefined;
@@ -105,7 +103,7 @@ export class ThreadInputs {
         thread.send(control.kind === 'hosts' ? this.hostsFor(thread, control) : control);
   }
 
-  private linksOf(shard: number, places: StorePeers): Links {
+  private linksOf(shard: number): Links {
     const [store] = this.peersOf('apply');
     const { node } = this.options.config;
     return {
@@ -116,7 +114,7 @@ export class ThreadInputs {
       routesPeer: this.peersOf('match')[0]!,
       store: store!,
       gateway: this.options.gateways.of(shard),
-      places,
+      places: new Map(),
     };
   }
 }

@@ -2,36 +2,32 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
-import { type ErrorCode, ShoalError } from '../../base/errors.js';
 import { monotonicMs, SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
-import type { Bridges } from '../../config/bridges.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
-import type { BridgeStatus } from '../../contract/bridges.js';
-import type { EventBatch, FullQueue } from '../../contract/events.js';
 import { StoredClients } from '../../contract/stored-clients.js';
-import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
+import {
+  type AnswerEnvelope,
+  type Envelope,
+  MainThread,
+  type ThreadContext,
+  type ThreadHooks,
+} from '../../control/worker.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
-import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
-import { ShardMonitor } from '../../mqtt/monitor/shard-monitor.js';
-import { shardResponder } from '../../mqtt/operator/responder.js';
-import type { Links, StorePeers } from '../../mqtt/peers/thread-peers.js';
+import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
-import { ThreadBridges } from '../../ops/bridges/thread.js';
+import { THREAD_FEATURES } from '../../ops/thread-features.js';
 import { type Auth, openAuth } from '../../plugin/io/auth.js';
-import { applyAccess } from '../../records/access.js';
-import type { RecordChange } from '../../records/records.js';
 import { AsyncBell } from '../../shard/io/async-bell.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { pinThread } from '../../shard/io/pin.js';
 import { Mesh } from '../../shard/mesh.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
-import type { UsageReport, UsageRow } from '../../tenants/tenants.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
@@ -48,8 +44,8 @@ import {
 import { ListenerSet } from './listener-set.js';
 import { ListenerWatch } from './listener-watch.js';
 import type { SharedListener } from './listeners.js';
+import { END_RELOAD, LISTEN, PREPARE_RELOAD, REFUSING, type ReloadEnd } from './mqtt-messages.js';
 import { OwnClients } from './own-clients.js';
-import { type AnswerReport, type QuestionControl, QuestionServer } from './questions.js';
 
 /** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
 export interface MqttWorkerInput {
@@ -68,6 +64,8 @@ export interface MqttWorkerInput {
   readonly cpu: number;
   /** The most threads on which this thread checks passwords. */
   readonly hashThreads: number;
+  /** The state that the main thread has published so far. */
+  readonly state: readonly Envelope[];
   /** Receives {@link MqttControl} messages and sends {@link MqttReport} messages. */
   readonly port: MessagePort;
 }
@@ -83,61 +81,22 @@ export interface AdmissionInput {
 
 export type MqttControl =
   | LinksControl
-  | QuestionControl
-  /** Publish these events of the stores on `$SYS`. */
-  | EventBatch
-  | { readonly kind: 'listen'; readonly listener: SharedListener }
-  /** Open the hooks of this configuration, and use it for the listeners that are added before `end-reload`. */
-  | { readonly kind: 'prepare-reload'; readonly config: Config }
-  /** Put the prepared configuration in force with these limits, or discard it. The thread answers with `reloaded`. */
-  | { readonly kind: 'end-reload'; readonly isCommitted: boolean; readonly admission: AdmissionInput }
+  | Envelope
   | { readonly kind: 'peer-replaced'; readonly peer: number; readonly link: LinkMemory }
   | { readonly kind: 'peer-removed'; readonly peer: number }
-  /** The store thread of each tenant that is not in the default group. */
-  | { readonly kind: 'places'; readonly places: StorePeers }
   /** The store thread that serves the sessions of the default group. It comes before `listen`. */
   | { readonly kind: 'gateway'; readonly peer: number }
-  /** Stored records, such as bans, have changed. A new thread gets all of them first. */
-  | { readonly kind: 'records'; readonly changes: readonly RecordChange[] }
-  /** Says whether the records that were sent so far are current. Only a cluster node sends it. */
-  | ({ readonly kind: 'records-status' } & RecordsStatus)
-  /** The usage of tenants by all other threads and nodes has changed. */
-  | { readonly kind: 'usage-elsewhere'; readonly rows: readonly UsageRow[] }
-  /** Replaces the secrets of TLS session tickets. A new thread gets them before it listens. */
-  | { readonly kind: 'tickets'; readonly secrets: readonly Uint8Array[] }
-  /** Replaces the traces that the thread runs. */
-  | { readonly kind: 'traces'; readonly traces: readonly ThreadTrace[] }
-  /** Replaces the bridges that the thread runs. */
-  | { readonly kind: 'bridges'; readonly bridges: Bridges }
   /** This node was evicted. Disconnect the clients so that they notice. */
   | { readonly kind: 'evicted' }
-  /**
-   * Send `count` clients to other nodes, and new clients too while `isClosed`. `isForGood` marks the move as permanent.
-   */
-  | {
-      readonly kind: 'move';
-      readonly count: number;
-      readonly isClosed: boolean;
-      readonly isForGood: boolean;
-    }
   /** Stop accepting and disconnect all clients. The thread answers with `drained`. */
   | { readonly kind: 'drain' }
   | { readonly kind: 'stop' };
 
 export type MqttReport =
   | LinksReport
-  | AnswerReport
-  | EventBatch
-  | ({ readonly kind: 'usage' } & UsageReport)
-  | ({ readonly kind: 'traced' } & TraceBatch)
-  | { readonly kind: 'bridge-statuses'; readonly statuses: readonly BridgeStatus[] }
-  | { readonly kind: 'full-queue'; readonly queue: FullQueue }
+  | Envelope
+  | AnswerEnvelope
   | { readonly kind: 'ready' }
-  | { readonly kind: 'listening'; readonly port: number; readonly fd: number }
-  | { readonly kind: 'prepared' }
-  | { readonly kind: 'reloaded' }
-  /** Answers `listen` or `prepare-reload`. */
-  | { readonly kind: 'refused'; readonly code: ErrorCode; readonly message: string }
   | { readonly kind: 'drained' };
 
 /** A program that embeds the broker, as the broker's single mqtt thread sees it. */
@@ -184,34 +143,29 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
   }
 }
 
-function openRecordsGate(origin: TimeOrigin): RecordsGate {
-  const clock = new SteadyClock(origin);
-  return new RecordsGate(() => clock.elapsedMs());
-}
-
-class MqttWorker {
+class MqttWorker implements ThreadContext {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
-  private readonly env: Env;
-  private config: Config;
+  readonly main: MainThread;
+  readonly env: Env;
+  readonly origin: TimeOrigin;
+  config: Config;
   private readonly counters: CounterBlock;
-  private auth: Auth;
+  auth: Auth;
   /** The configuration and hooks of a reload that is not committed yet. */
   private prepared: { readonly config: Config; readonly auth: Auth } | undefined;
   private readonly mesh: Mesh;
   private readonly links: ThreadLinks | undefined;
   private readonly ownClients: OwnClients | undefined;
   private readonly claims: ClaimBatches | undefined;
-  private readonly shard: Shard;
-  private readonly monitor: ShardMonitor;
+  readonly shard: Shard;
   private readonly loop: TurnLoop;
   private readonly timer: NodeJS.Timeout;
   private readonly vitals: Closable;
   private readonly admission: Admission;
   private readonly watch: ListenerWatch;
-  private readonly questions: QuestionServer;
   private readonly listeners: ListenerSet;
-  private bridges: ThreadBridges | undefined;
+  private readonly features: readonly ThreadHooks[];
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
   private readonly onUncaught = (error: unknown) => this.fail(error);
@@ -228,7 +182,8 @@ class MqttWorker {
     this.env = env;
     this.config = config;
     this.auth = auth;
-    this.questions = new QuestionServer(input.port, env.log);
+    this.origin = input.origin;
+    this.main = new MainThread(input.port, env.log, error => this.fail(error));
     this.counters = new CounterBlock(input.metrics);
     this.stopped = new Promise((resolve, reject) => {
       this.stop = resolve;
@@ -264,22 +219,19 @@ class MqttWorker {
       authorizer: auth.authorizer,
       observer: auth.observer,
       intercept: auth.intercept,
-      tenants: { hooks: auth.tenantHooks, report: usage => this.post({ kind: 'usage', ...usage }) },
+      tenants: { hooks: auth.tenantHooks },
       takeConnect: this.admission.takeConnect,
       sharedUsage: this.admission,
-      onFullQueue: queue => this.post({ kind: 'full-queue', queue }),
       schedule: () => this.loop.schedule(),
       reads: { begin: () => this.loop.beginRead(), end: this.endRead, flush: () => this.loop.flush() },
     });
-    if (input.remote !== undefined) this.shard.recordsGate = openRecordsGate(input.origin);
-    this.shard.willRights.hooksOf = null;
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
-    this.monitor = this.openMonitor();
     this.mesh.onDrained = () => this.shard.onDrained();
     this.loop = new TurnLoop(this.mesh, this.flushTurn);
     this.timer = setInterval(this.tick, TICK_MS);
     this.vitals = startVitals(this.counters);
-    this.port.on('message', this.onControl);
+    this.features = THREAD_FEATURES.flatMap(start => start(this) ?? []);
+    this.serve(input.state);
     // After any uncaught exception the sockets must be closed before the thread ends. A program that embeds the broker
     // handles uncaught exceptions itself.
     if (embedder === undefined) process.on('uncaughtException', this.onUncaught);
@@ -287,17 +239,23 @@ class MqttWorker {
     this.post({ kind: 'ready' });
   }
 
-  private openMonitor(): ShardMonitor {
-    return new ShardMonitor(this.shard, batch => this.post({ kind: 'traced', ...batch }), {
-      node: this.config.node.name,
-      settings: this.config.events,
-      post: events => this.post({ kind: 'events', events }),
+  /** Applies the published state, and then listens to the main thread. */
+  private serve(state: readonly Envelope[]): void {
+    const { main } = this;
+    main.on(LISTEN, listener => this.listen(listener));
+    main.on(PREPARE_RELOAD, config => this.prepareReload(config));
+    main.on(END_RELOAD, end => this.endReload(end).catch(this.fail));
+    main.on(REFUSING, isRefusing => {
+      this.shard.redirectReason = isRefusing ? REASON.useAnotherServer : 0;
+      if (isRefusing)
+        this.shard.sendAway(REASON.useAnotherServer, 'another node is to serve this client', this.willPolicy);
     });
+    for (const envelope of state) void main.receive(envelope);
+    this.port.on('message', this.onControl);
   }
 
-  private openBridges(): ThreadBridges {
-    const report = (statuses: readonly BridgeStatus[]) => this.post({ kind: 'bridge-statuses', statuses });
-    return new ThreadBridges(this.config, { shard: this.shard, env: this.env, report });
+  get ticketSecrets(): ThreadContext['ticketSecrets'] {
+    return this.listeners.ticketSecrets;
   }
 
   private openOwn({ main }: Links): OwnClients {
@@ -352,7 +310,7 @@ class MqttWorker {
 
   private readonly flushTurn = (): void => {
     this.ownClients?.turn();
-    this.monitor.events?.flush();
+    this.shard.monitor?.events?.flush();
     this.shard.flushTurn();
     this.links?.deliverer.flush();
     this.shard.sweepAhead();
@@ -369,15 +327,8 @@ class MqttWorker {
 
   private readonly onControl = (control: MqttControl): void => {
     switch (control.kind) {
-      case 'listen':
-        this.answer(this.listen(control.listener));
-        return;
-      case 'prepare-reload':
-        this.answer(this.prepareReload(control.config));
-        return;
-      case 'end-reload':
-        this.endReload(control).catch(this.fail);
-        return;
+      case 'message':
+        return void this.main.receive(control);
       case 'peer-replaced':
         this.mesh.replace(control.peer, control.link);
         this.shard.peerLost(control.peer);
@@ -387,42 +338,8 @@ class MqttWorker {
         return;
       case 'gateway':
         return this.shard.router.setGateway(control.peer);
-      case 'places':
-        this.shard.onTenantsMoved(control.places);
-        return;
-      case 'records':
-        this.shard.bans.apply(control.changes);
-        this.shard.tenants.apply(control.changes);
-        applyAccess(this.auth.stored, control.changes);
-        this.shard.willRights.hooksOf ??= listener => this.auth.byListener.get(listener);
-        return;
-      case 'records-status':
-        return this.shard.recordsGate?.setStatus(control);
-      case 'usage-elsewhere':
-        this.shard.tenants.setOthers(control.rows);
-        return;
-      case 'tickets':
-        this.listeners.ticketSecrets.all = control.secrets;
-        return;
-      case 'traces':
-        this.monitor.setTraces(control.traces);
-        return;
-      case 'bridges':
-        (this.bridges ??= this.openBridges()).assign(control.bridges).catch(this.fail);
-        return;
-      case 'events':
-        this.shard.beginTurn();
-        this.monitor.events?.publish(control.events);
-        this.shard.endTurn();
-        return;
       case 'evicted':
         this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');
-        return;
-      case 'move':
-        this.move(control);
-        return;
-      case 'question':
-        this.questions.answer(shardResponder(this.shard), control).catch(this.fail);
         return;
       case 'drain':
         this.drain().catch(this.fail);
@@ -435,31 +352,17 @@ class MqttWorker {
     }
   };
 
-  private answer(report: Promise<MqttReport>): void {
-    report.then(
-      done => this.post(done),
-      error => {
-        if (!(error instanceof ShoalError)) return this.fail(error);
-        this.post({ kind: 'refused', code: error.code, message: error.message });
-      },
-    );
-  }
-
-  private async listen(shared: SharedListener): Promise<MqttReport> {
+  private async listen(shared: SharedListener): Promise<{ port: number; fd: number }> {
     const { config = this.config, auth = this.auth } = this.prepared ?? {};
     const { port, fd } = await this.listeners.open(shared, config, auth);
-    return { kind: 'listening', port, fd };
+    return { port, fd };
   }
 
-  private async prepareReload(config: Config): Promise<MqttReport> {
+  private async prepareReload(config: Config): Promise<void> {
     this.prepared = { config, auth: await this.auth.reopen(authSettingsOf(config)) };
-    return { kind: 'prepared' };
   }
 
-  private async endReload({
-    isCommitted,
-    admission,
-  }: Extract<MqttControl, { kind: 'end-reload' }>): Promise<void> {
+  private async endReload({ isCommitted, admission }: ReloadEnd): Promise<void> {
     const { prepared } = this;
     const unused = isCommitted ? this.auth : prepared?.auth;
     this.prepared = undefined;
@@ -467,7 +370,6 @@ class MqttWorker {
     await this.listeners.apply(this.config, this.auth, this.willPolicy);
     await unused?.close();
     if (isCommitted) await this.auth.reload();
-    this.post({ kind: 'reloaded' });
   }
 
   private commit(config: Config, auth: Auth, admission: AdmissionInput): void {
@@ -476,26 +378,13 @@ class MqttWorker {
     this.auth = auth;
     this.shard.intercept = auth.intercept;
     this.shard.reconfigure(limits, features, auth.observer, auth.tenantHooks);
-    this.monitor.attach();
+    for (const feature of this.features) feature.reload?.();
     this.admission.setLimits({ ...limits, connectionsMax: admission.connectionsMax });
     this.watch.input = admission;
     setLogLevel(this.env.log, log.level);
   }
 
-  /**
-   * Sends clients to other nodes. "Server moved" is used only with a Server Reference: without one, clients would give
-   * up an address that other nodes also serve.
-   */
-  private move({ count, isClosed, isForGood }: Extract<MqttControl, { kind: 'move' }>): void {
-    const { serverReference } = this.config.shutdown;
-    const hasMoved = isForGood && serverReference !== undefined;
-    const reason = hasMoved ? REASON.serverMoved : REASON.useAnotherServer;
-    this.shard.redirectReason = isClosed ? reason : 0;
-    if (count > 0)
-      this.shard.sendAway(reason, 'another node is to serve this client', this.willPolicy, count);
-  }
-
-  private get willPolicy(): WillPolicy {
+  get willPolicy(): WillPolicy {
     return this.config.shutdown.publishWills ? 'keep-will' : 'defer-will';
   }
 
@@ -512,8 +401,8 @@ class MqttWorker {
 
   async close(): Promise<void> {
     clearInterval(this.timer);
-    this.questions.close();
-    await this.bridges?.close();
+    this.main.close();
+    for (const feature of this.features) await feature.close?.();
     await this.vitals.close();
     await this.listeners.destroy();
     this.links?.close();

@@ -3,14 +3,12 @@ import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
-import type { EventBatch } from '../../contract/events.js';
+import type { AnswerEnvelope, Envelope } from '../../control/worker.js';
 import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
-import type { UsageReport } from '../../tenants/tenants.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
 import type { FurtherStore } from '../further-stores.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
-import type { AnswerReport } from './questions.js';
 
 /** The start-up input of a match or store thread. It survives structured cloning, with `port` in the transfer list. */
 export interface StoreWorkerInput {
@@ -65,9 +63,8 @@ export interface LimitsControl {
 
 export type StoreReport =
   | LinksReport
-  | AnswerReport
-  | EventBatch
-  | ({ readonly kind: 'usage' } & UsageReport)
+  | Envelope
+  | AnswerEnvelope
   /** The match thread has learned the subscriptions of other nodes and answers requests. */
   | { readonly kind: 'open' }
   /** A store sends this before `ready`, unless it neither holds nor accepts any range. */

@@ -15,10 +15,12 @@ import {
   RETAINED_SYS,
 } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
+import type { Question, StoreKind } from '../../clients/questions.js';
 import { isClustered } from '../../config/cluster.js';
 import { OP } from '../../contract/contract.js';
 import { forStoreLinks, linkIdOf, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
 import { StoredClients } from '../../contract/stored-clients.js';
+import { type Envelope, MainThread } from '../../control/worker.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
@@ -27,6 +29,9 @@ import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { SERVICE, TENANT_SERVICES } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
+import { CLIENTS_QUESTION } from '../../ops/clients/thread-messages.js';
+import { sessionEndReporter } from '../../ops/events/session-events.js';
+import { USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
 import { StoreDriver } from '../../store/io/driver.js';
@@ -47,8 +52,6 @@ import { markRetired } from '../store-folders.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
-import { type QuestionControl, QuestionServer } from './questions.js';
-import { sessionEndReporter } from './session-events.js';
 import {
   envOf,
   idle,
@@ -112,8 +115,8 @@ class StoreWorker {
   private readonly storeProxy: StoreProxy | undefined;
   private readonly modules: number;
   private readonly loop: TurnLoop;
-  private readonly questions: QuestionServer;
-  private readonly usage = new StoredUsage(usage => post(this.port, { kind: 'usage', ...usage }));
+  private readonly main: MainThread;
+  private readonly usage = new StoredUsage(usage => this.main.report(USAGE, usage));
   private readonly kvReader = new ByteReader();
   private readonly scope: Scope;
   private readonly dataDir: string;
@@ -151,7 +154,8 @@ class StoreWorker {
       };
     });
     scope.own(this.port);
-    this.questions = scope.own(new QuestionServer(this.port, this.env.log));
+    this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
+    this.main.on(CLIENTS_QUESTION, question => this.answer(question));
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.storeProxy?.isBehind === true;
     const siblings = [...(input.siblings?.values() ?? [])];
@@ -314,7 +318,7 @@ class StoreWorker {
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,
       isFurther: input.further !== undefined,
-      onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.port),
+      onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.main),
       tuning: {
         journalLimits: journalLimitsFor(memoryBytes / (input.stores ?? 1)),
         commitDelayMs: storage.kind === 'disk' && storage.durability === 'flush' ? storage.commitDelayMs : 0,
@@ -507,17 +511,18 @@ class StoreWorker {
     this.migratedSteps = done;
   }
 
-  private async answer(control: QuestionControl): Promise<void> {
+  private async answer({ kind, request, isFirst }: Question): Promise<unknown> {
     const reader = this.ranges.sessionReader;
-    if (control.question.isFirst) {
+    if (isFirst) {
       this.turnSoon();
       await reader.catchUp();
     }
-    await this.questions.answer(reader, control);
+    await this.main.ownTurn();
+    return reader[kind as StoreKind](request as never);
   }
 
-  private readonly onControl = (control: StoreControl | QuestionControl | LimitsControl): void => {
-    if (control.kind === 'question') return void this.answer(control).catch(this.fail);
+  private readonly onControl = (control: StoreControl | Envelope | LimitsControl): void => {
+    if (control.kind === 'message') return void this.main.receive(control);
     if (control.kind === 'limits') return this.ranges.inbox.setLimits(control.limits);
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.links?.onControl(control.kind === 'hosts' ? forStoreLinks(control, this.number) : control);

@@ -4,11 +4,12 @@ import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { CounterBlock } from '../../base/metrics.js';
 import { SOLE_THREAD } from '../../contract/hosts.js';
+import type { WorkerThread } from '../../control/threads.js';
 import type { MqttControl, MqttReport } from './mqtt-worker.js';
 import type { LimitsControl, StoreControl, StoreReport } from './store-control.js';
 import type { TaskEnd } from './task.js';
 
-export type Role = 'mqtt' | 'match' | 'apply';
+export type Role = WorkerThread['role'];
 type Control = MqttControl | StoreControl | LimitsControl;
 export type Report = MqttReport | StoreReport;
 
@@ -32,7 +33,7 @@ export interface TaskPool {
 export type OpenPool = (role: Role, count: number) => TaskPool;
 
 /** The main thread's handle on one worker thread. The handle survives restarts of the thread. */
-export class Thread {
+export class Thread implements WorkerThread {
   readonly role: Role;
   readonly index: number;
   /** Mesh index. */
@@ -114,18 +115,6 @@ export class Thread {
       };
       port.on('message', onMessage);
     });
-  }
-
-  /** Sends a request and resolves with its answer. Rejects if the thread refuses it, or ends first. */
-  async ask<K extends Report['kind']>(request: Control, kind: K): Promise<Extract<Report, { kind: K }>> {
-    const answer: Promise<Report> = this.next<K | 'refused'>(kind, 'refused');
-    this.send(request);
-    const died = this.ended.then(() => {
-      throw new Error(`thread ${this.name} ended before it answered ${request.kind}`);
-    });
-    const report = await Promise.race([answer, died]);
-    if (report.kind === 'refused') throw new ShoalError(report.code, report.message);
-    return report as Extract<Report, { kind: K }>;
   }
 
   /** Stops the thread. If it has not ended within `timeoutMs`, it is terminated and an error is logged. */

@@ -1,48 +1,71 @@
+import { z } from 'zod';
 import { NO_BYTES } from '../../base/bytes.js';
-import type { Clock } from '../../base/env.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
 import type { Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
-import type { Config } from '../../config/config.js';
-import { type BridgeStatus, noFlowCounts, shownUrl } from '../../contract/bridges.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
-import type { Thread } from '../../node/threads/threads.js';
+import {
+  type BridgeRow,
+  type BridgeStatus,
+  type BridgesReport,
+  noFlowCounts,
+  shownUrl,
+} from '../../contract/bridges.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { NOTHING, objectOf, question } from '../../control/nodes.js';
 import type { Agent, AgentMember } from '../../overlay/agent.js';
+import { clientsFeature } from '../clients/feature.js';
+import {
+  bridgeFindings,
+  type Losses,
+  type NodeBridge,
+  reportBridges,
+  withBacklogs,
+  withLosses,
+} from './report.js';
+import { ASSIGNED_BRIDGES, BRIDGE_STATUSES } from './thread.js';
 
 /** A node registers one member under this agent for each bridge that it can run. */
 const AGENT = 'bridges';
 const TICK_MS = 250;
 /** A standalone node delays its listeners at most this long for the local sessions of its bridges. */
 const START_MS_MAX = 5_000;
+/** A node looks this often whether the bridges that it runs have lost messages. */
+const LOSSES_EACH_MS = 5_000;
 
-export interface BridgeControlOptions {
-  readonly config: Config;
-  readonly clock: Clock;
-  readonly mqtt: () => readonly Pick<Thread, 'index' | 'send' | 'ended'>[];
-  /** Returns whether this node accepts clients, as `/readyz` does. */
-  readonly isReady: () => boolean;
-}
-
-/** Throws a ShoalError if a file of a bridge cannot be used. */
-export async function checkBridgeFiles({ bridges }: Config): Promise<void> {
-  for (const [name, settings] of Object.entries(bridges))
-    await (await import('../../bridge/io/secrets.js')).readSecrets(name, settings);
-}
+export const bridgesFeature = feature({
+  name: 'bridges',
+  async check({ bridges }) {
+    for (const [name, settings] of Object.entries(bridges))
+      await (await import('../../bridge/io/secrets.js')).readSecrets(name, settings);
+  },
+  start: context => new BridgeControl(context),
+  routes: async bridges => (await import('./routes.js')).bridgeRoutes(bridges),
+  metrics: async bridges => (await import('./metrics.js')).bridgeMetrics(bridges),
+  async findings(bridges, { env, nodes }) {
+    const { items, missing } = await bridges.report();
+    // A member that does not answer, such as one of an older release, may well run the bridge.
+    const isComplete = missing.length === nodes.lost().length;
+    const known = items.filter(({ state }) => isComplete || state !== 'unassigned');
+    return bridgeFindings({ items: known, missing }, env.clock.wallMs());
+  },
+});
 
 /**
  * Decides which bridges this node runs, and gives them to its mqtt threads. In a cluster, every ready node that has a
  * bridge in its configuration is a candidate for it, and the one that registered first runs it. A node that joins or
  * returns therefore disturbs no bridge. While views differ, two nodes may both try: bridge/bridge.ts says why that is safe.
  */
-export class BridgeControl implements ClusterPart, Closable {
-  private readonly options: BridgeControlOptions;
+export class BridgeControl implements Hooks {
+  private readonly context: FeatureContext;
+  private readonly questions;
   private configured: Bridges = {};
-  private context: ClusterContext | undefined;
   private agent: Agent | undefined;
   private readonly registered = new Set<string>();
-  /** The bridges that each mqtt thread was given, as JSON. The key stands for one incarnation of the thread. */
-  private readonly assigned = new WeakMap<object, string>();
+  /** The last assignment of bridges to threads, as JSON. */
+  private assigned = '';
+  private readonly losses = new Map<string, Losses | undefined>();
+  private lossesDueMs = 0;
   /** The latest report of each incarnation, so that a dead thread's report does not outlive it. */
   private readonly reports = new WeakMap<object, readonly BridgeStatus[]>();
   private ticking: Closable | undefined;
@@ -50,8 +73,55 @@ export class BridgeControl implements ClusterPart, Closable {
   private configuredAtMs = 0;
   private onReported: () => void = () => undefined;
 
-  constructor(options: BridgeControlOptions) {
-    this.options = options;
+  constructor(context: FeatureContext) {
+    const { config, nodes, threads } = context;
+    this.context = context;
+    this.questions = nodes.serve('bridges', {
+      list: question({
+        request: NOTHING,
+        answer: z.array(objectOf<NodeBridge>()),
+        handle: () => this.statuses.map(one => ({ ...one, losses: this.losses.get(one.name) })),
+      }),
+    });
+    nodes.follow({
+      join: ({ overlay }) => {
+        // The other nodes' candidacies are then known by the time this node is ready.
+        if (Object.keys(config.bridges).length > 0) this.agent = overlay.host(AGENT);
+      },
+      leftCluster: () => {
+        if (this.agent !== undefined) context.cluster!.machine.unhost(AGENT);
+        this.agent = undefined;
+        this.registered.clear();
+      },
+    });
+    threads.onReport(BRIDGE_STATUSES, (statuses, { ended }) => {
+      this.reports.set(ended, statuses);
+      this.watchLosses();
+      this.onReported();
+    });
+  }
+
+  /** Returns the bridges of the whole cluster, or those of one tenant. */
+  async report(tenant?: string): Promise<BridgesReport> {
+    const { use, env } = this.context;
+    const all = await this.questions.list.askAll({});
+    return reportBridges(all, use(clientsFeature).clients, env.clock.wallMs(), tenant);
+  }
+
+  /** Returns the bridges that this node runs, with their backlogs. */
+  readRunning(): Promise<BridgeRow[]> {
+    return withBacklogs(this.context.use(clientsFeature).clients, this.running);
+  }
+
+  private async watchLosses(): Promise<void> {
+    const { clock } = this.context.env;
+    const hasStarted = this.running.some(({ state }) => state !== 'starting');
+    if (!hasStarted || clock.monotonicMs() < this.lossesDueMs) return;
+    this.lossesDueMs = clock.monotonicMs() + LOSSES_EACH_MS;
+    const rows = await this.readRunning();
+    const before = new Map(this.losses);
+    this.losses.clear();
+    for (const row of rows) this.losses.set(row.name, withLosses(before.get(row.name), row, clock.wallMs()));
   }
 
   /** The status of every configured bridge. It is `unassigned` for those that this node does not run. */
@@ -73,14 +143,14 @@ export class BridgeControl implements ClusterPart, Closable {
   }
 
   get running(): BridgeStatus[] {
-    return this.options.mqtt().flatMap(({ ended }) => this.reports.get(ended) ?? []);
+    return this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []);
   }
 
   /** On a standalone node it resolves when the bridges have subscribed, so that they miss no client's first message. */
-  async start(): Promise<void> {
-    const { config, mqtt } = this.options;
+  async open(): Promise<void> {
+    const { config, threads } = this.context;
     this.configure(config.bridges);
-    if (this.ticking === undefined || isClustered(config) || mqtt().length === 0) return;
+    if (this.ticking === undefined || isClustered(config) || threads.mqtt.length === 0) return;
     await new Promise<void>(resolve => {
       const timer = setTimeout(resolve, START_MS_MAX);
       this.onReported = () => {
@@ -91,40 +161,37 @@ export class BridgeControl implements ClusterPart, Closable {
     });
   }
 
-  configure(bridges: Bridges): void {
+  reload(): void {
+    this.configure(this.context.config.bridges);
+  }
+
+  private configure(bridges: Bridges): void {
     if (this.isClosed) return;
     // A reload changes the configuration in place.
     this.configured = structuredClone(bridges);
-    this.configuredAtMs = this.options.clock.wallMs();
+    this.configuredAtMs = this.context.env.clock.wallMs();
     if (Object.keys(bridges).length > 0) this.ticking ??= everyTick(TICK_MS, () => this.update());
     this.update();
   }
 
-  onReport({ ended }: Pick<Thread, 'ended'>, statuses: readonly BridgeStatus[]): void {
-    this.reports.set(ended, statuses);
-    this.onReported();
-  }
-
   private update(): void {
-    const { config, mqtt } = this.options;
-    const threads = mqtt();
-    const isOwn = isClustered(config) ? this.elect(threads.length > 0) : () => true;
+    const { config, threads } = this.context;
+    const { mqtt } = threads;
+    const isOwn = isClustered(config) ? this.elect(mqtt.length > 0) : () => true;
     const own = Object.entries(this.configured).filter(([name]) => isOwn(name));
-    for (const thread of threads) {
-      const bridges = Object.fromEntries(
-        own.filter(([name]) => sumOf(name) % threads.length === thread.index),
-      );
-      const text = JSON.stringify(bridges);
-      if (text === (this.assigned.get(thread.ended) ?? '{}')) continue;
-      this.assigned.set(thread.ended, text);
-      thread.send({ kind: 'bridges', bridges });
-    }
+    const assigned = mqtt.map(({ index }) =>
+      Object.fromEntries(own.filter(([name]) => sumOf(name) % mqtt.length === index)),
+    );
+    const text = JSON.stringify(assigned);
+    if (text !== this.assigned) threads.publish(ASSIGNED_BRIDGES, assigned);
+    this.assigned = text;
   }
 
   /** Updates this node's candidacies, and returns a test of whether it has won a bridge. */
   private elect(servesClients: boolean): (name: string) => boolean {
-    const { context, registered } = this;
-    const wanted = servesClients && this.options.isReady() ? Object.keys(this.configured) : [];
+    const { registered } = this;
+    const { context } = this.context.nodes;
+    const wanted = servesClients && this.context.node.status().ready ? Object.keys(this.configured) : [];
     if (context === undefined || wanted.length + registered.size === 0) return () => false;
     const agent = (this.agent ??= context.overlay.host(AGENT));
     for (const name of new Set([...registered, ...wanted])) {
@@ -140,21 +207,11 @@ export class BridgeControl implements ClusterPart, Closable {
     return name => members.find(member => member.name === name)?.host === context.self.id;
   }
 
-  join(context: ClusterContext): void {
-    this.context = context;
-    // The other nodes' members are then known by the time this node is ready.
-    if (Object.keys(this.options.config.bridges).length > 0) this.agent = context.overlay.host(AGENT);
-  }
-
-  onAgentOutput(): void {}
-
-  leftCluster(): void {
-    if (this.agent !== undefined) this.context?.overlay.unhost(AGENT);
-    this.context = this.agent = undefined;
-    this.registered.clear();
-  }
-
   /** Stops the bridges, so that another node takes over while this one shuts down. */
+  stop(): void {
+    this.close();
+  }
+
   close(): void {
     this.configure({});
     this.isClosed = true;

@@ -1,30 +1,25 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { BRIDGE_DROPS, type BridgeRow, type BridgeStatus } from '../../contract/bridges.js';
+import { BRIDGE_DROPS, type BridgeRow } from '../../contract/bridges.js';
 import type { CollectedMetric } from '../../control/metrics.js';
-import { collected, type Values } from '../members/metrics.js';
-import { type BridgeSources, withBacklogs } from './report.js';
+import { collected, type Values } from '../../control/metrics.js';
+import type { BridgeControl } from './feature.js';
 
 /** A scrape waits this long for the stores, and then leaves the backlogs out. */
 const BACKLOG_MS_MAX = 2_000;
 const DIRECTIONS = ['in', 'out'] as const;
 
-interface Sources extends Pick<BridgeSources, 'clients'> {
-  readonly bridges: { readonly running: readonly BridgeStatus[] };
-}
-
 /** Returns the `shoalmq_bridge_*` metrics. Only the node that runs a bridge has its series. */
-export function bridgeMetrics(sources: Sources): CollectedMetric[] {
+export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
   let reading: Promise<readonly BridgeRow[]> | undefined;
   // The families of one scrape share one request to the stores.
   const read = async () => {
-    const { running } = sources.bridges;
+    const { running } = bridges;
     if (running.length === 0) return running;
-    reading ??= Promise.race([
-      withBacklogs(sources.clients, running),
-      sleep(BACKLOG_MS_MAX, running, { ref: false }),
-    ]).finally(() => {
-      reading = undefined;
-    });
+    reading ??= Promise.race([bridges.readRunning(), sleep(BACKLOG_MS_MAX, running, { ref: false })]).finally(
+      () => {
+        reading = undefined;
+      },
+    );
     return reading;
   };
   const family = (type: 'counter' | 'gauge', short: string, help: string, of: (row: BridgeRow) => Values) => {

@@ -1,47 +1,70 @@
 /** Joins the nodes' reports on their bridges, and finds what is wrong with them. */
+
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import {
   type Backlog,
   BRIDGE_ID_PREFIX,
   BRIDGE_STATES,
+  type BridgeDrop,
   type BridgeRow,
   type BridgeStatus,
   type BridgesReport,
 } from '../../contract/bridges.js';
 import { clean, type Finding, note, since, wrong } from '../../control/finding.js';
-import type { StatsSource } from '../monitor/stats-service.js';
+import type { Answers } from '../../control/nodes.js';
 
-export interface BridgeSources {
-  readonly stats: Pick<StatsSource, 'all'>;
-  readonly clients: Pick<Clients, 'list'>;
+/** The count of a bridge's lost messages when its node last looked, and the time at which that count last rose. */
+export interface Losses {
+  readonly count: number;
+  readonly atMs?: number | undefined;
+}
+
+export type NodeBridge = BridgeStatus & { readonly losses?: Losses | undefined };
+
+/** The other reasons for a drop are no loss: the message was not meant for the other side, or is no longer current. */
+const LOSSES: readonly BridgeDrop[] = ['offline', 'congested', 'too_large', 'refused', 'malformed', 'poison'];
+/** A bridge counts as faulty for this long after it has lost a message. */
+const LOSS_MS = 60_000;
+
+/** Adds a new reading of a bridge to its losses. The first reading only sets the count, which may be of any age. */
+export function withLosses(before: Losses | undefined, row: BridgeRow, nowMs: number): Losses | undefined {
+  // The queue's count is unknown while its store does not answer.
+  if (row.backlog === undefined) return before;
+  const count = LOSSES.reduce(
+    (sum, why) => sum + row.in.dropped[why] + row.out.dropped[why],
+    row.backlog.dropped,
+  );
+  return { count, atMs: before !== undefined && count > before.count ? nowMs : before?.atMs };
 }
 
 /** Returns each bridge once, as the node that has come furthest with it reports it. */
 export async function reportBridges(
-  { stats, clients }: BridgeSources,
+  { answers, missing }: Pick<Answers<readonly NodeBridge[]>, 'answers' | 'missing'>,
+  clients: Pick<Clients, 'list'>,
+  nowMs: number,
   tenant?: string,
 ): Promise<BridgesReport> {
-  const nodes = await stats.all();
   const rank = ({ state }: BridgeStatus) => BRIDGE_STATES.indexOf(state);
-  const rows = nodes
-    .flatMap(({ name, answer }) =>
-      (answer?.bridges ?? []).map(one => (one.state === 'unassigned' ? one : { ...one, node: name })),
+  const rows = answers
+    .flatMap(({ name, value }) =>
+      value.map(one => (one.state === 'unassigned' ? one : { ...one, node: name })),
     )
     .filter(row => tenant === undefined || row.tenant === tenant)
     .sort((one, other) =>
       one.name === other.name ? rank(one) - rank(other) : one.name < other.name ? -1 : 1,
     )
     .filter((row, at, all) => row.name !== all[at - 1]?.name);
-  return {
-    items: await withBacklogs(clients, rows),
-    missing: nodes.filter(({ answer }) => answer === undefined).map(({ name }) => name),
-  };
+  const items = (await withBacklogs(clients, rows)).map(({ losses, ...row }) => ({
+    ...row,
+    lastLossMs: withLosses(losses, row, nowMs)?.atMs,
+  }));
+  return { items, missing };
 }
 
-export async function withBacklogs(
-  clients: BridgeSources['clients'],
-  rows: readonly BridgeStatus[],
-): Promise<BridgeRow[]> {
+export async function withBacklogs<Row extends BridgeStatus>(
+  clients: Pick<Clients, 'list'>,
+  rows: readonly Row[],
+): Promise<(Row & BridgeRow)[]> {
   if (rows.length === 0) return [];
   const clientIds = rows.map(({ name }) => BRIDGE_ID_PREFIX + name);
   const sessions = await clients.list({ clientIds, limit: SESSIONS_MAX }).then(
@@ -68,7 +91,11 @@ export async function withBacklogs(
 const SESSIONS_MAX = 1_000;
 
 export function bridgeFindings({ items }: BridgesReport, atMs: number): Finding[] {
-  return items.flatMap(row => [stateFinding(row, atMs), lossFinding(row)]).filter(one => one !== undefined);
+  return items.flatMap(row => {
+    const [state, loss] = [stateFinding(row, atMs), lossFinding(row, atMs)];
+    const found = [state && { ...state, sinceMs: row.sinceMs }, loss];
+    return found.flatMap(one => (one === undefined ? [] : { ...one, node: row.node }));
+  });
 }
 
 function stateFinding(
@@ -95,10 +122,20 @@ function stateFinding(
   );
 }
 
-function lossFinding({ name, backlog }: BridgeRow): Finding | undefined {
-  if (backlog === undefined || backlog.dropped === 0) return undefined;
-  return note(
-    `The queue of the bridge ${name} was full and has lost ${backlog.dropped} messages.`,
-    'Raise the queueMessagesMax and queueBytesMax of the bridge until the queue holds the messages of an outage.',
+function lossFinding({ name, backlog, lastLossMs, ...flows }: BridgeRow, atMs: number): Finding | undefined {
+  const full = backlog?.dropped ?? 0;
+  const enlarge =
+    'Raise the queueMessagesMax and queueBytesMax of the bridge until the queue holds the messages of an outage.';
+  if (lastLossMs === undefined || atMs - lastLossMs > LOSS_MS)
+    return full === 0
+      ? undefined
+      : note(`The queue of the bridge ${name} was full and has lost ${full} messages.`, enlarge);
+  const counts = LOSSES.map(why => [why, flows.in.dropped[why] + flows.out.dropped[why]] as const);
+  const words = [['queue_full', full] as const, ...counts].filter(([, count]) => count > 0);
+  return wrong(
+    `The bridge ${name} has lost messages within the last minute. In all: ${words.map(([why, count]) => `${count} ${why}`).join(', ')}.`,
+    full > 0
+      ? enlarge
+      : 'The section on metrics in docs/bridges.md explains each reason, and the log of its node has details.',
   );
 }

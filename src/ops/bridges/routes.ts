@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { BRIDGE_DROPS, BRIDGE_STATES } from '../../contract/bridges.js';
 import { ok } from '../../control/answer.js';
 import { route } from '../../control/route.js';
-import { type BridgeSources, reportBridges } from './report.js';
+import type { BridgeControl } from './feature.js';
 
 const flow = z
   .object({ forwarded: z.number(), dropped: z.record(z.enum(BRIDGE_DROPS), z.number()) })
@@ -19,13 +19,14 @@ const bridge = z.object({
   connects: z.number(),
   in: flow,
   out: flow,
+  lastLossMs: z.number().optional().describe('The time at which the bridge last lost a message.'),
   backlog: z
     .object({ messages: z.number(), bytes: z.number(), dropped: z.number() })
     .optional()
     .describe('The outgoing queue, and the messages that it has lost because it was full.'),
 });
 
-export function bridgeRoutes(sources: BridgeSources) {
+export function bridgeRoutes(bridges: BridgeControl) {
   return [
     route({
       method: 'GET',
@@ -37,7 +38,7 @@ export function bridgeRoutes(sources: BridgeSources) {
         items: z.array(bridge),
         missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
       }),
-      handle: async ({ tenant }) => ok(await reportBridges(sources, tenant)),
+      handle: async ({ tenant }) => ok(await bridges.report(tenant)),
     }),
   ];
 }

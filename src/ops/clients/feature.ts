@@ -1,161 +1,105 @@
-import type { Env } from '../../base/env.js';
-import { type Clients, ClientsError } from '../../clients/clients.js';
-import {
-  clientsService,
-  condense,
-  isForStores,
-  messagesService,
-  type Question,
-  timeoutMsOf,
-} from '../../clients/questions.js';
+/** Carries the questions of `Clients` (clients/clients.ts) to the threads of all nodes. */
+import { z } from 'zod';
+import { ClientsError } from '../../clients/clients.js';
+import { ANSWER_MS_MAX, condense, isForStores, type Question, timeoutMsOf } from '../../clients/questions.js';
 import type { Config } from '../../config/config.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
-import type { ThreadQuestions } from '../../node/threads/questions.js';
-import type { Thread } from '../../node/threads/threads.js';
-import { rpcFailure } from '../../rpc/failure.js';
-import type { Reply } from '../../rpc/handler.js';
-import { serverIdOf } from '../members/node-service.js';
+import { type FeatureContext, feature } from '../../control/control.js';
+import { objectOf, question } from '../../control/nodes.js';
+import type { Threads, WorkerThread } from '../../control/threads.js';
+import { absentHolders } from '../storage/holes.js';
+import type { ClientLimits } from './checks.js';
 import { clusterClients } from './cluster-clients.js';
-import type { AskedNode } from './inquiry.js';
+import type { Surroundings } from './inquiry.js';
+import { CLIENTS_QUESTION } from './thread-messages.js';
 
-type Answers = readonly unknown[];
+export const clientsFeature = feature({
+  name: 'clients',
+  start: context => ({ clients: clusterClients(connect(context)) }),
+  routes: async ({ clients }) => [
+    ...(await import('./routes.js')).clientRoutes(clients),
+    ...(await import('./message-routes.js')).messageRoutes(clients),
+  ],
+});
 
-/** Carries the questions of `Clients` to this node's threads and to other nodes, and answers those of other nodes. */
-export class ClientAccess implements ClusterPart {
-  readonly clients: Clients;
-  private readonly config: Config;
-  private readonly questions: ThreadQuestions;
-  /** Returns all worker threads of this node. */
-  private readonly threads: () => readonly Thread[];
-  private context: ClusterContext | undefined;
+/** The answer holds those of the asked threads. */
+const ASKING = {
+  request: z.object({
+    kind: z.string(),
+    request: objectOf(),
+    isFirst: z.boolean(),
+  }) as z.ZodType as z.ZodType<Question>,
+  answer: z.array(z.unknown()).readonly(),
+  isOnce: true,
+};
 
-  constructor(
-    config: Config,
-    { clock }: Env,
-    questions: ThreadQuestions,
-    threads: () => readonly Thread[],
-    lost: () => readonly string[],
-    absentHolders: () => readonly string[],
-  ) {
-    const { limits, features } = config;
-    this.config = config;
-    this.questions = questions;
-    this.threads = threads;
-    this.clients = clusterClients({
-      clock,
-      limits: {
-        topics: {
-          levelsMax: limits.topicLevelsMax,
-          levelBytesMax: limits.topicLevelBytesMax,
-          topicBytesMax: limits.topicBytesMax,
-        },
-        // A reload changes these three.
-        get packetBytesMax() {
-          return limits.packetBytesMax;
-        },
-        get qosMax() {
-          return limits.qosMax;
-        },
-        get retain() {
-          return features.retain;
-        },
-      },
-      nodes: () => this.nodes(),
-      lost,
-      absentHolders,
-      askAny: (question, tenant) => this.askAny(question, tenant),
-    });
-  }
-
-  join(context: ClusterContext): void {
-    this.context = context;
-    const { rpc, self, own } = context;
-    const id = serverIdOf(self.id);
-    const serving = (answer: (question: Question) => Promise<Answers | undefined>) => ({
-      ask: (question: Question, reply: Reply<Answers>) =>
-        void answer(question).then(answers => {
-          if (answers !== undefined) reply.done(answers);
-          else reply.failed(rpcFailure('unknown-outcome', `a thread of node ${self.name} did not answer`));
-        }),
-    });
-    own(
-      rpc.serve(
-        clientsService,
-        serving(question => this.askThreads(question)),
-        { id },
+function connect({ config, env, nodes, threads, groups }: FeatureContext): Surroundings {
+  const ofAllThreads = async (asked: Question) => {
+    const answers = await askThreads(
+      threads,
+      [...threads.mqtt, ...(isForStores(asked) ? threads.stores : [])],
+      asked,
+    );
+    return answers && condense(asked, answers);
+  };
+  // All messages of operators pass through the first mqtt thread, which keeps them in order.
+  const ofOneThread = (asked: Question) => askThreads(threads, threads.mqtt.slice(0, 1), asked);
+  const hasMqtt = config.services.mqtt.enabled;
+  const all = nodes.serve('clients', { ask: question({ ...ASKING, handle: ofAllThreads }) });
+  const any = nodes.serve(
+    'messages',
+    { ask: question({ ...ASKING, handle: ofOneThread }) },
+    { groups: config.rpc.groups, isAnswering: hasMqtt },
+  );
+  return {
+    clock: env.clock,
+    limits: limitsOf(config),
+    nodes: () => nodes.members(),
+    lost: () => nodes.lost(),
+    absentHolders: () =>
+      groups.all.flatMap(({ statuses, bootstrappedServices }) =>
+        absentHolders(statuses.view(), bootstrappedServices),
       ),
-    );
-    // Every node follows the service, so that any of them can be given its traffic directives.
-    rpc.view(messagesService.name);
-    if (!this.config.services.mqtt.enabled) return;
-    const { groups } = this.config.rpc;
-    own(
-      rpc.serve(
-        messagesService,
-        serving(question => this.askOneThread(question)),
-        { id, groups },
-      ),
-    );
-  }
+    askAll: (asked, among) => all.ask.askAll(asked, { among, deadlineMs: timeoutMsOf(asked) }),
+    async askAny(asked, tenant) {
+      const options = { tenant, deadlineMs: timeoutMsOf(asked) };
+      const result = await (hasMqtt ? any.ask.answer(asked) : any.ask.askAny(asked, options));
+      if (result.kind === 'ok' && result.value.length > 0) return result.value[0];
+      throw new ClientsError(
+        'unavailable',
+        hasMqtt || result.kind === 'ok'
+          ? 'the mqtt thread is overloaded or did not answer in time'
+          : `no node with the mqtt module has answered: ${result.detail}`,
+      );
+    },
+  };
+}
 
-  onAgentOutput(): void {}
+/** Returns the answers of the threads, or undefined if one of them gave none. */
+function askThreads(
+  threads: Threads,
+  asked: readonly WorkerThread[],
+  what: Question,
+): Promise<unknown[] | undefined> {
+  const answers = asked.map(thread => threads.ask(thread, CLIENTS_QUESTION, what, ANSWER_MS_MAX));
+  return Promise.all(answers).catch(() => undefined);
+}
 
-  leftCluster(): void {
-    this.context = undefined;
-  }
-
-  private nodes(): AskedNode[] {
-    const own = { name: this.config.node.name, ask: (question: Question) => this.askThreads(question) };
-    if (this.context === undefined) return [own];
-    const { rpc, self, hosts } = this.context;
-    const client = rpc.client(clientsService);
-    const serving = new Set(
-      rpc
-        .view(clientsService.name)
-        .servers()
-        .map(({ host }) => host),
-    );
-    const others = hosts().filter(({ id }) => id !== self.id);
-    return [
-      own,
-      ...others.map(({ id, name }) => ({
-        name,
-        async ask(question: Question) {
-          if (!serving.has(id)) return undefined;
-          const deadlineMs = timeoutMsOf(question);
-          const result = await client.ask.ask({ ...question, server: serverIdOf(id) }, { deadlineMs });
-          return result.kind === 'ok' ? result.value : undefined;
-        },
-      })),
-    ];
-  }
-
-  private async askThreads(question: Question): Promise<Answers | undefined> {
-    const asked = this.threads().filter(
-      ({ role, hasWork }) => role === 'mqtt' || (role === 'apply' && hasWork && isForStores(question)),
-    );
-    const answers = await Promise.all(asked.map(thread => this.questions.ask(thread, question)));
-    return answers.includes(undefined) ? undefined : condense(question, answers);
-  }
-
-  /** Asks the first mqtt thread. All messages of operators take this one path, which keeps them in order. */
-  private async askOneThread(question: Question): Promise<Answers | undefined> {
-    const thread = this.threads().find(({ role }) => role === 'mqtt');
-    const answer = thread && (await this.questions.ask(thread, question));
-    return answer === undefined ? undefined : [answer];
-  }
-
-  private async askAny(question: Question, tenant: string): Promise<unknown> {
-    const { context, config } = this;
-    if (config.services.mqtt.enabled) {
-      const answers = await this.askOneThread(question);
-      if (answers !== undefined) return answers[0];
-      throw new ClientsError('unavailable', 'the mqtt thread is overloaded or did not answer in time');
-    }
-    const options = { tenant, deadlineMs: timeoutMsOf(question) };
-    const result = await context?.rpc.client(messagesService).ask.ask(question, options);
-    if (result?.kind === 'ok') return result.value[0];
-    const why = result?.detail ?? 'this node is in no cluster';
-    throw new ClientsError('unavailable', `no node with the mqtt module has answered: ${why}`);
-  }
+function limitsOf({ limits, features }: Config): ClientLimits {
+  return {
+    topics: {
+      levelsMax: limits.topicLevelsMax,
+      levelBytesMax: limits.topicLevelBytesMax,
+      topicBytesMax: limits.topicBytesMax,
+    },
+    // A reload changes these three.
+    get packetBytesMax() {
+      return limits.packetBytesMax;
+    },
+    get qosMax() {
+      return limits.qosMax;
+    },
+    get retain() {
+      return features.retain;
+    },
+  };
 }

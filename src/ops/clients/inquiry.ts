@@ -9,20 +9,20 @@ import {
 import type { AnswerOf, AnyThreadKind, Kind, Outcome, Question, RequestOf } from '../../clients/questions.js';
 import { type Scan, SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
+import type { Answers, NodeName } from '../../control/nodes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import type { ClientLimits } from './checks.js';
-
-export interface AskedNode {
-  readonly name: string;
-  /** Returns the answers of the node's threads, or undefined if one of them did not answer in time. */
-  ask(question: Question): Promise<readonly unknown[] | undefined>;
-}
 
 /** The cluster as the asking node sees it. A standalone node is a cluster of one. */
 export interface Surroundings {
   readonly clock: Clock;
   readonly limits: ClientLimits;
-  nodes(): readonly AskedNode[];
+  /** Asks the threads of the selected nodes. A node is silent if one of its threads did not answer in time. */
+  askAll(
+    question: Question,
+    among: (node: NodeName) => boolean,
+  ): Promise<Pick<Answers<readonly unknown[]>, 'answers' | 'silent'>>;
+  nodes(): readonly NodeName[];
   /** Returns the names of the nodes that the cluster has declared dead and still looks for. */
   lost(): readonly string[];
   /** Returns the names of the nodes that have the only replicas of some range of sessions, and are all down. */
@@ -39,12 +39,11 @@ export class Inquiry {
   readonly surroundings: Surroundings;
   /** The names of the members that did not answer. Any client that was not found may be connected or stored there. */
   readonly silent: string[] = [];
-  private nodes: readonly AskedNode[];
+  private readonly silentIds = new Set<number>();
   private isFirst = true;
 
   constructor(surroundings: Surroundings) {
     this.surroundings = surroundings;
-    this.nodes = surroundings.nodes();
     this.silent.push(...new Set(surroundings.absentHolders?.()));
   }
 
@@ -53,20 +52,22 @@ export class Inquiry {
    * whose client ids and sessions the cluster has released.
    */
   get missing(): string[] {
-    const lost = this.surroundings.lost().filter(name => !this.nodes.some(node => node.name === name));
-    return [...new Set([...this.silent, ...lost])].sort();
+    return [...new Set([...this.silent, ...this.surroundings.lost()])].sort();
   }
 
   /** Returns the answers of the threads of all nodes, or of the named node only. */
   async askAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<AnswerOf<K>[]> {
     const question = { kind, request, isFirst: this.isFirst };
     this.isFirst = false;
-    const asked = this.nodes.filter(({ name }) => only === undefined || name === only);
-    const answers = await Promise.all(asked.map(node => node.ask(question)));
-    const silent = asked.filter((node, at) => answers[at] === undefined && this.nodes.includes(node));
-    this.nodes = this.nodes.filter(node => !silent.includes(node));
-    this.silent.push(...silent.map(({ name }) => name));
-    return answers.flatMap(some => some ?? []) as AnswerOf<K>[];
+    const { answers, silent } = await this.surroundings.askAll(
+      question,
+      ({ id, name }) => !this.silentIds.has(id) && (only === undefined || name === only),
+    );
+    for (const { id, name } of silent) {
+      if (!this.silentIds.has(id)) this.silent.push(name);
+      this.silentIds.add(id);
+    }
+    return answers.flatMap(({ value }) => value) as AnswerOf<K>[];
   }
 
   async askAny<K extends AnyThreadKind>(kind: K, request: RequestOf<K>): Promise<AnswerOf<K>> {

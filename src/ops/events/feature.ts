@@ -1,35 +1,25 @@
-import type { Log } from '../../base/env.js';
-import type { CounterBlock } from '../../base/metrics.js';
-import type { Closable } from '../../base/scope.js';
-import type { Config } from '../../config/config.js';
-import type { EventBatch } from '../../contract/events.js';
-import type { Thread } from '../../node/threads/threads.js';
-import type { Webhook } from './webhook.js';
+/**
+ * Events tell other programs that clients connect, subscribe or lose messages. An mqtt thread publishes the events of its
+ * clients on `$SYS` itself, and the main thread posts them to the webhook. The end of a stored session is reported by the
+ * store that leads the sessions.
+ */
+import { feature } from '../../control/control.js';
+import { CLIENT_EVENTS } from './thread-messages.js';
 
-/** Passes the events of worker threads to the webhook, and those of the stores also to an mqtt thread, for `$SYS`. */
-export class EventRelay implements Closable {
-  private readonly settings: Config['events'];
-  private readonly mqtt: () => readonly Thread[];
-  private webhook: Webhook | undefined;
-
-  constructor(settings: Config['events'], mqtt: () => readonly Thread[]) {
-    this.settings = settings;
-    this.mqtt = mqtt;
-  }
-
-  async open(log: Log, counters: CounterBlock): Promise<void> {
-    const { url } = this.settings.webhook;
-    if (url === undefined) return;
-    const { Webhook } = await import('./webhook.js');
-    this.webhook = new Webhook({ ...this.settings.webhook, url }, log, counters);
-  }
-
-  onBatch({ role }: Thread, batch: EventBatch): void {
-    this.webhook?.add(batch.events);
-    if (role !== 'mqtt' && this.settings.sys) this.mqtt()[0]?.send(batch);
-  }
-
-  async close(): Promise<void> {
-    await this.webhook?.close();
-  }
-}
+export const eventsFeature = feature({
+  name: 'events',
+  async start({ config, env, threads }) {
+    const { webhook: settings, sys } = config.events;
+    const { url } = settings;
+    const webhook =
+      url === undefined
+        ? undefined
+        : new (await import('./webhook.js')).Webhook({ ...settings, url }, env.log, threads.block);
+    threads.onReport(CLIENT_EVENTS, (events, { role }) => {
+      webhook?.add(events);
+      const [publisher] = role !== 'mqtt' && sys ? threads.mqtt : [];
+      if (publisher !== undefined) threads.send(publisher, CLIENT_EVENTS, events);
+    });
+    return { close: () => webhook?.close() };
+  },
+});

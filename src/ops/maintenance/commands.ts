@@ -1,8 +1,9 @@
 import { type Answer, type Refusal, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
+import type { NodeName } from '../../control/nodes.js';
 import type { RpcFailure, RpcResult } from '../../rpc/failure.js';
 import { serviceWords } from '../storage/ranges.js';
-import type { DrainCluster, DrainDecider, NodeName } from './drain-decision.js';
+import type { DrainCluster, DrainDecider } from './drain-decision.js';
 import { type Drain, excesses, type MaintenanceOrder, type Phase } from './plan.js';
 import type { MaintenanceReport } from './service.js';
 
@@ -18,7 +19,7 @@ export interface NodesReport {
 }
 
 export interface NodeRow extends NodeName {
-  /** The drain phase, or null if the node did not answer or runs a release that cannot be drained. */
+  /** The drain phase, or null if the node did not answer. */
   readonly phase: Phase | null;
   readonly takesClients: boolean;
   readonly clients: number;
@@ -121,13 +122,10 @@ async function sendOrder(
 }
 
 function unanswered(node: NodeName, answer: RpcFailure): Refusal {
-  const name = clean(node.name);
-  return answer.kind === 'server-not-found'
-    ? refusal(409, `${name} runs a release that cannot be drained: stop it with SIGTERM instead`)
-    : refusal(
-        504,
-        `${name} did not answer (${clean(answer.detail)}); try again, or ask it on its own machine`,
-      );
+  return refusal(
+    504,
+    `${clean(node.name)} did not answer (${clean(answer.detail)}); try again, or ask it on its own machine`,
+  );
 }
 
 // -- Rebalance -----------------------------------------------------------------------------------------------

@@ -1,16 +1,12 @@
 import type { Clock } from '../../base/env.js';
 import { clean, list } from '../../control/finding.js';
+import type { NodeName } from '../../control/nodes.js';
 import { type Departure, MOVES_VOTES } from '../../kv/balance/departure.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { HostId } from '../../underlay/message.js';
 import { serviceWords } from '../storage/ranges.js';
 import type { Drain, MaintenanceOrder } from './plan.js';
 import type { DrainVerdict, MaintenanceReport } from './service.js';
-
-export interface NodeName {
-  readonly id: HostId;
-  readonly name: string;
-}
 
 /** One node's access to the others. ops/maintenance/feature.ts implements it. */
 export interface DrainCluster {
@@ -57,13 +53,14 @@ export class DrainDecider {
     this.sleep = sleep;
   }
 
-  /** Begins the drain of `host` if the cluster can spare it. This node decides in place of one of an older release. */
+  /** Begins the drain of `host` if the cluster can spare it. */
   async request(host: HostId, order: Drain): Promise<RpcResult<DrainVerdict>> {
     const { cluster, clock } = this;
     const endMs = clock.monotonicMs() + WAIT_MS_MAX;
+    // A silent node is noticed here within the short deadline of a look.
     const target = await cluster.ask(host, LOOK);
     if (target.kind !== 'ok') return target;
-    if (host !== cluster.self && target.value.isDeciding !== undefined) return cluster.forward(host, order);
+    if (host !== cluster.self) return cluster.forward(host, order);
     while (this.isBusy) {
       if (clock.monotonicMs() >= endMs) return refused(STILL_DECIDING);
       await this.sleep(POLL_MS);
@@ -130,22 +127,13 @@ function whyNot(
   return `${name} is needed: without it there is no majority for ranges of ${services}, which could be neither read nor written${causes}. First start the nodes that are down and undrain the drained ones ("shoalmq kv stores" shows them). With --force it is drained anyway`;
 }
 
-/** A node of release 0.1.0 has no maintenance service, but it serves. */
-function isOlderRelease({ answer }: Polled): boolean {
-  return answer.kind === 'server-not-found';
-}
-
-function mayTakeClients(node: Polled): boolean {
-  const { answer } = node;
-  return answer.kind === 'ok'
-    ? answer.value.takesClients && answer.value.phase === 'serving'
-    : isOlderRelease(node);
+function mayTakeClients({ answer }: Polled): boolean {
+  return answer.kind === 'ok' && answer.value.takesClients && answer.value.phase === 'serving';
 }
 
 /** Says why the cluster cannot count on a node's votes, or returns undefined if it can. */
-function absenceOf(node: Polled): string | undefined {
-  const { answer } = node;
-  if (answer.kind !== 'ok') return isOlderRelease(node) ? undefined : 'does not answer';
+function absenceOf({ answer }: Polled): string | undefined {
+  if (answer.kind !== 'ok') return 'does not answer';
   if (answer.value.phase !== 'serving') return 'is being drained';
   return answer.value.isUnready ? 'is not ready' : undefined;
 }

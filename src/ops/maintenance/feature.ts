@@ -1,21 +1,17 @@
-import type { Env } from '../../base/env.js';
 import { SESSIONS, total } from '../../base/metrics.js';
-import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { type NodeName, question } from '../../control/nodes.js';
 import { type Departure, departure, sumDepartures, withDraining } from '../../kv/balance/departure.js';
 import { type DrainMode, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
-import type { Thread } from '../../node/threads/threads.js';
-import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
-import type { Reply } from '../../rpc/handler.js';
-import type { KvRelay } from '../../store/relay/relay.js';
+import type { RpcResult } from '../../rpc/failure.js';
 import type { HostId } from '../../underlay/message.js';
-import { serverIdOf } from '../members/node-service.js';
 import { TIMERS } from '../storage/timers.js';
 import type { MaintenanceSource } from './commands.js';
-import { DrainDecider, type NodeName } from './drain-decision.js';
+import { DrainDecider } from './drain-decision.js';
 import { type Drain, distribute, Maintenance, type MaintenanceOrder } from './plan.js';
-import { type DrainVerdict, type MaintenanceReport, maintenanceService } from './service.js';
+import { DRAIN, type DrainVerdict, type MaintenanceReport, ORDER } from './service.js';
 import { StoreReadiness } from './store-readiness.js';
+import { MOVE_CLIENTS, REDIRECT } from './thread.js';
 
 const ORDER_DESCRIPTIONS = {
   drain: 'moving clients and ranges to other nodes, so that this node can be stopped',
@@ -23,25 +19,25 @@ const ORDER_DESCRIPTIONS = {
   shed: 'moving surplus clients to other nodes',
 } as const;
 
-const NO_CLUSTER = rpcFailure('server-not-found', 'this node is in no cluster');
-
 /** The number of kinds of connected sessions: transient and persistent. */
 const SESSION_KINDS = 2;
 const TICK_MS = 100;
 /** The drain order is repeated this often, because a store may have restarted or been made a leader again. */
 const STORES_EACH_MS = 1_000;
 
-/** Drains this node on an operator's order (ops/maintenance/plan.ts), and forwards such orders to other nodes. */
-export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable {
+export const maintenanceFeature = feature({
+  name: 'maintenance',
+  start: context => new NodeMaintenance(context),
+  routes: async maintenance => (await import('./routes.js')).maintenanceRoutes(maintenance),
+});
+
+/** Drains this node on an operator's order (plan.ts), and forwards such orders to other nodes. */
+export class NodeMaintenance implements MaintenanceSource, Hooks {
   readonly decider: DrainDecider;
   private readonly readiness: StoreReadiness;
   private readonly machine = new Maintenance();
-  private readonly env: Env;
-  /** One relay for each store group. */
-  private readonly relays: readonly KvRelay[];
-  /** Returns the mqtt threads. */
-  private readonly threads: () => readonly Thread[];
-  private context: ClusterContext | undefined;
+  private readonly context: FeatureContext;
+  private readonly questions;
   private timer: NodeJS.Timeout | undefined;
   /** The last drain state that all local stores have confirmed. */
   private confirmed: DrainMode = 'no';
@@ -49,38 +45,34 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   private isSending = false;
   private isClosed = false;
 
-  constructor(env: Env, relays: readonly KvRelay[], threads: () => readonly Thread[]) {
-    this.env = env;
-    this.relays = relays;
-    this.threads = threads;
-    this.decider = new DrainDecider(this, env.clock, TIMERS.sleep);
-    this.readiness = new StoreReadiness(env, relays);
-  }
-
-  join(context: ClusterContext): void {
+  constructor(context: FeatureContext) {
+    const { env, nodes, groups } = context;
     this.context = context;
-    const { rpc, self, own } = context;
-    const order = (request: { readonly order: MaintenanceOrder }, reply: Reply<MaintenanceReport>) =>
-      reply.done(this.execute(request.order));
-    const drain = async (request: { readonly order: Drain }, reply: Reply<DrainVerdict>) => {
-      const answer = await this.decider.request(self.id, request.order);
-      reply.done(answer.kind === 'ok' ? answer.value : { refusal: answer.detail });
-    };
-    own(rpc.serve(maintenanceService, { order, drain }, { id: serverIdOf(self.id) }));
-    this.readiness.start(self.id);
+    this.decider = new DrainDecider(this, env.clock, TIMERS.sleep);
+    this.readiness = new StoreReadiness(env, groups.all);
+    this.questions = nodes.serve('maintenance', {
+      order: question({ ...ORDER, handle: ({ order }) => this.execute(order) }),
+      drain: question({ ...DRAIN, handle: ({ order }) => this.decide(order) }),
+    });
+    nodes.follow({
+      join: ({ self }) => this.readiness.start(self.id),
+      leftCluster: () => this.leftCluster(),
+    });
   }
 
-  onAgentOutput(): void {}
+  private async decide(order: Drain): Promise<DrainVerdict> {
+    const answer = await this.decider.request(this.context.nodes.self.id, order);
+    return answer.kind === 'ok' ? answer.value : { refusal: answer.detail };
+  }
 
   /** Cancels a drain, because no other node can take the clients of a node that has left its cluster. */
-  leftCluster(): void {
-    this.context = undefined;
+  private leftCluster(): void {
     this.readiness.close();
     if (this.machine.isBusy && !this.isClosed) this.execute({ kind: 'undrain' });
   }
 
   /** The reason why this node is not ready for clients, or undefined while it is serving. */
-  get reason(): string | undefined {
+  get unready(): string | undefined {
     return this.machine.phase === 'serving'
       ? this.readiness.reason
       : 'the node is drained by an operator, until "shoalmq node undrain" or its next start';
@@ -89,37 +81,34 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   // -- For the operator ----------------------------------------------------------------------------------------
 
   get self(): HostId | undefined {
-    return this.context?.self.id;
+    return this.context.nodes.context?.self.id;
   }
 
   nodes(): readonly NodeName[] {
-    return (this.context?.hosts() ?? []).map(({ id, name }) => ({ id, name }));
+    return this.context.nodes.members();
   }
 
   departure(stores: readonly number[], isForGood: boolean, absent: readonly HostId[] = []): Departure {
-    const all = this.relays.map(({ statuses }) => {
+    const all = this.context.groups.all.map(({ statuses }) => {
       const view = withDraining(statuses.view(), store => absent.includes(statuses.hostOf(store)));
       return departure(view, statuses.overrides.stopped, stores, isForGood);
     });
     return sumDepartures(all);
   }
 
-  async ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
-    const { context } = this;
-    if (context === undefined) return NO_CLUSTER;
-    if (host === context.self.id) return { kind: 'ok', value: this.execute(order) };
-    return context.rpc.client(maintenanceService).order.ask({ host, order });
+  ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
+    return this.questions.order.ask(host, { order });
   }
 
-  async forward(host: HostId, order: Drain): Promise<RpcResult<DrainVerdict>> {
-    const client = this.context?.rpc.client(maintenanceService);
-    return client?.drain.ask({ host, order }) ?? NO_CLUSTER;
+  forward(host: HostId, order: Drain): Promise<RpcResult<DrainVerdict>> {
+    return this.questions.drain.ask(host, { order });
   }
 
   // -- This node -----------------------------------------------------------------------------------------------
 
   private execute(order: MaintenanceOrder): MaintenanceReport {
-    const { machine, env } = this;
+    const { machine } = this;
+    const { env } = this.context;
     if (order.kind !== 'look') {
       machine.apply(order, env.clock.monotonicMs());
       env.log.info({ ...order }, `an operator's order: ${ORDER_DESCRIPTIONS[order.kind]}`);
@@ -133,16 +122,16 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
   }
 
   private tick(): void {
-    const { machine, env, clients } = this;
+    const { machine, clients } = this;
+    const { env, threads } = this.context;
     const nowMs = env.clock.monotonicMs();
     const { phase: before, isForGood } = machine;
     const isEmpty = this.confirmed !== 'no' && this.isEmpty;
     const steps = machine.tick({ nowMs, clients: sum(clients), isEmpty });
     if (machine.phase === 'drained' && before !== 'drained') env.log.info({}, 'this node is drained');
-    // Sent on every tick, because a restarted thread has missed earlier messages.
-    const counts = distribute(steps.clients, clients);
-    for (const [at, thread] of this.threads().entries())
-      thread.send({ kind: 'move', count: counts[at]!, isClosed: steps.refusesNewcomers, isForGood });
+    threads.publish(REDIRECT, { isClosed: steps.refusesNewcomers, isForGood });
+    for (const [at, count] of distribute(steps.clients, clients).entries())
+      if (count > 0) threads.send(threads.mqtt[at]!, MOVE_CLIENTS, count);
     if (steps.stores !== this.confirmed || (steps.stores !== 'no' && nowMs - this.sentMs >= STORES_EACH_MS))
       this.sendToStores(steps.stores, nowMs);
     if (machine.isBusy || this.confirmed !== 'no') return;
@@ -152,11 +141,11 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
 
   /** The number of clients on each mqtt thread. */
   private get clients(): readonly number[] {
-    return this.threads().map(({ block }) => total([block], SESSIONS, SESSION_KINDS));
+    return this.context.threads.mqtt.map(({ block }) => total([block], SESSIONS, SESSION_KINDS));
   }
 
   private get ownStores(): readonly number[] {
-    return this.relays.flatMap(({ ownStores }) => ownStores);
+    return this.context.groups.all.flatMap(({ ownStores }) => ownStores);
   }
 
   private get isEmpty(): boolean {
@@ -171,7 +160,7 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     this.sentMs = nowMs;
     const order = encodeOrder({ kind: 'empty', wanted });
     const answers = await Promise.all(
-      this.relays.flatMap(relay => relay.ownStores.map(store => relay.steer(store, order))),
+      this.context.groups.all.flatMap(relay => relay.ownStores.map(store => relay.steer(store, order))),
     );
     this.isSending = false;
     const isConfirmed = answers.every(answer => {
@@ -181,7 +170,10 @@ export class NodeMaintenance implements ClusterPart, MaintenanceSource, Closable
     if (isConfirmed) this.confirmed = wanted;
   }
 
-  /** Stops draining because the node shuts down. */
+  stop(): void {
+    this.close();
+  }
+
   close(): void {
     this.isClosed = true;
     this.readiness.close();

@@ -1,7 +1,7 @@
 import { clean, type Finding, NAMES_MAX, nameOf, note, wrong } from '../../control/finding.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { Address, HostId } from '../../underlay/message.js';
-import type { NodeReport } from './node-service.js';
+import type { NodeReport } from './peers.js';
 import type { Reached } from './reach.js';
 import { tcpText } from './reach.js';
 import type { MemberRow, MembersReport } from './report.js';

@@ -1,36 +1,10 @@
 import { isTooOld, TOO_OLD_REMEDY } from '../../contract/host-ports.js';
+import type { BrokenLink, LinkHealth } from '../../control/cluster.js';
 import { clean, type Finding, list, since, wrong } from '../../control/finding.js';
 import type { MembersReport } from './report.js';
 
-/** A link from a local thread to another node that is down, although the membership protocol sees that node. */
-export interface BrokenLink {
-  /** The name of the local thread, as the log shows it. */
-  readonly from: string;
-  /** The name of the other node. */
-  readonly host: string;
-  /** The wall-clock time at which the link went down, in milliseconds. */
-  readonly sinceMs: number;
-  /** The system's error message, or '' if no connection has been attempted yet. */
-  readonly why: string;
-}
-
 /** Younger problems are not reported, because a restarted thread or a new node needs this long to connect. */
 const GRACE_MS = 4_000;
-
-/** Another node that has not confirmed some of this node's subscriptions. */
-export interface LateHost {
-  readonly host: string;
-  /** The wall-clock time of the node's last confirmation, in milliseconds. */
-  readonly sinceMs: number;
-  /** True while SUBACKs are waiting for the node. */
-  readonly isWaitedFor: boolean;
-}
-
-/** The state of the message links between this node's threads and other nodes. */
-export interface LinkHealth {
-  readonly links: readonly BrokenLink[];
-  readonly laggards: readonly LateHost[];
-}
 
 interface DoctorInput {
   readonly report: MembersReport;

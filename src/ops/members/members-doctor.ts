@@ -1,3 +1,4 @@
+import type { LinkHealth } from '../../control/cluster.js';
 import {
   clean,
   duration,
@@ -15,7 +16,7 @@ import type { Address } from '../../underlay/message.js';
 import type { Refusal, SeedState } from '../../underlay/underlay.js';
 import { callFindings, elsewhere, type Peers } from './calls-doctor.js';
 import { conflictFindings } from './conflicts-doctor.js';
-import { type LinkHealth, lateFindings, linkFindings, oldReleaseFindings } from './links-doctor.js';
+import { lateFindings, linkFindings, oldReleaseFindings } from './links-doctor.js';
 import type { Reached } from './reach.js';
 import { tcpText } from './reach.js';
 import type { MemberRow, MembersReport } from './report.js';
@@ -247,10 +248,11 @@ function lost({ report, reached }: DoctorInput): Finding[] {
   const rows = report.lost.slice(0, NAMES_MAX).map(host => {
     const tcp = reached.get(host.address);
     const words = tcp === 'open' ? 'Something answers by TCP at its address, though.' : tcpText(tcp);
-    return wrong(
+    const finding = wrong(
       `${nameOf(host)} is lost${since(host.sinceMs, report.atMs)}. ${words}`.trim(),
       `It comes back by itself once it can be reached, and a new host with its name, address or data directory takes its place. If it is gone for good, "shoalmq cluster evict ${host.id}" removes it from the lists.`,
     );
+    return { ...finding, node: host.name, sinceMs: host.sinceMs };
   });
   const more = report.lost.length - rows.length;
   return more > 0 ? [...rows, wrong(`${more} more hosts are lost.`, 'See "shoalmq cluster members".')] : rows;

@@ -1,25 +1,9 @@
-import type { CollectedMetric, Sample } from '../../control/metrics.js';
-import type { UnderlayDriver } from '../../underlay/io/driver.js';
-import type { UnderlayMachine } from '../../underlay/underlay.js';
-import type { LinkHealth } from './links-doctor.js';
-import { fingerprint, hostsInView, type MembershipStatus } from './report.js';
-
-/** Membership events counted by kind, such as `joined`, `suspected` and `gone_failed`. */
-type EventCounts = ReadonlyMap<string, number>;
-
-/** The sources that the cluster metrics read at each scrape. */
-export interface ClusterSources {
-  readonly machine: UnderlayMachine;
-  readonly driver: UnderlayDriver;
-  readonly events: EventCounts;
-  readonly membership: () => MembershipStatus;
-  readonly links: () => LinkHealth;
-}
-
-export type Values = readonly (readonly [labels: Readonly<Record<string, string>>, value: number])[];
+import type { ClusterState } from '../../control/cluster.js';
+import { type CollectedMetric, collected, type Values } from '../../control/metrics.js';
+import { fingerprint, hostsInView } from './report.js';
 
 /** Returns the `shoalmq_cluster_*` metrics. They all come from the main thread and have no `thread` label. */
-export function clusterMetrics(sources: ClusterSources): CollectedMetric[] {
+export function clusterMetrics(sources: ClusterState): CollectedMetric[] {
   return [
     ...viewMetrics(sources),
     ...seedMetrics(sources),
@@ -35,48 +19,35 @@ function family(type: 'counter' | 'gauge', short: string, help: string, read: ()
 }
 
 /** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
-function indexMetric({ links }: ClusterSources): CollectedMetric {
+function indexMetric({ links }: ClusterState): CollectedMetric {
   const help = 'For each node that lacks subscriptions of this node: seconds since it last confirmed any.';
   return collected('gauge', 'shoalmq_index_behind', help, () =>
     links().laggards.map(({ host, sinceMs }) => [{ host }, (Date.now() - sinceMs) / 1000]),
   );
 }
 
-/** Creates a metric family whose values are read at each scrape. */
-export function collected(
-  type: 'counter' | 'gauge',
-  name: string,
-  help: string,
-  read: () => Values,
-): CollectedMetric {
-  const get = async () => {
-    const values: Sample[] = read().map(([labels, value]) => ({ labels, value }));
-    return { name, help, type, values, aggregator: 'sum' };
-  };
-  return { name, help, type, get };
-}
-
-function viewMetrics({ machine, events, membership }: ClusterSources): CollectedMetric[] {
+function viewMetrics(cluster: ClusterState): CollectedMetric[] {
+  const { machine, events } = cluster;
   return [
     family('gauge', 'member', '1 in the cluster; 0 after leaving or being evicted.', () => [
-      [{}, membership() === 'member' ? 1 : 0],
+      [{}, cluster.standing === 'member' ? 1 : 0],
     ]),
     family(
       'gauge',
       'hosts',
       'Hosts by state as this node sees them, including itself. Lost hosts are still contacted.',
       () => {
-        const hosts = hostsInView(machine, membership());
+        const hosts = hostsInView(machine, cluster.standing);
         const suspects = hosts.filter(({ state }) => state === 'suspect').length;
         return [
           [{ state: 'alive' }, hosts.length - suspects],
           [{ state: 'suspect' }, suspects],
-          [{ state: 'lost' }, membership() === 'member' ? machine.lostHosts().length : 0],
+          [{ state: 'lost' }, cluster.standing === 'member' ? machine.lostHosts().length : 0],
         ];
       },
     ),
     family('gauge', 'view_fingerprint', 'The same on all hosts once they see the same hosts.', () => [
-      [{}, fingerprint(hostsInView(machine, membership()).map(({ record }) => record.id))],
+      [{}, fingerprint(hostsInView(machine, cluster.standing).map(({ record }) => record.id))],
     ]),
     family('gauge', 'health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', () => [
       [{}, machine.healthScore()],
@@ -93,7 +64,7 @@ function viewMetrics({ machine, events, membership }: ClusterSources): Collected
   ];
 }
 
-function seedMetrics({ machine, driver }: ClusterSources): CollectedMetric[] {
+function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
   return [
     family(
       'gauge',
@@ -112,7 +83,7 @@ function seedMetrics({ machine, driver }: ClusterSources): CollectedMetric[] {
   ];
 }
 
-function protocolMetrics({ machine: { counters } }: ClusterSources): CollectedMetric[] {
+function protocolMetrics({ machine: { counters } }: ClusterState): CollectedMetric[] {
   const count = (short: string, help: string, read: () => number) =>
     family('counter', short, help, () => [[{}, read()]]);
   return [
@@ -141,7 +112,7 @@ function protocolMetrics({ machine: { counters } }: ClusterSources): CollectedMe
   ];
 }
 
-function networkMetrics({ machine, driver }: ClusterSources): CollectedMetric[] {
+function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
   const { counters } = driver;
   return [
     family('counter', 'packets_total', 'Packets of the cluster; datagrams are UDP, streams TCP.', () => [
@@ -189,7 +160,7 @@ function networkMetrics({ machine, driver }: ClusterSources): CollectedMetric[] 
   ];
 }
 
-function connectionMetrics({ driver }: ClusterSources): CollectedMetric[] {
+function connectionMetrics({ driver }: ClusterState): CollectedMetric[] {
   return [
     family('counter', 'refused_connections_total', 'Incoming connections that were refused.', () => {
       const stats = driver.stats();

@@ -1,34 +1,44 @@
-import type { Client } from '../../rpc/client.js';
+import { z } from 'zod';
+import type { Question } from '../../control/nodes.js';
 import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
 import { methodPath } from '../../rpc/service.js';
 import type { ServerRow } from '../../rpc/service-view.js';
 import type { RpcTransport } from '../../rpc/transport.js';
 import type { Address, HostId } from '../../underlay/message.js';
 import type { Peer, Peers } from './calls-doctor.js';
-import { type NodeReport, nodeService, serverIdOf } from './node-service.js';
 
-/** The most hosts that are asked for a report at once. Further hosts are shown without one. */
-const ASKED_MAX = 256;
+const amount = z.number().min(0);
 
-export type Answers = ReadonlyMap<HostId, RpcResult<NodeReport>>;
+/** The report that a node gives about itself. */
+export const nodeReport = z.object({
+  uptimeMs: amount,
+  connections: amount,
+  /** The longest event-loop delay of the main thread in the last ten seconds. */
+  loopDelayMs: amount,
+  /** The utilization of the node's busiest thread, from 0 to 1. */
+  utilization: amount,
+  heapBytes: amount,
+  residentBytes: amount,
+  /** The node's local health multiplier, from 0 (healthy) to 8. */
+  health: amount,
+  /** The problems that the node sees by itself. */
+  findings: z.array(z.string()).readonly(),
+  /** The settings that should be the same on all nodes. */
+  settings: z.array(z.object({ key: z.string(), value: z.string() })).readonly(),
+});
 
-/** Asks the hosts for their reports in parallel. It takes no longer than the deadline of the `report` method. */
-export async function askReports(
-  client: Client<typeof nodeService.methods>,
-  hosts: readonly HostId[],
-): Promise<Answers> {
-  const asked = hosts.slice(0, ASKED_MAX);
-  const answers = await Promise.all(asked.map(host => client.report.ask({ host })));
-  return new Map(asked.map((host, at) => [host, answers[at]!]));
-}
+export type NodeReport = z.infer<typeof nodeReport>;
+export type Setting = NodeReport['settings'][number];
+export type Reports = ReadonlyMap<HostId, RpcResult<NodeReport>>;
 
 /** Asks one host for its report over a new connection, because the known state of the shared one may be seconds old. */
 export function askOverNewConnection(
+  report: Question<object, NodeReport>,
   transport: RpcTransport,
   host: HostId,
   address: Address,
 ): Promise<RpcResult<NodeReport>> {
-  const { request, response, deadlineMs } = nodeService.methods.report;
+  const { request, response, deadlineMs } = report.method;
   const channel = transport.open(address);
   return new Promise(resolve => {
     const finish = (result: RpcResult<NodeReport>): void => {
@@ -38,8 +48,8 @@ export function askOverNewConnection(
     };
     const late = rpcFailure('deadline', `no answer within ${deadlineMs / 1_000} s`);
     const timer = setTimeout(() => finish(late), deadlineMs);
-    const context = { deadlineMs, tenant: '', server: serverIdOf(host) };
-    channel.unary(methodPath(nodeService.name, 'report'), request.encode({ host }), context, {
+    const context = { deadlineMs, tenant: '', server: String(host) };
+    channel.unary(methodPath(report.service, report.name), request.encode({ host }), context, {
       done: body => {
         const value = response.decode(body);
         finish(
@@ -54,7 +64,7 @@ export function askOverNewConnection(
 }
 
 /** Returns the state of each host as an RPC target. `answers` is empty if no host was asked. */
-export function peersOf(hosts: readonly HostId[], servers: readonly ServerRow[], answers: Answers): Peers {
+export function peersOf(hosts: readonly HostId[], servers: readonly ServerRow[], answers: Reports): Peers {
   const byHost = new Map(servers.map(row => [row.host, row]));
   return new Map(
     hosts.map((host): [HostId, Peer] => {

@@ -11,15 +11,15 @@ const AT_ONCE_MAX = 16;
 const CONNECT_TIMEOUT_MS = 1_500;
 
 /** Returns up to `TARGETS_MAX` addresses for the doctor to probe, starting with the ones that look unhealthy. */
-export function worthReaching({
-  report,
-  seedStates,
-}: Pick<LocalKnowledge, 'report' | 'seedStates'>): Address[] {
+export function worthReaching(
+  { report, seedStates }: Pick<LocalKnowledge, 'report' | 'seedStates'>,
+  isThorough: boolean,
+): Address[] {
   const unhealthy = report.members.filter(({ isSelf, state, oneWay, roundTripMs }) => {
     return !isSelf && (state === 'suspect' || oneWay || roundTripMs === null);
   });
   const silent = seedStates.filter(({ answeredMs }) => answeredMs === 0);
-  const others = report.members.filter(({ isSelf }) => !isSelf);
+  const others = report.members.filter(({ isSelf }) => isThorough && !isSelf);
   const all = [...unhealthy, ...silent, ...report.lost, ...others].map(({ address }) => address);
   return [...new Set(all)].slice(0, TARGETS_MAX);
 }

@@ -1,7 +1,7 @@
+import type { MembershipStatus, Modules } from '../../control/cluster.js';
 import type { HostId, HostRecord } from '../../underlay/message.js';
 import type { HostView, UnderlayMachine } from '../../underlay/underlay.js';
-import type { NodeReport } from './node-service.js';
-import type { Answers } from './peers.js';
+import type { NodeReport, Reports } from './peers.js';
 
 /** The response of `GET /cluster/members`: one node's view of its cluster. Timestamps are milliseconds since 1970. */
 export interface MembersReport {
@@ -18,9 +18,6 @@ export interface MembersReport {
   /** The hosts that failed and that the node still tries to reach. */
   readonly lost: readonly LostRow[];
 }
-
-/** A node's membership status. `left` and `evicted` last until the process restarts. */
-export type MembershipStatus = 'member' | 'left' | 'evicted';
 
 export interface MemberRow {
   readonly id: HostId;
@@ -79,9 +76,6 @@ export interface HostName {
   readonly address: string;
 }
 
-/** The names of the modules that each host runs. */
-export type Modules = ReadonlyMap<HostId, readonly string[]>;
-
 export function membersReport(
   machine: UnderlayMachine,
   modules: Modules,
@@ -110,7 +104,7 @@ export function hostsInView(machine: UnderlayMachine, standing: MembershipStatus
 }
 
 /** Returns the report with the health and load that the members have reported. */
-export function withAnswers(report: MembersReport, answers: Answers): MembersReport {
+export function withAnswers(report: MembersReport, answers: Reports): MembersReport {
   const members = report.members.map(member => {
     const answer = answers.get(member.id);
     if (answer?.kind !== 'ok') return member;

@@ -1,19 +1,9 @@
 import { z } from 'zod';
 import { type Answer, ok, refusal } from '../../control/answer.js';
-import { clean, type Finding } from '../../control/finding.js';
+import { clean } from '../../control/finding.js';
 import { route } from '../../control/route.js';
-import type { Evicted, HostName, MembersReport, WantedHost } from './report.js';
-
-/** The membership operations that a node offers to its operator. */
-export interface Membership {
-  /** Returns the members as this node knows them, without asking other nodes. */
-  view(): MembersReport;
-  /** Returns the members with the health and load that each of them reports. */
-  members(): Promise<MembersReport>;
-  doctor(): Promise<readonly Finding[]>;
-  evict(wanted: WantedHost): Evicted;
-  leave(): Promise<void>;
-}
+import type { Members } from './members.js';
+import type { HostName, WantedHost } from './report.js';
 
 export const NO_CLUSTER = 'this node is in no cluster: start it with cluster.seeds, or cluster.enabled: true';
 
@@ -58,22 +48,13 @@ const membersReport = viewpoint.extend({
   lost: z.array(host.extend({ sinceMs: z.number() })),
 });
 
-const finding = z.object({ severity: z.enum(['wrong', 'note']), what: z.string(), remedy: z.string() });
-
 const wantedHost = z.xor(
   [z.object({ name: z.string().min(1) }), z.object({ id: z.int() })],
   'it has to be {"name": TEXT} or {"id": NUMBER}',
 );
 
-/**
- * Returns the membership routes. `cluster` is undefined on a node without a cluster. `examine` supplies the findings
- * that do not concern membership, and `self` the name of a node without a cluster.
- */
-export function clusterRoutes(
-  cluster: Membership | undefined,
-  examine: () => Promise<readonly Finding[]>,
-  self: Pick<HostName, 'id' | 'name'>,
-) {
+/** Returns the membership routes. `cluster` is undefined on a node without a cluster. */
+export function clusterRoutes(cluster: Members | undefined) {
   const none = refusal(409, NO_CLUSTER);
   return [
     route({
@@ -84,20 +65,6 @@ export function clusterRoutes(
       scope: 'cluster',
       response: membersReport,
       handle: async () => (cluster === undefined ? none : ok(await cluster.members())),
-    }),
-    route({
-      method: 'GET',
-      path: '/cluster/doctor',
-      summary: 'Diagnose the cluster, or a node without one',
-      role: 'viewer',
-      scope: 'cluster',
-      response: z.object({ self: host, findings: z.array(finding) }),
-      handle: async () => {
-        if (cluster === undefined)
-          return ok({ self: { id: self.id, name: self.name, address: '' }, findings: await examine() });
-        const findings = await Promise.all([cluster.doctor(), examine()]);
-        return ok({ self: cluster.view().self, findings: findings.flat() });
-      },
     }),
     route({
       method: 'POST',
@@ -127,7 +94,7 @@ export function clusterRoutes(
   ];
 }
 
-function evict(cluster: Membership, wanted: WantedHost): Answer<{ readonly evicted: HostName }> {
+function evict(cluster: Members, wanted: WantedHost): Answer<{ readonly evicted: HostName }> {
   const evicted = cluster.evict(wanted);
   if (evicted.kind === 'evicted') return ok({ evicted: evicted.host });
   const shown = 'id' in wanted ? String(wanted.id) : JSON.stringify(clean(wanted.name)).slice(0, 100);

@@ -1,7 +1,7 @@
 import type { CollectedMetric } from '../../control/metrics.js';
+import { collected, type Values } from '../../control/metrics.js';
 import type { Overlay } from '../../overlay/overlay.js';
 import type { RpcHost } from '../../rpc/io/rpc-host.js';
-import { collected, type Values } from './metrics.js';
 import { SERVER_STATES, serverState } from './services.js';
 
 /** Returns the `shoalmq_rpc_*` metrics of calls between nodes. They are 0 until the RPC port opens. */

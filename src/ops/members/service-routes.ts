@@ -9,21 +9,9 @@ import {
   isWeights,
   TENANT_PREFIX_LENGTH_MAX,
 } from '../../rpc/traffic.js';
-import { loadRow, type Membership, NO_CLUSTER, viewpoint } from './routes.js';
-import { SERVER_STATES, type ServicesReport } from './services.js';
-import type { TrafficChange, TrafficReport } from './traffic.js';
-
-/** The operations on services and traffic directives that a node offers to its operator. */
-export interface ServiceControl extends Pick<Membership, 'view'> {
-  servicesReport(): Promise<ServicesReport>;
-  traffic(): TrafficReport;
-  /** Sets or removes a directive. It may be called only while this node is a member of the cluster. */
-  changeTraffic(
-    service: string | undefined,
-    prefix: string,
-    weights: Directive['weights'] | undefined,
-  ): TrafficChange;
-}
+import type { Members } from './members.js';
+import { loadRow, NO_CLUSTER, viewpoint } from './routes.js';
+import { SERVER_STATES } from './services.js';
 
 const prefix = z
   .string()
@@ -61,7 +49,7 @@ const service = z.object({
 });
 
 /** Returns the routes for services and traffic directives. `cluster` is undefined on a node without a cluster. */
-export function serviceRoutes(cluster: ServiceControl | undefined) {
+export function serviceRoutes(cluster: Members | undefined) {
   const none = refusal(409, NO_CLUSTER);
   return [
     route({
@@ -106,7 +94,7 @@ export function serviceRoutes(cluster: ServiceControl | undefined) {
 }
 
 function change(
-  cluster: ServiceControl,
+  cluster: Members,
   wanted: z.infer<typeof target>,
   newWeights: Directive['weights'] | undefined,
 ): Answer<{ readonly services: readonly string[] }> {

@@ -2,7 +2,7 @@ import type { Rpc } from '../../rpc/rpc.js';
 import type { ServerRow } from '../../rpc/service-view.js';
 import type { Directive } from '../../rpc/traffic.js';
 import type { HostView } from '../../underlay/underlay.js';
-import type { Answers } from './peers.js';
+import type { Reports } from './peers.js';
 import { type LoadRow, loadRow, type MembersReport } from './report.js';
 
 /** The response of `GET /services`: the RPC services of the cluster, as one node knows them. */
@@ -60,7 +60,7 @@ export interface ServicesSources {
   readonly hosts: readonly HostView[];
   /** The node's RPC layer, or undefined once the node has stopped serving and calling. */
   readonly rpc: Rpc | undefined;
-  readonly answers: Answers;
+  readonly answers: Reports;
 }
 
 /** The prefix of the overlay agent of every service. It must match rpc/rpc.ts. */
@@ -98,7 +98,7 @@ function serviceRow(name: string, isFollowed: boolean, { hosts, rpc, answers }: 
   };
 }
 
-function serverRow(row: ServerRow, host: string, answers: Answers): ServiceServer {
+function serverRow(row: ServerRow, host: string, answers: Reports): ServiceServer {
   const { announcement, isLocal, underWay, begun, failed } = row;
   const { id, address, groups, attributes, version } = announcement;
   const answer = answers.get(row.host);

@@ -1,5 +1,5 @@
 import { loadavg, totalmem } from 'node:os';
-import type { Clock } from '../../base/env.js';
+import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
 import {
   ACL_DENIALS,
@@ -23,20 +23,18 @@ import {
   total,
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
-import type { BridgeStatus } from '../../contract/bridges.js';
-import type { FullQueue } from '../../contract/events.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
-import type { RpcResult } from '../../rpc/failure.js';
-import type { Reply } from '../../rpc/handler.js';
-import type { Rpc } from '../../rpc/rpc.js';
-import type { HostId } from '../../underlay/message.js';
-import { serverIdOf } from '../members/node-service.js';
-import { type HistoryWindow, type Series, windowOf } from './history.js';
-import { mergeAlarms, mergeHistory, mergeStats } from './merge.js';
-import type { NodeAnswer, NodeState } from './monitor.js';
-import type { AlarmsReport, HistoryReport, StatsReport } from './reports.js';
-import { all, CONNECTED_KINDS, type SampledNode, Sampler, type Span } from './sampler.js';
-import { type NodeStats, type StatsSource, statsService } from './stats-service.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { type Answers, NOTHING, objectOf, question } from '../../control/nodes.js';
+import { bridgesFeature } from '../bridges/feature.js';
+import { tenantsFeature } from '../tenants/feature.js';
+import { isWindow, type Series, windowOf } from './history.js';
+import { alarmFindings, mergeHistory, mergeStats } from './merge.js';
+import { FIGURE_NAMES } from './meter.js';
+import type { NodeState, NodeStats, StatsSource } from './monitor.js';
+import type { HistoryReport, StatsReport } from './reports.js';
+import { all, CONNECTED_KINDS, Sampler, type Span } from './sampler.js';
+import { announceSys } from './sys-topics.js';
+import { FULL_QUEUE } from './thread.js';
 
 const SAMPLE_MS = 1_000;
 const PUBLISH = 3;
@@ -79,99 +77,91 @@ const COUNTERS: Readonly<Record<string, Span>> = {
   'authorization.deny': all(ACL_DENIALS),
 };
 
-export interface StatsOptions extends SampledNode {
-  readonly isReady: () => boolean;
-  readonly bridges?: () => readonly BridgeStatus[];
-}
+const figures = z.record(z.string(), z.number());
+const nodeStats = z.object({
+  state: objectOf<NodeState>().refine(
+    ({ figures, stores, alarms }) => figures && [stores, alarms].every(Array.isArray),
+  ),
+  resources: figures,
+  stats: figures,
+  metrics: figures,
+});
+const historyWindow = z
+  .object({ stepMs: z.number(), firstStep: z.number(), steps: z.number() })
+  .refine(isWindow);
+const series = objectOf<Series>().refine(one => FIGURE_NAMES.every(name => Array.isArray(one[name])));
+
+export const monitorFeature = feature({
+  name: 'monitor',
+  start: context => new ClusterStats(context),
+  routes: async stats => (await import('./routes.js')).monitorRoutes(stats),
+  findings: async stats => alarmFindings(await stats.states()),
+});
 
 /** Reports this node's figures, also under EMQX's names, and collects those of the other nodes. */
-export class ClusterStats implements StatsSource, ClusterPart, Closable {
+export class ClusterStats implements StatsSource, Hooks {
   readonly name: string;
-  readonly isReady: () => boolean;
-  private readonly bridges: StatsOptions['bridges'];
-  private readonly lost: () => readonly string[];
-  private readonly clock: Clock;
+  private readonly context: FeatureContext;
   private readonly sampler: Sampler;
+  private readonly questions;
   private readonly amounts: Record<string, number> = {};
   private readonly sampling = everyTick(SAMPLE_MS, () => {
     this.sampleAmounts();
     this.sampler.sample();
   });
-  private context: ClusterContext | undefined;
+  private sys: Closable | undefined;
 
-  /** `lost` returns the names of the nodes that have failed and not returned. */
-  constructor(options: StatsOptions, lost: () => readonly string[]) {
-    this.lost = lost;
-    this.bridges = options.bridges;
-    this.name = options.config.node.name;
-    this.isReady = options.isReady;
-    this.clock = options.env.clock;
-    this.sampler = new Sampler(options);
-  }
-
-  onFullQueue(queue: FullQueue): void {
-    this.sampler.alarms.noteFullQueue(queue);
-  }
-
-  join(context: ClusterContext): void {
+  constructor(context: FeatureContext) {
+    const { nodes, threads, use } = context;
     this.context = context;
-    const handlers = {
-      read: (_: unknown, reply: Reply<NodeStats>) => reply.done(this.own()),
-      history: (window: HistoryWindow, reply: Reply<Series>) => reply.done(this.sampler.history.read(window)),
-    };
-    context.own(context.rpc.serve(statsService, handlers, { id: serverIdOf(context.self.id) }));
+    this.name = nodes.self.name;
+    this.sampler = new Sampler(context, () => use(tenantsFeature).exchange.total);
+    // Nodes of release 0.3.0 read the bridges here. Without them they would report that no node runs a bridge.
+    const read = () => ({ ...this.own(), bridges: use(bridgesFeature).statuses });
+    this.questions = nodes.serve('stats', {
+      read: question({ request: NOTHING, answer: nodeStats, handle: read }),
+      history: question({
+        request: historyWindow,
+        answer: series,
+        handle: window => this.sampler.history.read(window),
+      }),
+    });
+    threads.onReport(FULL_QUEUE, queue => this.sampler.alarms.noteFullQueue(queue));
   }
 
-  onAgentOutput(): void {}
-
-  leftCluster(): void {
-    this.context = undefined;
+  open(): void {
+    const { config, threads } = this.context;
+    const [publisher] = threads.mqtt;
+    if (publisher === undefined) return;
+    const send = (bytes: Uint8Array, end: number) => threads.sendFrame(publisher, bytes, end);
+    this.sys = announceSys(config.sys.intervalSeconds, threads.blocks, send);
   }
 
-  all(): Promise<NodeAnswer<NodeStats>[]> {
-    return this.collect(this.own(), (rpc, host) => rpc.client(statsService).read.ask({ host }));
+  isReady(): boolean {
+    return this.context.node.status().ready;
+  }
+
+  all(): Promise<Answers<NodeStats>> {
+    return this.questions.read.askAll({});
+  }
+
+  async states(): Promise<Answers<NodeState>> {
+    const all = await this.all();
+    return { ...all, answers: all.answers.map(node => ({ ...node, value: node.value.state })) };
   }
 
   async stats(): Promise<StatsReport> {
-    return mergeStats(await this.states(), this.clock.wallMs());
-  }
-
-  async alarms(): Promise<AlarmsReport> {
-    return mergeAlarms(await this.states());
+    return mergeStats(await this.states(), this.context.env.clock.wallMs());
   }
 
   async history(seconds: number): Promise<HistoryReport> {
-    const window = windowOf(seconds, this.clock.wallMs());
-    const nodes = await this.collect(this.sampler.history.read(window), (rpc, host) =>
-      rpc.client(statsService).history.ask({ ...window, host }),
-    );
-    return mergeHistory(nodes, window);
-  }
-
-  private async states(): Promise<NodeAnswer<NodeState>[]> {
-    return (await this.all()).map(node => ({ ...node, answer: node.answer?.state }));
-  }
-
-  /** Asks all other nodes at once, and returns their answers together with `own`, sorted by name. */
-  private async collect<T>(
-    own: T,
-    ask: (rpc: Rpc, host: HostId) => Promise<RpcResult<T>>,
-  ): Promise<NodeAnswer<T>[]> {
-    const { context } = this;
-    const others = (context?.hosts() ?? []).filter(({ id }) => id !== context!.self.id);
-    const asked = others.map(async ({ id, name }) => {
-      const result = await ask(context!.rpc, id);
-      return { name, isSelf: false, answer: result.kind === 'ok' ? result.value : undefined };
-    });
-    const nodes = [{ name: this.name, isSelf: true, answer: own }, ...(await Promise.all(asked))];
-    const lost = [...new Set(this.lost())].filter(name => !nodes.some(node => node.name === name));
-    nodes.push(...lost.map(name => ({ name, isSelf: false, answer: undefined })));
-    return nodes.sort((first, second) => (first.name < second.name ? -1 : 1));
+    const window = windowOf(seconds, this.context.env.clock.wallMs());
+    return mergeHistory(await this.questions.history.askAll(window), window);
   }
 
   private sampleAmounts(): void {
     const { amounts } = this;
-    const { blocks } = this.sampler;
+    const { blocks } = this.context.threads;
     for (const [name, span] of Object.entries(AMOUNTS)) {
       const count = total(blocks, ...span);
       amounts[`${name}.count`] = count;
@@ -181,7 +171,7 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
 
   private own(): NodeStats {
     this.sampleAmounts();
-    const { blocks } = this.sampler;
+    const { blocks } = this.context.threads;
     const [load1 = 0, load5 = 0, load15 = 0] = loadavg();
     const resources = {
       uptime: Math.round(process.uptime() * 1_000),
@@ -197,7 +187,6 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
     const metrics = Object.entries(COUNTERS).map(([name, span]) => [name, total(blocks, ...span)]);
     return {
       state: this.sampler.state(),
-      bridges: this.bridges?.(),
       resources,
       stats: { ...this.amounts },
       metrics: Object.fromEntries(metrics),
@@ -206,5 +195,6 @@ export class ClusterStats implements StatsSource, ClusterPart, Closable {
 
   close(): void {
     void this.sampling.close();
+    void this.sys?.close();
   }
 }

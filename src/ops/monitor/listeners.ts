@@ -1,10 +1,10 @@
 import type { Config } from '../../config/config.js';
 import { authOf, isAuthenticated } from '../../config/listeners.js';
+import type { BoundListener } from '../../control/control.js';
 import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
-import type { SharedListener } from '../../node/threads/listeners.js';
 
 /** Describes an open listener for the route of the figures. It names the kinds of its sources, and none of their secrets. */
-export function describeListener(config: Config, { name, kind, host, port, memory }: SharedListener) {
+export function describeListener(config: Config, { name, kind, host, port, memory }: BoundListener) {
   const settings = config.listeners[name];
   // A reload has removed the listener, which is about to close.
   if (settings === undefined) return { name, kind, port };

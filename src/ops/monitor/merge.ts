@@ -1,15 +1,16 @@
+import { clean, type Finding } from '../../control/finding.js';
+import type { Answers } from '../../control/nodes.js';
 import type { HistoryWindow, Series } from './history.js';
 import { eachFigure, rounded } from './meter.js';
-import type { NodeAnswer, NodeState, StoreContents } from './monitor.js';
-import type { AlarmsReport, HistoryReport, StatsReport } from './reports.js';
+import type { NodeState, StoreContents } from './monitor.js';
+import type { HistoryReport, StatsReport } from './reports.js';
 
 const sum = (values: readonly number[]) => rounded(values.reduce((total, value) => total + value, 0));
-const answered = <T>(nodes: readonly NodeAnswer<T>[]) => nodes.flatMap(({ answer }) => answer ?? []);
-const missing = (nodes: readonly NodeAnswer<unknown>[]) =>
-  nodes.filter(({ answer }) => answer === undefined).map(({ name }) => name);
 
-export function mergeStats(nodes: readonly NodeAnswer<NodeState>[], atMs: number): StatsReport {
-  const states = answered(nodes);
+type Reports<T> = Pick<Answers<T>, 'answers' | 'missing'>;
+
+export function mergeStats({ answers, missing }: Reports<NodeState>, atMs: number): StatsReport {
+  const states = answers.map(({ value }) => value);
   const stores = states.flatMap(state => state.stores);
   const dropped: Record<string, number> = {};
   for (const [reason, count] of states.flatMap(state => Object.entries(state.dropped)))
@@ -23,8 +24,8 @@ export function mergeStats(nodes: readonly NodeAnswer<NodeState>[], atMs: number
       retainedMessages: retainedIn(stores),
       dropped,
     },
-    nodes: nodes.flatMap(({ name, isSelf, answer }) => (answer ? [{ name, isSelf, ...answer.figures }] : [])),
-    missing: missing(nodes),
+    nodes: answers.map(({ name, isSelf, value }) => ({ name, isSelf, ...value.figures })),
+    missing,
   };
 }
 
@@ -37,22 +38,27 @@ function retainedIn(stores: readonly StoreContents[]): number {
 }
 
 export function mergeHistory(
-  nodes: readonly NodeAnswer<Series>[],
+  { answers, missing }: Reports<Series>,
   { stepMs, firstStep, steps }: HistoryWindow,
 ): HistoryReport {
-  const all = answered(nodes);
   const atMs = Array.from({ length: steps }, (_, at) => (firstStep + at) * stepMs);
   const series = eachFigure(name =>
     atMs.map((_, at) => {
-      const values = all.flatMap(one => one[name][at] ?? []);
+      const values = answers.flatMap(({ value }) => value[name][at] ?? []);
       return values.length === 0 ? null : sum(values);
     }),
   );
-  return { atMs, series, missing: missing(nodes) };
+  return { atMs, series, missing };
 }
 
-/** Lists the alarms of all nodes, oldest first. */
-export function mergeAlarms(nodes: readonly NodeAnswer<NodeState>[]): AlarmsReport {
-  const items = answered(nodes).flatMap(({ alarms }) => alarms);
-  return { items: items.sort((first, second) => first.sinceMs - second.sinceMs), missing: missing(nodes) };
+/** Returns the alarms of all nodes. Full queues are the doing of clients, so they do not make a node faulty. */
+export function alarmFindings({ answers, missing }: Reports<NodeState>): Finding[] {
+  const isLone = answers.length + missing.length === 1;
+  return answers
+    .flatMap(({ value }) => value.alarms)
+    .map(alarm => ({
+      ...alarm,
+      severity: alarm.name === 'full-queues' ? 'note' : 'wrong',
+      what: isLone ? alarm.what : `On ${clean(alarm.node)}: ${alarm.what}`,
+    }));
 }

@@ -1,44 +1,22 @@
 /**
- * Component `monitor` shows operators what the cluster does: its figures, their history, its alarms, traces and events.
+ * The feature `monitor` shows operators the figures of the cluster, their history and the alarms of each node.
  *
- * | file | contents |
- * | --- | --- |
- * | reports.ts | the responses of the API, as plain data |
- * | monitor.ts | the interface of the API's routes, and the state that each node reports |
- * | meter.ts | turns a node's counters into rates |
- * | history.ts | a day of one node's figures, in fixed memory |
- * | alarms.ts | the conditions of the alarms, and the set of the raised ones |
- * | merge.ts | joins the answers of all nodes into one report |
- * | trace.ts | the interface of traces, and their form between threads |
- * | trace-hub.ts | starts a trace on all nodes, and collects its events |
- * | trace-stream.ts | the bounded buffer in front of a trace's caller |
- * | events.ts | the form of a client's events, and their topics |
- * | events/webhook.ts | posts events in batches, with retries and a bounded buffer |
- *
- * The main thread of each node reads the counters of its threads once a second (ops/monitor/sampler.ts). It keeps the
- * history and checks the alarms. The node that an operator asks collects the state of all nodes by RPC
- * (ops/monitor/feature.ts), so nodes exchange nothing while nobody asks.
- *
- * A trace reaches the other nodes by reliable overlay messages, and their mqtt threads over the control ports. The
- * threads select and describe the events (mqtt/monitor/), and report them ten times a second on the same way back.
- *
- * An mqtt thread publishes the events of its clients on `$SYS` itself, and the main thread posts them to the webhook
- * (ops/events/feature.ts). The end of a stored session is reported by the store that leads the sessions.
+ * The main thread of each node reads the counters of its threads once a second (sampler.ts). It turns them into rates
+ * (meter.ts), keeps a day of them in fixed memory (history.ts) and checks the alarms (alarms.ts). The node that an
+ * operator asks collects the state of all nodes (merge.ts), so nodes exchange nothing while nobody asks.
  *
  * Invariants
  * - Figures add nothing to the path of a message, because they come from the counters in shared memory.
  * - A report names each node that did not answer in `missing`, and its sums leave that node out.
- * - While no trace runs and events are off, the path of a message only tests one field for null.
- * - A trace never slows a client down or holds memory without a bound: it skips events instead, and says so.
  * - The history is not stored. A node that restarts begins a new one.
  */
-import type { Alarm, AlarmsReport, HistoryReport, NodeFigures, StatsReport } from './reports.js';
+import type { Answers } from '../../control/nodes.js';
+import type { Alarm, HistoryReport, NodeFigures, StatsReport } from './reports.js';
 
 export interface Monitor {
   stats(): Promise<StatsReport>;
   /** Returns the figures of the last `seconds`, summed over all nodes. */
   history(seconds: number): Promise<HistoryReport>;
-  alarms(): Promise<AlarmsReport>;
 }
 
 /** The present state of one node, as it reports it to the others. */
@@ -58,9 +36,22 @@ export interface StoreContents {
   readonly retainedMessages: number;
 }
 
-/** The answer of one node. It is undefined if the node did not answer in time, or runs an older release. */
-export interface NodeAnswer<T> {
+type Figures = Readonly<Record<string, number>>;
+
+/** The figures of one node. Apart from `state`, they have the names that EMQX's API gives them. */
+export interface NodeStats {
+  readonly state: NodeState;
+  /** The uptime, load and memory of the node. */
+  readonly resources: Figures;
+  /** The present amounts (`.count`) and their peaks since the start (`.max`). */
+  readonly stats: Figures;
+  /** The counters since the start. */
+  readonly metrics: Figures;
+}
+
+export interface StatsSource extends Monitor {
   readonly name: string;
-  readonly isSelf: boolean;
-  readonly answer: T | undefined;
+  /** Returns whether this node accepts clients, as `/readyz` does. */
+  isReady(): boolean;
+  all(): Promise<Answers<NodeStats>>;
 }

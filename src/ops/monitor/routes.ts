@@ -1,7 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../control/answer.js';
 import { route } from '../../control/route.js';
-import { ALARM_NAMES } from './alarms.js';
 import { HISTORY_SECONDS_MAX } from './history.js';
 import { eachFigure } from './meter.js';
 import type { Monitor } from './monitor.js';
@@ -62,14 +61,6 @@ const history = z.object({
   missing,
 });
 
-const alarm = z.object({
-  name: z.enum(ALARM_NAMES),
-  node: z.string(),
-  sinceMs: z.number(),
-  what: z.string(),
-  remedy: z.string(),
-});
-
 export function monitorRoutes(monitor: Monitor) {
   return [
     route({
@@ -86,13 +77,6 @@ export function monitorRoutes(monitor: Monitor) {
       query: z.object({ seconds: z.coerce.number().int().min(1).max(HISTORY_SECONDS_MAX).default(900) }),
       response: history,
       handle: async ({ query }) => ok(await monitor.history(query.seconds)),
-    }),
-    route({
-      ...VIEWING,
-      path: '/api/v1/alarms',
-      summary: 'List the raised alarms of all nodes',
-      response: z.object({ items: z.array(alarm), missing }),
-      handle: async () => ok(await monitor.alarms()),
     }),
   ];
 }

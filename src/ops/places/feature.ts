@@ -1,47 +1,56 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Env } from '../../base/env.js';
-import type { Closable } from '../../base/scope.js';
-import { type HostList, MODULE } from '../../contract/hosts.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
+import { MODULE } from '../../contract/hosts.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
 import { kvService } from '../../kv/client/service.js';
-import type { StorePeers } from '../../mqtt/peers/thread-peers.js';
 import type { ServiceView } from '../../rpc/service-view.js';
-import type { StoreGroups } from '../../store/relay/store-groups.js';
+import { TIMERS } from '../storage/timers.js';
 import { Places, type TenantPlace } from './places.js';
+import { placeFindings } from './places-doctor.js';
+import { PLACES } from './thread.js';
 
 const CHECK_MS = 200;
 /** The interval between searches for tenants that are not in the group that a traffic directive names. */
 const DIRECTIVES_MS = 2_000;
 const WITH_STORE_THREADS = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN;
+/** The findings wait this long for the placements. Stores that do not answer are a finding of their own. */
+const REPORT_MS = 4_000;
 
-export interface TenantMoverOptions {
-  readonly env: Env;
-  readonly groups: StoreGroups;
-  readonly hosts: () => HostList;
-  /** Sends the store thread of each tenant to the mqtt threads. */
-  readonly announce: (places: StorePeers) => void;
-}
+export const placesFeature = feature({
+  name: 'places',
+  start: context => new TenantMover(context),
+  routes: async ({ places }) => (await import('./routes.js')).placeRoutes(places),
+  async findings({ places, obstacleFor }) {
+    const report = await TIMERS.inTime(places.report(), REPORT_MS);
+    return report === undefined ? [] : placeFindings(report, obstacleFor);
+  },
+});
 
 /**
  * Drives {@link Places} on one node. It tells the mqtt threads which store thread serves each tenant, and on the node
  * with the lowest id it also moves tenants. A node without `storage.groups` reads the placements only once, at its
  * start.
  */
-export class TenantMover implements ClusterPart, Closable {
+export class TenantMover implements Hooks {
   readonly places: Places;
-  /** The placements that were last sent to the mqtt threads. */
-  peers: StorePeers = new Map();
-  private readonly options: TenantMoverOptions;
+  private readonly context: FeatureContext;
   private readonly closed = new AbortController();
   private directives: ServiceView | undefined;
   private directivesCheckedMs = 0;
 
-  constructor(options: TenantMoverOptions) {
-    this.options = options;
+  constructor(context: FeatureContext) {
+    this.context = context;
+    context.nodes.follow({
+      join: ({ rpc }) => {
+        this.directives = rpc.view(kvService.name);
+      },
+      leftCluster: () => {
+        this.directives = undefined;
+      },
+    });
     this.places = new Places({
-      env: options.env,
-      groups: options.groups.byName,
+      env: context.env,
+      groups: context.groups.byName,
       sleep: this.sleep,
       hindrance: this.obstacleFor,
       directiveFor: tenant => this.directives?.directiveFor(tenant),
@@ -49,8 +58,8 @@ export class TenantMover implements ClusterPart, Closable {
     });
   }
 
-  /** Call it once the stores are open. Resolves when the placements of tenants are known. */
-  async start(): Promise<void> {
+  /** Resolves when the placements of tenants are known. */
+  async open(): Promise<void> {
     const refreshing = this.places.refresh();
     // Without groups there is only one store thread, so the start need not wait for the result.
     if (this.places.groups.length === 0) return;
@@ -67,7 +76,7 @@ export class TenantMover implements ClusterPart, Closable {
         await work();
       } catch (error) {
         if (!signal.aborted)
-          this.options.env.log.error(
+          this.context.env.log.error(
             { err: error },
             'cannot read or change the placement of tenants; retrying',
           );
@@ -76,21 +85,21 @@ export class TenantMover implements ClusterPart, Closable {
   }
 
   private async move(): Promise<void> {
-    const { places, options } = this;
-    const { self, hosts } = options.hosts();
+    const { places, context } = this;
+    const { self, hosts } = context.hosts();
     const eligible = hosts.filter(({ groups }) =>
       places.groups.every(own => groups.some(({ name }) => name === own)),
     );
     if (eligible.some(({ id }) => id < self.id)) return;
     await places.finishMoves();
-    const nowMs = options.env.clock.monotonicMs();
+    const nowMs = context.env.clock.monotonicMs();
     if (nowMs - this.directivesCheckedMs < DIRECTIVES_MS) return;
     this.directivesCheckedMs = nowMs;
     if (this.directives?.traffic().length) await places.followDirectives();
   }
 
   private announce(places: Iterable<TenantPlace>): void {
-    const { groups, env, announce } = this.options;
+    const { groups, env, threads } = this.context;
     const peers = new Map<string, number>();
     const unknown = new Set<string>();
     for (const { tenant, group } of places) {
@@ -103,12 +112,11 @@ export class TenantMover implements ClusterPart, Closable {
         { groups: [...unknown] },
         'tenants of these groups are refused here: add them to storage.groups',
       );
-    this.peers = peers;
-    announce(peers);
+    threads.publish(PLACES, peers);
   }
 
   readonly obstacleFor = (group: string): string | undefined => {
-    const lacking = this.options
+    const lacking = this.context
       .hosts()
       .hosts.filter(
         ({ modules, groups }) =>
@@ -121,16 +129,8 @@ export class TenantMover implements ClusterPart, Closable {
   private readonly sleep = (ms: number): Promise<void> =>
     sleep(ms, undefined, { signal: this.closed.signal });
 
-  join({ rpc }: ClusterContext): void {
-    this.directives = rpc.view(kvService.name);
-  }
-
-  onAgentOutput(): void {
-    // The tenant mover has no agent.
-  }
-
-  leftCluster(): void {
-    this.directives = undefined;
+  stop(): void {
+    this.close();
   }
 
   close(): void {

@@ -30,10 +30,3 @@ export function placeFindings(
     );
   return findings;
 }
-
-/** Labels a finding with its store group, so that the reader does not apply it to another group. */
-export function findingOfGroup(group: string, finding: Finding): Finding {
-  if (group === '') return finding;
-  const remedy = `${finding.remedy} Give "shoalmq kv" commands --group ${group}.`;
-  return { ...finding, what: `Group ${group}: ${finding.what}`, remedy };
-}

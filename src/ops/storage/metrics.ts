@@ -1,7 +1,7 @@
 import type { CollectedMetric, Sample } from '../../control/metrics.js';
+import { collected } from '../../control/metrics.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
 import { type BalancerReport, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
-import { collected } from '../members/metrics.js';
 import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from './ranges.js';
 import type { KvSource } from './ranges-commands.js';
 import { TIMERS } from './timers.js';

@@ -15,17 +15,36 @@ const PROBES_MAX = 16;
 /** A range that does not answer a probe within this time is reported as not accepting writes. */
 const PROBE_MS_MAX = 4_000;
 
-/** Returns the findings about the replicated storage. It sends test writes to the map, so it may take seconds. */
+/** Returns the findings about the stores of all groups. If `isThorough`, it sends test writes, which may take seconds. */
+export async function examineGroups(
+  groups: ReadonlyMap<string, KvSource>,
+  clock: Pick<Clock, 'monotonicMs' | 'wallMs'>,
+  isThorough: boolean,
+): Promise<Finding[]> {
+  const lists = [...groups].map(async ([group, kv]) =>
+    (await examineKv(kv, clock, isThorough)).map(finding => findingOfGroup(group, finding)),
+  );
+  return (await Promise.all(lists)).flat();
+}
+
+/** Labels a finding with its store group, so that the reader does not apply it to another group. */
+function findingOfGroup(group: string, finding: Finding): Finding {
+  if (group === '') return finding;
+  const remedy = `${finding.remedy} Give "shoalmq kv" commands --group ${group}.`;
+  return { ...finding, what: `Group ${group}: ${finding.what}`, remedy };
+}
+
 export async function examineKv(
   kv: KvSource,
   clock: Pick<Clock, 'monotonicMs' | 'wallMs'>,
+  isThorough = true,
 ): Promise<Finding[]> {
   const { access, statuses } = kv;
   // Without a cluster, the node's own log already reports every storage problem.
   if (access === undefined) return [];
   const { ranges } = rangesReport(statuses.view());
   const map = serviceWords(SERVICE.MAP);
-  const tried = ranges.filter(({ service }) => service === map).slice(0, PROBES_MAX);
+  const tried = ranges.filter(({ service }) => service === map).slice(0, isThorough ? PROBES_MAX : 0);
   const probes = await Promise.all(tried.map(row => probe(access, row, clock)));
   const { overrides } = statuses;
   return kvFindings({

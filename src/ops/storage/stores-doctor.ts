@@ -10,9 +10,7 @@ import {
   storesOf,
 } from '../../kv/balance/cluster-view.js';
 import { departure } from '../../kv/balance/departure.js';
-import { survivorOf } from '../../kv/balance/holes.js';
-import { formatRange } from '../../kv/balance/orders.js';
-import { serviceWords, storeArgument } from './ranges.js';
+import { serviceWords } from './ranges.js';
 
 /** Finds the stores that run but that ranges cannot count on: they are restored, catching up or drained. */
 
@@ -30,7 +28,7 @@ function lagging(view: ClusterView, status: StoreStatus): Finding[] {
     return [
       wrong(
         `The store ${status.name} was put back to an older copy of its data, and has not caught up in ${count(restored)}. Until then its node is not ready, and its vote decides no election.`,
-        restoreRemedy(view, status, restored),
+        restoreRemedy(view, restored),
       ),
     ];
   // A range without a leader has a finding of its own.
@@ -45,20 +43,17 @@ function lagging(view: ClusterView, status: StoreStatus): Finding[] {
   ];
 }
 
-function restoreRemedy(view: ClusterView, status: StoreStatus, restored: readonly ReplicaStatus[]): string {
+function restoreRemedy(view: ClusterView, restored: readonly ReplicaStatus[]): string {
   const leaderless = restored.filter(({ range }) => leadersOf(view).of(range) === undefined);
   if (leaderless.length === 0) return 'It catches up by itself; stop no other node meanwhile.';
-  const commands = leaderless.map(
-    ({ range }) =>
-      `"shoalmq kv recover ${formatRange(range)} ${storeArgument(view, survivorOf(view, range) ?? status)}"`,
-  );
   const hasNewerVoter = leaderless.some(({ range, members }) =>
     storesOf(members, MEMBER.VOTER).some(store => !replicaAt(statusOf(view, store), range)?.restored),
   );
   const first = hasNewerVoter
     ? 'Start the voters that are down: a leader is then elected, and the store catches up by itself.'
     : 'No voter has the newer data, so no leader is elected. Put the newer data directory back if it still exists.';
-  return `${first} If that is not possible, continue from one replica and LOSE what it does not have: ${list(commands)}.`;
+  // The findings about the ranges name the commands, so that each stands once, however many stores were restored.
+  return `${first} If that is not possible, the findings about these ranges say how to continue from one replica, which LOSES what it does not have.`;
 }
 
 function count({ length }: readonly unknown[]): string {

@@ -1,89 +1,75 @@
-import { NO_BYTES } from '../../base/bytes.js';
-import type { Log } from '../../base/env.js';
-import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
-import type { Thread } from '../../node/threads/threads.js';
-import type { Agent, AgentOutput } from '../../overlay/agent.js';
-import { isNodeReport, type NodeReport, UsageExchange } from '../../tenants/exchange.js';
-import type { UsageReport } from '../../tenants/tenants.js';
-import type { HostId } from '../../underlay/message.js';
+/** Adds up the usage of each tenant over all threads and nodes (tenants/exchange.ts), so that they share its quotas. */
+import { z } from 'zod';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { type NodeReport, UsageExchange } from '../../tenants/exchange.js';
+import { accessFeature } from '../access/feature.js';
+import { clientsFeature } from '../clients/feature.js';
+import { recordsFeature } from '../records/feature.js';
+import { TIMERS } from '../storage/timers.js';
+import { USAGE, USAGE_ELSEWHERE } from './thread.js';
 
-/** Each node registers one member under this agent. A message is a `NodeReport` as JSON. */
-const AGENT = 'tenants';
-const MEMBER = 'usage';
 /** The reports that arrive within this time are passed on together. */
 const GATHER_MS = 20;
 const FULL_LINK_MS = 1_000;
 
-/** Connects this node's `UsageExchange` to its threads and to the exchanges of the other nodes. */
-export class TenantUsage implements ClusterPart, Closable {
+export const nodeReport = z.object({
+  rows: z.array(z.tuple([z.string(), z.array(z.number().refine(Number.isInteger))])),
+  isFirst: z.boolean(),
+  wantsAll: z.boolean(),
+});
+
+export const tenantsFeature = feature({
+  name: 'tenants',
+  start: context => new TenantUsage(context),
+  routes: async ({ exchange }, { env, use }) =>
+    (await import('./routes.js')).tenantRoutes({
+      env,
+      timers: TIMERS,
+      usage: exchange,
+      records: use(recordsFeature).records,
+      keys: use(accessFeature).keys,
+      clients: use(clientsFeature).clients,
+    }),
+  metrics: async ({ exchange }, { config, use }) =>
+    (await import('./metrics.js')).tenantMetrics(
+      exchange,
+      use(recordsFeature).records,
+      config.metrics.tenantsMax,
+    ),
+});
+
+export class TenantUsage implements Hooks {
   readonly exchange: UsageExchange;
-  private readonly log: Log;
-  private cluster: { readonly context: ClusterContext; readonly agent: Agent } | undefined;
   private gathering: NodeJS.Timeout | undefined;
   private retrying: NodeJS.Timeout | undefined;
 
-  constructor(log: Log, mqtt: () => readonly Thread[]) {
-    this.log = log;
+  constructor({ nodes, threads }: FeatureContext) {
+    const channel = nodes.channel<NodeReport>({
+      agent: 'tenants',
+      member: 'usage',
+      message: nodeReport,
+      onMessage: (host, report) => this.changed().fromNode(host, report),
+      onJoined: host => this.changed().nodeJoined(host),
+      onLeft: host => this.changed().nodeLeft(host),
+    });
     this.exchange = new UsageExchange({
       toThread: (name, rows) =>
-        mqtt()
-          .find(thread => thread.name === name)
-          ?.send({ kind: 'usage-elsewhere', rows }),
-      toNode: (host, report) => this.send(host, report),
+        threads.send(threads.mqtt.find(one => one.name === name)!, USAGE_ELSEWHERE, rows),
+      toNode: (host, report) => channel.tell(host, report),
     });
+    threads.onReport(USAGE, (report, { name, role }) =>
+      this.changed().fromThread(name, report, role === 'mqtt'),
+    );
   }
 
-  onReport({ name, role }: Thread, report: UsageReport): void {
-    this.exchange.fromThread(name, report, role === 'mqtt');
-    this.flushSoon();
-  }
-
-  private flushSoon(): void {
+  /** Returns the exchange for a change, and passes that change on shortly. */
+  private changed(): UsageExchange {
     this.gathering ??= setTimeout(() => {
       this.gathering = undefined;
       clearTimeout(this.retrying);
-      if (!this.exchange.flush()) this.retrying = setTimeout(() => this.flushSoon(), FULL_LINK_MS).unref();
+      if (!this.exchange.flush()) this.retrying = setTimeout(() => this.changed(), FULL_LINK_MS).unref();
     }, GATHER_MS).unref();
-  }
-
-  join(context: ClusterContext): void {
-    const agent = context.overlay.host(AGENT);
-    agent.register(MEMBER, NO_BYTES);
-    this.cluster = { context, agent };
-  }
-
-  private send(host: HostId, report: NodeReport): boolean {
-    const result = this.cluster?.agent.unicast(MEMBER, host, MEMBER, Buffer.from(JSON.stringify(report)));
-    this.cluster?.context.overlayUsed();
-    return result === 'sent';
-  }
-
-  onAgentOutput(output: AgentOutput): void {
-    if (output.agent !== AGENT || this.cluster === undefined) return;
-    if (output.kind === 'message') this.onMessage(output.from.host, output.bytes);
-    else if (output.kind === 'member-left') this.exchange.nodeLeft(output.member.host);
-    else if (output.kind === 'member-joined' && output.member.host !== this.cluster.context.self.id)
-      this.exchange.nodeJoined(output.member.host);
-    this.flushSoon();
-  }
-
-  private onMessage(host: HostId, bytes: Uint8Array): void {
-    let json: unknown;
-    try {
-      json = JSON.parse(Buffer.from(bytes).toString());
-    } catch {
-      // The check below reports it.
-    }
-    if (isNodeReport(json)) this.exchange.fromNode(host, json);
-    else this.log.warn({ host }, "another node's report of the usage of tenants cannot be read");
-  }
-
-  leftCluster(): void {
-    this.cluster?.context.overlay.unhost(AGENT);
-    this.cluster = undefined;
-    this.exchange.allNodesLeft();
-    this.flushSoon();
+    return this.exchange;
   }
 
   close(): void {

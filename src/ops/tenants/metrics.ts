@@ -1,4 +1,5 @@
 import type { CollectedMetric } from '../../control/metrics.js';
+import { collected } from '../../control/metrics.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import type { UsageExchange } from '../../tenants/exchange.js';
@@ -11,7 +12,6 @@ import {
   OTHER_TENANTS,
   RATE,
 } from '../../tenants/tenants.js';
-import { collected } from '../members/metrics.js';
 
 const GAUGES = [
   ['connections', AMOUNT.CONNECTIONS, 'Connected clients'],

@@ -1,11 +1,9 @@
 import { randomBytes } from 'node:crypto';
-import type { Clock } from '../../base/env.js';
-import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
-import type { OpenListener } from '../../node/threads/listeners.js';
-import type { Thread } from '../../node/threads/threads.js';
+import type { ClusterContext } from '../../control/cluster.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import type { Reply } from '../../rpc/handler.js';
 import { type Codec, defineService, unary } from '../../rpc/service.js';
+import { TICKET_SECRETS } from './thread.js';
 import { SECRET_BYTES, type TicketSecret, TicketSecretSet } from './ticket-secrets.js';
 
 type Secrets = readonly TicketSecret[];
@@ -50,55 +48,47 @@ const ticketService = defineService('tickets', {
   }),
 });
 
+export const ticketsFeature = feature({ name: 'tickets', start: context => new TicketSharing(context) });
+
 /**
  * Gives the secrets of TLS session tickets to this node's mqtt threads, and exchanges them with each other node in turn.
  * Only nodes with a TLS or WSS listener take part. The secrets exist only in memory, and travel only by RPC, which has
- * TLS where the cluster has; gossip does not.
+ * TLS where the cluster has; gossip does not. They keep the encoding of release 0.3.0, so that clients resume their
+ * sessions during an upgrade, when all of them reconnect.
  */
-export class TicketSharing implements ClusterPart, Closable {
-  private readonly clock: Clock;
-  private readonly mqtt: () => readonly Thread[];
-  private readonly listeners: () => readonly OpenListener[];
+export class TicketSharing implements Hooks {
+  private readonly feature: FeatureContext;
   private readonly set = new TicketSecretSet(() => randomBytes(SECRET_BYTES).toString('hex'));
-  private context: ClusterContext | undefined;
   private isServing = false;
   private quickRounds = 0;
   private timer: NodeJS.Timeout | undefined;
 
-  constructor(clock: Clock, mqtt: () => readonly Thread[], listeners: () => readonly OpenListener[]) {
-    this.clock = clock;
-    this.mqtt = mqtt;
-    this.listeners = listeners;
-    this.set.update(clock.wallMs());
+  constructor(feature: FeatureContext) {
+    this.feature = feature;
+    this.set.update(feature.env.clock.wallMs());
+    this.publish();
     this.schedule();
+    feature.nodes.follow({ join: () => undefined, refresh: () => this.refresh() });
   }
 
-  /** Must be called before a thread opens its listeners. */
-  sendTo(thread: Thread): void {
-    this.send(thread);
+  open(): void {
     this.refresh();
   }
 
-  private send(thread: Thread): void {
+  reload(): void {
+    this.refresh();
+  }
+
+  private publish(): void {
     // Each array has a buffer of its own, because the whole buffer of a view would be cloned.
     const secrets = this.set.inOrderOfUse.map(hex => Uint8Array.from(Buffer.from(hex, 'hex')));
-    thread.send({ kind: 'tickets', secrets });
+    this.feature.threads.publish(TICKET_SECRETS, secrets);
   }
 
-  join(context: ClusterContext): void {
-    this.context = context;
-  }
-
-  refresh(): void {
+  private refresh(): void {
     const wasQuiet = this.quickRounds === 0;
     this.quickRounds = QUICK_ROUNDS;
     if (wasQuiet && this.timer !== undefined) this.schedule();
-  }
-
-  onAgentOutput(): void {}
-
-  leftCluster(): void {
-    this.context = undefined;
   }
 
   private schedule(): void {
@@ -110,8 +100,9 @@ export class TicketSharing implements ClusterPart, Closable {
     if (this.quickRounds > 0) this.quickRounds--;
     this.schedule();
     this.update([]);
-    const { context } = this;
-    if (context === undefined || !this.listeners().some(({ kind }) => kind === 'tls' || kind === 'wss'))
+    const { nodes, node } = this.feature;
+    const { context } = nodes;
+    if (context === undefined || !node.listeners().some(({ kind }) => kind === 'tls' || kind === 'wss'))
       return;
     if (!this.isServing) this.serve(context);
     void context.rpc
@@ -131,8 +122,8 @@ export class TicketSharing implements ClusterPart, Closable {
   }
 
   private update(others: Secrets): void {
-    if (this.timer === undefined || !this.set.update(this.clock.wallMs(), others)) return;
-    for (const thread of this.mqtt()) this.send(thread);
+    if (this.timer === undefined || !this.set.update(this.feature.env.clock.wallMs(), others)) return;
+    this.publish();
     this.refresh();
   }
 

@@ -1,68 +1,35 @@
-import { NO_BYTES } from '../../base/bytes.js';
-import type { Env } from '../../base/env.js';
+/**
+ * Traces show the packets, denials and drops of a client, a topic or an address. The asked node starts a trace on all
+ * nodes (trace-hub.ts). Their mqtt threads select and describe the events (mqtt/monitor/), and report them ten times a
+ * second on the same way back. A trace never slows a client down or holds memory without a bound: it skips events
+ * instead, and says so.
+ */
 import { everyTick } from '../../base/io/every-tick.js';
-import type { Closable } from '../../base/scope.js';
-import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
-import type { Thread } from '../../node/threads/threads.js';
-import type { Agent, AgentOutput } from '../../overlay/agent.js';
-import type { HostId } from '../../underlay/message.js';
-import { TraceHub, type TraceHubOptions, type TraceMessage } from './trace-hub.js';
+import { feature } from '../../control/control.js';
+import { RUNNING_TRACES, TRACE_BATCH } from './thread-messages.js';
+import { TraceHub, traceMessage } from './trace-hub.js';
 
-/** Each node registers one member under this agent. A message is a `TraceMessage` as JSON. */
-const AGENT = 'traces';
-const MEMBER = 'hub';
 const TICK_MS = 250;
 
-/** Connects this node's `TraceHub` to its mqtt threads and to the hubs of the other nodes. */
-export class TraceAccess implements ClusterPart, Closable {
-  readonly hub: TraceHub;
-  private readonly env: Env;
-  private readonly ticking = everyTick(TICK_MS, () => this.hub.tick());
-  private cluster: { readonly context: ClusterContext; readonly agent: Agent } | undefined;
-
-  constructor(env: Env, self: TraceHubOptions['self'], threadCount: number, mqtt: () => readonly Thread[]) {
-    this.env = env;
-    this.hub = new TraceHub({
-      clock: env.clock,
-      self,
-      hosts: () => this.cluster?.context.hosts() ?? [self],
-      send: (host, message) => this.send(host, message),
-      threadCount,
-      setThreadTraces: traces => {
-        for (const thread of mqtt()) thread.send({ kind: 'traces', traces });
-      },
+export const tracesFeature = feature({
+  name: 'traces',
+  start({ env, nodes, threads }) {
+    const channel = nodes.channel({
+      agent: 'traces',
+      member: 'hub',
+      message: traceMessage,
+      onMessage: (from, message) => hub.onMessage(from, message),
     });
-  }
-
-  join(context: ClusterContext): void {
-    const agent = context.overlay.host(AGENT);
-    agent.register(MEMBER, NO_BYTES);
-    this.cluster = { context, agent };
-  }
-
-  private send(host: HostId, message: TraceMessage): boolean {
-    const bytes = Buffer.from(JSON.stringify(message));
-    const result = this.cluster?.agent.unicast(MEMBER, host, MEMBER, bytes);
-    this.cluster?.context.overlayUsed();
-    return result === 'sent';
-  }
-
-  onAgentOutput(output: AgentOutput): void {
-    if (output.agent !== AGENT || output.kind !== 'message') return;
-    const { host } = output.from;
-    try {
-      this.hub.onMessage(host, JSON.parse(Buffer.from(output.bytes).toString()));
-    } catch (error) {
-      this.env.log.warn({ host, err: String(error) }, "another node's message about a trace cannot be read");
-    }
-  }
-
-  leftCluster(): void {
-    this.cluster?.context.overlay.unhost(AGENT);
-    this.cluster = undefined;
-  }
-
-  close(): void {
-    void this.ticking.close();
-  }
-}
+    const hub: TraceHub = new TraceHub({
+      clock: env.clock,
+      self: nodes.self,
+      hosts: () => nodes.members(),
+      send: (host, message) => channel.tell(host, message),
+      threadCount: () => threads.mqtt.length,
+      setThreadTraces: traces => threads.publish(RUNNING_TRACES, traces),
+    });
+    threads.onReport(TRACE_BATCH, batch => hub.onBatch(batch));
+    return { hub, close: everyTick(TICK_MS, () => hub.tick()).close };
+  },
+  routes: async ({ hub }) => (await import('./routes.js')).traceRoutes(hub),
+});

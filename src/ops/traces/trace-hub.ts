@@ -1,3 +1,4 @@
+import { z } from 'zod';
 import type { Clock } from '../../base/env.js';
 import type {
   ThreadEvent,
@@ -7,14 +8,22 @@ import type {
   TraceFilter,
   Traces,
 } from '../../contract/trace.js';
+import { objectOf } from '../../control/nodes.js';
 import type { HostId } from '../../underlay/message.js';
 import { TraceStream } from './trace-stream.js';
 
 /** The messages between the hubs of two nodes. The asked node sends `start` and `stop`, and gets the others. */
-export type TraceMessage =
-  | { readonly kind: 'start'; readonly id: string; readonly filter: TraceFilter; readonly durationMs: number }
-  | { readonly kind: 'stop' | 'started' | 'refused'; readonly id: string }
-  | { readonly kind: 'events'; readonly id: string; readonly events: readonly ThreadEvent[] };
+export const traceMessage = z.discriminatedUnion('kind', [
+  z.object({
+    kind: z.literal('start'),
+    id: z.string(),
+    filter: objectOf<TraceFilter>(),
+    durationMs: z.number(),
+  }),
+  z.object({ kind: z.enum(['stop', 'started', 'refused']), id: z.string() }),
+  z.object({ kind: z.literal('events'), id: z.string(), events: z.array(objectOf<ThreadEvent>()) }),
+]);
+export type TraceMessage = z.infer<typeof traceMessage>;
 
 export interface TraceHubOptions {
   readonly clock: Clock;
@@ -23,7 +32,7 @@ export interface TraceHubOptions {
   readonly hosts: () => readonly { readonly id: HostId; readonly name: string }[];
   /** Sends a message to another node, reliably and in order. Returns false if that is impossible now. */
   readonly send: (host: HostId, message: TraceMessage) => boolean;
-  readonly threadCount: number;
+  readonly threadCount: () => number;
   /** Replaces the traces of all mqtt threads of this node. */
   readonly setThreadTraces: (traces: readonly ThreadTrace[]) => void;
 }
@@ -192,7 +201,8 @@ export class TraceHub implements Traces {
   // -- The traces of this node's threads ---------------------------------------------------------------------
 
   private start(origin: HostId, { id, filter, durationMs }: Extract<TraceMessage, { kind: 'start' }>): void {
-    const { clock, threadCount, setThreadTraces } = this.options;
+    const { clock, setThreadTraces } = this.options;
+    const threadCount = this.options.threadCount();
     if (threadCount === 0 || this.running.has(id)) return void this.send(origin, { kind: 'started', id });
     if (this.running.size >= RUNNING_MAX) return void this.send(origin, { kind: 'refused', id });
     const eventsPerSecondMax = Math.max(THREAD_EVENTS_PER_SECOND_MIN, NODE_EVENTS_PER_SECOND / threadCount);

@@ -8,7 +8,8 @@ import {
   FLUSH_SECONDS,
   PACKETS_RECEIVED,
 } from '../../../src/base/metrics.js';
-import { type NodeStatus, openMetricsServer } from '../../../src/node/metrics/server.js';
+import type { NodeStatus } from '../../../src/control/control.js';
+import { openMetricsServer } from '../../../src/node/metrics/server.js';
 
 const well: NodeStatus = { healthy: true, ready: true, reasons: [] };
 let status = well;

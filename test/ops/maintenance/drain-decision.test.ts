@@ -33,13 +33,6 @@ describe('drains at the same moment', () => {
       expect(nodes.machines.filter(({ phase }) => phase !== 'serving')).toHaveLength(spare);
     }
   });
-
-  it('of a node of an older release are decided by the node that was asked', async () => {
-    const nodes = new Nodes(3);
-    nodes.undeciding.add(2);
-    const outcomes = await Promise.all([drain(nodes, 2), drain(nodes, 3)]);
-    expect(outcomes.filter(outcome => outcome === 'begun')).toHaveLength(1);
-  });
 });
 
 describe('a drain', () => {

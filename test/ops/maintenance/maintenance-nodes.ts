@@ -3,23 +3,21 @@ import type { MaintenanceSource } from '../../../src/ops/maintenance/commands.js
 import { DrainDecider } from '../../../src/ops/maintenance/drain-decision.js';
 import { type Drain, Maintenance, type MaintenanceOrder } from '../../../src/ops/maintenance/plan.js';
 import {
+  DRAIN,
   type DrainVerdict,
   type MaintenanceReport,
-  maintenanceService,
+  ORDER,
 } from '../../../src/ops/maintenance/service.js';
 import { type RpcResult, rpcFailure } from '../../../src/rpc/failure.js';
 import { pictureOf } from '../storage/stores.js';
 
 /**
  * Nodes 1, 2, 3 … called a, b, c …, each with a store of its own. The first three vote in the only range. Orders go
- * through the codecs, and the shared map never shows a drain.
+ * through the schemas, and the shared map never shows a drain.
  */
 export class Nodes {
   readonly all: readonly Node[];
   readonly clients = [500, 500, 0, 0, 0];
-  /** Nodes of a release that cannot be drained, and those of a release that does not decide on its own drain. */
-  readonly old = new Set<number>();
-  readonly undeciding = new Set<number>();
   /** Nodes that are silent, and those that are still catching up. */
   readonly mute = new Set<number>();
   readonly unready = new Set<number>();
@@ -77,33 +75,27 @@ class Node implements MaintenanceSource {
 
   async ask(host: number, wanted: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
     const { cluster } = this;
-    const { request, response } = maintenanceService.methods.order;
-    if (cluster.old.has(host)) return rpcFailure('server-not-found', 'none');
     if (cluster.mute.has(host)) return rpcFailure('deadline', 'no answer within 1.5 s');
     await cluster.delay();
     const { machine, decider } = cluster.at(host);
-    machine.apply(request.decode(request.encode({ host, order: wanted }))!.order, 0);
-    const report = response.encode({
+    machine.apply(ORDER.request.parse({ order: wanted }).order, 0);
+    const report = ORDER.answer.parse({
       phase: machine.phase,
       isForGood: machine.isForGood,
       isShedding: machine.isShedding,
-      isDeciding: cluster.undeciding.has(host) ? undefined : decider.isDeciding,
+      isDeciding: decider.isDeciding,
       isUnready: cluster.unready.has(host),
       takesClients: host !== cluster.storageOnly,
       clients: cluster.clients[host - 1]!,
       stores: [host],
     });
     await cluster.delay();
-    return { kind: 'ok', value: response.decode(report)! };
+    return { kind: 'ok', value: report };
   }
 
   async forward(host: number, wanted: Drain): Promise<RpcResult<DrainVerdict>> {
-    const { request, response } = maintenanceService.methods.drain;
-    if (this.cluster.undeciding.has(host)) return rpcFailure('unavailable', 'no such method');
-    const { order } = request.decode(request.encode({ host, order: wanted }))!;
+    const { order } = DRAIN.request.parse({ order: wanted });
     const answer = await this.cluster.at(host).decider.request(host, order);
-    return answer.kind === 'ok'
-      ? { kind: 'ok', value: response.decode(response.encode(answer.value))! }
-      : answer;
+    return answer.kind === 'ok' ? { kind: 'ok', value: DRAIN.answer.parse(answer.value) } : answer;
   }
 }

@@ -2,7 +2,6 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import type { Route } from '../../../src/control/route.js';
 import { MOVES_VOTES } from '../../../src/kv/balance/departure.js';
 import { maintenanceRoutes } from '../../../src/ops/maintenance/routes.js';
-import { maintenanceService } from '../../../src/ops/maintenance/service.js';
 import { call } from '../../api/calls.js';
 import { Nodes } from './maintenance-nodes.js';
 
@@ -86,8 +85,6 @@ describe('a drain', () => {
     expect(await refused('/node/drain', { node: 'd', ...RATE })).toBe(
       'no node of the cluster is called d; there are a, b, c',
     );
-    nodes.old.add(2);
-    expect(await refused('/node/drain', { node: 'b', ...RATE })).toMatch(/stop it with SIGTERM instead/);
     nodes.mute.add(3);
     expect(await refused('/node/undrain', { node: 'c' })).toMatch(/^c did not answer/);
     nodes.at(1).self = undefined;
@@ -113,20 +110,4 @@ describe('a rebalance', () => {
     await post('/node/drain', { node: 'b', forced: true, ...RATE });
     expect(await refused('/node/rebalance', RATE)).toMatch(/no other node to move clients to/);
   });
-});
-
-it('a malformed maintenance order is not decoded', () => {
-  const { request, response } = maintenanceService.methods.order;
-  const bad = [
-    {},
-    { host: 1 },
-    { host: 1, order: { kind: 'dance' } },
-    { host: 1, order: { kind: 'drain' } },
-    7,
-  ];
-  for (const value of bad) {
-    expect(request.decode(Buffer.from(JSON.stringify(value)))).toBeUndefined();
-    expect(response.decode(Buffer.from(JSON.stringify(value)))).toBeUndefined();
-  }
-  expect(request.decode(Buffer.from('{'))).toBeUndefined();
 });

@@ -6,7 +6,7 @@ import {
   type Peer,
   type Peers,
 } from '../../../src/ops/members/calls-doctor.js';
-import type { NodeReport } from '../../../src/ops/members/node-service.js';
+import type { NodeReport } from '../../../src/ops/members/peers.js';
 import { peersOf } from '../../../src/ops/members/peers.js';
 import type { Reached } from '../../../src/ops/members/reach.js';
 import type { RpcFailure } from '../../../src/rpc/failure.js';

@@ -321,7 +321,7 @@ describe('TCP ports', () => {
     const suspect = member('s', { state: 'suspect' });
     const seedStates = [{ address: 'seed:1', answeredMs: 0, tries: 3 }];
     const lost = [{ id: 9, name: 'l', address: 'lost:1', sinceMs: 0 }];
-    const first = worthReaching({ report: report([...others, suspect], { lost }), seedStates });
+    const first = worthReaching({ report: report([...others, suspect], { lost }), seedStates }, true);
     expect(first.slice(0, 3)).toEqual([suspect.address, 'seed:1', 'lost:1']);
     expect(first).toHaveLength(64);
     expect(first).not.toContain(report([]).self.address);

@@ -3,6 +3,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import type { Closable } from '../../../src/base/scope.js';
 import type { Cluster } from '../../../src/node/cluster/cluster.js';
 import { openMetricsServer } from '../../../src/node/metrics/server.js';
+import { membersFeature } from '../../../src/ops/members/feature.js';
 import { freePort } from '../../e2e/broker.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { startCluster } from '../../node/cluster-nodes.js';
@@ -16,7 +17,7 @@ afterEach(async () => {
 });
 
 async function hostOn(port: number, seed: number): Promise<Cluster> {
-  const cluster = await startCluster(port, seed);
+  const { cluster } = await startCluster(port, seed);
   opened.push(cluster);
   return cluster;
 }
@@ -27,7 +28,7 @@ describe('shoalmq_cluster_*', () => {
     const cluster = await hostOn(port, port);
     await hostOn(other, port);
     const status = () => ({ healthy: true, ready: true, reasons: [] });
-    const more = cluster.metrics;
+    const more = await membersFeature.metrics!(undefined, { cluster } as never);
     const server = await openMetricsServer({ host: '127.0.0.1', port: 0, threads: () => [], status, more });
     opened.push(server);
     const scrape = async () => (await fetch(`http://127.0.0.1:${server.port}/metrics`)).text();

@@ -1,55 +1,36 @@
 import { createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Env } from '../../../src/base/env.js';
-import { loadConfig } from '../../../src/config/config.js';
 import type { Answer } from '../../../src/control/answer.js';
 import type { Route } from '../../../src/control/route.js';
-import { type Cluster, makeCluster } from '../../../src/node/cluster/cluster.js';
+import type { Cluster } from '../../../src/node/cluster/cluster.js';
+import type { Members } from '../../../src/ops/members/members.js';
 import { askOverNewConnection } from '../../../src/ops/members/peers.js';
 import { serviceRoutes } from '../../../src/ops/members/service-routes.js';
 import type { ServicesReport } from '../../../src/ops/members/services.js';
 import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
 import { DIRECTIVES_MAX } from '../../../src/rpc/traffic.js';
-import { KvRelay } from '../../../src/store/relay/relay.js';
 import { call } from '../../api/calls.js';
 import { freePort } from '../../e2e/broker.js';
-import { NO_THREADS, noClients, noData } from '../../node/cluster-nodes.js';
-import { randomFor } from '../../seed.js';
-
-const random = randomFor('services-routes');
-
-const nothing = () => undefined;
-const env: Env = {
-  clock: { wallMs: () => Date.now(), monotonicMs: () => performance.now() },
-  log: { debug: nothing, info: nothing, warn: nothing, error: nothing },
-  random: { u32: () => random.u32() },
-};
+import { startCluster } from '../../node/cluster-nodes.js';
 
 const NO_DIRECTIVES = {
   services: [
     { name: 'kv', directives: [] },
-    { name: 'node', directives: [] },
+    { name: 'members', directives: [] },
     { name: 'session-dict', directives: [] },
   ],
 };
 
 let cluster: Cluster;
+let members: Members;
 let routes: Route[];
 
 beforeAll(async () => {
-  const set = [`cluster.port=${await freePort()}`, 'rpc.port=0', 'node.name=alone', 'rpc.groups=x'];
-  const load = () => ({ connections: 7, loopDelayMs: 1, utilization: 0.5 });
-  cluster = await makeCluster(loadConfig({ set, env: {} }), env, {
-    id: 7,
-    load,
-    stores: new KvRelay(env, NO_THREADS),
-    ...noData(),
-    links: () => ({ links: [], laggards: [] }),
-    modules: () => new Map(),
-    parts: [noClients(env)],
-  });
-  await cluster.start();
-  routes = serviceRoutes(cluster);
+  ({ cluster, members } = await startCluster(await freePort(), undefined, 0, [
+    'node.name=alone',
+    'rpc.groups=x',
+  ]));
+  routes = serviceRoutes(members);
 });
 afterAll(() => cluster.close());
 
@@ -64,11 +45,11 @@ describe('services of a node that is alone', () => {
     expect([status, self.name, services.map(({ name }) => name)]).toEqual([
       200,
       'alone',
-      ['kv', 'node', 'session-dict'],
+      ['kv', 'members', 'session-dict'],
     ]);
     expect(services[0]!.servers).toEqual([]);
     const own = services[1]!;
-    expect(own).toMatchObject({ name: 'node', isFollowed: true, hosts: ['alone'], traffic: [] });
+    expect(own).toMatchObject({ name: 'members', isFollowed: true, hosts: ['alone'], traffic: [] });
     expect(own.servers).toMatchObject([
       {
         host: 'alone',
@@ -86,18 +67,20 @@ describe('services of a node that is alone', () => {
 describe('a report over a connection of its own', () => {
   it('is the report of the node, or the reason for the failure', async () => {
     const { services } = (await ask('GET /services')).body as ServicesReport;
-    const [server] = services.find(({ name }) => name === 'node')!.servers;
+    const [server] = services.find(({ name }) => name === 'members')!.servers;
     const { address, id } = server!;
     const transport = new GrpcTransport();
-    expect(await askOverNewConnection(transport, Number(id), address)).toMatchObject({
+    expect(await askOverNewConnection(members.report, transport, Number(id), address)).toMatchObject({
       kind: 'ok',
       value: { name: 'alone', connections: 7, utilization: 0.5, health: 0 },
     });
-    expect(await askOverNewConnection(transport, 1, address)).toMatchObject({
+    expect(await askOverNewConnection(members.report, transport, 1, address)).toMatchObject({
       kind: expect.not.stringMatching(/^ok$/),
     });
     const closed = `127.0.0.1:${await freePort()}`;
-    expect(await askOverNewConnection(transport, Number(id), closed)).toMatchObject({ kind: 'unavailable' });
+    expect(await askOverNewConnection(members.report, transport, Number(id), closed)).toMatchObject({
+      kind: 'unavailable',
+    });
   });
 
   it('fails at the deadline if the host never answers', async () => {
@@ -105,7 +88,7 @@ describe('a report over a connection of its own', () => {
     const mute = createServer(socket => sockets.push(socket.on('error', nothing)));
     await new Promise<void>(resolve => mute.listen(0, '127.0.0.1', resolve));
     const { port } = mute.address() as { port: number };
-    const result = await askOverNewConnection(new GrpcTransport(), 1, `127.0.0.1:${port}`);
+    const result = await askOverNewConnection(members.report, new GrpcTransport(), 1, `127.0.0.1:${port}`);
     expect(result.kind).toBe('deadline');
     for (const socket of sockets) socket.destroy();
     await new Promise(resolve => mute.close(resolve));
@@ -117,21 +100,21 @@ describe('traffic', () => {
     const weights = { canary: 10, '': 0 };
     expect(await ask('POST /traffic/set', { prefix: '', weights })).toEqual({
       status: 200,
-      body: { services: ['kv', 'node', 'session-dict'] },
+      body: { services: ['kv', 'members', 'session-dict'] },
     });
     const directives = [{ prefix: '', weights }];
     expect((await ask('GET /traffic')).body).toEqual({
       services: [
         { name: 'kv', directives },
-        { name: 'node', directives },
+        { name: 'members', directives },
         { name: 'session-dict', directives },
       ],
     });
-    expect((await ask('POST /traffic/unset', { prefix: '', service: 'node' })).status).toBe(200);
+    expect((await ask('POST /traffic/unset', { prefix: '', service: 'members' })).status).toBe(200);
     expect((await ask('GET /traffic')).body).toEqual({
       services: [
         { name: 'kv', directives },
-        { name: 'node', directives: [] },
+        { name: 'members', directives: [] },
         { name: 'session-dict', directives },
       ],
     });
@@ -162,19 +145,19 @@ describe('traffic', () => {
   it('of an unknown service is refused, with a list of the known ones', async () => {
     expect(await ask('POST /traffic/unset', { prefix: 'x', service: 'y\n' })).toMatchObject({
       status: 404,
-      body: { error: 'the asked node neither serves nor calls y?; it knows kv, node, session-dict' },
+      body: { error: 'the asked node neither serves nor calls y?; it knows kv, members, session-dict' },
     });
   });
 
   it('is limited to a number of directives', { tags: 'long' }, async () => {
-    for (let at = 0; at < DIRECTIVES_MAX; at++) cluster.changeTraffic('node', `t${at}`, { a: 1 });
+    for (let at = 0; at < DIRECTIVES_MAX; at++) members.changeTraffic('members', `t${at}`, { a: 1 });
     expect(await ask('POST /traffic/set', { prefix: 'more', weights: { a: 1 } })).toMatchObject({
       status: 409,
       body: { error: `node cannot take more than ${DIRECTIVES_MAX} directives` },
     });
     // One that is there may change.
     expect((await ask('POST /traffic/set', { prefix: 't1', weights: { a: 2 } })).status).toBe(200);
-    for (let at = 0; at < DIRECTIVES_MAX; at++) cluster.changeTraffic('node', `t${at}`, undefined);
+    for (let at = 0; at < DIRECTIVES_MAX; at++) members.changeTraffic('members', `t${at}`, undefined);
   });
 });
 

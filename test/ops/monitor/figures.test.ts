@@ -38,8 +38,11 @@ describe('the history', () => {
   });
 
   it('is summed over the nodes that have a sample, and names those that did not answer', () => {
-    const node = (name, values) => ({ name, isSelf: false, answer: values && eachFigure(() => values) });
-    const nodes = [node('a', [null, 1, 2]), node('b', [null, null, 5]), node('c', undefined)];
+    const answers = [
+      [null, 1, 2],
+      [null, null, 5],
+    ].map(values => ({ value: eachFigure(() => values) }));
+    const nodes = { answers, missing: ['c'] } as never;
     expect(mergeHistory(nodes, { stepMs: 5_000, firstStep: 2, steps: 3 })).toMatchObject({
       atMs: [10_000, 15_000, 20_000],
       series: { connections: [null, 1, 7] },
@@ -52,7 +55,7 @@ it('the totals add up what the nodes lead, and count a retained message once in 
   const node = (name: string, queuedMessages: number) => ({
     name,
     isSelf: false,
-    answer: {
+    value: {
       figures: figures(2),
       offlineSessions: 1,
       queuedMessages,
@@ -60,7 +63,7 @@ it('the totals add up what the nodes lead, and count a retained message once in 
       dropped: { expired: 4, limit: 0 },
     },
   });
-  const { total } = mergeStats([node('a', 10), node('b', 5)] as never, 0);
+  const { total } = mergeStats({ answers: [node('a', 10), node('b', 5)], missing: [] } as never, 0);
   expect(total).toMatchObject({
     connections: 4,
     offlineSessions: 2,

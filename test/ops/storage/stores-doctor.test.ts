@@ -33,9 +33,22 @@ describe('the doctor', () => {
 
   it('names the replica with the newer data if a restore has left a range without a leader', () => {
     const sole = withReplicas(pictureOf(2, [{ id: 1, stores: [1], learners: [2], leader: 0 }]), 1, RESTORED);
-    expect(findings(sole).join()).toMatch(/No voter has the newer data.*"shoalmq kv recover 1 apply-0@b"/);
+    expect(findings(sole).join()).toContain('No voter has the newer data');
     const down = withReplicas(pictureOf(3, [{ ...RANGE, leader: 0 }], { 1: { alive: false } }), 3, RESTORED);
-    expect(findings(down).join()).toMatch(/Start the voters that are down.*"shoalmq kv recover 1 apply-0@b"/);
+    expect(findings(down).join()).toContain('Start the voters that are down');
+    for (const view of [sole, down]) {
+      const all = kvFindings({
+        view,
+        rules: DEFAULT_RULES,
+        stopped: [],
+        bootstrapped: new Set(),
+        nowMs: 0,
+        probes: [],
+      });
+      expect(JSON.stringify(all).match(/shoalmq kv recover [^\\]+/g)).toEqual([
+        'shoalmq kv recover 1 apply-0@b',
+      ]);
+    }
   });
 
   it('notes a store that is catching up after a start', () => {

@@ -17,13 +17,11 @@ it('a deletion removes a key that the tenant makes before all nodes know of the 
 });
 
 describe('a deletion beside a lost node', () => {
-  const answering = { name: 'a', ask: async () => [] };
-
   function deleteWith(cluster: Partial<Surroundings>): Promise<void> {
     const records = new Records(undefined, NO_LOG);
     const surroundings = {
       clock: { monotonicMs: () => 0 },
-      nodes: () => [answering],
+      askAll: async () => ({ answers: [], silent: [] }),
       lost: () => ['d'],
       ...cluster,
     };
@@ -45,7 +43,7 @@ describe('a deletion beside a lost node', () => {
     ));
 
   it('stops if a member does not answer', () => {
-    const nodes = () => [answering, { name: 'b', ask: async () => undefined }];
-    return expect(deleteWith({ nodes })).rejects.toThrow('node b did not answer');
+    const askAll = async () => ({ answers: [], silent: [{ id: 2, name: 'b' } as never] });
+    return expect(deleteWith({ askAll })).rejects.toThrow('node b did not answer');
   });
 });

@@ -20,7 +20,7 @@ class Nodes {
           if (!this.deaf.has(to) && !this.full.has(self.id)) this.hubs[to].onMessage(self.id, message);
           return !this.full.has(self.id);
         },
-        threadCount: 1,
+        threadCount: () => 1,
         setThreadTraces: traces => {
           for (const { id } of traces) this.hubs[self.id].onBatch({ id, events: [] });
         },

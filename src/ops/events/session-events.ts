@@ -1,14 +1,14 @@
-import type { MessagePort } from 'node:worker_threads';
 import type { Config } from '../../config/config.js';
 import { type ClientEvent, wantedEvents } from '../../contract/events.js';
+import type { MainThread } from '../../control/worker.js';
 import type { InboxServiceOptions } from '../../inbox/service/service.js';
-import { post } from './store-control.js';
+import { CLIENT_EVENTS } from './thread-messages.js';
 
 /** Returns the function with which a store thread reports ended sessions, or undefined if that event is off. */
 export function sessionEndReporter(
   { events, node }: Config,
   nowMs: () => number,
-  port: MessagePort,
+  main: MainThread,
 ): InboxServiceOptions['onSessionEnded'] {
   if (!wantedEvents(events).has('session_ended')) return undefined;
   return ({ tenant, clientId, queueMessages }, reason) => {
@@ -21,6 +21,6 @@ export function sessionEndReporter(
       reason,
       queued_messages: queueMessages,
     };
-    post(port, { kind: 'events', events: [event] });
+    main.report(CLIENT_EVENTS, [event]);
   };
 }

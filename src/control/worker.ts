@@ -1,0 +1,112 @@
+/** A worker thread's side of threads.ts, and the declarations that both sides share. Nothing here may import zod. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { AssertionError } from '../base/assert.js';
+import type { Env, Log } from '../base/env.js';
+import { type ErrorCode, ShoalError } from '../base/errors.js';
+import type { TimeOrigin } from '../base/io/steady-clock.js';
+import type { Config } from '../config/config.js';
+import type { WillPolicy } from '../mqtt/session/disconnect.js';
+import type { Shard } from '../mqtt/shard.js';
+import type { Auth } from '../plugin/io/auth.js';
+
+/** The name of a message between threads, with the types of its value and, if it is a question, of its answer. */
+export type ThreadMessage<Value, Answer = void> = string & { readonly types: (value: Value) => Answer };
+
+/** Declares a message. Its name must be unique, and its value must survive structured cloning. */
+export function threadMessage<Value, Answer = void>(name: string): ThreadMessage<Value, Answer> {
+  return name as ThreadMessage<Value, Answer>;
+}
+
+/** A message on a thread's control port, in either direction. One with an `id` wants an answer. */
+export interface Envelope {
+  readonly kind: 'message';
+  readonly name: string;
+  readonly value: unknown;
+  readonly id?: number;
+}
+
+export interface AnswerEnvelope {
+  readonly kind: 'answer';
+  readonly id: number;
+  readonly value?: unknown;
+  readonly error?: { readonly code?: ErrorCode; readonly message: string };
+}
+
+/** A feature's part in each mqtt thread. It starts before the thread gets any message or client. */
+export type ThreadFeature = (context: ThreadContext) => ThreadHooks | undefined;
+
+export interface ThreadHooks {
+  /** Called when a reload has replaced `config` and `auth`. */
+  reload?(): void;
+  close?(): Promise<void>;
+}
+
+/** An mqtt thread as a feature sees it. A reload replaces `config`, `auth` and `willPolicy`. */
+export interface ThreadContext {
+  readonly main: MainThread;
+  readonly shard: Shard;
+  readonly env: Env;
+  readonly origin: TimeOrigin;
+  readonly config: Config;
+  readonly auth: Auth;
+  /** Says what happens to the wills of clients that the node sends away. */
+  readonly willPolicy: WillPolicy;
+  /** The secrets from which the listeners derive the keys of TLS session tickets. */
+  readonly ticketSecrets: { all: readonly Uint8Array[] };
+}
+
+/** The main thread, as a worker sees it. */
+export class MainThread {
+  private readonly port: { postMessage(message: Envelope | AnswerEnvelope): void };
+  private readonly log: Log;
+  private readonly fail: (error: unknown) => void;
+  private readonly handlers = new Map<string, (value: never) => unknown>();
+  private lastTurn = Promise.resolve();
+  private isClosed = false;
+
+  /** `fail` ends the thread, so that it is restarted. */
+  constructor(port: MainThread['port'], log: Log, fail: (error: unknown) => void) {
+    this.port = port;
+    this.log = log;
+    this.fail = fail;
+  }
+
+  /**
+   * Sets the handler of a message or a question. If it fails on a message, the thread ends. If it fails on a question,
+   * the main thread gets the error, and only a violated invariant ends the thread.
+   */
+  on<Value, Answer>(
+    name: ThreadMessage<Value, Answer>,
+    handle: (value: Value) => NoInfer<Answer | Promise<Answer>>,
+  ): void {
+    this.handlers.set(name, handle);
+  }
+
+  report<Value>(name: ThreadMessage<Value>, value: NoInfer<Value>): void {
+    this.port.postMessage({ kind: 'message', name, value });
+  }
+
+  /** Resolves in a turn of its own, so that clients are served between any two costly answers. */
+  async ownTurn(): Promise<void> {
+    await (this.lastTurn = this.lastTurn.then(() => nextTurn()));
+    if (this.isClosed) await new Promise(() => undefined);
+  }
+
+  async receive({ name, value, id }: Envelope): Promise<void> {
+    try {
+      const answer = await this.handlers.get(name)!(value as never);
+      if (id !== undefined) this.port.postMessage({ kind: 'answer', id, value: answer });
+    } catch (error) {
+      if (id === undefined || error instanceof AssertionError) return this.fail(error);
+      const isExpected = error instanceof ShoalError;
+      if (!isExpected)
+        this.log.error({ question: name, err: String(error) }, 'a question could not be answered');
+      const shown = isExpected ? { code: error.code, message: error.message } : { message: String(error) };
+      this.port.postMessage({ kind: 'answer', id, error: shown });
+    }
+  }
+
+  close(): void {
+    this.isClosed = true;
+  }
+}

@@ -1,0 +1,39 @@
+import type { Log } from '../../base/env.js';
+import type { Scope } from '../../base/scope.js';
+import { readClusterKeys, readTls } from '../../config/cluster.js';
+import type { Config } from '../../config/config.js';
+import { WatchedFile } from '../../plugin/io/watched-file.js';
+import type { RpcHost } from '../../rpc/io/rpc-host.js';
+import type { UnderlayDriver } from '../../underlay/io/driver.js';
+
+export interface CredentialOptions {
+  readonly config: Config;
+  readonly log: Log;
+  readonly driver: UnderlayDriver;
+  readonly services: RpcHost;
+  /** The cluster keys that the driver has. */
+  readonly keys: readonly string[];
+  /** Called when the links between the threads of nodes need the new keys or certificates too. */
+  readonly renewed: () => void;
+}
+
+/** Watches the files of the cluster's keys and certificates until `scope` closes, and puts their changes in force. */
+export async function watchCredentials(options: CredentialOptions, scope: Scope): Promise<void> {
+  const { config, log, driver, services, renewed } = options;
+  let { keys } = options;
+  const watch = async (files: readonly (string | undefined)[], renew: () => void) => {
+    for (const file of files) if (file !== undefined) scope.own(await WatchedFile.open(file, renew, log));
+  };
+  await watch([config.cluster.keyFile, config.cluster.previousKeyFile], () => {
+    const read = readClusterKeys(config);
+    if (read.join('\n') === keys.join('\n')) return;
+    driver.renewKeys(read);
+    keys = read;
+    renewed();
+  });
+  await watch(Object.values(config.cluster.tls), () => driver.renewTls(readTls(config, 'cluster')!));
+  await watch(Object.values(config.rpc.tls), () => {
+    services.renewTls(readTls(config, 'rpc')!);
+    renewed();
+  });
+}

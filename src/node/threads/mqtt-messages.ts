@@ -1,0 +1,18 @@
+/** The questions with which the main thread opens listeners and reloads the configuration in an mqtt thread. */
+import type { Config } from '../../config/config.js';
+import { threadMessage } from '../../control/worker.js';
+import type { SharedListener } from './listeners.js';
+import type { AdmissionInput } from './mqtt-worker.js';
+
+export const LISTEN = threadMessage<SharedListener, { readonly port: number; readonly fd: number }>('listen');
+/** Opens the hooks of this configuration, and uses it for the listeners that are added before `END_RELOAD`. */
+export const PREPARE_RELOAD = threadMessage<Config>('prepare-reload');
+/** Puts the prepared configuration in force with these limits, or discards it. */
+export const END_RELOAD = threadMessage<ReloadEnd>('end-reload');
+/** While this is true, the node has yielded to another one, and disconnects and refuses all clients. */
+export const REFUSING = threadMessage<boolean>('refusing');
+
+export interface ReloadEnd {
+  readonly isCommitted: boolean;
+  readonly admission: AdmissionInput;
+}

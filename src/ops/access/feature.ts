@@ -1,0 +1,35 @@
+/** Users, rules, bans and API keys. They are records, which the mqtt threads and the API's gate enforce. */
+import { isAdminExposed } from '../../config/cluster.js';
+import { feature } from '../../control/control.js';
+import { note } from '../../control/finding.js';
+import { recordsFeature } from '../records/feature.js';
+import { ApiKeys } from './keys.js';
+import type { AccessSources } from './routes.js';
+
+const UNENCRYPTED = note(
+  'The administration port of this node is open beyond loopback without TLS, so its token, API keys and sessions cross the network unencrypted.',
+  'Set admin.tls.certFile and admin.tls.keyFile, or bind admin.host to 127.0.0.1.',
+);
+
+export const accessFeature = feature({
+  name: 'access',
+  start({ use }) {
+    const { records } = use(recordsFeature);
+    return { records, keys: new ApiKeys(records) };
+  },
+  async routes({ records, keys }, { config, env }) {
+    const { unusedLink } = await import('./doctor.js');
+    const sources: AccessSources = { records, env, unusedLink: link => unusedLink(config, link) };
+    const { userRoutes, ruleRoutes } = await import('./routes.js');
+    return [
+      ...(await import('./key-routes.js')).keyRoutes(keys, env),
+      ...(await import('./ban-routes.js')).banRoutes(sources),
+      ...userRoutes(sources),
+      ...ruleRoutes(sources),
+    ];
+  },
+  findings: async ({ records }, { config }) => [
+    ...(await import('./doctor.js')).accessFindings(config, records),
+    ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
+  ],
+});

@@ -1,0 +1,10 @@
+import type { ThreadFeature } from '../../control/worker.js';
+import { shardResponder } from '../../mqtt/operator/responder.js';
+import { CLIENTS_QUESTION } from './thread-messages.js';
+
+export const clientsInThread: ThreadFeature = ({ main, shard }) => {
+  main.on(CLIENTS_QUESTION, async ({ kind, request }) => {
+    await main.ownTurn();
+    return shardResponder(shard)[kind](request as never);
+  });
+};

@@ -1,0 +1,101 @@
+/**
+ * The one state of health. `shoalmq status`, the doctor, the alarms and the dashboard all show the findings of all
+ * features, as the asked node collects them.
+ */
+import { z } from 'zod';
+import { packageVersion } from '../../base/io/version.js';
+import { type FeatureContext, feature, type NamedFinding } from '../../control/control.js';
+import { clean, type Finding, wrong } from '../../control/finding.js';
+import { NOTHING, question } from '../../control/nodes.js';
+import type { Status } from './routes.js';
+
+/** While nothing is wrong, the ports and ranges that look well are probed only this often, or for the doctor. */
+const PROBE_EACH_MS = 30_000;
+
+const nodeStatus = z.object({
+  healthy: z.boolean(),
+  ready: z.boolean(),
+  reasons: z.array(z.string()).readonly(),
+  version: z.string(),
+});
+
+export const healthFeature = feature({
+  name: 'health',
+  start: context => new Health(context),
+  routes: async health => (await import('./routes.js')).healthRoutes(health),
+  findings: health => health.findings(),
+});
+
+export class Health {
+  private readonly context: FeatureContext;
+  private readonly questions;
+  /** The time at which each present finding was first seen, by its text without the figures. */
+  private firstSeen = new Map<string, number>();
+  private probeAtMs = 0;
+  private examining: Promise<Status> | undefined;
+
+  constructor(context: FeatureContext) {
+    const version = packageVersion();
+    const handle = () => ({ ...context.node.status(), version });
+    this.context = context;
+    this.questions = context.nodes.serve('health', {
+      status: question({ request: NOTHING, answer: nodeStatus, handle }),
+    });
+  }
+
+  /** Returns the state of health. Callers that come at the same time share one examination. */
+  status(): Promise<Status> {
+    this.examining ??= this.examine(this.context.env.clock.monotonicMs() >= this.probeAtMs).finally(() => {
+      this.examining = undefined;
+    });
+    return this.examining;
+  }
+
+  async examine(isThorough: boolean): Promise<Status> {
+    const { env, nodes, cluster } = this.context;
+    const [all, found] = await Promise.all([
+      this.questions.status.askAll({}),
+      this.context.findings(isThorough),
+    ]);
+    const problems = found.filter(({ severity }) => severity === 'wrong');
+    const notes = found.filter(({ severity }) => severity === 'note');
+    if (problems.length > 0) this.probeAtMs = 0;
+    else if (isThorough) this.probeAtMs = env.clock.monotonicMs() + PROBE_EACH_MS;
+    const rows: Status['nodes'] = [
+      ...all.answers.map(({ name, isSelf, value: { ready, reasons, version } }) => {
+        return { name, isSelf, state: ready ? 'ready' : 'unready', reasons, version } as const;
+      }),
+      ...all.silent.map(({ name }) => ({ name, isSelf: false, state: 'silent', reasons: [] }) as const),
+      ...all.lost.map(name => ({ name, isSelf: false, state: 'lost', reasons: [] }) as const),
+    ];
+    return {
+      atMs: env.clock.wallMs(),
+      self: { ...nodes.self, address: cluster?.machine.self.address ?? '' },
+      health: problems.length > 0 ? 'red' : notes.length > 0 ? 'yellow' : 'green',
+      nodes: rows.toSorted((one, other) => (one.name < other.name ? -1 : 1)),
+      findings: this.dated([...problems, ...notes]),
+    };
+  }
+
+  private dated(findings: readonly NamedFinding[]): Status['findings'] {
+    const { env, nodes } = this.context;
+    const before = this.firstSeen;
+    this.firstSeen = new Map();
+    return findings.map(finding => {
+      const key = finding.what.replace(/\b\d+ \w+/g, '');
+      const sinceMs = finding.sinceMs ?? before.get(key) ?? env.clock.wallMs();
+      this.firstSeen.set(key, sinceMs);
+      return { ...finding, node: finding.node ?? nodes.self.name, sinceMs };
+    });
+  }
+
+  async findings(): Promise<Finding[]> {
+    const { answers } = await this.questions.status.askAll({});
+    return answers
+      .filter(({ value }) => !value.healthy)
+      .map(({ name }) => ({
+        ...wrong(`The threads of ${clean(name)} keep dying.`, 'Read its log for the cause, and restart it.'),
+        node: name,
+      }));
+  }
+}

@@ -1,0 +1,202 @@
+import { assert } from '../../base/assert.js';
+import { CONNECTIONS, LOOP_UTILIZATION, TRANSPORT_INDEX, total } from '../../base/metrics.js';
+import type { ClusterState } from '../../control/cluster.js';
+import type { FeatureContext } from '../../control/control.js';
+import type { Finding } from '../../control/finding.js';
+import { NOTHING, type Question, question } from '../../control/nodes.js';
+import type { RpcResult } from '../../rpc/failure.js';
+import type { Rpc } from '../../rpc/rpc.js';
+import type { Directive } from '../../rpc/traffic.js';
+import type { HostRecord } from '../../underlay/message.js';
+import { isUnreachable, type Peers } from './calls-doctor.js';
+import { CommonSettings } from './common-settings.js';
+import { diagnose, type LocalKnowledge } from './members-doctor.js';
+import { askOverNewConnection, type NodeReport, nodeReport, peersOf, type Reports } from './peers.js';
+import { reach, worthReaching } from './reach.js';
+import {
+  type Evicted,
+  hostsInView,
+  type MembersReport,
+  membersReport,
+  type WantedHost,
+  withAnswers,
+} from './report.js';
+import { type ServicesReport, servicesReport } from './services.js';
+import { changeTraffic, type TrafficChange, type TrafficReport, trafficReport } from './traffic.js';
+
+/** The doctor probes at most this many hosts that do not answer calls. */
+const UNRESPONSIVE_MAX = 32;
+/** A node's report lists at most this many of its problems. */
+const FINDINGS_MAX = 16;
+const TRANSPORTS = Object.keys(TRANSPORT_INDEX).length;
+
+type Context = Pick<FeatureContext, 'config' | 'env' | 'nodes'> & {
+  readonly threads: Pick<FeatureContext['threads'], 'blocks'>;
+  readonly node: Pick<FeatureContext['node'], 'loopDelayMs' | 'fullDisk'>;
+};
+
+/** Answers an operator's questions about the members and their services. */
+export class Members {
+  readonly report: Question<object, NodeReport>;
+  private readonly cluster: ClusterState;
+  private readonly context: Context;
+  private readonly settings: CommonSettings;
+
+  constructor(cluster: ClusterState, context: Context) {
+    const { config, nodes } = context;
+    this.cluster = cluster;
+    this.context = context;
+    this.settings = new CommonSettings(config);
+    const report = question({ request: NOTHING, answer: nodeReport, handle: () => this.ownReport() });
+    this.report = nodes.serve('members', { report }, { groups: config.rpc.groups }).report;
+  }
+
+  /** Returns the members as this node sees them, without asking other nodes. */
+  view(): MembersReport {
+    const { cluster } = this;
+    const { config, env } = this.context;
+    return membersReport(
+      cluster.machine,
+      cluster.modules(),
+      config.cluster.env,
+      cluster.standing,
+      env.clock.wallMs(),
+    );
+  }
+
+  /** Returns the members together with each node's own report. A silent node delays the result by 1.5 s. */
+  async members(): Promise<MembersReport> {
+    const reports = await this.collectReports();
+    return withAnswers(this.view(), reports);
+  }
+
+  /** Diagnoses the cluster. It queries all nodes and probes their TCP ports, which may take seconds. */
+  async doctor(isThorough = true): Promise<Finding[]> {
+    const [asked, reached] = await Promise.all([
+      this.collectReports(),
+      reach(worthReaching(this.diagnosisInput(), isThorough)),
+    ]);
+    const unresponsive = [...this.peers(asked)]
+      .filter(([, peer]) => isUnreachable(peer))
+      .slice(0, UNRESPONSIVE_MAX);
+    // A call that failed as unavailable may not have dialed at all, so it is repeated on a new connection.
+    const repeated = unresponsive
+      .filter(([, { answer }]) => answer?.kind === 'unavailable')
+      .map(async ([host, { address }]) => {
+        const { transport } = this.cluster.services!;
+        return [host, await askOverNewConnection(this.report, transport, host, address!)] as const;
+      });
+    const [ports, again] = await Promise.all([
+      reach(unresponsive.map(([, { address }]) => address!)),
+      Promise.all(repeated),
+    ]);
+    const reports = new Map([...asked, ...again]);
+    const input = this.diagnosisInput();
+    const report = withAnswers(input.report, reports);
+    return diagnose({
+      ...input,
+      report,
+      peers: this.peers(reports),
+      reached: new Map([...reached, ...ports]),
+    });
+  }
+
+  async servicesReport(): Promise<ServicesReport> {
+    const answers = await this.collectReports();
+    const hosts = hostsInView(this.cluster.machine, this.cluster.standing);
+    return servicesReport({ report: this.view(), hosts, rpc: this.rpc, answers });
+  }
+
+  traffic(): TrafficReport {
+    const { rpc } = this;
+    return rpc === undefined ? { services: [] } : trafficReport(rpc);
+  }
+
+  /** Sets or removes a directive. Call it only on a member, because no other node can share directives. */
+  changeTraffic(
+    service: string | undefined,
+    prefix: string,
+    weights: Directive['weights'] | undefined,
+  ): TrafficChange {
+    const { rpc } = this;
+    assert(rpc !== undefined, 'a member has services');
+    return changeTraffic(rpc, service, prefix, weights);
+  }
+
+  evict(wanted: WantedHost): Evicted {
+    const { machine, driver, standing } = this.cluster;
+    if (standing !== 'member') return { kind: 'out', standing };
+    const among = (all: readonly { readonly record: HostRecord }[]) =>
+      all
+        .map(({ record: { id, name, address } }) => ({ id, name, address }))
+        .filter(({ name, id }) => ('id' in wanted ? id === wanted.id : name === wanted.name));
+    const members = among(machine.hosts());
+    const hosts = members.length > 0 ? members : among(machine.lostHosts());
+    const [host, ...others] = hosts;
+    if (host === undefined) return { kind: 'unknown' };
+    if (others.length > 0) return { kind: 'ambiguous', hosts };
+    return driver.act(one => one.evict(host.id)) ? { kind: 'evicted', host } : { kind: 'unknown' };
+  }
+
+  leave(): Promise<void> {
+    return this.cluster.leave();
+  }
+
+  /** The RPC layer, or undefined after this node has left. */
+  private get rpc(): Rpc | undefined {
+    return this.cluster.standing === 'left' ? undefined : this.cluster.services?.rpc;
+  }
+
+  private diagnosisInput(): LocalKnowledge {
+    const { machine, driver, underlay, yielded } = this.cluster;
+    return {
+      report: this.view(),
+      ...this.cluster.links(),
+      probeIntervalMs: this.context.config.cluster.probeIntervalMs,
+      seeds: driver.seeds(),
+      seedStates: machine.seedStates(),
+      refusals: machine.refusals(),
+      staleRefused: driver.counters.refusedStale,
+      conflicts: underlay.conflicts.all(),
+      yielded,
+      fullDisk: this.context.node.fullDisk(),
+    };
+  }
+
+  private async collectReports(): Promise<Reports> {
+    const { answers, silent } = await this.report.askAll({});
+    const reports: Map<number, RpcResult<NodeReport>> = new Map(
+      silent.map(({ id, failure }) => [id, failure]),
+    );
+    for (const { id, value } of answers) reports.set(id, { kind: 'ok', value });
+    return reports;
+  }
+
+  private peers(reports: Reports): Peers {
+    const servers = this.rpc?.view(this.report.service).servers() ?? [];
+    const hosts = hostsInView(this.cluster.machine, this.cluster.standing).map(({ record }) => record.id);
+    return peersOf(hosts, servers, reports);
+  }
+
+  /** Builds this node's report from local knowledge only. Asking other nodes here would recurse. */
+  private async ownReport(): Promise<NodeReport> {
+    const settings = await this.settings.read();
+    const { machine } = this.cluster;
+    const { env, threads, node } = this.context;
+    const { heapUsed, rss } = process.memoryUsage();
+    const findings = diagnose({ ...this.diagnosisInput(), reached: new Map(), peers: this.peers(new Map()) })
+      .filter(({ severity }) => severity === 'wrong')
+      .map(({ what }) => what);
+    return {
+      uptimeMs: Math.max(0, env.clock.wallMs() - machine.self.startedMs),
+      connections: total(threads.blocks, CONNECTIONS, TRANSPORTS),
+      utilization: Math.max(...threads.blocks.map(({ values }) => values[LOOP_UTILIZATION]!)),
+      loopDelayMs: node.loopDelayMs(),
+      heapBytes: heapUsed,
+      residentBytes: rss,
+      health: machine.healthScore(),
+      findings: findings.slice(0, FINDINGS_MAX),
+      settings,
+    };
+  }
+}

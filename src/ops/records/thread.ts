@@ -1,0 +1,23 @@
+import { SteadyClock } from '../../base/io/steady-clock.js';
+import { isClustered } from '../../config/cluster.js';
+import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
+import { applyAccess } from '../../records/access.js';
+import type { RecordChange } from '../../records/records.js';
+
+export const RECORD_CHANGES = threadMessage<readonly RecordChange[]>('record-changes');
+/** Says whether the records that were sent so far are current. Only a cluster node sends it. */
+export const RECORDS_STATUS = threadMessage<RecordsStatus>('records-status');
+
+export const recordsInThread: ThreadFeature = context => {
+  const { main, shard } = context;
+  const clock = new SteadyClock(context.origin);
+  if (isClustered(context.config)) shard.recordsGate = new RecordsGate(() => clock.elapsedMs());
+  shard.willRights.hooksOf = listener => context.auth.byListener.get(listener);
+  main.on(RECORD_CHANGES, changes => {
+    shard.bans.apply(changes);
+    shard.tenants.apply(changes);
+    applyAccess(context.auth.stored, changes);
+  });
+  main.on(RECORDS_STATUS, status => shard.recordsGate?.setStatus(status));
+};

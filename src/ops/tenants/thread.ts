@@ -1,0 +1,12 @@
+import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import type { UsageReport, UsageRow } from '../../tenants/tenants.js';
+
+/** The usage of tenants in one mqtt thread or store. */
+export const USAGE = threadMessage<UsageReport>('usage');
+/** The usage of tenants in all other threads and nodes. */
+export const USAGE_ELSEWHERE = threadMessage<readonly UsageRow[]>('usage-elsewhere');
+
+export const tenantsInThread: ThreadFeature = ({ main, shard }) => {
+  shard.tenants.report = usage => main.report(USAGE, usage);
+  main.on(USAGE_ELSEWHERE, rows => shard.tenants.setOthers(rows));
+};

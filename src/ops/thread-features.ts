@@ -1,0 +1,23 @@
+import type { ThreadFeature } from '../control/worker.js';
+import { bridgesInThread } from './bridges/thread.js';
+import { clientsInThread } from './clients/thread.js';
+import { maintenanceInThread } from './maintenance/thread.js';
+import { monitorInThread } from './monitor/thread.js';
+import { placesInThread } from './places/thread.js';
+import { recordsInThread } from './records/thread.js';
+import { tenantsInThread } from './tenants/thread.js';
+import { ticketsInThread } from './tickets/thread.js';
+import { tracesInThread } from './traces/thread.js';
+
+/** The parts that features have in each mqtt thread. The list is apart from ops.ts, because a worker must not load zod. */
+export const THREAD_FEATURES: readonly ThreadFeature[] = [
+  bridgesInThread,
+  clientsInThread,
+  maintenanceInThread,
+  monitorInThread,
+  placesInThread,
+  recordsInThread,
+  tenantsInThread,
+  ticketsInThread,
+  tracesInThread,
+];

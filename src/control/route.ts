@@ -17,7 +17,15 @@ export interface Caller {
 
 export type Method = 'GET' | 'POST' | 'PUT' | 'DELETE';
 
-export interface Route<Params = unknown, Query = unknown, Body = unknown, Result = unknown> {
+/**
+ * The types of a zod schema. `z.ZodType<Output, Input>` says the same, but the compiler would compare all its methods
+ * for each route, which doubles the time of a build.
+ */
+export interface Schema<Output = unknown, Input = unknown> {
+  readonly _zod: { readonly output: Output; readonly input: Input };
+}
+
+export interface Definition<Params = unknown, Query = unknown, Body = unknown, Result = unknown> {
   readonly method: Method;
   /** The path, such as `/api/v1/clients/:id`. A final `*` matches the rest of the path, as the parameter `*`. */
   readonly path: string;
@@ -30,15 +38,15 @@ export interface Route<Params = unknown, Query = unknown, Body = unknown, Result
    * and confines itself to `request.tenant`. A route with the scope `none` reveals nothing about cluster or tenants.
    */
   readonly scope: 'cluster' | 'tenant' | 'none';
-  readonly params?: z.ZodType<Params>;
+  readonly params?: Schema<Params>;
   /** Query values arrive as strings, so numbers need `z.coerce.number()` and booleans `z.stringbool()`. */
-  readonly query?: z.ZodType<Query>;
+  readonly query?: Schema<Query>;
   /** The JSON body. A request without a body is checked as `{}`. */
-  readonly body?: z.ZodType<Body>;
+  readonly body?: Schema<Body>;
   /** The largest body, if it differs from the default of 128 KiB. */
   readonly bodyBytesMax?: number;
   /** The JSON response, or one item of a stream. A route without it answers 204, or with a file. */
-  readonly response?: z.ZodType<Result>;
+  readonly response?: Schema<Result>;
   /** The type of the {@link FileReply} with which the route may answer instead of JSON. */
   readonly contentType?: string;
   /** True if the route answers with a {@link StreamReply}. */
@@ -46,6 +54,14 @@ export interface Route<Params = unknown, Query = unknown, Body = unknown, Result
   /** True if the route changes nothing although its method is not GET. Only its refusals are then audited. */
   readonly isReadOnly?: boolean;
   handle(request: ApiRequest<Params, Query, Body>): Awaitable<Reply<NoInfer<Frozen<Result>>>>;
+}
+
+/** A row of the table, as the server and the OpenAPI document read it. */
+export interface Route extends Definition {
+  readonly params?: z.ZodType;
+  readonly query?: z.ZodType;
+  readonly body?: z.ZodType;
+  readonly response?: z.ZodType;
 }
 
 export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
@@ -103,8 +119,8 @@ export interface TypedRoute<Name extends string, Input, Result> extends Route {
 export interface Signature<Verb, Path, QueryInput, BodyInput> {
   readonly method: Verb;
   readonly path: Path;
-  readonly query?: z.ZodType<unknown, QueryInput>;
-  readonly body?: z.ZodType<unknown, BodyInput>;
+  readonly query?: Schema<unknown, QueryInput>;
+  readonly body?: Schema<unknown, BodyInput>;
 }
 
 /**
@@ -122,7 +138,7 @@ export function route<
   BodyInput,
   Result = never,
 >(
-  definition: Route<Params, Query, Body, Result> &
+  definition: Definition<Params, Query, Body, Result> &
     Signature<Verb, Path, QueryInput, BodyInput> & { readonly scope: Scope },
 ): TypedRoute<
   `${Verb} ${Path}`,

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Frozen } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { refusal } from '../../control/answer.js';
-import type { BodyOf, Method, Route, Signature, TypedRoute } from '../../control/route.js';
+import type { BodyOf, Definition, Method, Signature, TypedRoute } from '../../control/route.js';
 import type { Records } from '../../records/records.js';
 import type { KvContext, KvSource, Timers } from './ranges-commands.js';
 
@@ -14,11 +14,12 @@ export interface StoreSources {
 }
 
 /** A route about the stores of one group. */
-interface StoreRoute<Body, Result> extends Omit<Route<unknown, unknown, Body, Result>, 'scope' | 'handle'> {
+interface StoreRoute<Body, Result>
+  extends Omit<Definition<unknown, unknown, Body, Result>, 'scope' | 'handle'> {
   handle(
     context: KvContext & Pick<StoreSources, 'records'>,
     body: Body,
-  ): ReturnType<Route<unknown, unknown, Body, Result>['handle']>;
+  ): ReturnType<Definition<unknown, unknown, Body, Result>['handle']>;
 }
 
 const GROUP = z.object({ group: z.string().min(1).describe('A name from storage.groups.') });
@@ -28,14 +29,14 @@ export function storeRoute<Verb extends Method, Path extends `/${string}`, Body,
   definition: StoreRoute<Body, Result> & Signature<Verb, Path, unknown, BodyInput>,
 ) {
   return (sources: StoreSources) => {
-    const handle: Route['handle'] = ({ params, body }) => {
+    const handle: Definition['handle'] = ({ params, body }) => {
       const { env, timers, records, groups } = sources;
       const kv = groups.get((params as z.infer<typeof GROUP> | undefined)?.group ?? '');
       if (kv === undefined) return refusal(404, 'storage.groups of the asked node has no such group');
       return definition.handle({ kv, clock: env.clock, timers, records }, body as Body);
     };
-    const row: Route = { ...definition, scope: 'cluster', handle };
-    const rows: Route[] = [row, { ...row, path: `/groups/:group${row.path}`, params: GROUP }];
+    const row: Definition = { ...definition, scope: 'cluster', handle };
+    const rows = [row, { ...row, path: `/groups/:group${row.path}`, params: GROUP }];
     return rows as TypedRoute<`${Verb} ${Path}`, BodyOf<BodyInput>, Frozen<Result>>[];
   };
 }

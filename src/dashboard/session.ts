@@ -14,7 +14,7 @@ export interface Session {
   /** True if the caller may change things. Pages leave out the controls that the node would refuse. */
   readonly mayChange: boolean;
   /** The state of health. It is not loaded for a key that may not see the cluster. */
-  readonly health: Loaded<ResultOf<'GET /api/v1/alarms'>>;
+  readonly health: Loaded<ResultOf<'GET /api/v1/status'>>;
 }
 
 export type PageProps = Pick<Place, 'params'>;

@@ -24,7 +24,7 @@ export function Shell({ caller }: { readonly caller: Caller }): VNode {
   const isItem = entry?.item?.name === page;
   const View = isItem ? entry!.item!.View : entry?.View;
   const tenant = caller.tenant ?? params.tenant;
-  const health = useLoad('GET /api/v1/alarms', seesCluster(caller) ? {} : undefined);
+  const health = useLoad('GET /api/v1/status', seesCluster(caller) ? {} : undefined);
   const main = useRef<HTMLElement>(null);
   useEffect(() => {
     document.title = `${entry?.title ?? 'Not found'} · ShoalMQ`;

@@ -407,7 +407,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     ] as const) {
       host.signal('SIGSTOP');
       await sees(text, health('bad')).finally(() => host.signal('SIGCONT'));
-      await health('good').waitFor();
+      await health('bad').waitFor({ state: 'detached' });
     }
   });
 

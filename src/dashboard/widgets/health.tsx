@@ -27,15 +27,13 @@ function useHealth(): Health {
     return { tone: 'bad', summary, findings: [{ tone: 'bad', what: messageOf(error), remedy }] };
   }
   if (data === undefined) return { tone: 'plain', summary: 'Checking…', findings: [] };
-  const findings = [
-    ...data.missing.map(node => ({
-      what: `The node ${node} does not answer.`,
-      remedy: 'Check that it is running.',
-    })),
-    ...data.items.map(({ node, what, remedy }) => ({ what: `${node}: ${what}`, remedy })),
-  ].map(({ what, remedy }) => ({ tone: 'bad' as const, what, remedy }));
-  if (findings.length === 0) return { tone: 'good', summary: 'Healthy', findings };
-  return { tone: 'bad', summary: plural(findings.length, 'problem'), findings };
+  const findings = data.findings.map(
+    ({ severity, what, remedy }): Finding => ({ tone: severity === 'wrong' ? 'bad' : 'warn', what, remedy }),
+  );
+  const problems = findings.filter(({ tone }) => tone === 'bad').length;
+  if (data.health === 'red') return { tone: 'bad', summary: plural(problems, 'problem'), findings };
+  if (data.health === 'yellow') return { tone: 'warn', summary: plural(findings.length, 'note'), findings };
+  return { tone: 'good', summary: 'Healthy', findings };
 }
 
 export function HealthBadge(): VNode {

@@ -1,4 +1,5 @@
 import type { ComponentChildren, VNode } from 'preact';
+import type { Pages } from '../../api/calls.js';
 import type { Loaded } from '../loading.js';
 import { linkTo, type Params } from '../location.js';
 import { messageOf } from '../requests.js';
@@ -121,7 +122,7 @@ export function Await<T extends object>(props: {
   readonly children: (data: T) => ComponentChildren;
 }): VNode {
   const { data, error, atMs } = props.loaded;
-  const { missing = [] } = (data ?? {}) as { readonly missing?: readonly string[] };
+  const { missing = [], warnings = [] } = (data ?? {}) as Partial<Pages<unknown>>;
   return (
     <>
       {error && (
@@ -133,6 +134,11 @@ export function Await<T extends object>(props: {
       {missing.length > 0 && (
         <Notice tone="warn">This is incomplete, because {missing.join(', ')} did not answer.</Notice>
       )}
+      {warnings.map(warning => (
+        <Notice key={warning} tone="warn">
+          {visible(warning)}
+        </Notice>
+      ))}
       {data === undefined ? (
         !error && <p class="empty muted">Loading…</p>
       ) : (

@@ -31,6 +31,7 @@ describe("a store's answers about sessions", () => {
       journal: store.ranges.journal,
       raft: { replicas: [last, first] },
       memory: () => undefined,
+      queueOf: () => undefined,
     } as never);
     expect(idsOf(reader.findClients(all))).toEqual(['ann', 'zoe']);
     expect(idsOf(reader.findSubscriptions({ ...all, filter: { topic: 'a/b' } }))).toEqual(['ann', 'zoe']);

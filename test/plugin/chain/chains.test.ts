@@ -2,6 +2,7 @@ import { createHash, createHmac, pbkdf2Sync } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { withoutSecrets } from '../../../src/config/config.js';
+import { unusedLink } from '../../../src/ops/access/doctor.js';
 import { ruleRoutes, userRoutes } from '../../../src/ops/access/routes.js';
 import { formatScram } from '../../../src/plugin/credentials.js';
 import { deriveScramKeys } from '../../../src/plugin/io/scram.js';
@@ -122,11 +123,15 @@ describe('the login chain', () => {
 });
 
 describe('stored users and rules', () => {
-  async function start(more: object = {}, usesStoredRules = () => true) {
+  async function start(more: object = {}, findUnused = (_: string) => undefined) {
     const rig = await startRig({ login: [{ kind: 'users' }], ...more });
     const records = new Records(undefined, SILENT);
     records.onChange = change => applyAccess(rig.auth.stored, [change]);
-    const sources = { records, usesStoredRules, env: { clock: { wallMs: () => 0, monotonicMs: () => 0 } } };
+    const sources = {
+      records,
+      unusedLink: findUnused,
+      env: { clock: { wallMs: () => 0, monotonicMs: () => 0 } },
+    };
     const routes = [...userRoutes(sources), ...ruleRoutes(sources)];
     const send = (
       method: string,
@@ -150,7 +155,9 @@ describe('stored users and rules', () => {
     expect((await rig.send('GET', 'users')).body).toEqual({
       items: [{ tenant: 'acme', name: 'ann', scram: false, changedAtMs: 0 }],
     });
-    expect((await rig.send('PUT', 'users/:name', 'acme/ann', { password: 'x' }, {})).status).toBe(400);
+    expect(
+      (await rig.send('PUT', 'users/:name', 'acme/ann', { password: 'x' }, {}, { tenant: 'default' })).status,
+    ).toBe(400);
     expect((await rig.send('DELETE', 'users/:name', 'ann', undefined, {})).status).toBe(404);
     await rig.send('DELETE', 'users/:name', 'ann');
     rig.broker.advance(SOON_MS);
@@ -159,16 +166,19 @@ describe('stored users and rules', () => {
 
   it('come with a warning if they cannot take effect', async () => {
     let isUsed = true;
-    const rig = await start({}, () => isUsed);
+    const rig = await start({}, link => (isUsed ? undefined : unusedLink(configWith({}), link)));
     const warnings = async (name: string, query?: object) => {
       const { body } = await rig.send('PUT', 'access-rules/users/:name', name, { rules: [] }, query);
       return (body as { warnings?: string[] }).warnings;
     };
-    expect([await warnings('bob'), await warnings('team/bob')]).toEqual([undefined, undefined]);
-    for (const query of [{}, { tenant: 'acme' }])
-      expect(await warnings('acme/bob', query)).toEqual([
-        expect.stringContaining('"bob" of the tenant "acme"'),
-      ]);
+    expect([await warnings('bob'), await warnings('team/bob', { tenant: 'acme' })]).toEqual([
+      undefined,
+      undefined,
+    ]);
+    for (const query of [{}, { tenant: 'acme' }]) {
+      const { body } = await rig.send('PUT', 'access-rules/users/:name', 'acme/bob', { rules: [] }, query);
+      expect(body).toMatchObject({ tenant: 'acme', name: 'bob', warnings: undefined });
+    }
     isUsed = false;
     expect(await warnings('bob')).toEqual([expect.stringContaining('{ kind: rules }')]);
   });

@@ -280,6 +280,18 @@ it('any node reports the figures, the history and the alarms of all', async () =
   expect(await get('alarms')).toMatchObject({ missing: [] });
 });
 
+it('the status lists all nodes, and has the findings of the doctor', () =>
+  eventually(async () => {
+    const { nodes, findings, health } = await hosts[1].ask('GET', '/api/v1/status');
+    expect(nodes.map(({ state, isSelf }) => [state, isSelf])).toEqual([
+      ['ready', false],
+      ['ready', true],
+      ['ready', false],
+    ]);
+    expect(health).not.toBe('red');
+    expect((await hosts[1].ask('GET', '/cluster/doctor')).findings).toEqual(findings);
+  }));
+
 it('a trace follows a message from its publisher to its subscriber, on other nodes than the asked one', async () => {
   const topic = unique('traced/');
   const [reader, writer] = [await client(1), await client(2)];

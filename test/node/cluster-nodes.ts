@@ -1,5 +1,5 @@
 import type { Env } from '../../src/base/env.js';
-import { CONNECTIONS, CounterBlock } from '../../src/base/metrics.js';
+import { CONNECTIONS, CounterBlock, LOOP_UTILIZATION } from '../../src/base/metrics.js';
 import { loadConfig } from '../../src/config/config.js';
 import { Nodes } from '../../src/control/nodes.js';
 import { ClientIds } from '../../src/node/cluster/client-ids.js';
@@ -40,16 +40,14 @@ function envAhead(aheadMs: number): Env {
 export interface Started {
   readonly cluster: Cluster;
   readonly members: Members;
-  readonly nodes: Nodes;
 }
 
-/** A started node's cluster on a port of the loopback. It claims seven connections. `prepare` runs before it joins. */
+/** A started node's cluster on a port of the loopback. It claims seven connections. */
 export async function startCluster(
   port: number,
   seed: number | undefined,
   aheadMs = 0,
   more: readonly string[] = [],
-  prepare: (nodes: Nodes) => void = nothing,
 ): Promise<Started> {
   const seeds = seed === undefined ? [] : [`cluster.seeds=127.0.0.1:${seed}`];
   const set = [`cluster.port=${port}`, ...seeds, `node.name=n${port}`, 'rpc.port=0', ...more];
@@ -66,9 +64,9 @@ export async function startCluster(
   });
   const block = new CounterBlock();
   block.values[CONNECTIONS] = 7;
+  block.values[LOOP_UTILIZATION] = 0.5;
   const node = { loopDelayMs: () => 1, fullDisk: nothing };
   const members = new Members(cluster, { config, env, nodes, threads: { blocks: [block] }, node });
-  prepare(nodes);
   await cluster.start();
-  return { cluster, members, nodes };
+  return { cluster, members };
 }

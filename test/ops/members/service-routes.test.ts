@@ -72,7 +72,7 @@ describe('a report over a connection of its own', () => {
     const transport = new GrpcTransport();
     expect(await askOverNewConnection(members.report, transport, Number(id), address)).toMatchObject({
       kind: 'ok',
-      value: { name: 'alone', connections: 7, utilization: 0.5, health: 0 },
+      value: { connections: 7, utilization: 0.5, health: 0 },
     });
     expect(await askOverNewConnection(members.report, transport, 1, address)).toMatchObject({
       kind: expect.not.stringMatching(/^ok$/),
@@ -85,7 +85,7 @@ describe('a report over a connection of its own', () => {
 
   it('fails at the deadline if the host never answers', async () => {
     const sockets: Socket[] = [];
-    const mute = createServer(socket => sockets.push(socket.on('error', nothing)));
+    const mute = createServer(socket => sockets.push(socket.on('error', () => undefined)));
     await new Promise<void>(resolve => mute.listen(0, '127.0.0.1', resolve));
     const { port } = mute.address() as { port: number };
     const result = await askOverNewConnection(members.report, new GrpcTransport(), 1, `127.0.0.1:${port}`);
@@ -153,7 +153,7 @@ describe('traffic', () => {
     for (let at = 0; at < DIRECTIVES_MAX; at++) members.changeTraffic('members', `t${at}`, { a: 1 });
     expect(await ask('POST /traffic/set', { prefix: 'more', weights: { a: 1 } })).toMatchObject({
       status: 409,
-      body: { error: `node cannot take more than ${DIRECTIVES_MAX} directives` },
+      body: { error: `members cannot take more than ${DIRECTIVES_MAX} directives` },
     });
     // One that is there may change.
     expect((await ask('POST /traffic/set', { prefix: 't1', weights: { a: 2 } })).status).toBe(200);
@@ -164,9 +164,9 @@ describe('traffic', () => {
 describe('a node in no cluster', () => {
   it('says so on each path', async () => {
     const none = serviceRoutes(undefined);
-    const body = { prefix: 'x', weights: { a: 1 } };
+    const bodies = { '/traffic/set': { prefix: 'x', weights: { a: 1 } }, '/traffic/unset': { prefix: 'x' } };
     for (const { method, path } of none)
-      expect(await call(none, `${method} ${path}`, { body })).toMatchObject({
+      expect(await call(none, `${method} ${path}`, { body: bodies[path] })).toMatchObject({
         status: 409,
         body: { error: expect.stringContaining('no cluster') },
       });

@@ -21,6 +21,7 @@ describe('a deletion beside a lost node', () => {
     const records = new Records(undefined, NO_LOG);
     const surroundings = {
       clock: { monotonicMs: () => 0 },
+      nodes: () => [{ id: 1, name: 'a' }],
       askAll: async () => ({ answers: [], silent: [] }),
       lost: () => ['d'],
       ...cluster,

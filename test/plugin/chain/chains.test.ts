@@ -156,7 +156,7 @@ describe('stored users and rules', () => {
       items: [{ tenant: 'acme', name: 'ann', scram: false, changedAtMs: 0 }],
     });
     expect(
-      (await rig.send('PUT', 'users/:name', 'acme/ann', { password: 'x' }, {}, { tenant: 'default' })).status,
+      (await rig.send('PUT', 'users/:name', 'acme/ann', { password: 'x' }, { tenant: 'default' })).status,
     ).toBe(400);
     expect((await rig.send('DELETE', 'users/:name', 'ann', undefined, {})).status).toBe(404);
     await rig.send('DELETE', 'users/:name', 'ann');

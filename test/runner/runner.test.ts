@@ -40,7 +40,7 @@ describe('the choice of files', () => {
   });
 
   it('varies with the seed if not all of them fit', () => {
-    expect(choices(['src/control/route.ts'], 59)).toEqual(['api', 'both']);
+    expect(choices(['src/api/table.ts'], 59)).toEqual(['api', 'both']);
   });
 });
 

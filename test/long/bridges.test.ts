@@ -350,9 +350,9 @@ describe('a bridge', () => {
     const { stdout } = await runCli(['dashboard', '--set', `node.dataDir=${join(near.dataDir, 'data')}`]);
     await page.goto(/http\S+#login=\S+/.exec(stdout)![0]);
     await page.getByRole('link', { name: 'Bridges' }).click();
-    await page.getByRole('row', { name: /^cloud .* connected .* 0 1 0 0$/ }).waitFor();
-    await page.getByRole('row', { name: /^away .* disconnected .* 1 0 0 0$/ }).waitFor();
-    await page.getByText(/away: .*ECONNREFUSED/).waitFor();
+    const card = (name: string, hasText: RegExp) => page.getByRole('region', { name }).filter({ hasText });
+    await card('cloud', /^cloudconnected.*Sent1 message.*Backlog0 messages.*Droppednone$/).waitFor();
+    await card('away', /^awaydisconnected.*ECONNREFUSED.*Sent0 messages.*Backlog1 message,/).waitFor();
     const folder = process.env.SHOALMQ_SCREENSHOTS;
     if (folder !== undefined) await page.screenshot({ path: join(folder, 'bridges.png') });
   });

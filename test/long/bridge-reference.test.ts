@@ -20,6 +20,9 @@ type Side = (typeof SIDES)[number];
 
 /** Some `topic` lines of one direction, which may overlap, and the topics that they could match at each broker. */
 interface Group {
+  readonly direction: string;
+  /** True if two topics of one broker may map to one of the other, whose retained value then depends on the replay's order. */
+  readonly isAmbiguous: boolean;
   readonly lines: readonly string[];
   readonly topics: Readonly<Record<Side, readonly string[]>>;
 }
@@ -30,16 +33,26 @@ function anyGroup(random: SeededRandom, name: string): Group {
   // With different prefixes in both directions, mosquitto's replay would send a value back under another topic.
   const shared = direction === 'both' ? anyPrefixes() : undefined;
   const qos = random.below(3);
+  const sourcesByTarget = new Map<string, Set<string>>();
   const lines = Array.from({ length: random.between(1, 3) }, () => {
     const pattern = `${name}/${random.pick(['#', 'a/#', '+/x', 'a/x', 'b/+'])}`;
-    const prefixes = (shared ?? anyPrefixes()).map(prefix => prefix || '""').join(' ');
+    const pair = shared ?? anyPrefixes();
+    const [source, target] = direction === 'in' ? pair.toReversed() : pair;
+    sourcesByTarget.set(target!, (sourcesByTarget.get(target!) ?? new Set<string>()).add(source!));
+    const prefixes = pair.map(prefix => prefix || '""').join(' ');
     const line = (qos: number) =>
       `topic ${pattern} ${direction} ${qos} ${prefixes === '"" ""' ? '' : prefixes}`.trim();
     return random.chance(0.3) ? [line(random.below(3)), line(qos)] : [line(qos)];
   }).flat();
   const behind = (...prefixes: string[]) =>
     prefixes.flatMap(prefix => LEAVES.map(leaf => `${prefix}${name}/${leaf}`));
-  return { lines, topics: { near: behind('', 'l/', 'm/'), far: behind('', 'r/', 's/') } };
+  const isAmbiguous = [...sourcesByTarget.values()].some(({ size }) => size > 1);
+  return {
+    direction,
+    isAmbiguous,
+    lines,
+    topics: { near: behind('', 'l/', 'm/'), far: behind('', 'r/', 's/') },
+  };
 }
 
 function anyBridge(random: SeededRandom, name: string) {
@@ -76,6 +89,8 @@ class Pair {
       bridges.flatMap(({ name, lines }) => [`connection ${name}`, address, ...lines]),
     );
     if (!isImported) return;
+    // mosquitto ignores a signal that arrives before it serves its first client.
+    await (await connect(this.near)).disconnect();
     await this.near.stop();
     const { code, stdout } = await this.command('import', 'm.conf').outcome();
     expect(code, stdout).toBe(0);
@@ -154,6 +169,10 @@ describe.skipIf(lacksProgram('mosquitto'))('imported bridges beside mosquitto', 
       const random = randomFor(`bridge reference ${at}`);
       const bridges = BRIDGES.map(name => anyBridge(random, name));
       const groups = bridges.flatMap(({ groups }) => groups);
+      // A clean bridge sends all outgoing values after each connect, which would race with a value that is written there.
+      const resent = bridges
+        .filter(({ lines }) => lines.includes('cleansession true'))
+        .flatMap(({ groups }) => groups.filter(({ direction }) => direction === 'out'));
       const label = bridges.flatMap(({ lines }) => lines).join('\n');
       const [reference, imported] = [new Pair(), new Pair()];
       const forBoth = <T>(act: (pair: Pair) => Promise<T>) => Promise.all([reference, imported].map(act));
@@ -181,10 +200,11 @@ describe.skipIf(lacksProgram('mosquitto'))('imported bridges beside mosquitto', 
       let value = 1;
       /** Each group is written at one side, so that the last value of each topic is defined. */
       const write = async () => {
-        const writes = groups.flatMap(({ topics }) => {
-          const side = random.pick(SIDES);
-          return topics[side]
-            .filter(() => random.chance(0.4))
+        const writes = groups.flatMap(group => {
+          const drawn = random.pick(SIDES);
+          const side = resent.includes(group) ? 'near' : drawn;
+          return group.topics[side]
+            .filter(() => random.chance(0.4) && !group.isAmbiguous)
             .map(topic => ({ side, topic, qos: random.pick([0, 1, 2] as const), text: `${++value}` }));
         });
         await forBoth(async pair => {

@@ -24,6 +24,12 @@ import {
 import { type ServicesReport, servicesReport } from './services.js';
 import { changeTraffic, type TrafficChange, type TrafficReport, trafficReport } from './traffic.js';
 
+const SERVICE = 'members';
+/**
+ * The name of this service in 0.3.0, which commands may still use. The service cannot be announced under it, because the
+ * doctor of a 0.3.0 node would ask in its own encoding, and would report this node as unreachable.
+ */
+const FORMER_SERVICE = 'node';
 /** The doctor probes at most this many hosts that do not answer calls. */
 const UNRESPONSIVE_MAX = 32;
 /** A node's report lists at most this many of its problems. */
@@ -48,7 +54,7 @@ export class Members {
     this.context = context;
     this.settings = new CommonSettings(config);
     const report = question({ request: NOTHING, answer: nodeReport, handle: () => this.ownReport() });
-    this.report = nodes.serve('members', { report }, { groups: config.rpc.groups }).report;
+    this.report = nodes.serve(SERVICE, { report }, { groups: config.rpc.groups }).report;
   }
 
   /** Returns the members as this node sees them, without asking other nodes. */
@@ -120,7 +126,7 @@ export class Members {
   ): TrafficChange {
     const { rpc } = this;
     assert(rpc !== undefined, 'a member has services');
-    return changeTraffic(rpc, service, prefix, weights);
+    return changeTraffic(rpc, service === FORMER_SERVICE ? SERVICE : service, prefix, weights);
   }
 
   evict(wanted: WantedHost): Evicted {

@@ -96,6 +96,13 @@ describe('a report over a connection of its own', () => {
 });
 
 describe('traffic', () => {
+  it('takes the name that a service had in 0.3.0', async () => {
+    const target = { prefix: 'eu', service: 'node' };
+    const changed = { status: 200, body: { services: ['members'] } };
+    expect(await ask('POST /traffic/set', { ...target, weights: { canary: 1 } })).toEqual(changed);
+    expect(await ask('POST /traffic/unset', target)).toEqual(changed);
+  });
+
   it('is set, shown and unset', async () => {
     const weights = { canary: 10, '': 0 };
     expect(await ask('POST /traffic/set', { prefix: '', weights })).toEqual({

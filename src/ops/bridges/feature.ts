@@ -1,5 +1,4 @@
 import { z } from 'zod';
-import { NO_BYTES } from '../../base/bytes.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
 import type { Bridges } from '../../config/bridges.js';
@@ -12,8 +11,8 @@ import {
   shownUrl,
 } from '../../contract/bridges.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { Election } from '../../control/election.js';
 import { NOTHING, objectOf, question } from '../../control/nodes.js';
-import type { Agent, AgentMember } from '../../overlay/agent.js';
 import { clientsFeature } from '../clients/feature.js';
 import {
   bridgeFindings,
@@ -25,8 +24,6 @@ import {
 } from './report.js';
 import { ASSIGNED_BRIDGES, BRIDGE_STATUSES } from './thread.js';
 
-/** A node registers one member under this agent for each bridge that it can run. */
-const AGENT = 'bridges';
 const TICK_MS = 250;
 /** A standalone node delays its listeners at most this long for the local sessions of its bridges. */
 const START_MS_MAX = 5_000;
@@ -52,16 +49,14 @@ export const bridgesFeature = feature({
 });
 
 /**
- * Decides which bridges this node runs, and gives them to its mqtt threads. In a cluster, every ready node that has a
- * bridge in its configuration is a candidate for it, and the one that registered first runs it. A node that joins or
- * returns therefore disturbs no bridge. While views differ, two nodes may both try: bridge/bridge.ts says why that is safe.
+ * Decides which bridges this node runs, and gives them to its mqtt threads. While views differ, two nodes may both try
+ * to run a bridge: bridge/bridge.ts says why that is safe.
  */
 export class BridgeControl implements Hooks {
   private readonly context: FeatureContext;
   private readonly questions;
   private configured: Bridges = {};
-  private agent: Agent | undefined;
-  private readonly registered = new Set<string>();
+  private readonly election: Election;
   /** The last assignment of bridges to threads, as JSON. */
   private assigned = '';
   private readonly losses = new Map<string, Losses | undefined>();
@@ -83,17 +78,7 @@ export class BridgeControl implements Hooks {
         handle: () => this.statuses.map(one => ({ ...one, losses: this.losses.get(one.name) })),
       }),
     });
-    nodes.follow({
-      join: ({ overlay }) => {
-        // The other nodes' candidacies are then known by the time this node is ready.
-        if (Object.keys(config.bridges).length > 0) this.agent = overlay.host(AGENT);
-      },
-      leftCluster: () => {
-        if (this.agent !== undefined) context.cluster!.machine.unhost(AGENT);
-        this.agent = undefined;
-        this.registered.clear();
-      },
-    });
+    this.election = new Election(context, 'bridges', () => Object.keys(config.bridges).length > 0);
     threads.onReport(BRIDGE_STATUSES, (statuses, { ended }) => {
       this.reports.set(ended, statuses);
       this.watchLosses();
@@ -175,36 +160,13 @@ export class BridgeControl implements Hooks {
   }
 
   private update(): void {
-    const { config, threads } = this.context;
-    const { mqtt } = threads;
-    const isOwn = isClustered(config) ? this.elect(mqtt.length > 0) : () => true;
-    const own = Object.entries(this.configured).filter(([name]) => isOwn(name));
-    const assigned = mqtt.map(({ index }) =>
-      Object.fromEntries(own.filter(([name]) => sumOf(name) % mqtt.length === index)),
-    );
+    const { configured } = this;
+    const assigned = this.election
+      .assign(Object.keys(configured))
+      .map(names => Object.fromEntries(names.map(name => [name, configured[name]!])));
     const text = JSON.stringify(assigned);
-    if (text !== this.assigned) threads.publish(ASSIGNED_BRIDGES, assigned);
+    if (text !== this.assigned) this.context.threads.publish(ASSIGNED_BRIDGES, assigned);
     this.assigned = text;
-  }
-
-  /** Updates this node's candidacies, and returns a test of whether it has won a bridge. */
-  private elect(servesClients: boolean): (name: string) => boolean {
-    const { registered } = this;
-    const { context } = this.context.nodes;
-    const wanted = servesClients && this.context.node.status().ready ? Object.keys(this.configured) : [];
-    if (context === undefined || wanted.length + registered.size === 0) return () => false;
-    const agent = (this.agent ??= context.overlay.host(AGENT));
-    for (const name of new Set([...registered, ...wanted])) {
-      if (registered.has(name) === wanted.includes(name)) continue;
-      if (registered.delete(name)) agent.deregister(name);
-      else {
-        registered.add(name);
-        agent.register(name, NO_BYTES);
-      }
-      context.overlayUsed();
-    }
-    const members = [...agent.members()].sort(byAge);
-    return name => members.find(member => member.name === name)?.host === context.self.id;
   }
 
   /** Stops the bridges, so that another node takes over while this one shuts down. */
@@ -217,13 +179,4 @@ export class BridgeControl implements Hooks {
     this.isClosed = true;
     void this.ticking?.close();
   }
-}
-
-function byAge(one: AgentMember, other: AgentMember): number {
-  return one.hlc - other.hlc || one.host - other.host;
-}
-
-/** Spreads bridges over threads by their names, so that a reload moves none of them. */
-function sumOf(name: string): number {
-  return Buffer.from(name).reduce((sum, byte) => sum + byte, 0);
 }

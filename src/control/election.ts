@@ -1,0 +1,71 @@
+import { NO_BYTES } from '../base/bytes.js';
+import { isClustered } from '../config/cluster.js';
+import type { Agent, AgentMember } from '../overlay/agent.js';
+import type { FeatureContext } from './control.js';
+
+/**
+ * Chooses the node and the mqtt thread that run each of a feature's named tasks, such as a bridge. In a cluster, every
+ * ready node that serves clients and knows the task is a candidate for it, and the one that registered first runs it. A
+ * node that joins or returns therefore disturbs no task. While views differ, two nodes may both win, so a task needs a
+ * fence of its own, such as a persistent session.
+ */
+export class Election {
+  private readonly context: FeatureContext;
+  private readonly agentName: string;
+  private agent: Agent | undefined;
+  private readonly registered = new Set<string>();
+
+  /** A node registers one member under the overlay's agent `agentName` for each task that it can run. */
+  constructor(context: FeatureContext, agentName: string, hasTasks: () => boolean) {
+    this.context = context;
+    this.agentName = agentName;
+    context.nodes.follow({
+      join: ({ overlay }) => {
+        // The other nodes' candidacies are then known by the time this node is ready.
+        if (hasTasks()) this.agent = overlay.host(agentName);
+      },
+      leftCluster: () => {
+        if (this.agent !== undefined) context.cluster!.machine.unhost(agentName);
+        this.agent = undefined;
+        this.registered.clear();
+      },
+    });
+  }
+
+  /** Makes this node a candidate for exactly these tasks, and returns those that it has won, for each mqtt thread. */
+  assign(names: readonly string[]): string[][] {
+    const { config, threads } = this.context;
+    const { mqtt } = threads;
+    const own = isClustered(config) ? this.elect(mqtt.length > 0 ? names : []) : names;
+    return mqtt.map(({ index }) => own.filter(name => sumOf(name) % mqtt.length === index));
+  }
+
+  private elect(names: readonly string[]): readonly string[] {
+    const { registered } = this;
+    const { context } = this.context.nodes;
+    const wanted = new Set(this.context.node.status().ready ? names : []);
+    if (context === undefined || wanted.size + registered.size === 0) return [];
+    const agent = (this.agent ??= context.overlay.host(this.agentName));
+    for (const name of new Set([...registered, ...wanted])) {
+      if (registered.has(name) === wanted.has(name)) continue;
+      if (registered.delete(name)) agent.deregister(name);
+      else {
+        registered.add(name);
+        agent.register(name, NO_BYTES);
+      }
+      context.overlayUsed();
+    }
+    // A later entry of a map replaces an earlier one, so the oldest candidate comes last.
+    const winners = new Map([...agent.members()].sort(youngestFirst).map(({ name, host }) => [name, host]));
+    return names.filter(name => winners.get(name) === context.self.id);
+  }
+}
+
+function youngestFirst(one: AgentMember, other: AgentMember): number {
+  return other.hlc - one.hlc || other.host - one.host;
+}
+
+/** Spreads tasks over threads by their names, so that a reload moves none of them. */
+function sumOf(name: string): number {
+  return Buffer.from(name).reduce((sum, byte) => sum + byte, 0);
+}

@@ -36,7 +36,7 @@ const ISOLATED = [
 const WITH_MOCKS = [
   'test/dashboard/values.test.ts',
   'test/kv/replicated/levels.test.ts',
-  'test/mqtt/io/tcp-choice.test.ts',
+  'test/mqtt/io/tcp/tcp-choice.test.ts',
   'test/node/process/garbage.test.ts',
 ];
 

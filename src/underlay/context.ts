@@ -1,8 +1,8 @@
 import type { Env } from '../base/env.js';
-import type { LocalHealth } from './health.js';
+import type { LocalHealth } from './detector/health.js';
 import type { Outbox } from './outbox.js';
-import type { OwnRecord } from './own-record.js';
 import type { UnderlayCounters, UnderlayTiming } from './underlay.js';
+import type { OwnRecord } from './view/own-record.js';
 
 /** The state that all parts of one underlay state machine share. */
 export interface Context {

@@ -1,7 +1,7 @@
 import type { Address, HostId, Message, Path } from './message.js';
-import { messageBytes, PACKET_BYTES } from './message-size.js';
 import { DATAGRAM_BYTES_MAX } from './transport.js';
 import type { Send } from './underlay.js';
+import { messageBytes, PACKET_BYTES } from './wire/message-size.js';
 
 /** The byte budget for the messages of one datagram. */
 export const DATAGRAM_BUDGET_BYTES = DATAGRAM_BYTES_MAX - PACKET_BYTES;

@@ -1,15 +1,15 @@
-import type { Conflicts } from './conflicts.js';
+import type { Conflicts } from './admission/conflicts.js';
+import { DETAIL_UNITS_MAX, type Refusals } from './admission/refusals.js';
 import type { Context } from './context.js';
-import type { Detector } from './detector.js';
-import { environmentHash } from './environment.js';
-import type { HostMap } from './host-map.js';
-import { isHostId, isHostRecord, isIncarnation } from './host-record.js';
-import type { Joins } from './joins.js';
-import type { Member } from './members.js';
+import type { Detector } from './detector/detector.js';
+import type { Joins } from './joins/joins.js';
 import type { Address, HostId, Message, Packet, Path } from './message.js';
-import { DETAIL_UNITS_MAX, type Refusals } from './refusals.js';
 import type { Ready } from './underlay.js';
-import type { View } from './view.js';
+import type { HostMap } from './view/host-map.js';
+import { isHostId, isHostRecord, isIncarnation } from './view/host-record.js';
+import type { Member } from './view/members.js';
+import type { View } from './view/view.js';
+import { environmentHash } from './wire/environment.js';
 
 /** The parts of the machine that messages go to. */
 export interface Parts extends Context {

@@ -1,40 +1,37 @@
 import type { Env } from '../base/env.js';
 import type { CrdtMessage } from '../crdt/message.js';
+import { Conflicts } from './admission/conflicts.js';
+import { DataIdentity, type DataSource } from './admission/data-identity.js';
+import { Refusals } from './admission/refusals.js';
+import { StoreClaims } from './admission/store-claims.js';
 import { below } from './chance.js';
-import { Conflicts } from './conflicts.js';
 import { type Context, newCounters } from './context.js';
-import { DataIdentity, type DataSource } from './data-identity.js';
-import { Detector } from './detector.js';
-import { Gossip } from './gossip.js';
-import { LocalHealth } from './health.js';
-import { HostMap } from './host-map.js';
-import { Joins } from './joins.js';
-import { Departure } from './leave.js';
-import { hostView, type Member } from './members.js';
+import { Detector } from './detector/detector.js';
+import { LocalHealth } from './detector/health.js';
+import { Joins } from './joins/joins.js';
+import { Departure } from './joins/leave.js';
+import { MissingStores } from './joins/missing-stores.js';
 import type { Address, Claim, GoneReason, HostId, HostRecord, Message, Packet, Path } from './message.js';
-import { MissingStores } from './missing-stores.js';
 import { Outbox } from './outbox.js';
-import { OwnRecord } from './own-record.js';
 import { Reception } from './reception.js';
-import { Refusals } from './refusals.js';
-import { StoreClaims } from './store-claims.js';
-import { View } from './view.js';
+import { Gossip } from './view/gossip.js';
+import { HostMap } from './view/host-map.js';
+import { hostView, type Member } from './view/members.js';
+import { OwnRecord } from './view/own-record.js';
+import { View } from './view/view.js';
 
 /**
  * Component `underlay`: cluster membership and the transport between hosts, without registry, leader or quorum.
  *
- * | file | abstraction |
+ * | file or folder | abstraction |
  * | --- | --- |
  * | message.ts | the messages between hosts, with a table of them |
- * | transport.ts, codec.ts | `Transport`: bytes between addresses, by io/ or the simulator; packets to bytes and back |
- * | members.ts, view.ts | which hosts are alive, suspect or gone; the rules of precedence; one event for each change |
- * | rumours.ts, gossip.ts | rumours, sent a bounded number of times in their own packets and piggybacked on others |
- * | detector.ts, probe-list.ts, relays.ts, health.ts, suspicion.ts | SWIM's failure detector with Lifeguard |
+ * | transport.ts, wire/ | `Transport`: bytes between addresses, by io/ or the simulator; packets to bytes and back |
  * | reception.ts, outbox.ts | dispatch of incoming packets; grouping of outgoing messages by destination |
- * | joins.ts, seeds.ts, healer.ts, missing-stores.ts | how hosts come into the view, and back into it after a cut or a stop |
- * | data-identity.ts, conflicts.ts, store-claims.ts | which data a host belongs to; hosts with other data or a copied store stay out |
- * | host-map.ts | the replicated map that repairs what rumours missed |
- * | refusals.ts, leave.ts | refused senders and the reasons; graceful departure |
+ * | view/ | which hosts are alive, suspect or gone; the rumours that spread each change; the replicated map that repairs what rumours missed |
+ * | detector/ | SWIM's failure detector with Lifeguard |
+ * | joins/ | how hosts come into the view, come back into it after a cut or a stop, and leave it |
+ * | admission/ | which data a host belongs to; hosts with other data or a copied store stay out; refused senders and the reasons |
  *
  * `Underlay` is the machine: it takes packets, ticks and orders, and `ready()` returns what to send and to tell. It
  * never waits or throws, and has no clock of its own; one thread can run a thousand of them (test/sim).

@@ -7,7 +7,7 @@ import { Message } from '../../src/schema/gen/message.js';
 import { Packet } from '../../src/schema/gen/packet.js';
 import { Ping } from '../../src/schema/gen/ping.js';
 import { MessageBuilder } from '../../src/schema/schema.js';
-import { decodePacket, PROTOCOL } from '../../src/underlay/codec.js';
+import { decodePacket, PROTOCOL } from '../../src/underlay/wire/codec.js';
 
 /**
  * Packets as a node of the next release (`next.fbs`) and of an earlier one would write them, built field by field:

@@ -1,13 +1,13 @@
 import { describe, expect, it } from 'vitest';
-import { environmentHash } from '../../src/underlay/environment.js';
-import { LOST_MAX } from '../../src/underlay/healer.js';
-import { MEMBERS_MAX, TOMBSTONES_MAX } from '../../src/underlay/members.js';
+import { REFUSALS_MAX } from '../../src/underlay/admission/refusals.js';
+import { LOST_MAX } from '../../src/underlay/joins/healer.js';
+import { SEEDS_MAX } from '../../src/underlay/joins/seeds.js';
 import type { Message } from '../../src/underlay/message.js';
 import { DATAGRAM_BUDGET_BYTES } from '../../src/underlay/outbox.js';
 import { Pace } from '../../src/underlay/pace.js';
-import { REFUSALS_MAX } from '../../src/underlay/refusals.js';
-import { RUMOURS_MAX } from '../../src/underlay/rumours.js';
-import { SEEDS_MAX } from '../../src/underlay/seeds.js';
+import { MEMBERS_MAX, TOMBSTONES_MAX } from '../../src/underlay/view/members.js';
+import { RUMOURS_MAX } from '../../src/underlay/view/rumours.js';
+import { environmentHash } from '../../src/underlay/wire/environment.js';
 import { Harness, record } from './harness.js';
 
 const other = (at: number) =>

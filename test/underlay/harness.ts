@@ -1,7 +1,7 @@
-import { environmentHash } from '../../src/underlay/environment.js';
 import type { Address, HostId, HostRecord, Message, Path } from '../../src/underlay/message.js';
 import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
 import { type HostEvent, Underlay } from '../../src/underlay/underlay.js';
+import { environmentHash } from '../../src/underlay/wire/environment.js';
 import { type LogLine, seededRandom } from './loop.js';
 import { newsWords } from './words.js';
 

@@ -1,13 +1,13 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { decodePacket, encodePacket } from '../../src/underlay/codec.js';
-import { environmentHash } from '../../src/underlay/environment.js';
 import type { HostRecord, Packet } from '../../src/underlay/message.js';
 import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
 import { Underlay } from '../../src/underlay/underlay.js';
+import { decodePacket, encodePacket } from '../../src/underlay/wire/codec.js';
+import { environmentHash } from '../../src/underlay/wire/environment.js';
 import { cases } from '../seed.js';
-import { packet } from './arbitrary-packet.js';
 import { seededRandom } from './loop.js';
+import { packet } from './wire/arbitrary-packet.js';
 
 /**
  * A machine among liars: any messages at any time, about a few hosts (itself among them) so that they meet. It must

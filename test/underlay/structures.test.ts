@@ -1,11 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { DeadlineHeap, type Timed } from '../../src/underlay/deadline-heap.js';
-import { IdTable } from '../../src/underlay/id-table.js';
 import type { Message } from '../../src/underlay/message.js';
-import { decodeRecord, encodeRecord } from '../../src/underlay/record-bytes.js';
-import { Rumours, tellingsMax } from '../../src/underlay/rumours.js';
 import { SortedIds } from '../../src/underlay/sorted-ids.js';
+import { IdTable } from '../../src/underlay/view/id-table.js';
+import { Rumours, tellingsMax } from '../../src/underlay/view/rumours.js';
+import { decodeRecord, encodeRecord } from '../../src/underlay/wire/record-bytes.js';
 import { record } from './harness.js';
 
 /** Few low ones, so that they meet, and some of any size. */

@@ -21,7 +21,7 @@
 import type { Forecast } from '../../clients/clients.js';
 import type { QueueLimits } from '../../contract/inbox.js';
 
-import type { TlsFiles } from '../io/tls-files.js';
+import type { TlsFiles } from '../io/tls/tls-files.js';
 import type { ReceiveMemory } from './receive-memory.js';
 
 /** The transport of a connection. It is also the `transport` label of metrics. */
@@ -61,7 +61,7 @@ export interface Peer {
   /**
    * Stops delivering input until `resume`. TCP and TLS leave further input in the kernel, which slows the client down.
    * With uWebSockets.js that is impossible: input is buffered up to a limit, beyond which the client is disconnected
-   * (`io/ws.ts`).
+   * (`io/ws/ws.ts`).
    */
   pause(): void;
   resume(): void;

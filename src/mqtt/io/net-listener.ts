@@ -6,7 +6,7 @@ import { AcceptPacer, type WatchedHandle } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
 import { ProxyHeaderParser, type ProxySource } from './proxy-protocol.js';
-import type { TcpListenOptions } from './tcp.js';
+import type { TcpListenOptions } from './tcp/tcp.js';
 
 /** The facts about a connection that are known before any TLS or WebSocket handshake. */
 export interface Origin {

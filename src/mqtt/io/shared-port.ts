@@ -33,7 +33,7 @@ import {
   type SocketName,
   type TcpHandle,
   type WriteRequest,
-} from './tcp-binding.js';
+} from './tcp/tcp-binding.js';
 
 const PASS_TIMEOUT_MS = 2_000;
 

@@ -11,7 +11,7 @@ import type { UnderlayMachine } from '../../underlay/underlay.js';
 const FOUND_MS = 1_500;
 /**
  * A node with no seed besides itself waits this long. If it has come back with an empty disk, its cluster asks for it
- * several times meanwhile (underlay/missing-stores.ts).
+ * several times meanwhile (underlay/joins/missing-stores.ts).
  */
 const LONE_MS = 2_000;
 /** A node waits this long for silent seeds, which may be starting too or be behind a partition that will heal. */
@@ -42,7 +42,7 @@ export function settledAtMs({ hasPeers, hasSeeds, sinceMs }: DiscoveryState): nu
  * or is evicted. A lone node must settle eventually, because the first node of a cluster lists the others as seeds and
  * still has to bootstrap. So a node with an empty data directory behind a partition can bootstrap a second key space.
  * If nothing was written to that key space, it is discarded when the nodes meet (kv/balance/redundant.ts); otherwise
- * the node is refused (underlay/conflicts.ts). A node that has ever seen a key space never bootstraps another, alone or
+ * the node is refused (underlay/admission/conflicts.ts). A node that has ever seen a key space never bootstraps another, alone or
  * with new nodes (bootstrap-marker.ts), because after a power failure the nodes that hold the data may be the last to
  * return.
  */

@@ -2,7 +2,7 @@ import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { Finding } from '../../control/finding.js';
 import { yieldedFinding } from '../../ops/members/conflicts-doctor.js';
-import type { Yielded } from '../../underlay/conflicts.js';
+import type { Yielded } from '../../underlay/admission/conflicts.js';
 import type { Underlay } from '../../underlay/underlay.js';
 import type { StoredData } from './stored-data.js';
 

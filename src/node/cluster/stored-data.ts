@@ -2,7 +2,7 @@ import { hashText } from '../../base/hash.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import { type HeldKeySpace, hasReplicatedData, heldBy, missingMembers } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
-import type { DataSource, KnownKeySpace } from '../../underlay/data-identity.js';
+import type { DataSource, KnownKeySpace } from '../../underlay/admission/data-identity.js';
 import type { HostId } from '../../underlay/message.js';
 
 /** The id of a store, and the key spaces that are on its disk when it opens. */

@@ -6,7 +6,7 @@ import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
 import type { Admission } from '../../mqtt/connection/admission.js';
 import { ListenerSlots } from '../../mqtt/connection/listener-slots.js';
 import type { Listener } from '../../mqtt/connection/transport.js';
-import type { TicketSecrets } from '../../mqtt/io/tls-tickets.js';
+import type { TicketSecrets } from '../../mqtt/io/tls/tls-tickets.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import type { Shard } from '../../mqtt/shard.js';
 import type { Auth } from '../../plugin/io/auth.js';

@@ -9,11 +9,11 @@ import {
   type TlsListenerSettings,
 } from '../../config/listeners.js';
 import type { Accept, Listener, ListenerOptions } from '../../mqtt/connection/transport.js';
-import { listenTcp } from '../../mqtt/io/tcp.js';
-import { listenTls } from '../../mqtt/io/tls.js';
-import type { TlsOptions } from '../../mqtt/io/tls-context.js';
-import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls-files.js';
-import { chooseWebSockets, listenWs, type WebSocketChoice } from '../../mqtt/io/ws.js';
+import { listenTcp } from '../../mqtt/io/tcp/tcp.js';
+import { listenTls } from '../../mqtt/io/tls/tls.js';
+import type { TlsOptions } from '../../mqtt/io/tls/tls-context.js';
+import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls/tls-files.js';
+import { chooseWebSockets, listenWs, type WebSocketChoice } from '../../mqtt/io/ws/ws.js';
 
 /** Opens the socket of one configured listener in an mqtt thread. */
 

@@ -1,5 +1,5 @@
 import { clean, type Finding, list, NAMES_MAX, nameOf, wrong } from '../../control/finding.js';
-import type { Conflict, Yielded } from '../../underlay/conflicts.js';
+import type { Conflict, Yielded } from '../../underlay/admission/conflicts.js';
 
 /** Produces the doctor's findings about nodes with other data, and about copies of a data directory. */
 

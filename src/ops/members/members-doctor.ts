@@ -10,7 +10,7 @@ import {
   since,
   wrong,
 } from '../../control/finding.js';
-import type { Conflict } from '../../underlay/conflicts.js';
+import type { Conflict } from '../../underlay/admission/conflicts.js';
 import type { SeedResolution } from '../../underlay/io/resolve.js';
 import type { Address } from '../../underlay/message.js';
 import type { Refusal, SeedState } from '../../underlay/underlay.js';

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { openSharedPort } from '../../../src/mqtt/io/shared-port.js';
-import { listenTcp } from '../../../src/mqtt/io/tcp.js';
+import { listenTcp } from '../../../src/mqtt/io/tcp/tcp.js';
 import { until } from '../../contract/transport.contract.js';
 import { connectBytes } from './byte-client.js';
 import { tcpOptions } from './options.js';

@@ -1,7 +1,7 @@
 // One thread that accepts on a shared port, for shared-port.test.ts: tells each client which thread it got.
 import { parentPort, workerData } from 'node:worker_threads';
 import { ReceiveMemory } from '../../../dist/src/mqtt/connection/receive-memory.js';
-import { listenTcp } from '../../../dist/src/mqtt/io/tcp.js';
+import { listenTcp } from '../../../dist/src/mqtt/io/tcp/tcp.js';
 
 const { fd, name, options, implementation } = workerData;
 const slots = { take: () => 1, release: () => {} };

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { ClusterView } from '../../../src/kv/balance/cluster-view.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { StoredData } from '../../../src/node/cluster/stored-data.js';
-import { DEFAULT_NAME_MAX } from '../../../src/underlay/data-identity.js';
+import { DEFAULT_NAME_MAX } from '../../../src/underlay/admission/data-identity.js';
 import { pictureOf, type RangeSpec } from '../../ops/storage/stores.js';
 
 const EMPTY: ClusterView = { stores: [] };

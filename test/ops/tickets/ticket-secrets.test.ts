@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { TICKET_SECONDS } from '../../../src/mqtt/io/tls-tickets.js';
+import { TICKET_SECONDS } from '../../../src/mqtt/io/tls/tls-tickets.js';
 import { DAY_MS, TicketSecretSet } from '../../../src/ops/tickets/ticket-secrets.js';
 
 const START_MS = 100 * DAY_MS;

@@ -1,10 +1,7 @@
 import { CommonTime } from '../../../src/base/common-time.js';
 import type { Env } from '../../../src/base/env.js';
 import { HybridClock } from '../../../src/base/hlc.js';
-import { decodePacket, encodePacket } from '../../../src/underlay/codec.js';
-import { environmentHash } from '../../../src/underlay/environment.js';
 import type { Address, Message, Packet, Path } from '../../../src/underlay/message.js';
-import { messageBytes, PACKET_BYTES } from '../../../src/underlay/message-size.js';
 import { DATAGRAM_BYTES_MAX, STREAM_PACKET_BYTES_MAX } from '../../../src/underlay/transport.js';
 import {
   type HostEvent,
@@ -14,6 +11,9 @@ import {
   type UnderlayMachine,
   type UnderlayOptions,
 } from '../../../src/underlay/underlay.js';
+import { decodePacket, encodePacket } from '../../../src/underlay/wire/codec.js';
+import { environmentHash } from '../../../src/underlay/wire/environment.js';
+import { messageBytes, PACKET_BYTES } from '../../../src/underlay/wire/message-size.js';
 import type { Network } from '../network.js';
 import type { Process, SimNode } from '../node.js';
 import { ViewReplay } from './checkers.js';

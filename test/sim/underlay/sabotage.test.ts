@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import type { Env } from '../../../src/base/env.js';
 import type { HostEvent, Ready, Underlay, UnderlayTiming } from '../../../src/underlay/underlay.js';
-import type { View } from '../../../src/underlay/view.js';
+import type { View } from '../../../src/underlay/view/view.js';
 import type { SimMachine, Upper } from './host.js';
 import { play, SCENARIOS } from './scenarios.js';
 

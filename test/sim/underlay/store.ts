@@ -1,4 +1,4 @@
-import type { DataSource, KnownKeySpace } from '../../../src/underlay/data-identity.js';
+import type { DataSource, KnownKeySpace } from '../../../src/underlay/admission/data-identity.js';
 import type { HostId } from '../../../src/underlay/message.js';
 import type { Cluster, Seat } from './world.js';
 

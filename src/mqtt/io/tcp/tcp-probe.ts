@@ -1,0 +1,93 @@
+/** Decides whether `tcp-handle.ts` and `tls-handle.ts` work in this Node, by using them. */
+import { connect, type Socket } from 'node:net';
+import { ReceiveMemory } from '../../connection/receive-memory.js';
+import { type Accept, type ConnectionSlots, type Listener, SLOT } from '../../connection/transport.js';
+import type { TcpListenOptions } from './tcp.js';
+import { loadTcpBinding } from './tcp-binding.js';
+import { listenTcpHandle } from './tcp-handle.js';
+
+/** The probe fails after this long without progress. A busy machine must not fail it, because the result is kept. */
+const PROBE_TIMEOUT_MS = 10_000;
+const ONE_SLOT: ConnectionSlots = { take: () => SLOT.ADMITTED, release: () => {} };
+/** More than a loopback socket takes in one write, so that the asynchronous path is exercised too. */
+const PROBE_BYTES = 8 * 1024 * 1024;
+
+/**
+ * True when a loopback listener on Node's own handle accepts a connection, echoes eight MiB both ways, and
+ * closes in order. That takes about 15 ms. Never throws.
+ */
+export function probeTcpHandle(): Promise<boolean> {
+  return probeHandle(listenTcpHandle, port => connect(port, '127.0.0.1'), PROBE_BYTES);
+}
+
+/** Runs that probe on the listener that `listen` opens, with the client that `dial` connects, and `length` bytes. */
+export async function probeHandle(
+  listen: (options: TcpListenOptions, accept: Accept) => Promise<Listener>,
+  dial: (port: number) => Socket,
+  length: number,
+): Promise<boolean> {
+  if (loadTcpBinding() === undefined) return false;
+  let listener: Listener | undefined;
+  try {
+    let closedInOrder = false;
+    listener = await listen(
+      {
+        host: '127.0.0.1',
+        port: 0,
+        backlog: 1,
+        slots: ONE_SLOT,
+        endTimeoutMs: PROBE_TIMEOUT_MS,
+        handshakeTimeoutMs: PROBE_TIMEOUT_MS,
+        proxyProtocol: false,
+        tcpKeepAliveSeconds: 1,
+      },
+      peer => ({
+        memory: new ReceiveMemory(),
+        onData: (bytes, start, end) => {
+          if (peer.write(bytes.subarray(start, end)) > 0) peer.pause();
+        },
+        onGathering: gatherer => gatherer.deliverGathered(),
+        onDrain: () => peer.resume(),
+        onClose: cause => {
+          closedInOrder = cause === undefined;
+        },
+      }),
+    );
+    const echoed = await echoThrough(dial(listener.port), length);
+    await listener.destroy();
+    return echoed && closedInOrder;
+  } catch {
+    await listener?.destroy();
+    return false;
+  }
+}
+
+function echoThrough(socket: Socket, length: number): Promise<boolean> {
+  return new Promise(resolve => {
+    let receivedBytes = 0;
+    let intact = true;
+    const finish = (result: boolean): void => {
+      clearTimeout(timer);
+      socket.destroy();
+      resolve(result);
+    };
+    const timer = setTimeout(finish, PROBE_TIMEOUT_MS, false);
+    socket.on('error', () => finish(false));
+    socket.on('data', (chunk: Buffer) => {
+      timer.refresh();
+      // A sample of each chunk tells whether bytes were lost or swapped.
+      intact &&= chunk[0] === patternByte(receivedBytes);
+      receivedBytes += chunk.length;
+      intact &&= chunk.at(-1) === patternByte(receivedBytes - 1);
+      if (receivedBytes === length) socket.end();
+    });
+    socket.on('end', () => finish(intact && receivedBytes === length));
+    const bytes = Buffer.allocUnsafeSlow(length);
+    for (let i = 0; i < length; i++) bytes[i] = patternByte(i);
+    socket.write(bytes);
+  });
+}
+
+function patternByte(index: number): number {
+  return (index * 31 + (index >> 8)) & 255;
+}

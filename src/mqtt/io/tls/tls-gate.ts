@@ -1,0 +1,135 @@
+/**
+ * TLS by `node:tls` for connections that a `NetListener` has accepted: each gives its PROXY header, if it has one, before
+ * the handshake, then passes into a `tls.Server` that never listens itself.
+ */
+import type { Socket } from 'node:net';
+import type { TLSSocket } from 'node:tls';
+import type { PeerCertificate } from '../../connection/transport.js';
+import type { NetListener, Origin, TakeSocket } from '../net-listener.js';
+import { TlsContext, type TlsOptions } from './tls-context.js';
+import type { TlsFiles } from './tls-files.js';
+import { type Step, TlsPacer, TOO_MANY_WAITING, WAITING_BYTES_MAX } from './tls-pacer.js';
+
+/** Takes a connection after the handshake. */
+export type TakeSecured = (
+  socket: Socket,
+  origin: Origin,
+  certificate: PeerCertificate | undefined,
+  listener: NetListener,
+) => void;
+
+interface Handshake {
+  readonly origin: Origin;
+  /** The pacer's number of the handshake. */
+  readonly number: number;
+}
+
+const HAS_LEFT = 'the client has closed the connection';
+
+export class TlsGate {
+  readonly #context: TlsContext;
+  readonly #timeoutMs: number;
+  readonly #pacer = new TlsPacer();
+  /** The handshakes in progress by their addresses, which a TLSSocket shares with its raw socket. */
+  readonly #handshakes = new Map<string, Handshake>();
+
+  private constructor(context: TlsContext, timeoutMs: number) {
+    this.#context = context;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Throws SHOAL_TLS_CERTIFICATE. */
+  static async open(options: TlsOptions): Promise<TlsGate> {
+    return new TlsGate(await TlsContext.open(options), options.handshakeTimeoutMs);
+  }
+
+  /** Implements `Listener.renewTls`. */
+  renew(files: TlsFiles): Promise<void> {
+    return this.#context.renew(files);
+  }
+
+  /** Returns the function to which one `NetListener` passes its sockets for the TLS handshake. */
+  socketHandler(take: TakeSecured): TakeSocket {
+    const { server } = this.#context;
+    let listener: NetListener | undefined;
+    const failed = (socket: Socket, why: string): void =>
+      listener!.reject(socket, `the TLS handshake failed: ${why}`);
+    // This event also fires if the client leaves, or the time-out passes, during the handshake.
+    server.on('tlsClientError', (error, socket) => failed(socket, error.message));
+    server.on('secureConnection', socket => {
+      socket.on('error', closeOnError);
+      const key = socketKey(socket);
+      const handshake = this.#handshakes.get(key);
+      if (handshake === undefined) return failed(socket, HAS_LEFT);
+      this.#handshakes.delete(key);
+      this.#pacer.succeeded(handshake.number);
+      const identity = this.#identify(socket);
+      if (typeof identity === 'string') return failed(socket, identity);
+      take(socket, handshake.origin, identity, listener!);
+    });
+    return (socket, origin, owner) => {
+      listener = owner;
+      this.#awaitHandshake(socket, origin, why => failed(socket, why));
+    };
+  }
+
+  /** Holds a connection's input until the pacer starts its handshake. */
+  #awaitHandshake(socket: Socket, origin: Origin, failed: (why: string) => void): void {
+    const key = socketKey(socket); // The log needs the address too, which a socket remembers once it is read.
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    const stop = (): void => {
+      clearTimeout(timer);
+      this.#pacer.cancel(start);
+      socket.off('data', received).off('close', closed).pause();
+    };
+    const fail = (why: string): void => {
+      stop();
+      failed(why);
+    };
+    const closed = (): void => fail(HAS_LEFT);
+    const timer = setTimeout(fail, this.#timeoutMs, 'it has timed out');
+    const start: Step = number => {
+      // The client has left, and 'close' follows.
+      if (socket.destroyed || socket.readableEnded) return this.#pacer.failed(number);
+      stop();
+      socket.unshift(Buffer.concat(chunks));
+      this.#startHandshake(socket, key, { origin, number });
+    };
+    const received = (chunk: Buffer): void => {
+      bytes += chunk.length;
+      if (bytes >= WAITING_BYTES_MAX) socket.pause();
+      if (chunks.push(chunk) > 1) return;
+      clearTimeout(timer);
+      if (!this.#pacer.enqueue(start)) fail(TOO_MANY_WAITING);
+    };
+    this.#pacer.accepted();
+    socket.on('data', received).on('close', closed).resume();
+  }
+
+  #startHandshake(socket: Socket, key: string, handshake: Handshake): void {
+    this.#handshakes.set(key, handshake);
+    socket.once('close', () => {
+      if (this.#handshakes.get(key) !== handshake) return;
+      this.#handshakes.delete(key);
+      this.#pacer.failed(handshake.number);
+    });
+    this.#context.prepare();
+    this.#context.server.emit('connection', socket);
+  }
+
+  #identify(socket: TLSSocket): ReturnType<TlsContext['identify']> {
+    if (!this.#context.asksCertificate) return undefined;
+    const verifyError = socket.authorized ? undefined : String(socket.authorizationError);
+    return this.#context.identify(socket.getPeerCertificate(), verifyError);
+  }
+}
+
+function socketKey(socket: Socket): string {
+  return `${socket.remoteAddress} ${socket.remotePort} ${socket.localAddress}`;
+}
+
+/** Node reports a broken record as an error, but leaves the socket open. */
+function closeOnError(this: Socket): void {
+  this.destroy();
+}

@@ -1,0 +1,78 @@
+/**
+ * MQTT over TLS 1.2 and 1.3, with two implementations that one contract suite tests. `tls-handle.ts` uses Node's own
+ * handles, and is chosen if a probe finds that it works. Otherwise `tls-gate.ts` uses `node:tls`, as WSS on `ws` does.
+ *
+ * The handles are preferred because `node:tls` makes two sockets with their streams for each connection, allocates a
+ * buffer for each read, and reports every write as pending until the next turn.
+ *
+ * | file | purpose |
+ * | --- | --- |
+ * | tls-files.ts, tls-context.ts | the certificates of a listener, and its verdict on a client's certificate |
+ * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
+ * | tls-pacer.ts | the queue before the handshake, and the limit on handshakes in progress |
+ * | tls-handle.ts, tls-stream.ts, tls-binding.ts | the listener and connection on Node's handles |
+ */
+import { connect } from 'node:tls';
+import type { Accept, Listener } from '../../connection/transport.js';
+import { NetListener } from '../net-listener.js';
+import { NetPeer } from '../net-peer.js';
+import type { TcpImplementation, TcpListenOptions } from '../tcp/tcp.js';
+import { probeHandle } from '../tcp/tcp-probe.js';
+import { loadTlsBinding } from './tls-binding.js';
+import type { TlsOptions } from './tls-context.js';
+import { checkTlsFiles, type TlsFiles } from './tls-files.js';
+import { TlsGate } from './tls-gate.js';
+import { listenTlsHandle } from './tls-handle.js';
+
+export interface TlsListenOptions extends TcpListenOptions, TlsOptions {}
+
+class TlsListener extends NetListener {
+  readonly #gate: TlsGate;
+
+  constructor(options: TcpListenOptions, gate: TlsGate, accept: Accept) {
+    const entrance = gate.socketHandler((socket, origin, certificate, owner) => {
+      const peer = new NetPeer(socket, owner, 'tls', origin, certificate);
+      peer.start(accept(peer));
+    });
+    super('tls', options, entrance);
+    this.#gate = gate;
+  }
+
+  renewTls(files: TlsFiles): Promise<void> {
+    return this.#gate.renew(files);
+  }
+}
+
+/** The probe sends many records, so that writes queue and input arrives during a pause. */
+const PROBE_BYTES = 256 * 1024;
+
+let probed: Promise<boolean> | undefined;
+
+/** Returns true if a loopback listener on Node's handles, with this certificate, works. Never throws. */
+export async function probeTlsHandle(tls: TlsFiles): Promise<boolean> {
+  if (loadTlsBinding() === undefined) return false;
+  return probeHandle(
+    (options, accept) => listenTlsHandle({ ...options, tls, requestClientCertificate: 'off' }, accept),
+    // The probe talks to itself and sends no secret, and the certificate need not name the loopback address.
+    port => connect({ port, host: '127.0.0.1', rejectUnauthorized: false }),
+    PROBE_BYTES,
+  );
+}
+
+/** Accepts TLS connections in this thread. Throws SHOAL_TLS_CERTIFICATE, SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
+export async function listenTls(
+  options: TlsListenOptions,
+  accept: Accept,
+  implementation: TcpImplementation = 'auto',
+): Promise<Listener> {
+  if (implementation === 'auto' && probed === undefined) {
+    // A bad certificate must not count as a failed probe.
+    await checkTlsFiles(options.tls);
+    probed ??= probeTlsHandle(options.tls);
+  }
+  if (implementation === 'auto' ? await probed : implementation === 'handle')
+    return listenTlsHandle(options, accept);
+  const listener = new TlsListener(options, await TlsGate.open(options), accept);
+  await listener.listen();
+  return listener;
+}

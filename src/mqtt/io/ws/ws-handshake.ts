@@ -1,0 +1,63 @@
+/** Decides the answer to a WebSocket upgrade request, for both WebSocket libraries. */
+import { plainAddress } from '../listening.js';
+
+/** The limit on a request's headers, in bytes. It is generous because a browser sends all of the site's cookies. */
+export const HEADER_BYTES_MAX = 64 * 1024;
+
+export interface HandshakeRules {
+  /** The allowed origins, compared exactly. An empty list allows all. */
+  readonly origins: readonly string[];
+}
+
+export interface HttpRefusal {
+  readonly status: string;
+  readonly text: string;
+}
+
+/**
+ * Returns the sub-protocol to use, or the refusal. `offer` holds all of the client's Sec-WebSocket-Protocol lines,
+ * joined by commas because they form one list (RFC 6455, 11.3.4).
+ */
+export function answerHandshake(
+  { origins }: HandshakeRules,
+  offer: string,
+  origin: string,
+): string | HttpRefusal {
+  const protocol = chosenProtocol(offer);
+  if (protocol === undefined) return REFUSALS.protocol;
+  // A request without Origin is not a browser's.
+  if (origin !== '' && origins.length > 0 && !origins.includes(origin)) return REFUSALS.origin;
+  return protocol;
+}
+
+export const REFUSALS = {
+  protocol: { status: '400 Bad Request', text: 'Sec-WebSocket-Protocol must offer mqtt or mqttv3.1.' },
+  origin: { status: '403 Forbidden', text: 'This origin is not allowed.' },
+  noHttp: {
+    status: '400 Bad Request',
+    text: 'This port is for MQTT over WebSocket, but the request is not HTTP.',
+  },
+  plain: { status: '426 Upgrade Required', text: 'This is the address of MQTT over WebSocket.' },
+} as const satisfies Record<string, HttpRefusal>;
+
+export function wrongPath(path: string): HttpRefusal {
+  return { status: '404 Not Found', text: `MQTT over WebSocket is at ${path}.` };
+}
+
+/** The first sub-protocol offered that we speak ([MQTT-6.0.0-3], [MQTT-6.0.0-4]). */
+function chosenProtocol(offer: string): string | undefined {
+  return offer
+    .split(',')
+    .map(name => name.trim())
+    .find(name => name === 'mqtt' || name === 'mqttv3.1');
+}
+
+/**
+ * Returns the client's address from the last entry of a forwarding header, without any port. The nearest proxy appended
+ * that entry; earlier entries are unverified.
+ */
+export function forwardedAddress(header: string): string | undefined {
+  const entry = header.slice(header.lastIndexOf(',') + 1).trim();
+  const address = /^\[([^\]]+)\](?::\d+)?$/.exec(entry)?.[1] ?? /^([^:]+):\d+$/.exec(entry)?.[1] ?? entry;
+  return address === '' ? undefined : plainAddress(address);
+}

@@ -1,16 +1,22 @@
 /**
- * Component `bridge` passes messages between this broker and another one. A `Bridge` is an MQTT client of both.
+ * Component `bridge` passes messages between this broker and another system. A `Bridge` is an MQTT client of this broker and
+ * of another one, and the rest of this comment describes it. A `Sink` writes to Kafka, PostgreSQL or HTTP.
  *
  * | file | contents |
  * | --- | --- |
  * | bridge.ts | opens the two connections, subscribes, reconnects, and reports and publishes the state |
- * | backoff.ts | the waits between attempts, for a target of any kind |
+ * | backoff.ts, reporter.ts | the waits between attempts, the state and the log, for a target of any kind |
  * | flow.ts | the messages and acknowledgements of one direction |
  * | forecast.ts | the answer of `shoalmq explain` for a bridge |
  * | topic-map.ts | filters and prefixes |
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
  * | client.ts, keep-alive.ts, packets.ts, packet-splitter.ts | one MQTT connection, as a client |
+ * | sink.ts, sink-record.ts | the batches of a sink, and its records with their ids |
+ * | io/sink-bridge.ts | connects a sink to its session, its target and its dead-letter topic |
+ * | io/own-session.ts, io/dead-letters.ts | a session of the broker's own without packets; the messages that it gives up |
+ * | io/sink-thread.ts, io/targets.ts | the two sides of the thread that runs the libraries |
+ * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
  * | io/runner.ts | the bridges of one mqtt thread |
  * | io/local-stream.ts | the connection to the thread's own shard, which needs no socket |
  * | io/retained-reader.ts | reads this broker's retained messages |
@@ -39,13 +45,11 @@
 
 import type { Env } from '../base/env.js';
 import { hashText } from '../base/hash.js';
-import { LimitedLog } from '../base/limited-log.js';
 import type { Forecast } from '../clients/clients.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import {
   BRIDGE_ID_PREFIX,
   type BridgeDrop,
-  type BridgeState,
   type BridgeStatus,
   noFlowCounts,
   shownUrl,
@@ -63,6 +67,7 @@ import {
 import { Flow, type FlowContext, type Target } from './flow.js';
 import { forecastOf } from './forecast.js';
 import { type ConnectRequest, encodePublish, type Message, ownMessage, PACKET_BYTES_MAX } from './packets.js';
+import { PROBLEM_LENGTH_MAX, Reporter } from './reporter.js';
 import type { ReadRetained } from './retained-scan.js';
 import { RetainedSync } from './retained-sync.js';
 import { Suspects } from './suspects.js';
@@ -92,7 +97,6 @@ const SUBACK_MS_MAX = 5_000;
 const TOPIC_BYTES_MAX = 65_600;
 /** mosquitto silently drops the QoS 2 messages of an MQTT 3.1.1 client above this number in flight, by default. */
 const QOS2_INFLIGHT_MAX_V4 = 20;
-const PROBLEM_LENGTH_MAX = 300;
 /** The reason codes with which a broker may refuse the bridge flag, by version of MQTT. */
 const FLAG_REFUSALS: Readonly<Record<BridgeSettings['version'], readonly number[]>> = {
   '3.1.1': [REASON.unsupportedProtocolVersion],
@@ -119,17 +123,13 @@ export class Bridge {
   private readonly contexts: Readonly<Record<Direction, FlowContext>>;
   private readonly retained: RetainedSync;
   private readonly backoff: Backoff;
-  private readonly dropLogs = new Map<BridgeDrop, LimitedLog>();
+  private readonly reporter: Reporter;
   private local: End | undefined;
   private remote: End | undefined;
   private isLocalReady = false;
   private localDueMs = 0;
   private subackDueMs = Number.POSITIVE_INFINITY;
   private urlIndex = 0;
-  private state: BridgeState = 'starting';
-  private sinceMs: number;
-  private connects = 0;
-  private problem: string | undefined;
   private localRefusals: readonly string[] = [];
   private usesBridgeFlag: boolean;
   /** The state that was last published at this broker. */
@@ -142,7 +142,8 @@ export class Bridge {
     this.clientId = settings.clientId ?? options.defaultClientId;
     if (settings.notifications !== 'off')
       this.stateTopic = settings.notificationTopic ?? `$SYS/broker/connection/${this.clientId}/state`;
-    this.sinceMs = env.clock.wallMs();
+    const url = () => shownUrl(settings.url[this.urlIndex]!);
+    this.reporter = new Reporter(name, env, url, options.onStateChanged);
     this.backoff = new Backoff(settings, env);
     const incoming = new TopicMap(settings.topics, 'in', this.stateTopic);
     const outgoing = new TopicMap(settings.topics, 'out', this.stateTopic);
@@ -166,10 +167,8 @@ export class Bridge {
   }
 
   get status(): BridgeStatus {
-    const { options, settings, state, sinceMs, problem, connects, contexts } = this;
-    const counts = { in: contexts.in.counts, out: contexts.out.counts };
-    const url = shownUrl(settings.url[this.urlIndex]!);
-    return { name: options.name, tenant: settings.tenant, url, state, sinceMs, problem, connects, ...counts };
+    const { reporter, settings, contexts } = this;
+    return { ...reporter.status, tenant: settings.tenant, in: contexts.in.counts, out: contexts.out.counts };
   }
 
   /** Says what the bridge would do with an outgoing message that it got now. */
@@ -202,7 +201,7 @@ export class Bridge {
   }
 
   /** Closes both connections. The next `tick` would open them again. */
-  disconnect(): void {
+  close(): void {
     this.remote?.flow.close();
     this.local?.flow.close();
     this.retained.onClosed();
@@ -293,7 +292,7 @@ export class Bridge {
       client.subscribe(subscriptions, nextId, refusals => {
         this.localRefusals = refusals.map(refusal => `at this broker, ${refusal}`);
         this.isLocalReady = true;
-        if (this.state === 'starting') this.setState('connecting', undefined);
+        if (this.reporter.state === 'starting') this.reporter.setState('connecting', undefined);
         if (this.remote === undefined) this.connectIfDue();
         else this.start();
       }),
@@ -334,9 +333,9 @@ export class Bridge {
   private onLocalLost(loss: Loss): void {
     const why = this.explain(loss, this.remote?.flow);
     if (this.remote !== undefined) this.backoff.onFailed();
-    this.disconnect();
+    this.close();
     this.localDueMs = this.nowMs + LOCAL_RETRY_MS;
-    this.setState('disconnected', `the local session has no connection: ${why}`);
+    this.reporter.setState('disconnected', `the local session has no connection: ${why}`);
   }
 
   // -- the remote connection -------------------------------------------------------------------------------------
@@ -441,7 +440,7 @@ export class Bridge {
     const { settings, options } = this;
     const wasAccepted = this.remote!.client.connack !== undefined;
     const why = this.explain(loss, this.local?.flow);
-    if (wasAccepted) this.disconnect();
+    if (wasAccepted) this.close();
     else this.remote = undefined;
     if (this.usesBridgeFlag && FLAG_REFUSALS[settings.version].includes(loss.refusal ?? 0)) {
       this.usesBridgeFlag = false;
@@ -452,7 +451,7 @@ export class Bridge {
       );
     }
     this.backoff.onFailed();
-    this.setState('disconnected', why + this.remedyFor(loss));
+    this.reporter.setState('disconnected', why + this.remedyFor(loss));
     if (!wasAccepted) this.urlIndex = (this.urlIndex + 1) % settings.url.length;
     this.connectIfDue();
   }
@@ -477,13 +476,13 @@ export class Bridge {
   private setConnected(problems: readonly string[]): void {
     if (this.subackDueMs !== Number.POSITIVE_INFINITY) {
       this.subackDueMs = Number.POSITIVE_INFINITY;
-      this.connects++;
+      this.reporter.connects++;
       this.backoff.onConnected();
       this.publishState('1');
       if (this.settings.notifications === 'both')
         this.local!.flow.onMessage(ownMessage(this.stateTopic!, '1', 1));
     }
-    this.setState('connected', [...this.localRefusals, ...problems].join('; ') || undefined);
+    this.reporter.setState('connected', [...this.localRefusals, ...problems].join('; ') || undefined);
   }
 
   private publishState(state: '0' | '1'): void {
@@ -491,32 +490,12 @@ export class Bridge {
     if (this.publishLocally(ownMessage(this.stateTopic, state, 1))) this.publishedState = state;
   }
 
-  private setState(state: BridgeState, why: string | undefined): void {
-    const { name, env, onStateChanged } = this.options;
-    const problem = why?.slice(0, PROBLEM_LENGTH_MAX);
-    if (state === this.state && problem === this.problem) return;
-    if (state !== this.state) this.sinceMs = env.clock.wallMs();
-    this.state = state;
-    this.problem = problem;
-    const fields = { bridge: name, url: this.status.url, problem };
-    if (state !== 'connecting')
-      env.log[problem === undefined ? 'info' : 'warn'](fields, `a bridge is ${state}`);
-    onStateChanged();
-  }
-
   private contextOf(direction: Direction, topics: TopicMap): FlowContext {
     const { clock } = this.options.env;
     const counts = noFlowCounts();
     const onDropped = (reason: BridgeDrop, topic: Buffer, detail?: string) => {
       counts.dropped[reason]++;
-      if (reason === 'offline' || reason === 'superseded') return;
-      const fields = () => ({
-        bridge: this.options.name,
-        direction,
-        topic: topic.toString('utf8', 0, PROBLEM_LENGTH_MAX),
-        reason: detail ?? reason,
-      });
-      this.dropLogOf(reason).write(fields, 'a bridge drops a message');
+      this.reporter.logDrop(direction, reason, topic, detail);
     };
     const retained = this.retained[direction];
     const suspects = new Suspects(clock);
@@ -530,19 +509,5 @@ export class Bridge {
       orphans: new Set(),
       onDropped,
     };
-  }
-
-  /** Each reason has a limit of its own, so that a frequent one hides no other. */
-  private dropLogOf(reason: BridgeDrop): LimitedLog {
-    const { log, clock } = this.options.env;
-    const found =
-      this.dropLogs.get(reason) ??
-      new LimitedLog(
-        (fields, message) => log.warn(fields, message),
-        1,
-        () => clock.monotonicMs(),
-      );
-    this.dropLogs.set(reason, found);
-    return found;
   }
 }

@@ -15,7 +15,7 @@ interface Outgoing {
   readonly drop: 'offline' | 'congested' | undefined;
 }
 
-const SEE_BRIDGES = '"shoalmq bridges" shows the state of the bridge.';
+export const SEE_BRIDGES = '"shoalmq bridges" shows the state of the bridge.';
 
 /** Puts a bridge's decisions on a message into words. */
 export function forecastOf(

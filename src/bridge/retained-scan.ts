@@ -2,7 +2,7 @@ import { NO_BYTES } from '../base/bytes.js';
 import type { Message } from '../contract/message.js';
 
 /** A retained message that owns its bytes. */
-export interface StoredMessage extends Message {
+export interface StoredMessage extends Omit<Message, 'origin'> {
   readonly topic: Buffer;
   readonly properties: Buffer;
   readonly payload: Buffer;

@@ -1,20 +1,31 @@
 import { z } from 'zod';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
+import { type SinkKind, sinkKindOf, takesTlsKeys, URL_FAULT, urlFault } from './bridge-urls.js';
 import { choice, file, flag, secret, text, whole, withFacts } from './values.js';
 
-/** Declares the keys inside `bridges`. docs/bridges.md explains them. */
+/** Declares the keys inside `bridges`. docs/bridges.md and docs/sinks.md explain them. */
 
 const optional = (meaning: string) => text.optional().describe(meaning);
 
-const URL_FAULT =
-  'must be mqtt://, mqtts://, ws:// or wss:// with a host; a user name and a password have keys of their own';
+const urls = z
+  .union([text.transform(one => [one]), z.array(text).min(1).max(16)], URL_FAULT)
+  .superRefine((all, context) => {
+    for (const message of all.flatMap(one => urlFault(one) ?? []))
+      context.addIssue({ code: 'custom', message });
+  });
 
-const url = text.refine(value => {
-  if (!/^(mqtts?|wss?):\/\/[^/?#@]+([/?][^#]*)?$/.test(value) || !URL.canParse(value)) return false;
-  const { protocol, pathname, search } = new URL(value);
-  return protocol.startsWith('ws') || (pathname.length <= 1 && search === '');
-}, URL_FAULT);
+const publishable = text.refine(
+  value => checkTopicName(value, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid' && !isReserved(value),
+  'must be a topic without wildcards to which clients may publish',
+);
+
+const headers = z
+  .record(z.string(), z.union([z.string(), z.number().transform(String)]))
+  .refine(
+    all => Object.entries(all).every(([name, value]) => /^[\w-]+$/.test(name) && /^[\t -~]*$/.test(value)),
+    'must map names of letters, digits and - to values in ASCII',
+  );
 
 const prefix = z
   .string()
@@ -52,10 +63,9 @@ const topic = z
   );
 
 const keys = z.strictObject({
-  url: withFacts(
-    { isSecret: true, holds: 'items' },
-    z.union([url.transform(one => [one]), z.array(url).min(1).max(16)], URL_FAULT),
-  ).describe('the other broker: mqtt://, mqtts://, ws:// or wss://; NAME is any name in lower case'),
+  url: withFacts({ isSecret: true, holds: 'items' }, urls).describe(
+    'the target: mqtt(s)://, ws(s)://, kafka(s)://, postgres:// or http(s)://; NAME is any name in lower case',
+  ),
   topics: withFacts({ holds: 'items' }, z.array(topic).min(1).max(256)).describe(
     'filters with direction, QoS and prefixes (docs/bridges.md)',
   ),
@@ -65,10 +75,10 @@ const keys = z.strictObject({
     .default('5')
     .describe('version of MQTT; by default 5'),
   clientId: optional('client id at the other broker; by default node.name or cluster.env, a dot and NAME'),
-  username: optional('user name at the other broker'),
-  password: secret(optional('password at the other broker')),
+  username: optional('user name at the target'),
+  password: secret(optional('password at the target')),
   passwordFile: file('file holding that password'),
-  caFile: file("authorities of the other broker's certificate, PEM; by default those of Node.js"),
+  caFile: file("authorities of the target's certificate, PEM; by default those of Node.js"),
   caDir: file('folder with further authorities under hashed names, such as /etc/ssl/certs'),
   certFile: file('client certificate, PEM'),
   keyFile: file('private key, PEM'),
@@ -77,29 +87,90 @@ const keys = z.strictObject({
   alpn: text.max(255).optional().describe('protocol name that TLS offers'),
   cleanStart: flag(false, 'keep no session at the other broker'),
   sessionExpirySeconds: whole(604_800, 1, 0xffff_ffff, 'expiry of that session (MQTT 5)'),
-  keepAliveSeconds: whole(30, 1, 65_535, 'interval of pings'),
+  keepAliveSeconds: whole(30, 1, 65_535, 'interval of pings, and of checks of an idle sink'),
   bridgeFlag: flag(true, 'tell the other broker that this client is a bridge'),
   notifications: choice(
     ['off', 'local', 'both'],
     'off',
     'the brokers at which the bridge publishes 1 while it is connected, and otherwise 0',
   ),
-  notificationTopic: text
-    .refine(
-      value => checkTopicName(value, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid' && !isReserved(value),
-      'must be a topic without wildcards to which clients may publish',
-    )
+  notificationTopic: publishable
     .optional()
     .describe('topic of that state; by default $SYS/broker/connection/CLIENT_ID/state'),
   inflightMax: whole(100, 1, 65_535, 'unacknowledged messages in each direction'),
-  queueWhileDisconnected: flag(true, 'keep outgoing messages while the other broker is away'),
+  queueWhileDisconnected: flag(true, 'keep outgoing messages while the target is away'),
   queueMessagesMax: whole(1_000_000, 1, 10_000_000, 'outgoing messages that may wait'),
   queueBytesMax: whole(2 ** 30, 1024, 2 ** 36, 'bytes of outgoing messages that may wait'),
   queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'the message that a full queue drops'),
   packetBytesMax: whole(268_435_460, 128, 268_435_460, 'larger outgoing packets are dropped'),
   reconnectMinMs: whole(1_000, 10, 3_600_000, 'shortest wait before a reconnect'),
   reconnectMaxMs: whole(30_000, 10, 3_600_000, 'longest wait before a reconnect'),
+  durable: flag(true, 'a sink has a stored queue; false: each node sends its own messages from memory'),
+  storeQos0: flag(false, "a sink's queue also stores messages with QoS 0"),
+  deadLetterTopic: publishable
+    .optional()
+    .describe("topic for the messages that a sink's target can never take; by default $dead-letters/NAME"),
+  batchMessagesMax: whole(4_000, 1, 65_535, 'messages in one batch of a sink'),
+  batchBytesMax: whole(
+    900_000,
+    1024,
+    2 ** 26,
+    'bytes of such a batch, counting 256 for each message in addition',
+  ),
+  timeoutMs: whole(30_000, 100, 3_600_000, "time that a sink's target has for a batch"),
+  kafkaKey: choice(['topic', 'clientid'], 'topic', 'the key of a Kafka record, which decides its partition'),
+  saslMechanism: choice(
+    ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'],
+    'PLAIN',
+    'the login at Kafka, if there is a username',
+  ),
+  table: text
+    .regex(/^[^.]+(\.[^.]+)?$/)
+    .default('mqtt_messages')
+    .describe('the table in PostgreSQL, as TABLE or SCHEMA.TABLE'),
+  headers: withFacts({ isSecret: true, holds: 'items' }, headers)
+    .optional()
+    .describe('further headers of HTTP requests'),
 });
+
+type Kind = SinkKind | 'mqtt';
+type Keys = z.infer<typeof keys>;
+
+const KIND_NAMES: Readonly<Record<Kind, string>> = {
+  mqtt: 'an MQTT broker',
+  kafka: 'Kafka',
+  postgres: 'PostgreSQL',
+  http: 'HTTP',
+};
+const SINK_KEYS = [
+  'durable',
+  'storeQos0',
+  'deadLetterTopic',
+  'batchMessagesMax',
+  'batchBytesMax',
+  'timeoutMs',
+] as const;
+/** The keys that apply only to some kinds of bridge. */
+const OWN_KEYS: Readonly<Record<Kind, readonly (keyof Keys)[]>> = {
+  mqtt: [
+    'version',
+    'clientId',
+    'alpn',
+    'cleanStart',
+    'sessionExpirySeconds',
+    'bridgeFlag',
+    'notifications',
+    'notificationTopic',
+    'inflightMax',
+    'packetBytesMax',
+  ],
+  kafka: [...SINK_KEYS, 'kafkaKey', 'saslMechanism'],
+  postgres: [...SINK_KEYS, 'table'],
+  http: [...SINK_KEYS, 'headers'],
+};
+
+const kindsOf = ({ url }: Pick<Keys, 'url'>): Kind[] => [url].flat().map(one => sinkKindOf(one) ?? 'mqtt');
+const kindOf = (settings: Pick<Keys, 'url'>): Kind => kindsOf(settings)[0]!;
 
 const bridge = keys
   .refine(
@@ -122,9 +193,34 @@ const bridge = keys
   )
   .refine(
     ({ url, caFile, caDir, certFile, serverName, alpn }) =>
-      (caFile ?? caDir ?? certFile ?? serverName ?? alpn) === undefined ||
-      [url].flat().every(one => /^(mqtts|wss):/.test(one)),
-    'has keys for TLS, so its url must begin with mqtts:// or wss://',
+      (caFile ?? caDir ?? certFile ?? serverName ?? alpn) === undefined || [url].flat().every(takesTlsKeys),
+    'has keys for TLS, so its url must begin with mqtts://, wss://, kafkas://, https:// or postgres://',
+  )
+  .refine(
+    settings => new Set(kindsOf(settings)).size <= 1,
+    'has urls of different kinds; give each target a bridge of its own',
+  )
+  .refine(
+    settings =>
+      kindOf(settings) === 'mqtt' ||
+      settings.topics.every(
+        one => one.direction === 'out' && one.retain && one.localPrefix + one.remotePrefix === '',
+      ),
+    'only sends, and keeps each topic as it is, so its topics take only filter and qos',
+  )
+  .refine(({ durable, storeQos0 }) => durable || !storeQos0, 'cannot have storeQos0 without being durable')
+  .refine(
+    settings =>
+      kindOf(settings) !== 'kafka' ||
+      (settings.username === undefined) === ((settings.password ?? settings.passwordFile) === undefined),
+    'needs both a username and a password for Kafka, or neither',
+  )
+  .refine(
+    settings =>
+      kindOf(settings) !== 'postgres' ||
+      settings.username !== undefined ||
+      [settings.url].flat().every(one => /\/\/[^:/]+[^/]*@/.test(one)),
+    'needs a user, as in postgres://shoal@127.0.0.1:5432/iot',
   );
 
 const BRIDGES_MAX = 64;
@@ -133,12 +229,21 @@ export const bridges = z.object({}).catchall(bridge);
 
 /** Returns the faults of the bridges, each with its key. They show no value, because that may be a secret. */
 export function bridgeFaults(all: object = {}): string[] {
-  const { issues = [] } = bridges.safeParse(all).error ?? {};
-  const faults = issues.map(({ path, message }) => {
+  const { data = {}, error } = bridges.safeParse(all);
+  const faults = (error?.issues ?? []).map(({ path, message }) => {
     const isMissing = path.length === 2 && !(path[1]! in all[path[0] as never]);
     return `bridges.${path.join('.')}${isMissing ? ' is missing' : `: ${message}`}`;
   });
+  for (const [name, settings] of Object.entries(data)) faults.push(...strayKeys(name, settings));
   return Object.keys(all).length > BRIDGES_MAX ? [`there are more than ${BRIDGES_MAX} bridges`] : faults;
+}
+
+/** Returns a fault for each key that is set, and has no effect on this kind of bridge. */
+function strayKeys(name: string, settings: Keys): string[] {
+  const kind = kindOf(settings);
+  return [...new Set(Object.values(OWN_KEYS).flat())]
+    .filter(key => !OWN_KEYS[kind].includes(key) && settings[key] !== keys.shape[key].parse(undefined))
+    .map(key => `bridges.${name}.${key} does not apply to a bridge to ${KIND_NAMES[kind]}; remove it`);
 }
 
 export type BridgeSettings = z.infer<typeof bridge>;

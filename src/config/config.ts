@@ -26,7 +26,7 @@ import type { KeyFacts } from './values.js';
  * | schema.ts, limits.ts | every key with its type, default and meaning; the only places where a key is added |
  * | values.ts | the types of values, and the facts of a key: whether it is a path, is secret, or changes at a reload |
  * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
- * | bridges.ts, bridge-filter.ts | the keys of a bridge |
+ * | bridges.ts, bridge-filter.ts, bridge-urls.ts | the keys of a bridge |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
  * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
@@ -206,6 +206,9 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   const links = holds === 'items' && readings.find(Array.isArray);
   if (links)
     return { kind: 'fault', text: linkFaults(leaf.key, source, leaf.schema.safeParse(links).error!) };
+  const issues = holds === 'items' ? leaf.schema.safeParse(value).error?.issues : undefined;
+  if (issues?.[0]?.code === 'custom')
+    return { kind: 'fault', text: `${leaf.key} (from ${source}) ${issues[0].message}` };
   const shown = isSecret ? HIDDEN : shownValue(value);
   return { kind: 'fault', text: `${leaf.key} is ${shown} (from ${source}), allowed is ${allowedText(leaf)}` };
 }

@@ -135,7 +135,8 @@ function typeText(json: JsonType): string {
   if (json.enum) return json.enum.map(plain).join(' | ');
   if (json.type === 'boolean') return 'true | false';
   if (json.type === 'integer') return `a whole number ${json.minimum} to ${json.maximum}`;
-  if (json.type === 'object') return `a mapping of ${Object.keys(json.properties ?? {}).join(', ')}`;
+  if (json.type === 'object')
+    return `a mapping of ${Object.keys(json.properties ?? {}).join(', ') || 'names to texts'}`;
   if (json.type === 'array') return `a list, each ${typeText(json.items ?? {})}`;
   return json.pattern ? `text that matches ${json.pattern}` : 'text';
 }

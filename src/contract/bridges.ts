@@ -7,7 +7,7 @@ export const BRIDGE_ID_PREFIX = '$bridge/';
 export const BRIDGE_PROPERTY = 'shoalmq-bridge';
 
 /**
- * `starting` waits for the local session, and `connecting` for the first answer of the other broker. `disconnected`
+ * `starting` waits for the local session, and `connecting` for the first answer of the target. `disconnected`
  * tries again after a failure. `unassigned` means that no node runs the bridge.
  */
 export const BRIDGE_STATES = ['connected', 'starting', 'connecting', 'disconnected', 'unassigned'] as const;
@@ -23,6 +23,7 @@ export const BRIDGE_DROPS = [
   'malformed',
   'poison',
   'superseded',
+  'dead_letter',
 ] as const;
 export type BridgeDrop = (typeof BRIDGE_DROPS)[number];
 
@@ -42,17 +43,21 @@ export interface BridgeStatus {
   readonly sinceMs: number;
   /** The reason why the bridge is not connected, or why a topic does not work although it is. */
   readonly problem?: string | undefined;
+  /** The remedy for the problem, if the bridge knows one. */
+  readonly remedy?: string | undefined;
   readonly connects: number;
+  /** False if every mqtt thread runs the bridge for its own messages, without a stored queue. */
+  readonly durable?: boolean | undefined;
+  /** The outgoing queue, with the messages in flight. It is absent if the store does not answer. */
+  readonly backlog?: Backlog | undefined;
   readonly in: FlowCounts;
   readonly out: FlowCounts;
 }
 
 /** One item of `GET /api/v1/bridges`. */
 export interface BridgeRow extends BridgeStatus {
-  /** The node that runs the bridge. */
+  /** The node that runs the bridge. If all nodes do, it is one that has a problem. */
   readonly node?: string | undefined;
-  /** The outgoing queue, with the messages in flight. It is absent if the store does not answer. */
-  readonly backlog?: Backlog | undefined;
   /** The time at which the bridge last lost a message, if it has done so on its present node. */
   readonly lastLossMs?: number | undefined;
 }
@@ -79,7 +84,7 @@ export function droppedOf({ dropped }: FlowCounts): number {
   return Object.values(dropped).reduce((sum, count) => sum + count, 0);
 }
 
-/** Returns a URL without its query, which may hold a token. */
+/** Returns a URL without its password and its query, which may hold a token. */
 export function shownUrl(url: string): string {
-  return url.replace(/\?.*/s, '');
+  return url.replace(/\?.*/s, '').replace(/(?<=\/\/[^:/@]*):[^/]*@/s, '@');
 }

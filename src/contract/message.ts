@@ -1,12 +1,13 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
+import { originEnd } from './origin.js';
 
 /**
  * A message in the form in which it crosses threads and is stored. It has everything that a receiver of any MQTT
  * version needs, and nothing that belongs to one connection (packet id, DUP, topic alias).
  *
  * Layout, little-endian: u8 flags, u53 publishedAtMs, [u32 expirySeconds], u16 topic length, topic, u32 property
- * length, properties, u32 payload length, payload.
+ * length, [origin], properties, u32 payload length, payload. The property length includes the origin (origin.ts).
  *
  * `properties` is the MQTT 5 property block that is forwarded unaltered [MQTT-3.3.2-4, -15, -16, -17, -18, -20]. It
  * excludes the message expiry (counted down on delivery, [MQTT-3.3.2-6]), the topic alias and subscription identifiers.
@@ -23,18 +24,29 @@ export class Message {
   topic: Uint8Array = NO_BYTES;
   properties: Uint8Array = NO_BYTES;
   payload: Uint8Array = NO_BYTES;
+  /** The encoded publisher, if a bridge or a queue needs it. */
+  origin: Uint8Array | null = null;
 }
 
 const FLAG_RETAIN = 4;
 const FLAG_EXPIRY = 8;
+const FLAG_ORIGIN = 16;
 
 export function writeMessage(writer: ByteWriter, message: Message): void {
   const expires = message.expirySeconds >= 0;
-  writer.u8(message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0));
+  const { origin, properties } = message;
+  const flags = message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0);
+  writer.u8(origin === null ? flags : flags | FLAG_ORIGIN);
   writer.u53(message.publishedAtMs);
   if (expires) writer.u32(message.expirySeconds);
   writer.u16(message.topic.length).raw(message.topic);
-  writer.blob(message.properties).blob(message.payload);
+  if (origin === null) writer.blob(properties);
+  else
+    writer
+      .u32(origin.length + properties.length)
+      .raw(origin)
+      .raw(properties);
+  writer.blob(message.payload);
 }
 
 /** Reads a message into `into`. Its arrays are views of the reader's bytes, so copy them in order to keep them. */
@@ -47,6 +59,11 @@ export function readMessage(reader: ByteReader, into: Message): Message {
   into.topic = reader.raw(reader.u16());
   into.properties = reader.blob();
   into.payload = reader.blob();
+  into.origin = null;
+  if (flags & FLAG_ORIGIN) {
+    into.origin = into.properties.subarray(0, originEnd(into.properties, 0));
+    into.properties = into.properties.subarray(into.origin.length);
+  }
   return into;
 }
 
@@ -74,13 +91,17 @@ export class MessageHead {
     this.topicEnd = reader.position;
     this.propertiesStart = reader.skip(reader.u32());
     this.propertiesEnd = reader.position;
+    if (flags & FLAG_ORIGIN) this.propertiesStart = originEnd(reader.bytes, this.propertiesStart);
     this.payloadStart = reader.skip(reader.u32());
     this.payloadEnd = reader.position;
   }
 }
 
 /** Returns the seconds until a message expires: 0 if it has expired by `nowMs`, and -1 if it never expires. */
-export function remainingSeconds(message: Message | MessageHead, nowMs: number): number {
+export function remainingSeconds(
+  message: Pick<Message, 'expirySeconds' | 'publishedAtMs'>,
+  nowMs: number,
+): number {
   if (message.expirySeconds < 0) return -1;
   const elapsedSeconds = Math.floor(Math.max(0, nowMs - message.publishedAtMs) / 1000);
   return Math.max(0, message.expirySeconds - elapsedSeconds);

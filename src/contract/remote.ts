@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS, type Status } from './contract.js';
+import { originEnd } from './origin.js';
 
 /**
  * HOST_PUBLISH carries a message from an mqtt thread to the subscribers on another node. Only this file writes and
@@ -106,6 +107,7 @@ export interface OutgoingMessage {
   readonly passStart: number;
   readonly passEnd: number;
   readonly passIsV5: boolean;
+  readonly origin: Buffer | null;
 }
 
 const FLAG_RETAIN = 4;
@@ -113,6 +115,8 @@ const FLAG_EXPIRY = 8;
 const FLAG_GROUP = 16;
 const FLAG_PACKETS = 32;
 const FLAG_V5 = 64;
+/** In a frame without FLAG_PACKETS, that bit announces an origin before the properties (origin.ts). */
+const FLAG_ORIGIN = FLAG_V5;
 const FLAG_WILL = 128;
 /** The packet type of PUBLISH, which is the high four bits of the packet's first byte. */
 const PUBLISH = 3;
@@ -132,10 +136,12 @@ export function writeHostPublish(
   will: number,
   isStamped = false,
 ): void {
-  const { expirySeconds, topicBytes, propertiesStart, propertiesEnd } = message;
+  const { expirySeconds, topicBytes, propertiesStart, propertiesEnd, origin } = message;
   const passes = isPacket(message);
   const expires = expirySeconds >= 0;
-  const form = passes ? FLAG_PACKETS | (message.passIsV5 ? FLAG_V5 : 0) : message.qos;
+  const form = passes
+    ? FLAG_PACKETS | (message.passIsV5 ? FLAG_V5 : 0)
+    : message.qos | (origin === null ? 0 : FLAG_ORIGIN);
   const flags = (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0);
   writer.u8(form | flags | (group !== null ? FLAG_GROUP : 0) | (will !== 0 ? FLAG_WILL : 0));
   writer.u32(source);
@@ -150,13 +156,15 @@ export function writeHostPublish(
     return;
   }
   writer.u16(topicBytes.length).raw(topicBytes);
-  writer.u32(propertiesEnd - propertiesStart).raw(message.properties, propertiesStart, propertiesEnd);
+  writer.u32(propertiesEnd - propertiesStart + (origin?.length ?? 0));
+  if (origin !== null) writer.raw(origin);
+  writer.raw(message.properties, propertiesStart, propertiesEnd);
   writer.raw(message.buffer, message.payloadStart, message.payloadEnd);
 }
 
 /** Returns true if a message is sent as the raw bytes of its PUBLISH packet. */
 export function isPacket(message: OutgoingMessage): boolean {
-  return message.passEnd > 0 && message.propertiesStart === message.propertiesEnd;
+  return message.passEnd > 0 && message.propertiesStart === message.propertiesEnd && message.origin === null;
 }
 
 /** Locates the fields of a HOST_PUBLISH within its frame. One object is reused for frame after frame. */
@@ -183,6 +191,8 @@ export class HostPublish {
   take = -1;
   groupStart = 0;
   groupEnd = 0;
+  /** The origin ends at `propertiesStart`, and is empty if there is none. */
+  originStart = 0;
   propertiesStart = 0;
   propertiesEnd = 0;
   payloadStart = 0;
@@ -233,18 +243,24 @@ export class HostPublish {
       this.groupEnd = at = this.groupStart + u16(bytes, at + 1);
     }
     this.packetStart = at;
-    return this.hasPackets ? at < end : this.readMessage(bytes, at, end);
+    return this.hasPackets ? at < end : this.readMessage(bytes, at, end, (flags & FLAG_ORIGIN) !== 0);
   }
 
-  private readMessage(bytes: Uint8Array, start: number, end: number): boolean {
+  private readMessage(bytes: Uint8Array, start: number, end: number, hasOrigin: boolean): boolean {
     if (end - start < 2) return false;
     this.topicStart = start + 2;
     const at = this.topicStart + u16(bytes, start);
     this.topicEnd = at;
     if (end - at < 4) return false;
-    this.propertiesStart = at + 4;
-    this.propertiesEnd = this.payloadStart = this.propertiesStart + u32(bytes, at);
-    return this.payloadStart <= end && this.qos < 3 && this.topicEnd > this.topicStart;
+    this.originStart = at + 4;
+    this.propertiesStart = hasOrigin ? originEnd(bytes, at + 4) : at + 4;
+    this.propertiesEnd = this.payloadStart = at + 4 + u32(bytes, at);
+    return (
+      this.propertiesStart <= this.payloadStart &&
+      this.payloadStart <= end &&
+      this.qos < 3 &&
+      this.topicEnd > this.topicStart
+    );
   }
 
   /** Parses the packet at `start`. Returns the offset of the next packet, or -1 if the packet is malformed. */

@@ -116,9 +116,10 @@ export class Threads {
   start(thread: WorkerThread, input: object): Promise<void> {
     const started = thread.start(thread.role === 'mqtt' ? { ...input, state: this.state } : input);
     const waiting: Waiting = new Map();
-    const onEnd = () => {
+    const onEnd = (cause: unknown) => {
       if (this.waiting.get(thread) === waiting) this.waiting.delete(thread);
-      const error = { message: `thread ${thread.name} ended before it answered` };
+      const why = cause instanceof Error ? `: ${cause.message}` : '';
+      const error = { message: `thread ${thread.name} ended before it answered${why}` };
       for (const id of waiting.keys()) settle(waiting, id, { error });
     };
     this.waiting.set(thread, waiting);

@@ -4,6 +4,7 @@ import { AssertionError } from '../base/assert.js';
 import type { Env, Log } from '../base/env.js';
 import { type ErrorCode, ShoalError } from '../base/errors.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
+import type { SinkPool } from '../bridge/io/sink-thread.js';
 import type { Config } from '../config/config.js';
 import type { WillPolicy } from '../mqtt/session/disconnect.js';
 import type { Shard } from '../mqtt/shard.js';
@@ -36,6 +37,8 @@ export interface AnswerEnvelope {
 export type ThreadFeature = (context: ThreadContext) => ThreadHooks | undefined;
 
 export interface ThreadHooks {
+  /** A listener opens in this thread only when this has resolved. */
+  beforeListening?(): Promise<void>;
   /** Called when a reload has replaced `config` and `auth`. */
   reload?(): void;
   close?(): Promise<void>;
@@ -53,6 +56,7 @@ export interface ThreadContext {
   readonly willPolicy: WillPolicy;
   /** The secrets from which the listeners derive the keys of TLS session tickets. */
   readonly ticketSecrets: { all: readonly Uint8Array[] };
+  readonly openSinkPool: () => Promise<SinkPool>;
 }
 
 /** The main thread, as a worker sees it. */

@@ -12,7 +12,11 @@
 import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { rolldown } from 'rolldown';
 
-const ENTRIES = { 'src/cli': ['cli'], 'src/embed': ['embed'], workers: ['mqtt', 'match', 'apply', 'hash'] };
+const ENTRIES = {
+  'src/cli': ['cli'],
+  'src/embed': ['embed'],
+  workers: ['mqtt', 'match', 'apply', 'hash', 'sink'],
+};
 
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
 const external = Object.keys(dependencies).filter(name => name !== 'zod');

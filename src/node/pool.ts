@@ -36,3 +36,16 @@ export function openHashPool(threadsMax: number, isPinned: boolean): Piscina {
     resourceLimits: { maxYoungGenerationSizeMb: 1 },
   });
 }
+
+/** Creates the thread of bridge/io/sink-thread.ts, in which all sinks of one mqtt thread write at the same time. */
+export function openSinkPool(isPinned: boolean): Piscina {
+  return new Piscina({
+    filename: new URL('../../workers/sink.js', import.meta.url).href,
+    minThreads: 1,
+    maxThreads: 1,
+    concurrentTasksPerWorker: 1024,
+    atomics: 'disabled',
+    recordTiming: false,
+    workerData: { isPinned },
+  });
+}

@@ -262,7 +262,7 @@ export class World {
   /** Ends the bridge, in order or as if its node were killed. */
   stop(isKilled = false): void {
     if (isKilled) for (const { wire } of [this.near, this.far, this.standby]) wire?.cut(true);
-    this.bridge?.disconnect();
+    this.bridge?.close();
     this.bridge = undefined;
     this.run(100);
   }

@@ -4,6 +4,8 @@ import net from 'node:net';
 import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { expect } from 'vitest';
+import { call, findAdmin } from '../../src/api/io/client.js';
+import { loadConfig } from '../../src/config/config.js';
 import type { BridgesReport } from '../../src/contract/bridges.js';
 import { RunningCommand } from '../cli/command.js';
 import { type Broker, freePort, runCli } from '../e2e/broker.js';
@@ -100,8 +102,9 @@ export function bridgesCommand({ dataDir }: Broker, ...args: string[]) {
   return runCli(['bridges', ...args, '--set', `node.dataDir=${join(dataDir, 'data')}`]);
 }
 
-export async function bridgesOf(broker: Broker): Promise<BridgesReport['items']> {
-  return JSON.parse((await bridgesCommand(broker, '--json')).stdout).items;
+export async function bridgesOf({ dataDir }: Broker): Promise<BridgesReport['items']> {
+  const config = loadConfig({ set: [`node.dataDir=${join(dataDir, 'data')}`], env: {} });
+  return (await call(findAdmin(config, {}), 'GET /api/v1/bridges', {})).items;
 }
 
 export function expectConnected(broker: Broker, count: number): Promise<void> {

@@ -77,6 +77,8 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/services-calls', 180, 'rpc'),
   file('long/services-netns', 180, 'rpc overlay'),
   file('long/services-tls', 180, 'rpc'),
+  file('long/sink-faults', 150, 'bridge'),
+  file('long/sinks', 90, 'bridge config'),
   file('long/spans', 330, 'routes inbox'),
   file('long/spread-data', 180, 'inbox store'),
   file('long/spread-growth', 180, 'kv inbox'),

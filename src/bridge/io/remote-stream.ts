@@ -11,6 +11,7 @@ import type { Stream, StreamHandler } from '../client.js';
 import { PACKET_BYTES_MAX } from '../packets.js';
 import { Batch } from './batch.js';
 import { readSecrets } from './secrets.js';
+import { hostOf, textOf } from './target.js';
 
 const PORTS: Readonly<Record<string, number>> = { 'mqtt:': 1883, 'mqtts:': 8883, 'ws:': 80, 'wss:': 443 };
 /** A closed stream has this long to flush its output. */
@@ -84,14 +85,11 @@ export class RemoteStream implements Stream {
     this.duplex.on('end', onClose).on('close', onClose);
   }
 
-  /** An error for several addresses of one host has a code, but no message. */
-  private readonly onError = (error: NodeJS.ErrnoException): void => {
-    this.handler.onClose(error.message.trim() || String(error.code));
-  };
+  private readonly onError = (error: unknown): void => this.handler.onClose(textOf(error));
 }
 
 function openSocket(url: URL, { serverName, alpn }: BridgeSettings, tls: ConnectionOptions): Socket {
-  const host = url.hostname.replace(/^\[|\]$/g, '');
+  const host = hostOf(url);
   const port = Number(url.port || PORTS[url.protocol]);
   if (url.protocol === 'mqtt:' || url.protocol === 'ws:') return openTcp({ host, port });
   const name = serverName ?? host;

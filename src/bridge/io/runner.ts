@@ -1,15 +1,18 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Env } from '../../base/env.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
-import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
-import type { Accept, LocalBridge } from '../../mqtt/connection/transport.js';
+import type { LocalBridge } from '../../mqtt/connection/transport.js';
+import { setTaps, type Tap } from '../../mqtt/routing/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
-import { acceptAll, permitAll } from '../../plugin/plugin.js';
 import { Bridge } from '../bridge.js';
 import { openLocalStream } from './local-stream.js';
+import { ownAcceptor } from './own-session.js';
 import { RemoteStream } from './remote-stream.js';
 import { retainedReader } from './retained-reader.js';
+import { SinkBridge, tapsOfDurable } from './sink-bridge.js';
+import { type SinkPool, SinkThread } from './sink-thread.js';
 
 const TICK_MS = 100;
 const TICKS_PER_REPORT = 10;
@@ -19,41 +22,63 @@ export interface RunnerOptions {
   readonly env: Env;
   /** The name of the cluster, or of a standalone node. It is part of the default client id. */
   readonly origin: string;
+  openSinkPool(): Promise<SinkPool>;
   /** Receives the status of all bridges once a second, and at each change of state. */
   report(statuses: readonly BridgeStatus[]): void;
 }
 
-/** Runs the bridges that the main thread has assigned to this mqtt thread. */
+interface Running {
+  readonly status: BridgeStatus;
+  readonly tap?: Tap | undefined;
+  tick(): void;
+  close(): void | Promise<void>;
+}
+
+/** Runs the bridges that the main thread has assigned to this mqtt thread, and those that every thread runs. */
 export class BridgeRunner {
   private readonly options: RunnerOptions;
   private readonly running = new Map<
     string,
-    { readonly bridge: Bridge; readonly settings: BridgeSettings }
+    { readonly bridge: Running; readonly settings: BridgeSettings }
   >();
-  private readonly accept: Accept;
+  private readonly closing = new Set<Promise<void>>();
+  private readonly sinkThread: SinkThread;
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
 
   constructor(options: RunnerOptions) {
     this.options = options;
-    const hooks = { authenticator: acceptAll, authorizer: permitAll };
-    this.accept = options.shard.acceptorOf(new ListenerAccess('bridge', hooks));
+    this.sinkThread = new SinkThread(options.openSinkPool, options.env.log);
   }
 
   /** Replaces the set of bridges. A bridge whose settings are the same as before keeps its connections. */
-  assign(bridges: Bridges): void {
+  assign(assigned: Bridges, configured: Bridges): void {
     const { running } = this;
+    const all = Object.entries(configured);
+    const wanted = { ...assigned, ...Object.fromEntries(all.filter(([, { durable }]) => !durable)) };
     for (const [name, { bridge, settings }] of running) {
-      if (isDeepStrictEqual(settings, bridges[name])) continue;
-      bridge.disconnect();
+      if (isDeepStrictEqual(settings, wanted[name])) continue;
       running.delete(name);
+      const closed: Promise<void> = Promise.resolve(bridge.close()).finally(() =>
+        this.closing.delete(closed),
+      );
+      this.closing.add(closed);
     }
-    for (const [name, settings] of Object.entries(bridges))
+    for (const [name, settings] of Object.entries(wanted))
       if (!running.has(name)) running.set(name, { bridge: this.create(name, settings), settings });
+    setTaps(this.options.shard.router, 'bridges', [
+      ...all.flatMap(([name, one]) => (isSink(one) && one.durable ? tapsOfDurable(name, one) : [])),
+      ...[...running.values()].flatMap(({ bridge }) => bridge.tap ?? []),
+    ]);
     clearInterval(this.timer);
     if (running.size > 0) this.timer = setInterval(this.tick, TICK_MS);
     this.tick();
     this.report();
+  }
+
+  async close(): Promise<void> {
+    this.assign({}, {});
+    await Promise.all(this.closing);
   }
 
   private readonly tick = (): void => {
@@ -65,8 +90,17 @@ export class BridgeRunner {
     this.options.report([...this.running.values()].map(({ bridge }) => bridge.status));
   };
 
-  private create(name: string, settings: BridgeSettings): Bridge {
+  private create(name: string, settings: BridgeSettings): Running {
     const { shard, env, origin } = this.options;
+    if (isSink(settings))
+      return new SinkBridge({
+        name,
+        settings,
+        shard,
+        env,
+        thread: this.sinkThread,
+        onStateChanged: this.report,
+      });
     const { tenant } = settings;
     const session = () => shard.sessions.get({ tenant, clientId: BRIDGE_ID_PREFIX + name });
     const local: LocalBridge = { ...settings, forecast: (...message) => bridge.forecast(...message) };
@@ -75,7 +109,7 @@ export class BridgeRunner {
       settings,
       defaultClientId: `${origin}.${name}`,
       env,
-      openLocal: handler => openLocalStream(this.accept, local, handler),
+      openLocal: handler => openLocalStream(ownAcceptor(shard), local, handler),
       openRemote: (url, handler) => new RemoteStream({ name, settings, url }, handler),
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],
       isBacklogged: () => session()?.inboxConsumer?.nextToSend !== undefined,
@@ -84,4 +118,8 @@ export class BridgeRunner {
     });
     return bridge;
   }
+}
+
+function isSink({ url }: BridgeSettings): boolean {
+  return sinkKindOf(url[0]!) !== undefined;
 }

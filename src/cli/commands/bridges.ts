@@ -26,7 +26,14 @@ function bridgesText(report: BridgesReport): string {
   const rows = items.map(row => {
     const dropped = droppedOf(row.in) + droppedOf(row.out) + (row.backlog?.dropped ?? 0);
     const figures = [row.backlog?.messages ?? '-', row.out.forwarded, row.in.forwarded, dropped];
-    return [row.name, row.tenant, row.url, row.node ?? '-', row.state, ...figures.map(String)];
+    return [
+      row.name,
+      row.tenant,
+      row.url,
+      row.durable === false ? '(all)' : (row.node ?? '-'),
+      row.state,
+      ...figures.map(String),
+    ];
   });
   return [
     rows.length === 0

@@ -1,5 +1,6 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
 import { useLoad } from '../loading.js';
 import { useSession } from '../session.js';
 import { count, plural, size, visible } from '../values/format.js';
@@ -30,7 +31,10 @@ export function BridgesPage(): VNode {
   const loaded = useLoad('GET /api/v1/bridges', { tenant: useSession().tenant });
   return (
     <>
-      <Heading title="Bridges" about="A bridge passes messages to and from another broker." />
+      <Heading
+        title="Bridges"
+        about="A bridge passes messages to and from another broker, or writes them to Kafka, PostgreSQL or HTTP."
+      />
       <Await loaded={loaded}>
         {({ items }) =>
           items.length === 0 ? (
@@ -66,7 +70,7 @@ export function dropsOf(bridge: Bridge): (readonly [reason: string, messages: nu
 }
 
 function BridgeCard({ bridge }: { readonly bridge: Bridge }): VNode {
-  const { name, state, problem, backlog } = bridge;
+  const { name, state, problem, remedy, backlog } = bridge;
   const drops = dropsOf(bridge).map(([reason, messages]) => (
     <div key={reason} class="bad text">
       {count(messages)} {reason}
@@ -74,15 +78,20 @@ function BridgeCard({ bridge }: { readonly bridge: Bridge }): VNode {
   ));
   return (
     <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
-      {problem && <Notice tone={state === 'connected' ? 'warn' : 'bad'}>{visible(problem)}</Notice>}
+      {problem && (
+        <Notice tone={state === 'connected' ? 'warn' : 'bad'}>
+          {visible(problem)}
+          {remedy && <div>{visible(remedy)}</div>}
+        </Notice>
+      )}
       <Facts
         facts={{
-          'Other broker': <Name text={bridge.url} />,
+          Target: <Name text={bridge.url} />,
           Tenant: <Name text={bridge.tenant} />,
-          Node: bridge.node,
+          Node: bridge.durable === false ? 'all, without a stored queue' : bridge.node,
           'In this state since': <When atMs={bridge.sinceMs} />,
           Sent: plural(bridge.out.forwarded, 'message'),
-          Received: plural(bridge.in.forwarded, 'message'),
+          Received: sinkKindOf(bridge.url) ? undefined : plural(bridge.in.forwarded, 'message'),
           Backlog: backlog ? `${plural(backlog.messages, 'message')}, ${size(backlog.bytes)}` : 'unknown',
           Dropped: drops.length === 0 ? 'none' : drops,
         }}

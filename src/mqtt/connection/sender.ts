@@ -80,12 +80,8 @@ export class Sender {
   ): boolean {
     const isV5 = receiver.version === 5;
     // A redelivery is sent even if the message has expired [MQTT-4.3.3-7].
-    if (dup === 0 && publication.expirySeconds >= 0 && publication.remainingSeconds(this.nowMs) === 0) {
-      this.counters.values[DROPS + DROP.EXPIRED]! += 1;
-      this.monitor?.droppedFor(receiver, publication, 'expired');
-      receiver.sentDropped++;
+    if (dup === 0 && publication.expirySeconds >= 0 && this.dropIfExpired(publication, receiver))
       return false;
-    }
     const passes = publication.passEnd > 0 && (qos === 0) === (publication.passIdAt === 0);
     if (passes && qos === 0 && this.passThrough(publication, receiver, isV5, retain, ids)) return true;
     const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, publicationTopic(publication)) : 0;
@@ -121,6 +117,29 @@ export class Sender {
     this.count(receiver, qos, memoEnd - memoStart, publication);
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, retain);
+    return true;
+  }
+
+  /** Counts a message that a direct session takes without a packet. Returns false if it has expired. */
+  countDirect(
+    publication: Publication,
+    receiver: Receiver,
+    qos: number,
+    packetId: number,
+    dup: number,
+  ): boolean {
+    if (this.dropIfExpired(publication, receiver)) return false;
+    this.count(receiver, qos, publication.payloadBytes, publication);
+    this.counters.values[REDELIVERIES]! += dup;
+    this.monitor?.publishSent(receiver, publication, qos, packetId, dup, Number(publication.retain));
+    return true;
+  }
+
+  private dropIfExpired(publication: Publication, receiver: Receiver): boolean {
+    if (publication.remainingSeconds(this.nowMs) !== 0) return false;
+    this.counters.values[DROPS + DROP.EXPIRED]! += 1;
+    this.monitor?.droppedFor(receiver, publication, 'expired');
+    receiver.sentDropped++;
     return true;
   }
 

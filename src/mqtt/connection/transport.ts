@@ -22,6 +22,7 @@ import type { Forecast } from '../../clients/clients.js';
 import type { QueueLimits } from '../../contract/inbox.js';
 
 import type { TlsFiles } from '../io/tls/tls-files.js';
+import type { DirectReceiver } from '../session/direct-session.js';
 import type { ReceiveMemory } from './receive-memory.js';
 
 /** The transport of a connection. It is also the `transport` label of metrics. */
@@ -197,4 +198,6 @@ export interface LocalBridge extends QueueLimits {
   readonly tenant: string;
   /** Says what the bridge would do with a message that it got now. */
   forecast(topic: string, qos: number, payloadBytes: number): Forecast;
+  /** Takes the session's messages in place of the connection (session/direct-session.ts). */
+  readonly receiver?: DirectReceiver;
 }

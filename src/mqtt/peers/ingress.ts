@@ -170,13 +170,15 @@ export class Ingress {
 
   private takeMessage(sourceQueue: SourceQueue, tenant: Tenant, bytes: Buffer, end: number): true {
     const { view } = this;
-    const { propertiesStart, propertiesEnd } = view;
+    const { originStart, propertiesStart, propertiesEnd } = view;
     const topic = this.router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
     const at = this.copy(bytes, propertiesStart, end);
     const publication = this.fill(topic);
     publication.propertiesStart = at;
     publication.propertiesEnd = publication.payloadStart = at + propertiesEnd - propertiesStart;
     publication.payloadEnd = at + end - propertiesStart;
+    if (originStart < propertiesStart)
+      publication.origin = Buffer.from(bytes.subarray(originStart, propertiesStart));
     publication.passEnd = 0;
     publication.passIsV5 = true; // The version is unknown, so the publisher is assumed to take reason codes.
     this.submit(sourceQueue, publication);

@@ -2,6 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { DROP, DROPS, WILLS } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { encodeOrigin } from '../../contract/origin.js';
 import { readPublishTenant } from '../../contract/shard.js';
 import { readWillOrigin } from '../../contract/will.js';
 import type { Flusher } from '../peers/flusher.js';
@@ -19,8 +20,8 @@ import { statusOf } from './store-calls.js';
  */
 export class BrokerPublisher extends Publisher {
   readonly sourceKey = 0;
-  readonly clientId = '';
-  readonly supportsReasonCodes = true;
+  readonly clientId: string = '';
+  readonly supportsReasonCodes: boolean = true;
 
   publish(tenant: Tenant, publication: Publication): void {
     const bytes = publication.topicBytes;
@@ -91,6 +92,7 @@ export function publishStoredWill(shard: Shard, peer: number, callId: number, re
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
     if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
     publication.publishedAtMs = router.wallMs();
+    if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
     publication.replyPeer = peer;
     publication.replyIncarnation = incarnation;
     publication.replyCall = callId;

@@ -43,6 +43,8 @@ export class Publication {
   properties: Buffer = NO_BYTES;
   propertiesStart = 0;
   propertiesEnd = 0;
+  /** The encoded publisher (contract/origin.ts), if a tap has matched the topic. */
+  origin: Buffer | null = null;
   /** The range of the received PUBLISH in `buffer`, if those bytes may be passed on. Otherwise `passEnd` is 0. */
   passStart = 0;
   passEnd = 0;
@@ -175,7 +177,7 @@ export class Publication {
     this.markAttachment = 0;
     this.isBehind = this.onlyRetained = false;
     this.deferredInsert = null;
-    this.onlyGroup = null;
+    this.onlyGroup = this.origin = null;
     this.take = -1;
     this.isRemote = false;
     this.memoKey = -1;
@@ -218,6 +220,7 @@ export class Publication {
       copy.passIsV5 = this.passIsV5;
     }
     copy.copyAttributes(this);
+    copy.origin = this.origin;
     copy.cachedCopy = copy;
     this.cachedCopy = copy;
     return copy;
@@ -234,6 +237,7 @@ export class Publication {
     copy.propertiesStart = this.propertiesStart;
     copy.propertiesEnd = this.propertiesEnd;
     copy.copyAttributes(this);
+    copy.origin = this.origin;
     return copy;
   }
 
@@ -259,6 +263,7 @@ export class Publication {
     bytes.set(payload, publication.payloadStart);
     publication.topicBytes = bytes.subarray(at, publication.propertiesStart);
     publication.copyAttributes(message);
+    if (message.origin !== null) publication.origin = Buffer.from(message.origin);
     return publication;
   }
 
@@ -282,6 +287,7 @@ export class Publication {
     into.publishedAtMs = this.publishedAtMs;
     into.expirySeconds = this.expirySeconds;
     into.topic = this.topicBytes;
+    into.origin = this.origin;
     const { propertiesStart, propertiesEnd } = this;
     into.properties =
       propertiesStart === propertiesEnd ? NO_BYTES : this.properties.subarray(propertiesStart, propertiesEnd);

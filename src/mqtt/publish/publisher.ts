@@ -1,4 +1,5 @@
 import { STATUS } from '../../contract/contract.js';
+import type { Origin } from '../../contract/origin.js';
 import type { Router } from '../routing/router.js';
 import type { Topic } from '../tenant.js';
 import { Publication } from './publication.js';
@@ -9,6 +10,8 @@ export interface Source {
   readonly sourceKey: number;
   /** The client id, which No Local needs. It is empty for the broker itself. */
   readonly clientId: string;
+  /** The client, for taps. */
+  readonly identity?: Origin;
   /** The inbox attachment of a connection that has or had a stored session, otherwise 0. */
   readonly attachment: number;
   /** True if the source can be told that a message was refused. Otherwise the message is retried until it is stored. */

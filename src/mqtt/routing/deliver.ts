@@ -57,7 +57,7 @@ export function deliverBurst(
     const hasCopies =
       (i > 0 && localSubscribers[i - 1]!.session === session) ||
       (i + 1 < localSubscribers.length && localSubscribers[i + 1]!.session === session);
-    if (hasCopies || session === publisher || !session.connection.sendBurst(burst, ids))
+    if (hasCopies || session === publisher || !session.writeBurst(burst, ids))
       (others ??= []).push(subscription);
   }
   if (others === null) return;

@@ -37,6 +37,7 @@ import { LocalSubscribers } from './local-subscribers.js';
 import { RecentTopics } from './recent-topics.js';
 import { RouteCache } from './route-cache.js';
 import { SharedRouter } from './shared-router.js';
+import type { Taps } from './taps.js';
 
 /**
  * Routes publications. It hands each message to this shard's sessions, other shards and nodes, inboxes, shared groups and the retained store.
@@ -61,6 +62,8 @@ export class Router {
   /** Logs the sessions that lose messages. */
   dropLog: DropLog | null = null;
   monitor: ShardMonitor | null = null;
+  /** Null unless a bridge or a queue has a tap. */
+  taps: Taps | null = null;
   private readonly tenants = new Map<string, Tenant>();
   private readonly message = new Message();
   /** Persistent members that shared groups chose for the message being dispatched. */
@@ -209,6 +212,7 @@ export class Router {
       this.setRetained(publication, publisher);
       return;
     }
+    if (this.taps !== null && !publication.isRemote) this.taps.apply(publication, publisher);
     this.deliverLocals(publication, topic, publisher);
     if (shards.length > 0) this.forward(publication, topic, publisher);
     if (publication.isRemote) {
@@ -249,7 +253,12 @@ export class Router {
     const { qos, passStart, passEnd, willNumber } = publication;
     const call = awaitsOtherShards(publication, publisher) ? new ForwardCall(publication, publisher) : null;
     if (call !== null) publication.waits += shards.length;
-    if (qos === 0 && isPlain(publication) && passEnd - passStart <= BURST_BYTES_MAX)
+    if (
+      qos === 0 &&
+      isPlain(publication) &&
+      publication.origin === null &&
+      passEnd - passStart <= BURST_BYTES_MAX
+    )
       writePackets(caller.begin(OP.SHARD_PACKETS, null), tenant.name, publication);
     else
       writePublish(
@@ -343,10 +352,12 @@ export class Router {
 
   sendRetained(publication: Publication, call: Call): void {
     const { name, retainStore, account } = publication.topic!.tenant;
+    const message = publication.toMessage(this.message);
+    message.origin = null;
     writeRetain(
       this.caller.begin(OP.RETAIN_SET, call),
       name,
-      publication.toMessage(this.message),
+      message,
       publication.willNumber,
       account?.policy.quotas,
     );

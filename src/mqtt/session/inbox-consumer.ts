@@ -111,7 +111,7 @@ export class InboxConsumer {
     this.sentSeq = sentSeq;
     this.redeliverTo = sentSeq;
     this.limit = limit;
-    this.creditMax = limit + CREDIT_AHEAD;
+    this.creditMax = Math.min(limit, session.prefetchMax) + CREDIT_AHEAD;
   }
 
   /** The oldest message that waits for a free in-flight slot or for the socket. */
@@ -269,7 +269,8 @@ export class InboxConsumer {
     return this.inflight.take(id, state);
   }
 
-  private seqOf(id: number): number {
+  /** Returns the sequence number of a message in flight. */
+  seqOf(id: number): number {
     return this.otherSeqs?.get(id) ?? this.seqBase + id;
   }
 

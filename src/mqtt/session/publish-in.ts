@@ -110,7 +110,7 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
   const { throttle, policy } = session.connection;
   const { limits } = policy;
   const topic = publication.topic!;
-  if (observer !== null || !session.dispatchesAtOnce(topic)) return;
+  if (observer !== null || !session.dispatchesAtOnce(topic) || router.taps?.matches(topic)) return;
   const subscribers = router.subscribers.of(topic).subscriptions;
   if (!allowsBursts(topic.receivers, subscribers, view.qos)) return;
   const inbound = view.qos > 0 ? session.inflightIn : null;

@@ -26,6 +26,7 @@ import { interceptWill, Stopped } from '../publish/intercept.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { NONE } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
+import { DirectSession } from './direct-session.js';
 import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
 import { InboxConsumer } from './inbox-consumer.js';
 import { restoreReceived } from './publish-in.js';
@@ -239,7 +240,8 @@ export class SessionOpener {
     }
 
     const tenant = shard.router.tenant(identity.tenant);
-    const session = new Session(shard, connection, tenant, identity, packet.receiveMax);
+    const Kind = connection.remote.bridge?.receiver === undefined ? Session : DirectSession;
+    const session = new Kind(shard, connection, tenant, identity, packet.receiveMax);
     session.expirySeconds = this.expirySeconds;
     session.will = this.will ?? packet.will;
     session.authMethod = packet.authenticationMethod;

@@ -55,7 +55,7 @@ export class Session extends Publisher {
   /** True once the connection has ended. Nothing is delivered or accepted afterwards. */
   ended = false;
   /** The most QoS 1 and 2 messages that may be in flight to the client [MQTT-3.3.4-9]. */
-  readonly inflightOutMax: number;
+  inflightOutMax: number;
   readonly subscriptions = new SubscriptionSet();
   readonly inflightOut = new InflightOut();
   lastPacketId = 0;
@@ -249,6 +249,11 @@ export class Session extends Publisher {
     return false;
   }
 
+  /** The most messages that are requested from the inbox at once, unless the in-flight limit is lower. */
+  get prefetchMax(): number {
+    return Number.POSITIVE_INFINITY;
+  }
+
   get queuedCount(): number {
     return this.sendQueue === null ? 0 : this.sendQueue.count;
   }
@@ -266,5 +271,10 @@ export class Session extends Publisher {
     ids: readonly number[] | null,
   ): boolean {
     return this.shard.sender.send(publication, this.connection, qos, packetId, dup, retain, ids);
+  }
+
+  /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */
+  writeBurst(burst: Publication, ids: readonly number[] | null): boolean {
+    return this.connection.sendBurst(burst, ids);
   }
 }

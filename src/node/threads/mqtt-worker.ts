@@ -159,6 +159,7 @@ class MqttWorker implements ThreadContext {
   private readonly ownClients: OwnClients | undefined;
   private readonly claims: ClaimBatches | undefined;
   readonly shard: Shard;
+  readonly openSinkPool: ThreadContext['openSinkPool'];
   private readonly loop: TurnLoop;
   private readonly timer: NodeJS.Timeout;
   private readonly vitals: Closable;
@@ -183,6 +184,7 @@ class MqttWorker implements ThreadContext {
     this.config = config;
     this.auth = auth;
     this.origin = input.origin;
+    this.openSinkPool = async () => (await import('../pool.js')).openSinkPool(input.cpu >= 0);
     this.main = new MainThread(input.port, env.log, error => this.fail(error));
     this.counters = new CounterBlock(input.metrics);
     this.stopped = new Promise((resolve, reject) => {
@@ -242,7 +244,10 @@ class MqttWorker implements ThreadContext {
   /** Applies the published state, and then listens to the main thread. */
   private serve(state: readonly Envelope[]): void {
     const { main } = this;
-    main.on(LISTEN, listener => this.listen(listener));
+    main.on(LISTEN, async listener => {
+      await Promise.all(this.features.map(feature => feature.beforeListening?.()));
+      return this.listen(listener);
+    });
     main.on(PREPARE_RELOAD, config => this.prepareReload(config));
     main.on(END_RELOAD, end => this.endReload(end).catch(this.fail));
     main.on(REFUSING, isRefusing => {

@@ -18,6 +18,7 @@ import {
   bridgeFindings,
   type Losses,
   type NodeBridge,
+  oneForEach,
   reportBridges,
   withBacklogs,
   withLosses,
@@ -128,7 +129,7 @@ export class BridgeControl implements Hooks {
   }
 
   get running(): BridgeStatus[] {
-    return this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []);
+    return oneForEach(this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []));
   }
 
   /** On a standalone node it resolves when the bridges have subscribed, so that they miss no client's first message. */
@@ -161,8 +162,9 @@ export class BridgeControl implements Hooks {
 
   private update(): void {
     const { configured } = this;
+    // Every mqtt thread runs the bridges that are not durable by itself.
     const assigned = this.election
-      .assign(Object.keys(configured))
+      .assign(Object.keys(configured).filter(name => configured[name]!.durable))
       .map(names => Object.fromEntries(names.map(name => [name, configured[name]!])));
     const text = JSON.stringify(assigned);
     if (text !== this.assigned) this.context.threads.publish(ASSIGNED_BRIDGES, assigned);

@@ -37,7 +37,7 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
     family('gauge', 'connected', '1 while the bridge is connected.', row =>
       one(Number(row.state === 'connected')),
     ),
-    family('counter', 'connects_total', 'Connections to the other broker.', row => one(row.connects)),
+    family('counter', 'connects_total', 'Connections to the target.', row => one(row.connects)),
     family('counter', 'messages_total', 'Messages passed on.', row =>
       DIRECTIONS.map(direction => [{ direction }, row[direction].forwarded]),
     ),

@@ -1,6 +1,7 @@
 /** Joins the nodes' reports on their bridges, and finds what is wrong with them. */
 
 import { type Clients, ClientsError } from '../../clients/clients.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
 import {
   type Backlog,
   BRIDGE_ID_PREFIX,
@@ -22,7 +23,15 @@ export interface Losses {
 export type NodeBridge = BridgeStatus & { readonly losses?: Losses | undefined };
 
 /** The other reasons for a drop are no loss: the message was not meant for the other side, or is no longer current. */
-const LOSSES: readonly BridgeDrop[] = ['offline', 'congested', 'too_large', 'refused', 'malformed', 'poison'];
+const LOSSES: readonly BridgeDrop[] = [
+  'offline',
+  'congested',
+  'too_large',
+  'refused',
+  'malformed',
+  'poison',
+  'dead_letter',
+];
 /** A bridge counts as faulty for this long after it has lost a message. */
 const LOSS_MS = 60_000;
 
@@ -37,23 +46,57 @@ export function withLosses(before: Losses | undefined, row: BridgeRow, nowMs: nu
   return { count, atMs: before !== undefined && count > before.count ? nowMs : before?.atMs };
 }
 
-/** Returns each bridge once, as the node that has come furthest with it reports it. */
+/**
+ * Returns each bridge once, sorted by name, as the thread or node that has come furthest with it reports it. A bridge that
+ * runs everywhere has the sums of all reports, and the worst state.
+ */
+export function oneForEach<Row extends NodeBridge>(rows: readonly Row[]): Row[] {
+  const rank = ({ state }: BridgeStatus) => BRIDGE_STATES.indexOf(state);
+  const byName = new Map<string, Row>();
+  for (const row of rows.toSorted((one, other) => rank(one) - rank(other))) {
+    const better = byName.get(row.name);
+    if (better === undefined) byName.set(row.name, row);
+    else if (better.durable === false && row.durable === false) byName.set(row.name, withSums(row, better));
+  }
+  return [...byName.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
+}
+
+function withSums<Row extends NodeBridge>(worse: Row, other: Row): Row {
+  const sum = <Counts extends object>(one: Counts, more: Counts) =>
+    Object.fromEntries(
+      Object.entries(one).map(([key, count]) => [key, count + more[key as never]]),
+    ) as Counts;
+  const losses = [worse.losses, other.losses].filter(one => one !== undefined);
+  const lossTimes = losses.flatMap(({ atMs }) => atMs ?? []);
+  return {
+    ...worse,
+    ...(worse.problem === undefined && { node: undefined }),
+    connects: worse.connects + other.connects,
+    out: {
+      forwarded: worse.out.forwarded + other.out.forwarded,
+      dropped: sum(worse.out.dropped, other.out.dropped),
+    },
+    backlog: sum(worse.backlog!, other.backlog!),
+    losses: losses[0] && {
+      count: losses.reduce((total, { count }) => total + count, 0),
+      atMs: lossTimes.length === 0 ? undefined : Math.max(...lossTimes),
+    },
+  };
+}
+
 export async function reportBridges(
   { answers, missing }: Pick<Answers<readonly NodeBridge[]>, 'answers' | 'missing'>,
   clients: Pick<Clients, 'list'>,
   nowMs: number,
   tenant?: string,
 ): Promise<BridgesReport> {
-  const rank = ({ state }: BridgeStatus) => BRIDGE_STATES.indexOf(state);
-  const rows = answers
-    .flatMap(({ name, value }) =>
-      value.map(one => (one.state === 'unassigned' ? one : { ...one, node: name })),
-    )
-    .filter(row => tenant === undefined || row.tenant === tenant)
-    .sort((one, other) =>
-      one.name === other.name ? rank(one) - rank(other) : one.name < other.name ? -1 : 1,
-    )
-    .filter((row, at, all) => row.name !== all[at - 1]?.name);
+  const rows = oneForEach(
+    answers
+      .flatMap(({ name, value }) =>
+        value.map(one => (one.state === 'unassigned' ? one : { ...one, node: name })),
+      )
+      .filter(row => tenant === undefined || row.tenant === tenant),
+  );
   const items = (await withBacklogs(clients, rows)).map(({ losses, ...row }) => ({
     ...row,
     lastLossMs: withLosses(losses, row, nowMs)?.atMs,
@@ -83,7 +126,7 @@ export async function withBacklogs<Row extends BridgeStatus>(
       bytes: found.queuedBytes,
       dropped: found.queueDropped,
     };
-    return { ...row, backlog };
+    return { ...row, backlog: row.backlog ?? backlog };
   });
 }
 
@@ -99,7 +142,7 @@ export function bridgeFindings({ items }: BridgesReport, atMs: number): Finding[
 }
 
 function stateFinding(
-  { name, url, state, sinceMs, problem, backlog }: BridgeRow,
+  { name, url, state, sinceMs, problem, remedy, backlog }: BridgeRow,
   atMs: number,
 ): Finding | undefined {
   if (state === 'unassigned')
@@ -116,9 +159,10 @@ function stateFinding(
   const waiting = backlog === undefined ? '' : ` Its queue holds ${backlog.messages} messages.`;
   return wrong(
     `The bridge ${name} to ${url} has been disconnected${since(sinceMs, atMs)}: ${clean(problem)}.${waiting}`,
-    problem.includes('taken over')
-      ? `Give bridges.${name}.clientId a value that no other client of that broker uses.`
-      : `Check the other broker, the network and bridges.${name}. The bridge keeps trying by itself.`,
+    remedy ??
+      (problem.includes('taken over')
+        ? `Give bridges.${name}.clientId a value that no other client of that broker uses.`
+        : `Check the ${sinkKindOf(url) ? 'server' : 'other broker'}, the network and bridges.${name}. The bridge keeps trying by itself.`),
   );
 }
 
@@ -136,6 +180,8 @@ function lossFinding({ name, backlog, lastLossMs, ...flows }: BridgeRow, atMs: n
     `The bridge ${name} has lost messages within the last minute. In all: ${words.map(([why, count]) => `${count} ${why}`).join(', ')}.`,
     full > 0
       ? enlarge
-      : 'The section on metrics in docs/bridges.md explains each reason, and the log of its node has details.',
+      : flows.out.dropped.dead_letter > 0
+        ? `The log of its node has the reasons. Subscribe to bridges.${name}.deadLetterTopic, by default $dead-letters/${name}, to keep such messages.`
+        : 'The section on metrics in docs/bridges.md explains each reason, and the log of its node has details.',
   );
 }

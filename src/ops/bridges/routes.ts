@@ -12,11 +12,19 @@ const bridge = z.object({
   name: z.string(),
   tenant: z.string(),
   url: z.string(),
-  node: z.string().optional().describe('The node that runs the bridge.'),
+  node: z
+    .string()
+    .optional()
+    .describe('The node that runs the bridge. If all nodes do, it is one that has a problem.'),
   state: z.enum(BRIDGE_STATES),
   sinceMs: z.number(),
   problem: z.string().optional(),
+  remedy: z.string().optional(),
   connects: z.number(),
+  durable: z
+    .boolean()
+    .optional()
+    .describe('False if every node sends its own messages, without a stored queue.'),
   in: flow,
   out: flow,
   lastLossMs: z.number().optional().describe('The time at which the bridge last lost a message.'),

@@ -8,18 +8,32 @@ import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 export const ASSIGNED_BRIDGES = threadMessage<readonly Bridges[]>('assigned-bridges');
 export const BRIDGE_STATUSES = threadMessage<readonly BridgeStatus[]>('bridge-statuses');
 
-/** The code of bridges is loaded when the thread gets its first one. */
-export const bridgesInThread: ThreadFeature = ({ main, shard, env, config }) => {
+/** The code of bridges is loaded when the configuration has the first one. */
+export const bridgesInThread: ThreadFeature = context => {
+  const { main, shard, env, config, openSinkPool } = context;
   const origin = isClustered(config) ? config.cluster.env : config.node.name;
   const report = (statuses: readonly BridgeStatus[]) => main.report(BRIDGE_STATUSES, statuses);
   let runner: Promise<BridgeRunner> | undefined;
-  main.on(ASSIGNED_BRIDGES, async all => {
-    const bridges = all[shard.links.shard]!;
-    if (Object.keys(bridges).length > 0)
+  let assigned: Bridges = {};
+  let isClosed = false;
+  const update = async () => {
+    if (Object.keys({ ...context.config.bridges, ...assigned }).length > 0)
       runner ??= import('../../bridge/io/runner.js').then(
-        loaded => new loaded.BridgeRunner({ shard, env, origin, report }),
+        loaded => new loaded.BridgeRunner({ shard, env, origin, report, openSinkPool }),
       );
-    (await runner)?.assign(bridges);
+    const loaded = await runner;
+    if (!isClosed) loaded?.assign(assigned, context.config.bridges);
+  };
+  main.on(ASSIGNED_BRIDGES, all => {
+    assigned = all[shard.links.shard]!;
+    return update();
   });
-  return { close: async () => (await runner)?.assign({}) };
+  return {
+    beforeListening: update,
+    reload: () => void update(),
+    async close() {
+      isClosed = true;
+      await (await runner)?.close();
+    },
+  };
 };

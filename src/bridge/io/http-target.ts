@@ -1,0 +1,108 @@
+import { isUtf8 } from 'node:buffer';
+import { once } from 'node:events';
+import {
+  Agent as HttpAgent,
+  request as httpRequest,
+  type IncomingMessage,
+  type OutgoingHttpHeaders,
+} from 'node:http';
+import { Agent as HttpsAgent } from 'node:https';
+import { connect as openTcp } from 'node:net';
+import { connect as openTls } from 'node:tls';
+import type { Outcome } from '../sink.js';
+import type { SinkRecord } from '../sink-record.js';
+import { hostOf, STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';
+
+const TOO_LARGE = 413;
+/** These statuses blame the body. Every other one may be a fault of the server or of the settings. */
+const REJECTIONS: ReadonlySet<number> = new Set([400, TOO_LARGE, 422]);
+const QUOTED_LENGTH_MAX = 200;
+
+/** Posts each batch as a JSON array. It follows no redirection, which would take the login to another server. */
+export class HttpTarget implements Target {
+  private readonly options: TargetOptions;
+  private readonly agent: HttpAgent;
+  private readonly headers: OutgoingHttpHeaders;
+  private readonly closed = new AbortController();
+
+  constructor(options: TargetOptions) {
+    const { url, settings, password } = options;
+    this.options = options;
+    this.agent =
+      url.protocol === 'https:'
+        ? new HttpsAgent({ ...tlsOptionsOf(options, hostOf(url)), keepAlive: true })
+        : new HttpAgent({ keepAlive: true });
+    const authorization = authorizationOf(settings.username, password);
+    this.headers = {
+      'content-type': 'application/json',
+      ...(authorization && { authorization }),
+      ...settings.headers,
+    };
+  }
+
+  async write(records: readonly SinkRecord[]): Promise<Outcome> {
+    if (records.length === 0) return this.reach();
+    const response = await this.post(Buffer.from(JSON.stringify(records.map(asJson))));
+    const status = response.statusCode!;
+    let text = '';
+    for await (const chunk of response.setEncoding('utf8')) text = (text + chunk).slice(0, QUOTED_LENGTH_MAX);
+    if (status >= 200 && status < 300) return STORED;
+    const why = `the server answered with ${status}${text.trim() && `: ${text.trim()}`}`;
+    if (REJECTIONS.has(status)) return { kind: 'rejected', why, isTooLarge: status === TOO_LARGE };
+    return { kind: 'failed', why, remedy: remedyOf(status, this.options.name) };
+  }
+
+  close(): void {
+    this.closed.abort();
+    this.agent.destroy();
+  }
+
+  private async post(body: Buffer): Promise<IncomingMessage> {
+    const { agent, headers } = this;
+    const request = httpRequest(this.options.url, { method: 'POST', agent, headers });
+    // A server may answer 413 and close while the body is still being sent. The answer counts then.
+    request.on('error', () => undefined).end(body);
+    try {
+      return (await once(request, 'response'))[0];
+    } catch (error) {
+      // The server may close an idle connection just when it is reused, which is no outage.
+      if (request.reusedSocket && !this.closed.signal.aborted) return this.post(body);
+      throw error;
+    }
+  }
+
+  /** Only opens a connection, because a request without records might upset the server. */
+  private async reach(): Promise<Outcome> {
+    const { url } = this.options;
+    const isSecure = url.protocol === 'https:';
+    const address = { host: hostOf(url), port: Number(url.port) || (isSecure ? 443 : 80) };
+    const socket = isSecure
+      ? openTls({ ...tlsOptionsOf(this.options, address.host), ...address })
+      : openTcp(address);
+    try {
+      await once(socket, isSecure ? 'secureConnect' : 'connect', { signal: this.closed.signal });
+    } finally {
+      socket.destroy();
+    }
+    return STORED;
+  }
+}
+
+function authorizationOf(username: string | undefined, password: string | undefined): string | undefined {
+  if (username === undefined) return password && `Bearer ${password}`;
+  return `Basic ${Buffer.from(`${username}:${password ?? ''}`).toString('base64')}`;
+}
+
+function asJson(record: SinkRecord): object {
+  const { id, tenant, topic, clientid, username, timestamp, qos, retain, properties } = record;
+  const encoding = isUtf8(record.payload) ? 'plain' : 'base64';
+  const payload = record.payload.toString(encoding === 'plain' ? 'utf8' : 'base64');
+  return { id, tenant, topic, clientid, username, timestamp, qos, retain, properties, payload, encoding };
+}
+
+function remedyOf(status: number, name: string): string | undefined {
+  const kept = 'The messages are kept meanwhile.';
+  if (status === 401 || status === 403) return `Correct the login or the headers of bridges.${name}. ${kept}`;
+  if (status >= 500 || status === 408 || status === 429) return undefined;
+  return `Set bridges.${name}.url to an address that takes a POST with a JSON array. ${kept}`;
+}

@@ -1,0 +1,143 @@
+import type { Clock } from '../../base/env.js';
+import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
+import { PUBACK, SESSION_EXPIRY_NEVER } from '../../mqtt/codec/packet.js';
+import type { Accept, LocalBridge } from '../../mqtt/connection/transport.js';
+import type { Publication } from '../../mqtt/publish/publication.js';
+import type { Shard } from '../../mqtt/shard.js';
+import { acceptAll, permitAll } from '../../plugin/plugin.js';
+import { Client, type ClientHandler, NO_ANSWER } from '../client.js';
+import { type ConnectRequest, encodeAck, PACKET_BYTES_MAX, SEND_RETAINED } from '../packets.js';
+import { openLocalStream } from './local-stream.js';
+
+/** A message of an own session. */
+export interface Delivery {
+  readonly publication: Publication;
+  /** The message's position in the session's queue, which a redelivery keeps. It is 0 if the message is not stored. */
+  readonly seq: number;
+  /** True if an earlier connection may have received the message. */
+  readonly isRedelivery: boolean;
+  /** Removes the message from the queue. Any order is allowed, and it has no effect after the connection has ended. */
+  acknowledge(): void;
+}
+
+export interface OwnSessionOptions {
+  readonly shard: Shard;
+  readonly clock: Clock;
+  /** It begins with `BRIDGE_ID_PREFIX`, which no client may use. */
+  readonly clientId: string;
+  /** The tenant, the limits of the queue, and the answer for `shoalmq explain`. */
+  readonly local: Omit<LocalBridge, 'receiver'>;
+  /** Messages are stored at QoS 1 at most. Retained messages are not sent at the subscription. */
+  readonly filters: readonly { readonly filter: string; readonly qos: number }[];
+  /** The most unacknowledged messages, up to 65,535. */
+  readonly inflightMax: number;
+  /** While this returns true, stored messages wait. It is asked again after each acknowledgement. */
+  isFull(): boolean;
+  /** It may be called before `onReady`, and within the dispatch of a message. */
+  onMessage(delivery: Delivery): void;
+  /** Called when the subscriptions are in effect, with a description of each that was refused. */
+  onReady(refusals: readonly string[]): void;
+  /** Called when the connection has ended. The next connection gets all unacknowledged messages again. */
+  onLost(why: string): void;
+}
+
+const RETRY_MS = 1_000;
+const acceptors = new WeakMap<Shard, Accept>();
+const ignore = (): void => undefined;
+
+/** Returns the entry to a shard for the broker's own clients, to which no login and no access rule applies. */
+export function ownAcceptor(shard: Shard): Accept {
+  const hooks = { authenticator: acceptAll, authorizer: permitAll };
+  if (!acceptors.has(shard)) acceptors.set(shard, shard.acceptorOf(new ListenerAccess('bridge', hooks)));
+  return acceptors.get(shard)!;
+}
+
+/**
+ * Keeps a persistent session of the broker's own connected and subscribed, and passes its messages on. The client id is
+ * unique in the cluster and the session needs a majority, so at most one node gets its messages at a time.
+ */
+export class OwnSession {
+  private readonly options: OwnSessionOptions;
+  private readonly accept: Accept;
+  private client: Client | undefined;
+  private dueMs = 0;
+
+  constructor(options: OwnSessionOptions) {
+    this.options = options;
+    this.accept = ownAcceptor(options.shard);
+  }
+
+  /** Connects when that is due, and checks the time-outs. Call it ten times a second. */
+  tick(): void {
+    this.client?.tick();
+    if (this.client?.isRequestOverdue) this.onLost(NO_ANSWER);
+    if (this.client === undefined && this.options.clock.monotonicMs() >= this.dueMs) this.connect();
+  }
+
+  /** Closes the connection without calling `onLost`. The next `tick` would open another. */
+  disconnect(): void {
+    this.client?.close(false);
+    this.client = undefined;
+  }
+
+  private connect(): void {
+    const { clientId, inflightMax, clock, local, isFull, onMessage } = this.options;
+    const request: ConnectRequest = {
+      version: 5,
+      isBridge: true,
+      clientId,
+      cleanStart: false,
+      keepAliveSeconds: 0,
+      sessionExpirySeconds: SESSION_EXPIRY_NEVER,
+      receiveMax: inflightMax,
+      packetBytesMax: PACKET_BYTES_MAX,
+    };
+    const handler: ClientHandler = {
+      onConnected: () => this.subscribe(client),
+      onLost: ({ why }) => this.onLost(why),
+      onMessage: ignore,
+      onMalformed: ignore,
+      onAck: ignore,
+      onPingresp: ignore,
+      onDrain: ignore,
+    };
+    const bridge: LocalBridge = {
+      ...local,
+      receiver: {
+        get isFull() {
+          return isFull();
+        },
+        receive: (publication, packetId, seq, isRedelivery) => {
+          const acknowledge = seq === 0 ? ignore : () => client.send(encodeAck(PUBACK, packetId));
+          if (client === this.client) onMessage({ publication, seq, isRedelivery, acknowledge });
+        },
+      },
+    };
+    const client = new Client(
+      events => openLocalStream(this.accept, bridge, events),
+      request,
+      handler,
+      clock,
+    );
+    this.client = client;
+  }
+
+  /** Makes the session's subscriptions those of the options. */
+  private subscribe(client: Client): void {
+    const { shard, clientId, local, filters, onReady } = this.options;
+    const present = shard.sessions.get({ tenant: local.tenant, clientId })?.subscriptions.filters() ?? [];
+    const obsolete = [...present].filter(filter => !filters.some(one => one.filter === filter));
+    const wanted = filters.map(({ filter, qos }) => {
+      return { filter, qos: Math.min(qos, 1), retainHandling: SEND_RETAINED.NEVER };
+    });
+    let lastId = 0;
+    const nextId = () => ++lastId;
+    client.unsubscribe(obsolete, nextId, () => client.subscribe(wanted, nextId, onReady));
+  }
+
+  private onLost(why: string): void {
+    this.disconnect();
+    this.dueMs = this.options.clock.monotonicMs() + RETRY_MS;
+    this.options.onLost(why);
+  }
+}

@@ -1,0 +1,162 @@
+import { isUtf8 } from 'node:buffer';
+import pg from 'pg';
+import type { Outcome } from '../sink.js';
+import type { SinkRecord } from '../sink-record.js';
+import { hostOf, loginRemedy, STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';
+
+/** The key includes the time, because TimescaleDB and partitions by time demand that. */
+const createTable = (table: string) => `create table if not exists ${table} (
+  id uuid not null,
+  "timestamp" timestamptz not null,
+  tenant text not null,
+  topic text not null,
+  clientid text,
+  username text,
+  qos smallint not null,
+  retain boolean not null,
+  properties jsonb not null,
+  payload bytea not null,
+  payload_json jsonb,
+  primary key (id, "timestamp")
+)`;
+
+/** One array for each column makes a batch of any size one statement with few parameters. */
+const insertInto = (table: string) => `insert into ${table}
+  (id, "timestamp", tenant, topic, clientid, username, qos, retain, properties, payload, payload_json)
+select id, timestamptz 'epoch' + ms * interval '1 millisecond', $1, topic, clientid, username, qos, retain, properties,
+  payload, case when is_json then convert_from(payload, 'UTF8')::jsonb end
+from unnest($2::uuid[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::jsonb[], $10::bytea[],
+  $11::bool[]) as batch (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json)
+on conflict (id, "timestamp") do nothing`;
+
+/** The SQLSTATEs of a bad value, a violated constraint, an exceeded limit, and an exception that a trigger raises. */
+const REJECTION = /^(22|23|54|P0001)/;
+const NOT_NULL_VIOLATION = '23502';
+const CHECK_VIOLATION = '23514';
+const JSON_START = /^\s*[[{"\d\-tfn]/;
+
+/** Inserts each record once, by its id. */
+export class PostgresTarget implements Target {
+  private readonly name: string;
+  private readonly client: pg.Client;
+  private readonly table: string;
+  private opening: Promise<void> | undefined;
+
+  constructor(options: TargetOptions) {
+    const { name, settings, url, password, tls } = options;
+    const host = hostOf(url);
+    const hasTlsKeys = (tls.ca ?? tls.cert ?? settings.serverName) !== undefined;
+    const isSecure = hasTlsKeys || (url.searchParams.get('sslmode') ?? 'disable') !== 'disable';
+    const user = settings.username ?? decodeURIComponent(url.username);
+    this.name = name;
+    this.table = settings.table.split('.').map(pg.escapeIdentifier).join('.');
+    this.client = new pg.Client({
+      host,
+      port: Number(url.port) || 5432,
+      database: decodeURIComponent(url.pathname.slice(1)),
+      user,
+      // A function keeps the library from looking for a password in the environment and in ~/.pgpass.
+      password: () => {
+        if ((password ?? url.password) === '') throw new MissingPassword('the server asks for a password');
+        return password ?? decodeURIComponent(url.password);
+      },
+      ssl: isSecure && tlsOptionsOf(options, host),
+      application_name: `shoalmq ${name}`,
+      keepAlive: true,
+    });
+    // The next query fails too, and reports it.
+    this.client.on('error', () => undefined);
+  }
+
+  async write(records: readonly SinkRecord[]): Promise<Outcome> {
+    try {
+      await (this.opening ??= this.open());
+    } catch (error) {
+      return this.failure(error);
+    }
+    const outcome = await this.insert(records, true);
+    // `jsonb` refuses some valid JSON, such as 1e999999 and half a surrogate pair. The payload alone can still be stored.
+    const mayBeJson = outcome.kind === 'rejected' && records.length === 1 && isJson(records[0]!.payload);
+    return mayBeJson && outcome.isAboutValue ? this.insert(records, false) : outcome;
+  }
+
+  close(): void {
+    this.client.connection.stream.destroy();
+  }
+
+  /** Looks for the table first, because even `if not exists` needs the right to create one. */
+  private async open(): Promise<void> {
+    const { client, table } = this;
+    await client.connect();
+    const { rows } = await client.query('select to_regclass($1) is null as missing', [table]);
+    if (rows[0].missing) await client.query(createTable(table));
+  }
+
+  private async insert(
+    records: readonly SinkRecord[],
+    withJson: boolean,
+  ): Promise<Outcome & { readonly isAboutValue?: boolean }> {
+    const column = (of: (record: SinkRecord) => unknown) => records.map(of);
+    try {
+      await this.client.query(insertInto(this.table), [
+        records[0]?.tenant ?? '',
+        column(({ id }) => id),
+        column(({ timestamp }) => timestamp),
+        column(({ topic }) => topic),
+        column(({ clientid }) => clientid),
+        column(({ username }) => username),
+        column(({ qos }) => qos),
+        column(({ retain }) => retain),
+        column(({ properties }) => JSON.stringify(properties)),
+        column(({ payload }) => payload),
+        column(({ payload }) => withJson && isJson(payload)),
+      ]);
+      return STORED;
+    } catch (error) {
+      if (records.length === 0 || !blamesRow(error)) return this.failure(error);
+      return { kind: 'rejected', why: describe(error), isAboutValue: /^(22|54)/.test(error.code!) };
+    }
+  }
+
+  private failure(error: unknown): Outcome {
+    if (error instanceof MissingPassword)
+      return { kind: 'failed', why: error.message, remedy: loginRemedy(this.name) };
+    if (!(error instanceof pg.DatabaseError)) throw error;
+    return { kind: 'failed', why: describe(error), remedy: this.remedyOf(error.code ?? '') };
+  }
+
+  private remedyOf(code: string): string | undefined {
+    const { name, table } = this;
+    const kept = 'The messages are kept meanwhile.';
+    if (code.startsWith('28')) return loginRemedy(name);
+    if (code === '3D000') return `Create the database, or correct bridges.${name}.url. ${kept}`;
+    if (code === '25006') return `List the primary server in bridges.${name}.url. ${kept}`;
+    if (!/^(42|23|3F)/.test(code)) return undefined;
+    return `Create the table ${table} as docs/sinks.md shows, and grant INSERT and SELECT on it to the bridge's user. ${kept}`;
+  }
+}
+
+class MissingPassword extends Error {}
+
+/** A column that the bridge does not fill and a missing partition would reject every row, so they count as failures. */
+function blamesRow(error: unknown): error is pg.DatabaseError {
+  if (!(error instanceof pg.DatabaseError) || !REJECTION.test(error.code ?? '')) return false;
+  if (error.code === NOT_NULL_VIOLATION)
+    return ['clientid', 'username', 'payload_json'].includes(error.column ?? '');
+  return error.code !== CHECK_VIOLATION || error.constraint !== undefined;
+}
+
+function describe({ message, code }: pg.DatabaseError): string {
+  return `${message} (SQLSTATE ${code})`;
+}
+
+function isJson(payload: Buffer): boolean {
+  const text = isUtf8(payload) ? payload.toString() : '';
+  if (!JSON_START.test(text)) return false;
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,121 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Env } from '../../base/env.js';
+import type { BridgeSettings } from '../../config/bridges.js';
+import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
+import type { Publication } from '../../mqtt/publish/publication.js';
+import type { Tap } from '../../mqtt/routing/taps.js';
+import type { Shard } from '../../mqtt/shard.js';
+import { isReserved, matchesBytes } from '../../topic/topic.js';
+import { BATCHES_HELD, Sink } from '../sink.js';
+import { DeadLetters } from './dead-letters.js';
+import { type Delivery, OwnSession } from './own-session.js';
+import type { SinkThread, TargetHandle } from './sink-thread.js';
+
+export interface SinkBridgeOptions {
+  readonly name: string;
+  readonly settings: BridgeSettings;
+  readonly shard: Shard;
+  readonly env: Env;
+  readonly thread: SinkThread;
+  onStateChanged(): void;
+}
+
+/** A sink that ends has this long to write the messages that it holds. */
+const CLOSE_MS_MAX = 2_000;
+const CLOSE_POLL_MS = 10;
+const ignore = (): void => undefined;
+
+/** Returns the taps that every mqtt thread needs for a durable sink, on whichever node that runs. */
+export function tapsOfDurable(name: string, settings: BridgeSettings): Tap[] {
+  const { tenant, topics } = settings;
+  const owner = { tenant, clientId: BRIDGE_ID_PREFIX + name };
+  return [
+    { ...owner, filters: topics.map(({ filter }) => filter) },
+    { ...owner, filters: qos0FiltersOf(settings), storesQos0: true },
+  ];
+}
+
+/** Returns the filters whose QoS 0 messages are stored. */
+function qos0FiltersOf({ topics, storeQos0 }: BridgeSettings): string[] {
+  return topics.filter(({ qos }) => storeQos0 && qos > 0).map(({ filter }) => filter);
+}
+
+/** Connects a sink to its target, its dead-letter topic, and its session or, if it is not durable, its tap. */
+export class SinkBridge {
+  /** Only a sink that is not durable has one. */
+  readonly tap: Tap | undefined;
+  private readonly sink: Sink;
+  private readonly target: TargetHandle;
+  private readonly deadLetters: DeadLetters;
+  private readonly session: OwnSession | undefined;
+  private readonly qos0Filters: readonly string[];
+  private isClosed = false;
+
+  constructor(options: SinkBridgeOptions) {
+    const { name, settings, shard, env, thread, onStateChanged } = options;
+    const { tenant, topics, deadLetterTopic = `$dead-letters/${name}` } = settings;
+    const clientId = BRIDGE_ID_PREFIX + name;
+    this.target = thread.open(name, settings);
+    this.deadLetters = new DeadLetters(shard, tenant, clientId, deadLetterTopic);
+    this.qos0Filters = qos0FiltersOf(settings);
+    this.sink = new Sink({
+      name,
+      settings,
+      env,
+      write: (url, batch, done) => void this.target.write(url, batch).then(one => this.isClosed || done(one)),
+      deadLetter: (publication, reason, done) => this.deadLetters.send(publication, reason, done),
+      flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
+      onStateChanged,
+    });
+    const receive = (publication: Publication) =>
+      this.sink.push({ publication, seq: 0, acknowledge: ignore });
+    if (settings.durable) this.session = this.openSession(clientId, options);
+    else this.tap = { tenant, clientId, filters: topics.map(({ filter }) => filter), receive };
+  }
+
+  get status(): BridgeStatus {
+    return this.sink.status;
+  }
+
+  tick(): void {
+    this.session?.tick();
+    this.sink.flush();
+  }
+
+  /** Leaves the session at once, so that a successor can have it, and then writes what the sink still holds in memory. */
+  async close(): Promise<void> {
+    const { sink } = this;
+    this.session?.disconnect();
+    sink.forgetStored();
+    for (let ms = 0; ms < CLOSE_MS_MAX && !sink.isSettled; ms += CLOSE_POLL_MS) await sleep(CLOSE_POLL_MS);
+    this.isClosed = true;
+    sink.close();
+    this.deadLetters.close();
+    await this.target.close();
+  }
+
+  private openSession(clientId: string, { settings, shard, env }: SinkBridgeOptions): OwnSession {
+    const { sink } = this;
+    return new OwnSession({
+      shard,
+      clock: env.clock,
+      clientId,
+      local: { ...settings, forecast: (_, qos, payloadBytes) => sink.forecast(qos, payloadBytes) },
+      filters: settings.topics,
+      inflightMax: Math.min(BATCHES_HELD * settings.batchMessagesMax, 0xffff),
+      isFull: () => sink.isFull,
+      onMessage: delivery => this.isStoredToo(delivery) || sink.push(delivery),
+      onReady: refusals => sink.onLocalReady(refusals),
+      onLost: why => sink.onLocalLost(why),
+    });
+  }
+
+  /** A message without an origin comes from a node that lacks the bridge's taps, and so has not stored it. */
+  private isStoredToo({ seq, publication }: Delivery): boolean {
+    if (seq !== 0 || publication.origin === null || publication.qos > 0) return false;
+    const { topicBytes } = publication;
+    return (
+      this.qos0Filters.some(filter => matchesBytes(filter, topicBytes)) && !isReserved(topicBytes.toString())
+    );
+  }
+}

@@ -1,0 +1,93 @@
+/** The records that a sink writes, and the form in which a batch of them travels to the sink thread. */
+import { ByteReader, ByteWriter } from '../base/bytes.js';
+import type { MessageProperties } from '../clients/clients.js';
+import { decodeProperties } from '../clients/message-view.js';
+import { Message, readMessage, writeMessage } from '../contract/message.js';
+import { decodeOrigin } from '../contract/origin.js';
+import type { Publication } from '../mqtt/publish/publication.js';
+
+export interface SinkRecord {
+  /** A UUID that every attempt to write the message repeats. */
+  readonly id: string;
+  readonly tenant: string;
+  readonly topic: string;
+  /** Null for a message of the API or of the broker. */
+  readonly clientid: string | null;
+  /** Null for an anonymous client. */
+  readonly username: string | null;
+  /** The time of arrival, in milliseconds since 1970. */
+  readonly timestamp: number;
+  readonly qos: number;
+  readonly retain: boolean;
+  readonly properties: MessageProperties;
+  readonly payload: Buffer;
+}
+
+export interface Numbered {
+  readonly publication: Publication;
+  /** The sequence number of a stored message, and otherwise a number that the sink has given it. */
+  readonly number: number;
+}
+
+/** A checksum that continues from an earlier result. It must never change, because ids contain it. */
+export type Checksum = (bytes: Uint8Array, earlier: number) => number;
+
+/** An id has this many bits of a message's number. */
+export const NUMBER_BITS = 40;
+
+/** Returns the batch in a buffer of its own, which can be transferred to another thread. */
+export function encodeBatch(items: readonly Numbered[], bytes: number): Buffer {
+  const writer = new ByteWriter(bytes + 1);
+  const message = new Message();
+  for (const { publication, number } of items)
+    writeMessage(writer.u53(number), publication.toMessage(message));
+  // `view` would return a shared buffer for an empty batch.
+  return writer.bytes.subarray(0, writer.length);
+}
+
+export function decodeBatch(batch: Buffer, bridge: string, tenant: string, checksum: Checksum): SinkRecord[] {
+  const reader = new ByteReader(batch);
+  const message = new Message();
+  const seed = checksum(Buffer.from(`${bridge}/${tenant}`), 0);
+  const records: SinkRecord[] = [];
+  while (reader.remaining > 0) {
+    const start = reader.position;
+    const number = reader.u53();
+    const { topic, payload, origin, qos, retain, publishedAtMs, expirySeconds } = readMessage(
+      reader,
+      message,
+    );
+    const publisher = origin === null ? undefined : decodeOrigin(origin as Buffer);
+    const properties = decodeProperties(message.properties as Buffer);
+    records.push({
+      id: idOf(publishedAtMs, number, checksum(batch.subarray(start, reader.position), seed)),
+      tenant,
+      topic: topic.toString(),
+      clientid: publisher?.clientId || null,
+      username: publisher?.user || null,
+      timestamp: publishedAtMs,
+      qos,
+      retain,
+      properties: expirySeconds < 0 ? properties : { ...properties, messageExpiryInterval: expirySeconds },
+      payload: payload as Buffer,
+    });
+  }
+  return records;
+}
+
+const ID = Buffer.alloc(16);
+
+/**
+ * Returns a UUID of version 8 (RFC 9562) that sorts by the time of arrival, and then by the position in the queue. A
+ * sequence number alone would repeat after a restore or in a new session, and the target would take a new message for an
+ * old one. The checksum of the message keeps the ids of several brokers apart.
+ */
+function idOf(timeMs: number, number: number, checksum: number): string {
+  const low = number % 2 ** 28;
+  ID.writeUIntBE(timeMs % 2 ** 48, 0, 6);
+  ID.writeUInt16BE(0x8000 | (((number - low) / 2 ** 28) % 2 ** (NUMBER_BITS - 28)), 6);
+  ID.writeUInt32BE(0x8000_0000 + low, 8);
+  ID.writeUInt32BE(checksum, 12);
+  const hex = ID.toString('hex');
+  return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-${hex.slice(12, 16)}-${hex.slice(16, 20)}-${hex.slice(20)}`;
+}

@@ -1,0 +1,42 @@
+/**
+ * The publisher of a message, which travels and is stored with it if a tap matches its topic (mqtt/routing/taps.ts). A flag
+ * of the frame or record announces it, so a client can neither forge it nor receive it.
+ *
+ * It precedes the message's properties, and is encoded as a user property whose name is the client id and whose value is
+ * the user. A node of 0.3.0 ignores the flag, and still finds valid properties.
+ */
+export interface Origin {
+  /** Empty for a message of the API or of the broker. */
+  readonly clientId: string;
+  /** Empty for an anonymous client. */
+  readonly user: string;
+}
+
+const USER_PROPERTY = 0x26;
+/** A login server may name a longer user than an MQTT string can hold. A character has at most three bytes per unit. */
+const USER_LENGTH_MAX = 0xffff / 3;
+
+export function encodeOrigin({ clientId, user }: Origin): Buffer {
+  return encodeUserProperty(clientId, user.slice(0, USER_LENGTH_MAX));
+}
+
+export function encodeUserProperty(name: string, value: string): Buffer {
+  const nameBytes = Buffer.byteLength(name);
+  const valueBytes = Buffer.byteLength(value);
+  const bytes = Buffer.alloc(5 + nameBytes + valueBytes);
+  bytes[0] = USER_PROPERTY;
+  bytes.write(name, bytes.writeUInt16BE(nameBytes, 1));
+  bytes.write(value, bytes.writeUInt16BE(valueBytes, 3 + nameBytes));
+  return bytes;
+}
+
+export function decodeOrigin(bytes: Buffer): Origin {
+  const nameEnd = 3 + bytes.readUInt16BE(1);
+  return { clientId: bytes.toString('utf8', 3, nameEnd), user: bytes.toString('utf8', nameEnd + 2) };
+}
+
+/** Returns the offset behind the origin that begins at `start`. It is NaN if the bytes end within a length. */
+export function originEnd(bytes: Uint8Array, start: number): number {
+  const valueAt = start + 3 + bytes[start + 1]! * 256 + bytes[start + 2]!;
+  return valueAt + 2 + bytes[valueAt]! * 256 + bytes[valueAt + 1]!;
+}

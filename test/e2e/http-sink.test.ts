@@ -1,0 +1,78 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { bridgesCommand, expectConnected } from '../long/bridge-rig.js';
+import { makeCertificates, removeCertificates } from './certificates.js';
+import { connect } from './client/client.js';
+import { HttpServer } from './http-target.js';
+import { LONG } from './rotation.js';
+import { expectDeadLetter, expectProblem, readWhenThere, sinkSuite, useSinkBrokers } from './sink-suite.js';
+
+describe('a bridge to HTTP', () => {
+  const certificates = makeCertificates();
+  const { caFile, certFile, keyFile, ca, directory } = certificates;
+  const server = new HttpServer();
+  const secure = new HttpServer({
+    cert: readFileSync(certFile),
+    key: readFileSync(keyFile),
+    ca,
+    requestCert: true,
+    rejectUnauthorized: true,
+  });
+  const start = useSinkBrokers();
+  beforeAll(() => Promise.all([server.start(), secure.start()]));
+  afterAll(async () => {
+    await Promise.all([server.remove(), secure.remove()]);
+    removeCertificates(certificates);
+  });
+
+  sinkSuite(server, start, {});
+
+  it('publishes a record that is invalid or too large as a dead letter, which never comes back', async () => {
+    server.statusOf = records => (records.some(({ payload }) => `${payload}` === 'bad') ? 422 : 200);
+    const topics = [{ filter: 'invalid/#' }, { filter: '$dead-letters/invalid' }];
+    const broker = await start({
+      invalid: { ...server.settings('invalid'), topics },
+      large: { ...server.settings('large'), durable: false },
+    });
+    await expectDeadLetter(broker, server, 'invalid', Buffer.from('bad'), /422/);
+    await expectDeadLetter(broker, server, 'large', Buffer.alloc(1_000_000, 0xff), /413/);
+    expect((await bridgesCommand(broker)).stdout).toMatch(
+      /^large +default +\S+ +\(all\) +connected +0 +60 +0 +1$/m,
+    );
+  });
+
+  it(
+    'keeps its messages while the login is wrong, shows no secret, and verifies the server',
+    LONG,
+    async () => {
+      const passwordFile = join(directory, 'token');
+      writeFileSync(passwordFile, 'hunter1\n');
+      const logins = ['Bearer hunter2', `Basic ${btoa('ann:hunter2')}`];
+      secure.statusOf = (_, headers) =>
+        logins.includes(headers.authorization!) && headers['x-key'] === 'hunter3' ? 200 : 401;
+      const identity = { certFile: join(directory, 'client.pem'), keyFile: join(directory, 'client.key') };
+      const common = {
+        ...identity,
+        caFile,
+        passwordFile,
+        headers: { 'X-Key': 'hunter3' },
+        topics: [{ filter: 'x' }],
+      };
+      const broker = await start({
+        bearer: { ...secure.settings('bearer'), ...common },
+        basic: { ...secure.settings('basic'), ...common, username: 'ann' },
+        unknown: { ...secure.settings('unknown'), ...common, caFile: undefined },
+        misnamed: { ...secure.settings('misnamed'), ...common, serverName: 'other.example' },
+      });
+      await (await connect(broker)).publish('x', 'kept', { qos: 1 });
+      await expectProblem(broker, 'bearer', /401/, /Correct the login/);
+      await expectProblem(broker, 'unknown', /certificate/);
+      await expectProblem(broker, 'misnamed', /altnames/);
+      writeFileSync(passwordFile, 'hunter2\n');
+      for (const name of ['bearer', 'basic']) await readWhenThere(secure, name, 1);
+      await expectConnected(broker, 2);
+      expect(broker.log() + (await bridgesCommand(broker, '--json')).stdout).not.toContain('hunter');
+    },
+  );
+});

@@ -1,0 +1,152 @@
+/** Bridges to a real PostgreSQL and a real Kafka. test/e2e/http-sink.test.ts has those to HTTP. */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
+import { connect } from '../e2e/client/client.js';
+import { SMOKE } from '../e2e/rotation.js';
+import {
+  expectDeadLetter,
+  expectProblem,
+  readWhenThere,
+  sinkSuite,
+  useSinkBrokers,
+} from '../e2e/sink-suite.js';
+import { bridgesCommand, expectConnected } from './bridge-rig.js';
+import { Kafka, lacksKafka, PARTITIONS } from './sinks/kafka.js';
+import { lacksPostgres, Postgres } from './sinks/postgres.js';
+
+const certificates = makeCertificates();
+const { caFile } = certificates;
+const start = useSinkBrokers();
+afterAll(() => removeCertificates(certificates));
+
+describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
+  const postgres = new Postgres(certificates);
+  const createTable = /```sql\n(.*?)```/s.exec(readFileSync('docs/sinks.md', 'utf8'))![1]!;
+  const create = (name: string, more = '') =>
+    postgres.query(createTable.replace('mqtt_messages', name).replace(/;\s*$/, more));
+  beforeAll(() => postgres.start());
+  afterAll(() => postgres.remove());
+
+  sinkSuite(postgres, start, SMOKE);
+
+  it('creates the table of the manual, and stores JSON as jsonb', async () => {
+    await create('manual');
+    const broker = await start({ json: { ...postgres.settings('json'), table: undefined } });
+    const device = await connect(broker);
+    for (const payload of ['{"a": [1]}', ' 21.5', 'null', 'on', '"\\u0000"'])
+      await device.publish('json/x', payload, { qos: 1 });
+    await readWhenThere(postgres, 'mqtt_messages', 5);
+    const rows = await postgres.query('select payload_json::text as json from mqtt_messages order by id');
+    expect(rows.map(({ json }) => json)).toEqual(['{"a": [1]}', '21.5', 'null', null, null]);
+    const columns =
+      'select column_name, data_type, is_nullable from information_schema.columns where table_name = $1 order by ordinal_position';
+    expect(await postgres.query(columns, ['mqtt_messages'])).toEqual(
+      await postgres.query(columns, ['manual']),
+    );
+  });
+
+  it('publishes a row that violates a constraint as a dead letter', async () => {
+    await create('checked');
+    await postgres.query('alter table checked add check (length(payload) < 5)');
+    const broker = await start({ checked: postgres.settings('checked') });
+    await expectDeadLetter(broker, postgres, 'checked', Buffer.from('too long'), /check constraint/);
+  });
+
+  it('keeps its messages through each fault of the setup, and names the remedy', async () => {
+    await postgres.query(
+      "create user guarded password 'hunter2'; revoke create on schema public from public",
+    );
+    const passwordFile = join(certificates.directory, 'postgres-password');
+    writeFileSync(passwordFile, 'hunter1');
+    const url = `postgres://guarded@127.0.0.1:${postgres.port}/iot?sslmode=require`;
+    const common = { url, table: 'public.setup', topics: [{ filter: 'x' }] };
+    const broker = await start({
+      setup: { ...common, passwordFile, caFile },
+      inline: { ...common, url: url.replace('@', ':hunter%32@'), table: 'inline', caFile },
+      unknown: { ...common, passwordFile },
+      none: { ...common, caFile },
+      elsewhere: { ...common, url: `postgres://shoal@127.0.0.1:${postgres.port}/other` },
+    });
+    await (await connect(broker)).publish('x', 'kept', { qos: 1 });
+    await expectProblem(broker, 'unknown', /certificate/);
+    await expectProblem(broker, 'none', /asks for a password/, /Correct the username and the password/);
+    await expectProblem(broker, 'elsewhere', /does not exist/, /Create the database/);
+    await expectProblem(
+      broker,
+      'setup',
+      /password authentication failed/,
+      /Correct the username and the password/,
+    );
+    writeFileSync(passwordFile, 'hunter2');
+    await expectProblem(broker, 'setup', /permission denied for schema/, /Create the table "public"."setup"/);
+    await create('setup', ' partition by range ("timestamp")');
+    await create('inline');
+    await postgres.query(
+      'alter table setup add site text not null; grant insert, select on setup, inline to guarded',
+    );
+    await expectProblem(broker, 'setup', /no partition/);
+    await postgres.query('create table setup_rest partition of setup default');
+    await expectProblem(broker, 'setup', /column "site"/);
+    await postgres.query("alter table setup alter site set default 'here'");
+    for (const table of ['setup', 'inline']) await readWhenThere(postgres, table, 1);
+    expect(broker.log() + (await bridgesCommand(broker, '--json')).stdout).not.toContain('hunter');
+  });
+});
+
+describe.skipIf(lacksKafka())('a bridge to Kafka', () => {
+  const kafka = new Kafka(certificates);
+  beforeAll(() => kafka.start());
+  afterAll(() => kafka.remove());
+
+  sinkSuite(kafka, start, SMOKE);
+
+  it("chooses Java's partition for the key, and passes the time and the trace context", async () => {
+    // These are the hashes of Java's murmur2, from Kafka's own tests.
+    const hashes = { '21': -973_932_308, foobar: -790_332_482, abc: 479_470_107 };
+    const topics = [{ filter: '+' }];
+    const broker = await start({
+      topics: { ...kafka.settings('topics'), topics },
+      clients: { ...kafka.settings('clients'), topics, kafkaKey: 'clientid' },
+    });
+    const device = await connect(broker, { version: 5, clientId: 'abc' });
+    const properties = { userProperties: { traceparent: '00-1-2-01' } };
+    for (const topic of Object.keys(hashes)) await device.publish(topic, '', { qos: 1, properties });
+    for (const name of ['topics', 'clients']) {
+      await readWhenThere(kafka, name, 3);
+      for (const { key, partition, headers, timestamp } of await kafka.readRaw(name)) {
+        expect(key).toBe(name === 'topics' ? headers.topic : 'abc');
+        expect(partition).toBe((hashes[key as 'abc'] & 0x7fff_ffff) % PARTITIONS);
+        expect(headers).toMatchObject({ traceparent: '00-1-2-01', timestamp: String(timestamp) });
+      }
+    }
+  });
+
+  it('publishes a record that is too large as a dead letter, although that exceeds the packet limit', async () => {
+    const broker = await start({ large: kafka.settings('large') });
+    await expectDeadLetter(broker, kafka, 'large', Buffer.alloc(2 ** 20 - 30, 7), /larger than/);
+  });
+
+  it('logs in over TLS with each mechanism, and keeps its messages while the password is wrong', async () => {
+    const passwordFile = join(certificates.directory, 'kafka-password');
+    writeFileSync(passwordFile, 'hunter2');
+    const mechanisms = { plain: undefined, sha256: 'SCRAM-SHA-256', sha512: 'SCRAM-SHA-512' };
+    const settings = (name: string, saslMechanism?: string) => {
+      const url = `kafkas://127.0.0.1:${kafka.securePort}/${name}`;
+      return { url, saslMechanism, username: 'test', passwordFile, caFile, topics: [{ filter: 'x' }] };
+    };
+    const broker = await start({
+      ...Object.fromEntries(Object.entries(mechanisms).map(([name, one]) => [name, settings(name, one)])),
+      unknown: { ...settings('unknown'), caFile: undefined },
+    });
+    await (await connect(broker)).publish('x', 'kept', { qos: 1 });
+    await expectProblem(broker, 'unknown', /certificate/);
+    for (const name of Object.keys(mechanisms))
+      await expectProblem(broker, name, /uthentication failed/, /Correct the username/);
+    writeFileSync(passwordFile, 'secret');
+    for (const name of Object.keys(mechanisms)) await readWhenThere(kafka, name, 1);
+    await expectConnected(broker, 3);
+    expect(broker.log()).not.toContain('hunter');
+  });
+});

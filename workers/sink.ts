@@ -1,0 +1,9 @@
+import { workerData } from 'piscina';
+import { runSinkTask } from '../src/bridge/io/targets.js';
+import { unpinThread } from '../src/shard/io/pin.js';
+
+// A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.
+if (workerData.isPinned) await unpinThread();
+
+/** The Piscina task of a sink thread, which writes one batch to Kafka, PostgreSQL or an HTTP server. */
+export default runSinkTask;

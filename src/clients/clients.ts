@@ -4,6 +4,7 @@
  *
  * | file | purpose |
  * | --- | --- |
+ * | schemas.ts | the fields of clients, subscriptions and messages |
  * | questions.ts | the questions that threads answer, and the RPC services that carry them to other nodes |
  * | scan.ts | the order of clients, one thread's bounded slice of that order, and the merging of slices |
  * | filters.ts | the conditions of a search that all threads apply alike |
@@ -30,7 +31,9 @@
  * - A request fails only with a `ClientsError`.
  */
 
+import type { Data } from '../base/data.js';
 import type { DropReason } from '../contract/drops.js';
+import type * as schemas from './schemas.js';
 
 export interface Clients {
   /** Lists connected clients and stored sessions, ordered by tenant and client id. */
@@ -156,112 +159,17 @@ export interface ClientFilter extends Scope {
   readonly connectedToMs?: number | undefined;
 }
 
-/** A connected client, a stored session, or both. Times are milliseconds since 1970. */
-export interface Client {
-  readonly tenant: string;
-  readonly clientId: string;
-  readonly connected: boolean;
-  /** True if the session is stored, and so can outlive its connection. */
-  readonly persistent: boolean;
-  /** The time for which the session outlives its connection. 0xFFFFFFFF means for ever. */
-  readonly expirySeconds: number;
-  readonly subscriptionCount: number;
-  /** The QoS 1 and 2 messages that wait to be sent. `queuedBytes` of a stored session includes those in flight. */
-  readonly queuedMessages: number;
-  readonly queuedBytes: number;
-  /** The messages that the full queue has dropped. The count is kept in memory, so it may start again from 0. */
-  readonly queueDropped: number;
-  /** Absent if the client is not connected, or if its node did not answer. */
-  readonly connection?: Connection | undefined;
-  /** These two are present while a stored session has no connection. `expiresAtMs` is absent if it never expires. */
-  readonly disconnectedAtMs?: number | undefined;
-  readonly expiresAtMs?: number | undefined;
-  /** Each mqtt thread remembers its latest disconnects in memory, so this is absent for old ones. */
-  readonly lastDisconnect?: Disconnect | undefined;
-}
+export type Client = Data<typeof schemas.client>;
+export type Connection = Data<typeof schemas.connection>;
+export type Traffic = Data<typeof schemas.traffic>;
+export type Disconnect = Data<typeof schemas.disconnect>;
+export type ClientDetails = Data<typeof schemas.clientDetails>;
+export type InflightMessage = Data<typeof schemas.inflightMessage>;
+export type Kicked = Data<typeof schemas.kicked>;
 
-export interface Connection {
-  readonly node: string;
-  /** Empty for an anonymous client. */
-  readonly user: string;
-  readonly address: string;
-  /** The client's port, or 0 where the transport does not tell. */
-  readonly port: number;
-  /** A Unix socket counts as `tcp`, and has an empty address. */
-  readonly transport: 'tcp' | 'tls' | 'ws' | 'wss';
-  /** The name of the listener. */
-  readonly listener: string;
-  /** 3 is MQTT 3.1, 4 is 3.1.1, 5 is 5. */
-  readonly protocolVersion: number;
-  readonly cleanStart: boolean;
-  /** The agreed keep-alive, or 0 if there is none. */
-  readonly keepAliveSeconds: number;
-  readonly connectedAtMs: number;
-  readonly lastReceivedAtMs: number;
-  /** The client's Maximum Packet Size, if it has set one. */
-  readonly packetBytesMax?: number | undefined;
-  readonly willTopic?: string | undefined;
-  /** The messages that were sent to the client and are not acknowledged, and their limit. */
-  readonly inflight: number;
-  readonly inflightMax: number;
-  /** The QoS 2 messages from the client that wait for its PUBREL. */
-  readonly awaitingRelease: number;
-  /** The bytes of output that the client has not read yet. */
-  readonly unsentBytes: number;
-  /** The time for which the oldest unsent message or output has been waiting, or 0 if nothing waits. */
-  readonly delayMs: number;
-  /** The traffic of this connection, as the broker sees it. */
-  readonly received: Traffic;
-  readonly sent: Traffic;
-}
-
-export interface Traffic {
-  readonly bytes: number;
-  readonly packets: number;
-  /** The PUBLISH packets at QoS 0, 1 and 2. */
-  readonly messages: readonly number[];
-  /** The messages that the broker refused from the client, or dropped instead of sending them. */
-  readonly dropped: number;
-}
-
-export interface Disconnect {
-  readonly atMs: number;
-  /** `refusal` means that the CONNECT was refused, and `takeover` that another connection took the client id. */
-  readonly by: 'client' | 'server' | 'network' | 'takeover' | 'refusal';
-  /** The MQTT 5 reason code. It is absent if the network ended the connection. */
-  readonly reasonCode?: number | undefined;
-  readonly reason: string;
-  readonly node: string;
-  readonly user: string;
-  readonly address: string;
-}
-
-export interface ClientDetails extends Client {
-  /** The first subscriptions, up to {@link PAGE_ITEMS_DEFAULT}. `Clients.subscriptions` lists all of them. */
-  readonly subscriptions: readonly Subscription[];
-  /** The first messages in flight. `Clients.queue` has their contents if the session is stored. */
-  readonly inflight: readonly InflightMessage[];
-  readonly missing: readonly string[];
-}
-
-export interface InflightMessage {
-  readonly packetId: number;
-  readonly awaiting: 'PUBACK' | 'PUBREC' | 'PUBCOMP';
-}
-
-export interface KickOptions {
+export interface KickOptions extends Data<typeof schemas.kickOptions> {
   /** True if the sessions of bridges stay connected although they match. */
   readonly sparesBridges?: boolean | undefined;
-  /** The address that MQTT 5 clients are told to use instead, with the reason code "use another server". */
-  readonly serverReference?: string | undefined;
-  /** The Reason String for MQTT 5 clients, which also becomes the reason of their last disconnect. */
-  readonly reason?: string | undefined;
-}
-
-export interface Kicked {
-  readonly warnings?: readonly string[] | undefined;
-  readonly kicked: number;
-  readonly missing: readonly string[];
 }
 
 // -- Subscriptions -------------------------------------------------------------------------------------------
@@ -277,52 +185,16 @@ export interface SubscriptionFilter extends Scope {
   readonly group?: string | undefined;
 }
 
-export interface Subscription {
-  readonly tenant: string;
-  readonly clientId: string;
-  /** The filter as it was subscribed, including any `$share/group/` prefix. */
-  readonly filter: string;
-  /** The name of the shared group, if any. */
-  readonly group?: string | undefined;
-  readonly qos: number;
-  readonly noLocal: boolean;
-  readonly retainAsPublished: boolean;
-  readonly subscriptionId?: number | undefined;
-  readonly connected: boolean;
-  readonly persistent: boolean;
-  /** The node to which the client is connected. */
-  readonly node?: string | undefined;
-  /** True if the query has a `topic` which the connected client may not read, although its filter matches. */
-  readonly denied?: boolean | undefined;
-}
-
-export interface NewSubscription {
-  readonly filter: string;
-  readonly qos?: number | undefined;
-  readonly noLocal?: boolean | undefined;
-  readonly retainAsPublished?: boolean | undefined;
-  /** Retain Handling, from 0 to 2. A client that is not connected gets no retained messages. */
-  readonly retainHandling?: number | undefined;
-}
-
-export interface FilterResult {
-  readonly filter: string;
-  /** The reason code of SUBACK or UNSUBACK in MQTT 5. Codes from 0x80 on are refusals. */
-  readonly reasonCode: number;
-  readonly reason: string;
-}
+export type Subscription = Data<typeof schemas.subscription>;
+export type NewSubscription = Data<typeof schemas.newSubscription>;
+export type FilterResult = Data<typeof schemas.filterResult>;
 
 // -- Messages ------------------------------------------------------------------------------------------------
 
-export interface MessageProperties {
-  readonly payloadFormatIndicator?: number | undefined;
-  /** In seconds. A stored message has the time that remains. */
-  readonly messageExpiryInterval?: number | undefined;
-  readonly contentType?: string | undefined;
-  readonly responseTopic?: string | undefined;
-  readonly correlationDataBase64?: string | undefined;
-  readonly userProperties?: readonly (readonly [name: string, value: string])[] | undefined;
-}
+export type MessageProperties = Data<typeof schemas.properties>;
+export type MessageView = Data<typeof schemas.message>;
+export type TopicLevel = Data<typeof schemas.topicLevel>;
+export type PublishResult = Data<typeof schemas.publishResult>;
 
 /** The largest HTTP request that publishes. RPC carries no more than this to a node with the mqtt module. */
 export const PUBLISH_BODY_BYTES_MAX = 4_000_000;
@@ -335,36 +207,9 @@ export interface NewMessage {
   readonly properties?: MessageProperties | undefined;
 }
 
-/**
- * `refused` means that a queue is full, a setting or quota of the tenant forbids it or the store has no majority, and
- * `failed` that a thread or node was lost. Some receivers may have the message in both cases.
- */
-export type PublishResult = 'published' | 'no-subscribers' | 'refused' | 'failed';
-
 export interface Preview {
   /** The payloads of a list are cut to this length, which is 256 by default and 65,536 at most. */
   readonly payloadBytesMax?: number | undefined;
-}
-
-/** A retained or queued message. The publisher is not stored with a message. */
-export interface MessageView {
-  readonly topic: string;
-  readonly qos: number;
-  readonly retain: boolean;
-  readonly publishedAtMs: number;
-  /** The length of the whole payload, of which `payloadBase64` may be only the beginning. */
-  readonly payloadBytes: number;
-  readonly payloadBase64: string;
-  readonly properties: MessageProperties;
-}
-
-export interface TopicLevel {
-  /** The whole topic, down to this level. */
-  readonly topic: string;
-  readonly name: string;
-  readonly hasChildren: boolean;
-  /** The retained message of this very topic, if it has one. */
-  readonly message?: MessageView | undefined;
 }
 
 // -- Explain -------------------------------------------------------------------------------------------------
@@ -377,22 +222,10 @@ export interface ExplainRequest extends ClientName, TopicName {
   readonly seesAllTenants?: boolean | undefined;
 }
 
-export interface Forecast {
-  /** `later` means that the message would be queued, and `maybe` that the outcome cannot be foreseen. */
-  readonly verdict: 'yes' | 'later' | 'maybe' | 'no';
-  readonly reason: string;
-  /** The name under which events and traces would report the drop, if there would be one. */
-  readonly drop?: DropReason | undefined;
-  /** The answer in one sentence. */
-  readonly summary: string;
-  /** A sentence that says what the operator can do. */
-  readonly remedy?: string | undefined;
-}
+export type Explanation = Data<typeof schemas.explanation>;
 
-export interface Explanation extends Forecast {
-  /** The facts that lead to the answer, one sentence each. */
-  readonly facts: readonly string[];
-  readonly missing: readonly string[];
+export interface Forecast extends Omit<Explanation, 'facts' | 'missing'> {
+  readonly drop?: DropReason | undefined;
 }
 
 export type ExplainReason =

@@ -1,3 +1,6 @@
+import type { Data } from '../base/data.js';
+import type { traceEventSchema } from './trace-event.js';
+
 export const TRACE_SECONDS_DEFAULT = 600;
 export const TRACE_SECONDS_MAX = 3_600;
 
@@ -18,31 +21,7 @@ export interface TraceFilter {
   readonly packets: 'all' | 'published';
 }
 
-/** One line of `GET /api/v1/trace?clientId=&topic=&address=&seconds=`. */
-export interface TraceEvent {
-  readonly atMs: number;
-  readonly node: string;
-  /**
-   * `in` and `out` are packets as the broker sees them. A `notice` is about the trace itself: events that the rate limit
-   * skipped, a node that does not take part, or the end.
-   */
-  readonly kind: 'in' | 'out' | 'denied' | 'dropped' | 'closed' | 'notice';
-  readonly tenant?: string | undefined;
-  readonly clientId?: string | undefined;
-  readonly address?: string | undefined;
-  /** The name of the packet, such as PUBLISH. */
-  readonly packet?: string | undefined;
-  readonly topic?: string | undefined;
-  readonly qos?: number | undefined;
-  readonly retain?: boolean | undefined;
-  /** The length of the whole payload, of which `payloadBase64` is the beginning. */
-  readonly payloadBytes?: number | undefined;
-  readonly payloadBase64?: string | undefined;
-  /** The name of the reason why a message is denied or dropped, as in events and metrics. */
-  readonly reason?: string | undefined;
-  /** The packet's other fields, or the reason, in words. */
-  readonly detail: string;
-}
+export type TraceEvent = Data<typeof traceEventSchema>;
 
 /** A trace as an mqtt thread runs it. */
 export interface ThreadTrace extends TraceFilter {

@@ -3,8 +3,9 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { json } from 'node:stream/consumers';
 import { afterAll, expect, it } from 'vitest';
+import type { ResultOf } from '../../src/api/calls.js';
 import type { ClientEvent } from '../../src/contract/events.js';
-import type { AlarmsReport, StatsReport } from '../../src/ops/monitor/reports.js';
+import type { StatsReport } from '../../src/ops/monitor/reports.js';
 import { freePort } from '../e2e/broker.js';
 import { connect, unique } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
@@ -27,7 +28,8 @@ const hosts = useCluster({
 });
 
 const client = (at: number, options: object = {}) => connect(hosts[at].broker, { version: 5, ...options });
-const alarms = async (at: number) => (await hosts[at].ask<AlarmsReport>('GET', '/api/v1/alarms')).items;
+const alarms = async (at: number) =>
+  (await hosts[at].ask<ResultOf<'GET /api/v1/alarms'>>('GET', '/api/v1/alarms')).items;
 
 it("a subscriber on any node and the webhook get a client's events once each, up to the end of its session", async () => {
   const clientId = unique('device');

@@ -1,11 +1,17 @@
 import { z } from 'zod';
-import { model } from '../../base/data.js';
 import { type Clients, type NewMessage, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
+import {
+  message,
+  preview,
+  properties,
+  publishResult,
+  subscription,
+  topicLevel,
+} from '../../clients/schemas.js';
 import { ok, refusal } from '../../control/answer.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { route } from '../../control/route.js';
 import { refuseNodeTopic } from './node-topics.js';
-import { message, preview, properties, subscription } from './schemas.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const PUBLISHING = {
@@ -39,8 +45,6 @@ function messageOf({ payload, payloadBase64, ...rest }: z.infer<typeof newMessag
   return { ...rest, payloadBase64: payloadBase64 ?? Buffer.from(payload!).toString('base64') };
 }
 
-const result = z.enum(['published', 'no-subscribers', 'refused', 'failed']);
-
 const FAILURES = {
   refused: "a subscriber's queue is full, a setting, quota or limit forbids it, or the store has no majority",
   failed: 'a thread or node was lost, or the disk is full',
@@ -53,7 +57,7 @@ function publishRoutes(clients: Clients) {
       path: '/api/v1/publish',
       summary: 'Publish a message',
       body: newMessage,
-      response: z.object({ result }),
+      response: z.object({ result: publishResult }),
       handle: ({ body, tenant }) =>
         clients.publish({ tenant, messages: [messageOf(body)] }).then(([result = 'failed']) => {
           if (result === 'published' || result === 'no-subscribers') return ok({ result });
@@ -68,7 +72,7 @@ function publishRoutes(clients: Clients) {
       path: '/api/v1/publish/bulk',
       summary: 'Publish several messages in order',
       body: z.strictObject({ messages: z.array(newMessage) }),
-      response: z.object({ results: z.array(result) }),
+      response: z.object({ results: z.array(publishResult) }),
       handle: ({ body, tenant }) =>
         clients
           .publish({ tenant, messages: body.messages.map(messageOf) })
@@ -87,12 +91,6 @@ function publishRoutes(clients: Clients) {
 }
 
 function retainedRoutes(clients: Clients) {
-  const level = model('TopicLevel', {
-    topic: z.string(),
-    name: z.string(),
-    hasChildren: z.boolean(),
-    message: message.optional(),
-  });
   return [
     route({
       ...VIEWING,
@@ -125,7 +123,7 @@ function retainedRoutes(clients: Clients) {
         ...preview,
         parent: z.string().optional().describe('Absent for the first level.'),
       }),
-      response: clusterPageOf(level),
+      response: clusterPageOf(topicLevel),
       handle: ({ query, tenant, caller }) =>
         refuseNodeTopic(caller, query.parent) ??
         clients

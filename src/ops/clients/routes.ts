@@ -1,13 +1,24 @@
 import { z } from 'zod';
-import { missing, model, warnings } from '../../base/data.js';
 import type { ClientName, Clients, KickOptions } from '../../clients/clients.js';
+import {
+  client,
+  clientDetails,
+  explanation,
+  filterResult,
+  kicked,
+  kickOptions,
+  message,
+  newSubscription,
+  preview,
+  subscription,
+  whole,
+} from '../../clients/schemas.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { ok, refusal } from '../../control/answer.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { tenantIn } from './inquiry.js';
 import { refuseBridge } from './node-topics.js';
-import { client, message, preview, subscription, whole } from './schemas.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const STEERING = { method: 'POST', role: 'administrator', scope: 'tenant' } as const;
@@ -93,16 +104,6 @@ function listRoutes(clients: Clients) {
   ];
 }
 
-const explanation = z.object({
-  verdict: z.enum(['yes', 'later', 'maybe', 'no']),
-  reason: z.string().describe('A stable name for the reason, such as no-subscription.'),
-  drop: z.string().optional().describe('The name of the drop in events and traces, such as queue_quota.'),
-  summary: z.string(),
-  facts: z.array(z.string()),
-  remedy: z.string().optional(),
-  missing,
-});
-
 function detailRoutes(clients: Clients) {
   return [
     route({
@@ -110,13 +111,7 @@ function detailRoutes(clients: Clients) {
       path: '/api/v1/clients/:id',
       summary: 'Describe a client or its stored session',
       params,
-      response: client.extend({
-        subscriptions: z.array(subscription),
-        inflight: z.array(
-          z.object({ packetId: z.number(), awaiting: z.enum(['PUBACK', 'PUBREC', 'PUBCOMP']) }),
-        ),
-        missing,
-      }),
+      response: clientDetails,
       handle: ({ params, tenant }) => clients.get({ clientId: params.id, tenant }).then(ok),
     }),
     route({
@@ -152,16 +147,6 @@ function detailRoutes(clients: Clients) {
     }),
   ];
 }
-
-const kickOptions = z.strictObject({
-  serverReference: z
-    .string()
-    .min(1)
-    .optional()
-    .describe('The address that MQTT 5 clients are told to use instead.'),
-  reason: z.string().min(1).optional().describe('The Reason String for MQTT 5 clients.'),
-});
-const kicked = model('Kicked', { kicked: z.int(), missing, warnings });
 
 const kickFilter = z
   .strictObject({
@@ -210,17 +195,8 @@ async function kickOne(clients: Clients, name: ClientName, options: KickOptions)
   return refusal(503, `the client is connected, but ${silenceOf(result.missing)}`);
 }
 
-const newSubscription = z.strictObject({
-  filter: z.string(),
-  qos: z.number().optional(),
-  noLocal: z.boolean().optional(),
-  retainAsPublished: z.boolean().optional(),
-  retainHandling: z.number().optional(),
-});
-
 function sessionRoutes(clients: Clients) {
-  const result = z.object({ filter: z.string(), reasonCode: z.number(), reason: z.string() });
-  const changing = { ...STEERING, params, response: z.object({ results: z.array(result) }) };
+  const changing = { ...STEERING, params, response: z.object({ results: z.array(filterResult) }) };
   const withResults = <T>(change: Promise<T>) => change.then(results => ({ results })).then(ok);
   return [
     route({

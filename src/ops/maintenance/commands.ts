@@ -1,10 +1,12 @@
+import { z } from 'zod';
+import { type Data, model, texts } from '../../base/data.js';
 import { type Answer, type Refusal, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import type { NodeName } from '../../control/nodes.js';
 import type { RpcFailure, RpcResult } from '../../rpc/failure.js';
 import { serviceWords } from '../storage/ranges.js';
 import type { DrainCluster, DrainDecider } from './drain-decision.js';
-import { type Drain, excesses, type MaintenanceOrder, type Phase } from './plan.js';
+import { type Drain, excesses, type MaintenanceOrder, PHASES } from './plan.js';
 import type { MaintenanceReport } from './service.js';
 
 /** The interface through which the maintenance commands reach the cluster. ops/maintenance/feature.ts implements it. */
@@ -12,37 +14,30 @@ export interface MaintenanceSource extends DrainCluster {
   readonly decider: DrainDecider;
 }
 
-/** The response of `GET /node/maintenance`. */
-export interface NodesReport {
-  /** The nodes, sorted by name. */
-  readonly nodes: readonly NodeRow[];
-}
+export const nodeSchema = model('NodeMaintenance', {
+  id: z.int(),
+  name: z.string(),
+  phase: z.enum(PHASES).nullable().describe('The drain phase, or null if the node did not answer.'),
+  takesClients: z.boolean(),
+  clients: z.int(),
+  shedding: z.boolean().describe('True while the node disconnects clients for a rebalance.'),
+  leads: z.int().describe('The ranges that the node leads, and that another node could lead.'),
+  votes: z.int().describe("The node's voters that can move to other nodes."),
+  votesKept: z.int().describe('The voters that cannot move.'),
+  votesHeld: z.int().describe('The voters that stay because an operator has stopped their balancer.'),
+  missedBy: texts.describe('The services that have no majority without the node.'),
+  isSelf: z.boolean(),
+});
+export type NodeRow = Data<typeof nodeSchema>;
 
-export interface NodeRow extends NodeName {
-  /** The drain phase, or null if the node did not answer. */
-  readonly phase: Phase | null;
-  readonly takesClients: boolean;
-  readonly clients: number;
-  /** True while the node is disconnecting clients for a rebalance. */
-  readonly shedding: boolean;
-  /** The number of ranges that the node leads and that another node could lead. */
-  readonly leads: number;
-  /** `votes` counts the node's voters that can move to other nodes, and `votesKept` counts the ones that cannot. */
-  readonly votes: number;
-  readonly votesKept: number;
-  /** The number of voters that stay on the node because an operator has stopped the balancer that moves them. */
-  readonly votesHeld: number;
-  /** The services that have ranges without a majority while the node is down. */
-  readonly missedBy: readonly string[];
-  readonly isSelf: boolean;
-}
+export const nodesSchema = model('Maintenance', { nodes: z.array(nodeSchema) });
+export type NodesReport = Data<typeof nodesSchema>;
 
-/** The response of `POST /node/rebalance`. */
-export interface RebalanceReport {
-  /** The number of clients that each node would have in an even distribution. */
-  readonly share: number;
-  readonly giving: readonly { readonly name: string; readonly clients: number; readonly away: number }[];
-}
+export const rebalanceSchema = model('Rebalance', {
+  share: z.number().describe('The clients that each node would have in an even distribution.'),
+  giving: z.array(model('RebalancedNode', { name: z.string(), clients: z.int(), away: z.int() })),
+});
+export type RebalanceReport = Data<typeof rebalanceSchema>;
 
 export async function nodesReport(source: MaintenanceSource): Promise<NodesReport> {
   const names = [...source.nodes()].sort((one, other) => (one.name < other.name ? -1 : 1));

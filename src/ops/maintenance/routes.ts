@@ -2,34 +2,22 @@ import { z } from 'zod';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { route } from '../../control/route.js';
 import { NO_CLUSTER } from '../members/routes.js';
-import { drain, type MaintenanceSource, nodesReport, rebalance, undrain } from './commands.js';
-import { PHASES } from './plan.js';
+import {
+  drain,
+  type MaintenanceSource,
+  nodeSchema,
+  nodesReport,
+  nodesSchema,
+  rebalance,
+  rebalanceSchema,
+  undrain,
+} from './commands.js';
 
 const SECONDS_MAX = 3_600;
 const RATE_MAX = 1_000_000;
 
 const node = z.string().optional().describe('The name or id of a node. The default is the asked node.');
 const clientsPerSecond = z.int().min(1).max(RATE_MAX);
-
-const nodeRow = z.object({
-  id: z.number(),
-  name: z.string(),
-  phase: z.enum(PHASES).nullable().describe('The drain phase, or null if the node did not answer.'),
-  takesClients: z.boolean(),
-  clients: z.number(),
-  shedding: z.boolean(),
-  leads: z.number(),
-  votes: z.number(),
-  votesKept: z.number(),
-  votesHeld: z.number(),
-  missedBy: z.array(z.string()).describe('The services that have no majority without the node.'),
-  isSelf: z.boolean(),
-});
-
-const rebalanceReport = z.object({
-  share: z.number(),
-  giving: z.array(z.object({ name: z.string(), clients: z.number(), away: z.number() })),
-});
 
 /** Returns the routes for draining and rebalancing nodes. */
 export function maintenanceRoutes(source: MaintenanceSource) {
@@ -43,7 +31,7 @@ export function maintenanceRoutes(source: MaintenanceSource) {
       summary: 'List the nodes with their drain phases',
       role: 'viewer',
       scope: 'cluster',
-      response: z.object({ nodes: z.array(nodeRow) }),
+      response: nodesSchema,
       handle: () => inCluster(async () => ok(await nodesReport(source))),
     }),
     route({
@@ -57,7 +45,7 @@ export function maintenanceRoutes(source: MaintenanceSource) {
         forGood: z.boolean().default(false),
         forced: z.boolean().default(false),
       }),
-      response: nodeRow,
+      response: nodeSchema,
       handle: ({ body }) => inCluster(() => drain(source, body)),
     }),
     route({
@@ -65,7 +53,7 @@ export function maintenanceRoutes(source: MaintenanceSource) {
       path: '/node/undrain',
       summary: 'Let a drained node serve again',
       body: z.object({ node }),
-      response: nodeRow,
+      response: nodeSchema,
       handle: ({ body }) => inCluster(() => undrain(source, body.node)),
     }),
     route({
@@ -73,7 +61,7 @@ export function maintenanceRoutes(source: MaintenanceSource) {
       path: '/node/rebalance',
       summary: 'Disconnect clients from the nodes that have more than their share',
       body: z.object({ clientsPerSecond }),
-      response: rebalanceReport,
+      response: rebalanceSchema,
       handle: ({ body }) => inCluster(() => rebalance(source, body.clientsPerSecond)),
     }),
   ];

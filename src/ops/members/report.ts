@@ -1,64 +1,65 @@
+import { z } from 'zod';
+import { type Data, model, texts, time } from '../../base/data.js';
 import type { MembershipStatus, Modules } from '../../control/cluster.js';
 import type { HostId, HostRecord } from '../../underlay/message.js';
 import type { HostView, UnderlayMachine } from '../../underlay/underlay.js';
 import type { NodeReport, Reports } from './peers.js';
 
-/** The response of `GET /cluster/members`: one node's view of its cluster. Timestamps are milliseconds since 1970. */
-export interface MembersReport {
-  /** The queried node. */
-  readonly self: { readonly id: HostId; readonly name: string; readonly address: string };
-  readonly env: string;
-  readonly standing: MembershipStatus;
-  /** The time of the report, on the queried node's clock. */
-  readonly atMs: number;
-  /** A hash of the view. It is equal on all hosts that see the same set of hosts. */
-  readonly fingerprint: number;
-  /** The members, sorted by name. A node that has left or was evicted lists only itself. */
-  readonly members: readonly MemberRow[];
-  /** The hosts that failed and that the node still tries to reach. */
-  readonly lost: readonly LostRow[];
-}
+export const hostSchema = model('Host', { id: z.int(), name: z.string(), address: z.string() });
+export type HostName = Data<typeof hostSchema>;
 
-export interface MemberRow {
-  readonly id: HostId;
-  readonly name: string;
-  readonly address: string;
-  readonly state: 'alive' | 'suspect';
-  readonly incarnation: number;
-  readonly version: string;
-  readonly agents: readonly string[];
-  /** The modules that the node runs, named as in `services.*`. The list is empty until they are known. */
-  readonly modules: readonly string[];
-  /**
-   * The node's local health multiplier, from 0 (healthy) to 8. It is null if the node was not asked or did not answer.
-   */
-  readonly health: number | null;
-  /** The node's load, or null if the node was not asked or did not answer. */
-  readonly load: LoadRow | null;
-  /** The smoothed round-trip time of direct UDP probes, or null if none was measured. */
-  readonly roundTripMs: number | null;
-  /** The member's clock minus the queried node's clock, including network delay. */
-  readonly clockSkewMs: number;
-  /** True if packets pass between the two nodes in one direction only. */
-  readonly oneWay: boolean;
-  readonly startedMs: number;
-  /** The time at which the member entered its current state. */
-  readonly sinceMs: number;
-  readonly isSelf: boolean;
-}
+/** The fields that say whose view of the cluster a report shows. `left` and `evicted` last until the process restarts. */
+export const VIEWPOINT = { self: hostSchema, standing: z.enum(['member', 'left', 'evicted']), atMs: time };
 
-/** The load that a node reported when it was asked. */
-export type LoadRow = Pick<
-  NodeReport,
-  'connections' | 'utilization' | 'loopDelayMs' | 'heapBytes' | 'residentBytes' | 'uptimeMs'
->;
+const loadSchema = model('Load', {
+  connections: z.int(),
+  utilization: z.number(),
+  loopDelayMs: z.number(),
+  heapBytes: z.number(),
+  residentBytes: z.number(),
+  uptimeMs: z.number(),
+});
+export type LoadRow = Data<typeof loadSchema>;
 
-export interface LostRow {
-  readonly id: HostId;
-  readonly name: string;
-  readonly address: string;
-  readonly sinceMs: number;
-}
+/** The fields that a node reports about itself. They are null if it was not asked, or did not answer. */
+export const CONDITION = {
+  health: z.number().nullable().describe("The node's health multiplier, from 0 (healthy) to 8."),
+  load: loadSchema.nullable(),
+};
+
+const memberSchema = model('Member', {
+  ...hostSchema.shape,
+  ...CONDITION,
+  state: z.enum(['alive', 'suspect']),
+  incarnation: z.int(),
+  version: z.string(),
+  agents: texts,
+  modules: texts.describe(
+    'The modules that the node runs, as services.* names them. Empty until they are known.',
+  ),
+  roundTripMs: z
+    .number()
+    .nullable()
+    .describe('The smoothed round-trip time of direct probes, if there was one.'),
+  clockSkewMs: z.number().describe("The member's clock minus the asked node's, with the network's delay."),
+  oneWay: z.boolean().describe('True if packets pass between the two nodes in one direction only.'),
+  startedMs: time,
+  sinceMs: time.describe('The time at which the member entered its state.'),
+  isSelf: z.boolean(),
+});
+export type MemberRow = Data<typeof memberSchema>;
+
+const lostSchema = model('LostHost', { ...hostSchema.shape, sinceMs: time });
+export type LostRow = Data<typeof lostSchema>;
+
+export const membersSchema = model('Members', {
+  ...VIEWPOINT,
+  env: z.string(),
+  fingerprint: z.number().describe('A hash that is equal on all nodes that see the same members.'),
+  members: z.array(memberSchema).describe('Sorted by name. A node that is no member lists only itself.'),
+  lost: z.array(lostSchema).describe('The hosts that have failed, and that the node still tries to reach.'),
+});
+export type MembersReport = Data<typeof membersSchema>;
 
 /** Selects a host by name, or by id if several hosts have the same name. */
 export type WantedHost = { readonly name: string } | { readonly id: HostId };
@@ -69,12 +70,6 @@ export type Evicted =
   | { readonly kind: 'unknown' }
   /** The queried node is no longer in a cluster. */
   | { readonly kind: 'out'; readonly standing: MembershipStatus };
-
-export interface HostName {
-  readonly id: HostId;
-  readonly name: string;
-  readonly address: string;
-}
 
 export function membersReport(
   machine: UnderlayMachine,

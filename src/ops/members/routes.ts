@@ -3,50 +3,9 @@ import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import { route } from '../../control/route.js';
 import type { Members } from './members.js';
-import type { HostName, WantedHost } from './report.js';
+import { type HostName, hostSchema, membersSchema, type WantedHost } from './report.js';
 
 export const NO_CLUSTER = 'this node is in no cluster: start it with cluster.seeds, or cluster.enabled: true';
-
-const host = z.object({ id: z.number(), name: z.string(), address: z.string() });
-
-export const loadRow = z.object({
-  connections: z.number(),
-  utilization: z.number(),
-  loopDelayMs: z.number(),
-  heapBytes: z.number(),
-  residentBytes: z.number(),
-  uptimeMs: z.number(),
-});
-
-/** The fields that say whose view of the cluster a report shows. */
-export const viewpoint = z.object({
-  self: host,
-  standing: z.enum(['member', 'left', 'evicted']),
-  atMs: z.number(),
-});
-
-const membersReport = viewpoint.extend({
-  env: z.string(),
-  fingerprint: z.number().describe('A hash that is equal on all nodes that see the same members.'),
-  members: z.array(
-    host.extend({
-      state: z.enum(['alive', 'suspect']),
-      incarnation: z.number(),
-      version: z.string(),
-      agents: z.array(z.string()),
-      modules: z.array(z.string()),
-      health: z.number().nullable(),
-      load: loadRow.nullable(),
-      roundTripMs: z.number().nullable(),
-      clockSkewMs: z.number(),
-      oneWay: z.boolean(),
-      startedMs: z.number(),
-      sinceMs: z.number(),
-      isSelf: z.boolean(),
-    }),
-  ),
-  lost: z.array(host.extend({ sinceMs: z.number() })),
-});
 
 const wantedHost = z.xor(
   [z.object({ name: z.string().min(1) }), z.object({ id: z.int() })],
@@ -63,7 +22,7 @@ export function clusterRoutes(cluster: Members | undefined) {
       summary: 'List the nodes of the cluster with their health and load',
       role: 'viewer',
       scope: 'cluster',
-      response: membersReport,
+      response: membersSchema,
       handle: async () => (cluster === undefined ? none : ok(await cluster.members())),
     }),
     route({
@@ -73,7 +32,7 @@ export function clusterRoutes(cluster: Members | undefined) {
       role: 'administrator',
       scope: 'cluster',
       body: wantedHost,
-      response: z.object({ evicted: host }),
+      response: z.object({ evicted: hostSchema }),
       handle: ({ body }) => (cluster === undefined ? none : evict(cluster, body)),
     }),
     route({
@@ -82,7 +41,7 @@ export function clusterRoutes(cluster: Members | undefined) {
       summary: 'Make the asked node leave its cluster',
       role: 'administrator',
       scope: 'cluster',
-      response: z.object({ left: host }),
+      response: z.object({ left: hostSchema }),
       handle: async () => {
         if (cluster === undefined) return none;
         if (cluster.view().standing === 'evicted')

@@ -2,51 +2,15 @@ import { z } from 'zod';
 import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import { route } from '../../control/route.js';
-import {
-  DIRECTIVE_GROUPS_MAX,
-  type Directive,
-  GROUP_WEIGHT_MAX,
-  isWeights,
-  TENANT_PREFIX_LENGTH_MAX,
-} from '../../rpc/traffic.js';
+import type { Directive } from '../../rpc/traffic.js';
 import type { Members } from './members.js';
-import { loadRow, NO_CLUSTER, viewpoint } from './routes.js';
-import { SERVER_STATES } from './services.js';
+import { NO_CLUSTER } from './routes.js';
+import { servicesSchema } from './services.js';
+import { directiveSchema, trafficSchema } from './traffic.js';
 
-const prefix = z
-  .string()
-  .max(TENANT_PREFIX_LENGTH_MAX)
-  .describe('The start of the tenant ids that are routed.');
-const weights = z
-  .record(z.string(), z.int().min(0).max(GROUP_WEIGHT_MAX))
-  .refine(isWeights, `it has to name 1 to ${DIRECTIVE_GROUPS_MAX} groups, as rpc.groups spells them`);
-const directives = z.array(z.object({ prefix, weights }));
+const { prefix, weights } = directiveSchema.shape;
 const target = z.object({ prefix, service: z.string().optional().describe('The default is every service.') });
 const changedServices = z.object({ services: z.array(z.string()) });
-
-const server = z.object({
-  id: z.string(),
-  host: z.string(),
-  address: z.string(),
-  groups: z.array(z.string()),
-  attributes: z.record(z.string(), z.string()),
-  version: z.string(),
-  state: z.enum(SERVER_STATES),
-  isLocal: z.boolean(),
-  underWay: z.number(),
-  begun: z.number(),
-  failed: z.number(),
-  health: z.number().nullable(),
-  load: loadRow.nullable(),
-});
-
-const service = z.object({
-  name: z.string(),
-  isFollowed: z.boolean(),
-  hosts: z.array(z.string()),
-  servers: z.array(server),
-  traffic: directives,
-});
 
 /** Returns the routes for services and traffic directives. `cluster` is undefined on a node without a cluster. */
 export function serviceRoutes(cluster: Members | undefined) {
@@ -58,7 +22,7 @@ export function serviceRoutes(cluster: Members | undefined) {
       summary: 'List the RPC services with their servers',
       role: 'viewer',
       scope: 'cluster',
-      response: viewpoint.extend({ services: z.array(service) }),
+      response: servicesSchema,
       handle: async () => (cluster === undefined ? none : ok(await cluster.servicesReport())),
     }),
     route({
@@ -67,7 +31,7 @@ export function serviceRoutes(cluster: Members | undefined) {
       summary: 'List the traffic directives',
       role: 'viewer',
       scope: 'cluster',
-      response: z.object({ services: z.array(z.object({ name: z.string(), directives })) }),
+      response: trafficSchema,
       handle: () => (cluster === undefined ? none : ok(cluster.traffic())),
     }),
     route({

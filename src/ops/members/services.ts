@@ -1,54 +1,46 @@
+import { z } from 'zod';
+import { type Data, model, texts } from '../../base/data.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import type { ServerRow } from '../../rpc/service-view.js';
-import type { Directive } from '../../rpc/traffic.js';
 import type { HostView } from '../../underlay/underlay.js';
 import type { Reports } from './peers.js';
-import { type LoadRow, loadRow, type MembersReport } from './report.js';
-
-/** The response of `GET /services`: the RPC services of the cluster, as one node knows them. */
-export interface ServicesReport extends Pick<MembersReport, 'self' | 'standing' | 'atMs'> {
-  /** The services, sorted by name. */
-  readonly services: readonly ServiceRow[];
-}
-
-export interface ServiceRow {
-  readonly name: string;
-  /**
-   * True if the queried node serves or calls the service, and so knows its servers and directives. Otherwise it knows
-   * only `hosts`, and one of those hosts must be asked for the details.
-   */
-  readonly isFollowed: boolean;
-  /** The names of the hosts that serve or call the service. */
-  readonly hosts: readonly string[];
-  readonly servers: readonly ServiceServer[];
-  readonly traffic: readonly Directive[];
-}
-
-export interface ServiceServer {
-  readonly id: string;
-  /** The name of the server's host. */
-  readonly host: string;
-  readonly address: string;
-  /** The server's groups. An empty list means the untagged group. */
-  readonly groups: readonly string[];
-  readonly attributes: Readonly<Record<string, string>>;
-  readonly version: string;
-  /** The server's state, as the queried node sees it. */
-  readonly state: ServerState;
-  /** True if the server runs in the queried process. */
-  readonly isLocal: boolean;
-  /** The queried node's calls and streams to this server: in flight now, and begun and failed since it became known. */
-  readonly underWay: number;
-  readonly begun: number;
-  readonly failed: number;
-  /** The health score of the server's node, or null if that node did not answer. */
-  readonly health: number | null;
-  readonly load: LoadRow | null;
-}
+import { CONDITION, loadRow, type MembersReport, VIEWPOINT } from './report.js';
+import { directiveSchema } from './traffic.js';
 
 /** A server is `disconnected` if the last connection to it broke or could not be opened. */
 export const SERVER_STATES = ['serving', 'draining', 'disconnected'] as const;
-export type ServerState = (typeof SERVER_STATES)[number];
+
+/** The counts are those of the asked node's calls and streams, since it has known the server. */
+const serverSchema = model('Server', {
+  ...CONDITION,
+  id: z.string(),
+  host: z.string(),
+  address: z.string(),
+  groups: texts.describe('An empty list means the untagged group.'),
+  attributes: z.record(z.string(), z.string()),
+  version: z.string(),
+  state: z.enum(SERVER_STATES),
+  isLocal: z.boolean(),
+  underWay: z.int(),
+  begun: z.int(),
+  failed: z.int(),
+});
+export type ServiceServer = Data<typeof serverSchema>;
+export type ServerState = ServiceServer['state'];
+
+const serviceSchema = model('Service', {
+  name: z.string(),
+  isFollowed: z
+    .boolean()
+    .describe('False if the asked node neither serves nor calls it, and so knows only its hosts.'),
+  hosts: texts.describe('The hosts that serve or call the service.'),
+  servers: z.array(serverSchema),
+  traffic: z.array(directiveSchema),
+});
+export type ServiceRow = Data<typeof serviceSchema>;
+
+export const servicesSchema = model('Services', { ...VIEWPOINT, services: z.array(serviceSchema) });
+export type ServicesReport = Data<typeof servicesSchema>;
 
 export function serverState({ announcement, brokenForMs }: ServerRow): ServerState {
   return announcement.draining ? 'draining' : brokenForMs >= 0 ? 'disconnected' : 'serving';

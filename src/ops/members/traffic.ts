@@ -1,12 +1,29 @@
+import { z } from 'zod';
+import { type Data, model } from '../../base/data.js';
 import type { Rpc } from '../../rpc/rpc.js';
-import { DIRECTIVES_MAX, type Directive } from '../../rpc/traffic.js';
+import {
+  DIRECTIVE_GROUPS_MAX,
+  DIRECTIVES_MAX,
+  type Directive,
+  GROUP_WEIGHT_MAX,
+  isWeights,
+  TENANT_PREFIX_LENGTH_MAX,
+} from '../../rpc/traffic.js';
 
 /** Reads and changes the traffic directives of services on behalf of an operator. */
 
-/** The response of `GET /traffic`. It lists every service that the queried node serves or calls, sorted by name. */
-export interface TrafficReport {
-  readonly services: readonly { readonly name: string; readonly directives: readonly Directive[] }[];
-}
+export const directiveSchema = model('Directive', {
+  prefix: z.string().max(TENANT_PREFIX_LENGTH_MAX).describe('The start of the tenant ids that are routed.'),
+  weights: z
+    .record(z.string(), z.int().min(0).max(GROUP_WEIGHT_MAX))
+    .refine(isWeights, `it has to name 1 to ${DIRECTIVE_GROUPS_MAX} groups, as rpc.groups spells them`),
+});
+
+/** The report has every service that the asked node serves or calls, sorted by name. */
+export const trafficSchema = model('TrafficDirectives', {
+  services: z.array(model('ServiceDirectives', { name: z.string(), directives: z.array(directiveSchema) })),
+});
+export type TrafficReport = Data<typeof trafficSchema>;
 
 export type TrafficChange =
   | { readonly kind: 'changed'; readonly services: readonly string[] }

@@ -1,62 +1,71 @@
-/** The reports of the monitoring routes. They are plain data, and times are milliseconds since 1970. */
+/** The reports of the monitoring routes. */
+import { z } from 'zod';
+import { type Data, missing, model, texts, time } from '../../base/data.js';
+import { eachFigure } from './meter.js';
 
 /** The figures of one node, or their sums. Rates are per second, over the last few seconds. */
-export interface Figures {
-  readonly connections: number;
-  readonly subscriptions: number;
-  readonly messagesReceivedRate: number;
-  readonly messagesSentRate: number;
-  /** A message without any subscriber does not count as dropped here. */
-  readonly messagesDroppedRate: number;
-  readonly bytesReceivedRate: number;
-  readonly bytesSentRate: number;
-}
+const figuresSchema = z.object({
+  connections: z.number(),
+  subscriptions: z.number(),
+  messagesReceivedRate: z.number(),
+  messagesSentRate: z.number(),
+  messagesDroppedRate: z.number().describe('A message without any subscriber does not count.'),
+  bytesReceivedRate: z.number(),
+  bytesSentRate: z.number(),
+});
+export type Figures = Data<typeof figuresSchema>;
 
-/** The response of `GET /api/v1/stats`. */
-export interface StatsReport {
-  readonly atMs: number;
-  readonly total: Figures & {
-    /** Stored things are counted once, however many replicas they have. */
-    readonly offlineSessions: number;
-    readonly queuedMessages: number;
-    readonly retainedMessages: number;
-    /** The dropped messages since the nodes started, by reason. Reasons without any are left out. */
-    readonly dropped: Readonly<Record<string, number>>;
-  };
-  readonly nodes: readonly NodeFigures[];
-  /** The names of the nodes that did not answer. */
-  readonly missing: readonly string[];
-}
+const listenerSchema = model('Listener', {
+  name: z.string(),
+  kind: z.string(),
+  port: z.int(),
+  path: z.string().optional().describe('The path of a WebSocket listener.'),
+  details: model('ListenerDetails', {
+    host: z.string().describe('The bound address, or the file of a Unix socket.'),
+    tenant: z.string().optional(),
+    connections: z.int(),
+    connectionsMax: z.int().optional(),
+    refused: z.int().describe('The connections above the limit of the listener or of the node.'),
+    logins: texts.describe('The kinds of its sources of logins.'),
+    rights: texts.describe('The kinds of its sources of access rules.'),
+    anonymous: z.boolean(),
+  })
+    .optional()
+    .describe('Nodes of release 0.3 leave it out.'),
+});
 
-export interface NodeFigures extends Figures {
-  readonly name: string;
-  readonly isSelf: boolean;
-  readonly version: string;
-  readonly uptimeMs: number;
-  /** The share of time for which the busiest thread works, from 0 to 1. */
-  readonly utilization: number;
-  readonly residentBytes: number;
-  /** `path` is that of a WebSocket listener. */
-  readonly listeners: readonly {
-    readonly name: string;
-    readonly kind: string;
-    readonly port: number;
-    readonly path?: string | undefined;
-  }[];
-}
+const nodeSchema = model('NodeFigures', {
+  ...figuresSchema.shape,
+  name: z.string(),
+  isSelf: z.boolean(),
+  version: z.string(),
+  uptimeMs: z.number(),
+  utilization: z.number().describe('The share of time for which the busiest thread works, from 0 to 1.'),
+  residentBytes: z.number(),
+  listeners: z.array(listenerSchema),
+});
+export type NodeFigures = Data<typeof nodeSchema>;
 
-/** The response of `GET /api/v1/history?seconds=`, for up to a day. A value is null where no node has a sample. */
-export interface HistoryReport {
-  readonly atMs: readonly number[];
-  readonly series: { readonly [Name in keyof Figures]: readonly (number | null)[] };
-  readonly missing: readonly string[];
-}
+/** Stored things are counted once, however many replicas they have. */
+const total = model('TotalFigures', {
+  ...figuresSchema.shape,
+  offlineSessions: z.number(),
+  queuedMessages: z.number(),
+  retainedMessages: z.number(),
+  dropped: z.record(z.string(), z.int()).describe('The dropped messages since the nodes started, by reason.'),
+});
 
-/** The response of `GET /api/v1/alarms`. */
-export interface AlarmsReport {
-  readonly items: readonly Alarm[];
-  readonly missing: readonly string[];
-}
+export const statsSchema = model('Stats', { atMs: time, total, nodes: z.array(nodeSchema), missing });
+export type StatsReport = Data<typeof statsSchema>;
+
+export const historySchema = model('History', {
+  atMs: z.array(time).describe('The beginning of each step.'),
+  series: z
+    .object(eachFigure(() => z.array(z.number().nullable())))
+    .describe('A value is null where no node has a sample.'),
+  missing,
+});
+export type HistoryReport = Data<typeof historySchema>;
 
 export interface Alarm {
   readonly name: 'disk' | 'memory' | 'quorum' | 'full-queues' | 'certificate';

@@ -100,7 +100,6 @@ const storeRow = model('Store', {
   sessions: z.int(),
 });
 export type StoreRow = Data<typeof storeRow>;
-export type StoreState = StoreRow['state'];
 
 export const storesSchema = model('Stores', { stores: z.array(storeRow) });
 export type StoresReport = Data<typeof storesSchema>;

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { TRACE_SECONDS_DEFAULT, TRACE_SECONDS_MAX, type Traces } from '../../contract/trace.js';
+import { traceEventSchema } from '../../contract/trace-event.js';
 import { refusal } from '../../control/answer.js';
 import { checkedText } from '../../control/invoke.js';
 import { route } from '../../control/route.js';
@@ -27,28 +28,6 @@ const query = z.object({
   seconds: z.coerce.number().int().min(1).max(TRACE_SECONDS_MAX).default(TRACE_SECONDS_DEFAULT),
 });
 
-const event = z.object({
-  atMs: z.number(),
-  node: z.string(),
-  kind: z
-    .enum(['in', 'out', 'denied', 'dropped', 'closed', 'notice'])
-    .describe('`in` and `out` are packets as the broker sees them. A `notice` is about the trace itself.'),
-  tenant: z.string().optional(),
-  clientId: z.string().optional(),
-  address: z.string().optional(),
-  packet: z.string().optional(),
-  topic: z.string().optional(),
-  qos: z.number().optional(),
-  retain: z.boolean().optional(),
-  payloadBytes: z.number().optional(),
-  payloadBase64: z.string().optional().describe('The first 1,024 bytes of the payload.'),
-  reason: z
-    .string()
-    .optional()
-    .describe('The name of the reason why a message is denied or dropped, such as queue_full.'),
-  detail: z.string().describe("The packet's other fields, or the reason, in words."),
-});
-
 export function traceRoutes(traces: Traces) {
   return [
     route({
@@ -59,7 +38,7 @@ export function traceRoutes(traces: Traces) {
       role: 'viewer',
       scope: 'tenant',
       query,
-      response: event,
+      response: traceEventSchema,
       isStream: true,
       handle: ({ query: { clientId, topic, address, packets, seconds }, tenant, caller, signal }) => {
         const seesAllTenants = caller!.tenant === undefined;

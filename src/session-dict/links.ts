@@ -1,7 +1,6 @@
 import { backoffMs } from '../base/backoff.js';
 import { NO_BYTES } from '../base/bytes.js';
 import {
-  BATCH_VERSION,
   type Batch,
   type DictMessage,
   decodeBatch,
@@ -12,10 +11,9 @@ import {
   RESPONSE,
 } from './messages.js';
 
-/** Another host that serves session-dict. `version` is the newest batch version that it reads. */
+/** Another host that serves session-dict. */
 export interface DictHost {
   readonly id: number;
-  readonly version: number;
   /** True if the host can act as a will backup. */
   readonly takesWills: boolean;
 }
@@ -71,7 +69,6 @@ const DRIFT = 0.0002;
  */
 export class OutboundLink {
   readonly host: number;
-  readonly version: number;
   readonly epoch: number;
   isClosed = false;
   queued: DictMessage[] = [];
@@ -89,9 +86,8 @@ export class OutboundLink {
   hasOnlyReleases = true;
   failures = 0;
 
-  constructor(host: number, version: number, epoch: number) {
+  constructor(host: number, epoch: number) {
     this.host = host;
-    this.version = version;
     this.epoch = epoch;
   }
 }
@@ -171,11 +167,11 @@ export class HostLinks {
       this.close(link);
     }
     for (const [id, inbound] of this.inboundLinks) if (!ids.has(id)) this.forget(inbound);
-    for (const { id, version } of hosts) if (!this.links.has(id)) this.open(id, version);
+    for (const { id } of hosts) if (!this.links.has(id)) this.open(id);
   }
 
-  private open(host: number, version: number): void {
-    const link = new OutboundLink(host, Math.min(version, BATCH_VERSION), ++this.lastEpoch);
+  private open(host: number): void {
+    const link = new OutboundLink(host, ++this.lastEpoch);
     this.links.set(host, link);
     this.busy.add(link);
     this.events.onLinkOpened(link);
@@ -249,12 +245,12 @@ export class HostLinks {
       link.sequence++;
       link.firstSentMs = this.nowMs;
     }
-    const { host, epoch, sequence, version, inFlight: messages } = link;
+    const { host, epoch, sequence, inFlight: messages } = link;
     const sentMs = Math.floor(this.nowMs);
     link.isAwaitingResponse = true;
     this.sendBatch(
       host,
-      encodeBatch(version, { from: this.self, epoch, sequence, sentMs, messages }, this.nowMs),
+      encodeBatch({ from: this.self, epoch, sequence, sentMs, messages }, this.nowMs),
       response => this.onResponse(link, response),
     );
   }
@@ -288,8 +284,7 @@ export class HostLinks {
     this.nowMs = nowMs;
     const previous = this.inboundLinks.get(batch.from);
     const inbound = this.inboundOf(batch);
-    if (inbound === undefined)
-      return encodeResponse(link.version, { status: RESPONSE.UNKNOWN, messages: [] }, nowMs);
+    if (inbound === undefined) return encodeResponse({ status: RESPONSE.UNKNOWN, messages: [] }, nowMs);
     // The batch is a duplicate, or so late that its sender no longer waits for the response.
     if (batch.sequence <= inbound.sequence) return inbound.response;
     // A host that starts a new epoch may have dropped our state too. Its response to a probe reveals that.
@@ -304,7 +299,7 @@ export class HostLinks {
     this.applyingHost = 0;
     const messages = this.piggybacked;
     this.piggybacked = [];
-    inbound.response = encodeResponse(link.version, { status: RESPONSE.OK, messages }, nowMs);
+    inbound.response = encodeResponse({ status: RESPONSE.OK, messages }, nowMs);
     return inbound.response;
   }
 
@@ -326,7 +321,7 @@ export class HostLinks {
   }
 
   private restart(link: OutboundLink): void {
-    this.open(link.host, link.version);
+    this.open(link.host);
     this.close(link);
   }
 

@@ -38,10 +38,7 @@ export const RESPONSE = {
   UNKNOWN: 1,
 } as const;
 
-/**
- * The newest batch version that this release reads and writes. Two hosts use the lower of their versions. Version 2
- * added WILL and WILLS_PUBLISHED.
- */
+/** The version of batches and responses. Hosts announce it, so that a later release can write it for this one. */
 export const BATCH_VERSION = 2;
 
 export interface DictMessage {
@@ -76,19 +73,15 @@ const KEY_BYTES_MAX = 2 * 65_535 + 1;
 const MESSAGES_MAX = 4_096;
 const MESSAGE_BYTES_MIN = 2;
 
-export function encodeBatch(version: number, batch: Batch, nowMs: number): Uint8Array {
-  const writer = WRITER.reset().byte(version);
+export function encodeBatch(batch: Batch, nowMs: number): Uint8Array {
+  const writer = WRITER.reset().byte(BATCH_VERSION);
   writer.number(batch.from).number(batch.epoch).number(batch.sequence).number(batch.sentMs);
   writeMessages(writer, batch.messages, nowMs);
   return writer.copy();
 }
 
-export function encodeResponse(
-  version: number,
-  { status, messages }: BatchResponse,
-  nowMs: number,
-): Uint8Array {
-  const writer = WRITER.reset().byte(version).byte(status);
+export function encodeResponse({ status, messages }: BatchResponse, nowMs: number): Uint8Array {
+  const writer = WRITER.reset().byte(BATCH_VERSION).byte(status);
   writeMessages(writer, messages, nowMs);
   return writer.copy();
 }
@@ -96,7 +89,7 @@ export function encodeResponse(
 /** Returns undefined if the bytes are malformed or have an unknown version. */
 export function decodeBatch(bytes: Uint8Array): Batch | undefined {
   const reader = new VarintReader(bytes);
-  if (!isKnown(reader.byte())) return undefined;
+  if (reader.byte() !== BATCH_VERSION) return undefined;
   const from = reader.number();
   const epoch = reader.number();
   const sequence = reader.number();
@@ -107,14 +100,10 @@ export function decodeBatch(bytes: Uint8Array): Batch | undefined {
 
 export function decodeResponse(bytes: Uint8Array): BatchResponse | undefined {
   const reader = new VarintReader(bytes);
-  if (!isKnown(reader.byte())) return undefined;
+  if (reader.byte() !== BATCH_VERSION) return undefined;
   const status = reader.byte();
   const messages = readMessages(reader);
   return reader.isDone && status <= RESPONSE.UNKNOWN ? { status, messages } : undefined;
-}
-
-function isKnown(version: number): boolean {
-  return version > 0 && version <= BATCH_VERSION;
 }
 
 function writeMessages(writer: VarintWriter, messages: readonly DictMessage[], nowMs: number): void {

@@ -1,7 +1,7 @@
 import type { Clock, Log } from '../base/env.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { type DictHost, HostLinks, InboundLink, OutboundLink, type SendBatch } from './links.js';
-import { BATCH_VERSION, type DictMessage, MESSAGE } from './messages.js';
+import { type DictMessage, MESSAGE } from './messages.js';
 import { Registrar } from './registrar.js';
 import { WillBackup } from './will-backup.js';
 import { WillQuota } from './will-quota.js';
@@ -53,7 +53,7 @@ export class Registrars {
     const { self, sendBatch, clock, log, willBytesMax } = cluster;
     this.cluster = cluster;
     this.events = events;
-    this.selfLink = new OutboundLink(self, BATCH_VERSION, 0);
+    this.selfLink = new OutboundLink(self, 0);
     this.selfInbound = new InboundLink(self, 0);
     this.willBackup = new WillBackup(new WillQuota(willBytesMax, clock, log));
     const sendAndDrain: SendBatch = (host, batch, done) =>

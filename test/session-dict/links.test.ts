@@ -1,12 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { HostLinks } from '../../src/session-dict/links.js';
-import {
-  BATCH_VERSION,
-  decodeBatch,
-  encodeResponse,
-  MESSAGE,
-  RESPONSE,
-} from '../../src/session-dict/messages.js';
+import { decodeBatch, encodeResponse, MESSAGE, RESPONSE } from '../../src/session-dict/messages.js';
 
 const { CLAIM, RELEASE, CLOSED } = MESSAGE;
 
@@ -19,12 +13,12 @@ describe('the batches to another host', () => {
       answers.push(done);
     };
     const links = new HostLinks(1, sendBatch, { onLinkOpened: () => {} });
-    links.hosts([{ id: 2, version: BATCH_VERSION, takesWills: true }]);
+    links.hosts([{ id: 2, takesWills: true }]);
     const sentAt = (nowMs, ...kinds) => {
       batches = [];
       for (const kind of kinds) links.enqueue(links.linkTo(2), { kind, key: 't\0c', claim: 1, value: 0 });
       links.flush(nowMs);
-      answers.shift()?.(encodeResponse(BATCH_VERSION, { status: RESPONSE.OK, messages: [] }, nowMs));
+      answers.shift()?.(encodeResponse({ status: RESPONSE.OK, messages: [] }, nowMs));
       return batches;
     };
     expect(sentAt(0, CLAIM)).toEqual([[CLAIM]]);

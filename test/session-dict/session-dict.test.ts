@@ -138,7 +138,7 @@ describe('session directory', () => {
     const clock = { wallMs: () => 0, monotonicMs: () => nowMs };
     const sendBatch = () => {};
     fixture.dict.join({ self: 1, clock, sendBatch, schedule: () => {} });
-    fixture.dict.hosts([{ id: 2, version: 1 }]);
+    fixture.dict.hosts([{ id: 2, takesWills: false }]);
     const clientIds = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'];
     const calls = clientIds.map((clientId, at) => fixture.claim(1, clientId, at + 1));
     const granted = fixture.takeGrants();

@@ -3,7 +3,6 @@ import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { KICK, writeOwnership } from '../../src/contract/session-dict.js';
 import {
-  BATCH_VERSION,
   type DictMessage,
   decodeBatch,
   encodeBatch,
@@ -51,7 +50,7 @@ class Node {
   }
 
   sees(...others: number[]): void {
-    this.dict.hosts(others.map(id => ({ id, version: BATCH_VERSION, takesWills: true })));
+    this.dict.hosts(others.map(id => ({ id, takesWills: true })));
     this.run();
   }
 
@@ -74,7 +73,7 @@ class Node {
     const granted = messages
       .filter(({ kind }) => kind === MESSAGE.CLAIM)
       .map(({ claim }) => ({ kind: MESSAGE.GRANTED, key: '', claim, value: 0 }));
-    done(encodeResponse(BATCH_VERSION, { status: RESPONSE.OK, messages: granted }, 0));
+    done(encodeResponse({ status: RESPONSE.OK, messages: granted }, 0));
   }
 
   run(forMs = 0): void {
@@ -114,7 +113,7 @@ class Node {
     this.sequences.set(`${from} ${epoch}`, sequence);
     const whole = messages.map(message => ({ kind: 0, key: '', claim: 1, value: this.nowMs, ...message }));
     const batch = { from, epoch, sequence, sentMs: this.nowMs, messages: whole };
-    expect(this.dict.receive(encodeBatch(BATCH_VERSION, batch, this.nowMs))).toBeDefined();
+    expect(this.dict.receive(encodeBatch(batch, this.nowMs))).toBeDefined();
     this.run();
   }
 
@@ -173,7 +172,7 @@ describe('the will of a client of this node', () => {
     node.loses(OTHER, [THIRD]);
     expect(node.wills().sort()).toEqual(lost.map(will => will.replace(/^\d/, `${THIRD}`)).sort());
     node.sent.length = 0;
-    node.dict.hosts([{ id: 4, version: 1, takesWills: false }]);
+    node.dict.hosts([{ id: 4, takesWills: false }]);
     node.run(1_000);
     expect(node.wills()).toEqual([]);
   });

@@ -74,9 +74,9 @@ export class ClientIds implements ClusterPart, Closable {
       .view(dictService.name)
       .servers()
       .filter(({ host, announcement }) => host !== this.self && !announcement.draining)
+      .filter(({ announcement }) => Number(announcement.attributes.level) >= BATCH_VERSION)
       .map(({ host, announcement: { attributes } }) => ({
         id: host,
-        version: Number(attributes.level),
         takesWills: attributes.wills !== undefined,
       }));
     this.streams?.keepOnly(others.map(({ id }) => id));

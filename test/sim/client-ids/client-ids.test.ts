@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { HostLinks, InboundLink } from '../../../src/session-dict/links.js';
+import { BATCH_VERSION } from '../../../src/session-dict/messages.js';
 import { Registrar } from '../../../src/session-dict/registrar.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import { SEED } from '../../seed.js';
@@ -126,8 +127,8 @@ const MUTANTS: readonly Mutant[] = [
   },
 ];
 
-/** A response of version 1 with status OK and no messages. */
-const EMPTY_RESPONSE = Uint8Array.of(1, 0, 0);
+/** A response with status OK and no messages. */
+const EMPTY_RESPONSE = Uint8Array.of(BATCH_VERSION, 0, 0);
 
 describe('variants that break a rule are caught', { tags: 'long' }, () => {
   for (const { about, of, method, put, scenario: name } of MUTANTS) {

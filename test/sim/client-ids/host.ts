@@ -47,8 +47,8 @@ export class IdsHost implements Receiver {
   readonly id: number;
   readonly dict: SessionDict;
   readonly connections = new Map<number, SimConnection>();
-  /** True if the host plays a release without will backups. */
-  readonly isPreviousRelease: boolean;
+  /** True if the host keeps no wills, like a node without the mqtt module. */
+  readonly keepsNoWills: boolean;
   isDead = false;
   private readonly time: World;
   private readonly events: HostEvents;
@@ -60,9 +60,9 @@ export class IdsHost implements Receiver {
   private lastId = 0;
   private readonly claims = new Map<number, SimConnection>();
 
-  constructor(id: number, isPreviousRelease: boolean, time: World, network: IdsNetwork, events: HostEvents) {
+  constructor(id: number, keepsNoWills: boolean, time: World, network: IdsNetwork, events: HostEvents) {
     this.id = id;
-    this.isPreviousRelease = isPreviousRelease;
+    this.keepsNoWills = keepsNoWills;
     this.time = time;
     this.events = events;
     // Every host's clock has its own offset and speed.
@@ -145,7 +145,7 @@ export class IdsHost implements Receiver {
       peer: 1 + this.time.random.below(THREADS),
       id,
       clientId,
-      will: this.isPreviousRelease ? '' : will,
+      will: this.keepsNoWills ? '' : will,
       claimedMs: this.time.nowMs,
       frozenMs: this.frozenMs,
       phase: 'claiming',

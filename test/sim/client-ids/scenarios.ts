@@ -10,8 +10,8 @@ export interface IdsScenario {
   readonly hostsMin: number;
   /** Client ids that are fought over. */
   readonly ids: number;
-  /** The number of hosts that play a release without will backups. */
-  readonly previousRelease?: number;
+  /** The number of hosts that keep no wills, like nodes without the mqtt module. */
+  readonly withoutWills?: number;
   readonly live: (world: IdsWorld) => void;
 }
 
@@ -132,15 +132,14 @@ function death(world: IdsWorld, host: IdsHost): void {
   const { time } = world;
   const { random } = time;
   const clients = [...host.connections.values()].filter(({ phase }) => phase === 'open');
-  // A registrar of the previous release does not report brief connections to will backups.
-  const mayBeBrief = !world.hosts.some(({ isPreviousRelease }) => isPreviousRelease);
+  // A brief connection cancels a will only if its registrar is the will's backup too.
+  const mayBeBrief = !world.hosts.some(({ keepsNoWills }) => keepsNoWills);
   world.kill(host);
   const back = clients.filter(() => random.chance(0.4));
   for (const { clientId } of back) {
     time.after(random.between(10, IN_TIME_MS), () => {
       const there = world.connect(clientId, random.pick(world.living));
-      if (mayBeBrief && random.chance(0.3))
-        time.after(random.between(50, 500), () => there.host.disconnect(there));
+      if (mayBeBrief && random.chance(0.3)) time.after(random.between(50, 500), () => there.host.disconnect(there));
     });
   }
   time.run(20_000);
@@ -269,11 +268,11 @@ export const IDS_SCENARIOS: readonly IdsScenario[] = [
   },
   {
     name: 'wills-mixed',
-    about: 'nodes die one after the other, beside a node of a release without will backups',
+    about: 'nodes die one after the other, beside a node that keeps no wills',
     hosts: 5,
     hostsMin: 4,
     ids: 300,
-    previousRelease: 1,
+    withoutWills: 1,
     live: deaths,
   },
   {
@@ -338,11 +337,7 @@ export function playIds(
   settings: IdsSettings,
   follow?: (line: string) => void,
 ): Outcome {
-  const world = new IdsWorld(
-    { ...settings, previousRelease: scenario.previousRelease },
-    scenario.ids,
-    follow,
-  );
+  const world = new IdsWorld({ ...settings, withoutWills: scenario.withoutWills }, scenario.ids, follow);
   return played(world.time, () => {
     scenario.live(world);
     const { claims, takeovers, backupWills, slowestMs } = world;

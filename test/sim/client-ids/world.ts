@@ -1,5 +1,4 @@
 import { TIMINGS } from '../../../src/base/timings.js';
-import { BATCH_VERSION } from '../../../src/session-dict/messages.js';
 import { World } from '../world.js';
 import { IdsHost, type SimConnection } from './host.js';
 import { IdsNetwork } from './network.js';
@@ -20,8 +19,8 @@ export function check(holds: boolean, what: string): void {
 export interface IdsSettings {
   readonly seed: number;
   readonly hosts: number;
-  /** The number of hosts that play a release without will backups. */
-  readonly previousRelease?: number | undefined;
+  /** The number of hosts that keep no wills, like nodes without the mqtt module. */
+  readonly withoutWills?: number | undefined;
 }
 
 /** Nodes, the views that they have of each other, and clients that fight over their ids. */
@@ -47,16 +46,12 @@ export class IdsWorld {
   /** The last granted connection of each client id. */
   private readonly last = new Map<string, SimConnection>();
 
-  constructor(
-    { seed, hosts, previousRelease = 0 }: IdsSettings,
-    ids: number,
-    follow?: (line: string) => void,
-  ) {
+  constructor({ seed, hosts, withoutWills = 0 }: IdsSettings, ids: number, follow?: (line: string) => void) {
     this.time = new World(seed);
     this.time.trace.follow = follow;
     this.network = new IdsNetwork(this.time);
     this.clientIds = Array.from({ length: ids }, (_, at) => `device-${at}`);
-    for (let at = 0; at < hosts; at++) this.add(at < previousRelease);
+    for (let at = 0; at < hosts; at++) this.add(at < withoutWills);
     for (const host of this.hosts) this.views.set(host.id, new Set(this.hosts.map(({ id }) => id)));
     for (const host of this.hosts) this.updateView(host);
     this.time.run(500);
@@ -72,8 +67,8 @@ export class IdsWorld {
 
   // -- nodes -------------------------------------------------------------------------------------------------
 
-  private add(isPreviousRelease = false): IdsHost {
-    const host = new IdsHost(++this.lastHost * 1_000_003, isPreviousRelease, this.time, this.network, {
+  private add(keepsNoWills = false): IdsHost {
+    const host = new IdsHost(++this.lastHost * 1_000_003, keepsNoWills, this.time, this.network, {
       onOpen: connection => this.onOpen(connection),
       onThrownOut: connection => this.onThrownOut(connection),
       onWill: (will, by) => this.onWill(this.byWill.get(will)!, by),
@@ -86,10 +81,9 @@ export class IdsWorld {
   private updateView(host: IdsHost): void {
     const others = this.hosts.filter(({ id }) => id !== host.id && this.views.get(host.id)!.has(id));
     host.hosts(
-      others.map(({ id, isPreviousRelease }) => ({
+      others.map(({ id, keepsNoWills }) => ({
         id,
-        version: isPreviousRelease ? 1 : BATCH_VERSION,
-        takesWills: !isPreviousRelease && !host.isPreviousRelease,
+        takesWills: !keepsNoWills,
       })),
     );
   }
@@ -229,7 +223,7 @@ export class IdsWorld {
       .filter(({ will }) => will);
     check(wills === left.length, `nothing leaks: ${wills} wills of ${left.length} connections`);
     // After a partition the older of two connections may survive although the younger one has deleted its will's copy.
-    if (this.isCalm && this.living.filter(({ isPreviousRelease }) => !isPreviousRelease).length > 1)
+    if (this.isCalm && this.living.filter(({ keepsNoWills }) => !keepsNoWills).length > 1)
       check(
         willCopies === wills,
         `nothing leaks: ${willCopies} wills are with others, and there are ${wills}`,

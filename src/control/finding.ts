@@ -1,4 +1,5 @@
 /** Defines the findings that make up the state of health, and the formatting helpers that they share. */
+import { duration } from '../base/duration.js';
 
 /** A problem (`wrong`) or a fact worth knowing (`note`), described in plain words, with its remedy. */
 export interface Finding {
@@ -39,11 +40,4 @@ export function clean(text: string): string {
 
 export function since(sinceMs: number, atMs: number): string {
   return ` for ${duration(atMs - sinceMs)}`;
-}
-
-export function duration(ms: number): string {
-  const seconds = Math.max(0, Math.round(ms / 1_000));
-  if (seconds < 120) return `${seconds} s`;
-  const minutes = Math.round(seconds / 60);
-  return minutes < 120 ? `${minutes} min` : `${Math.round(minutes / 60)} h`;
 }

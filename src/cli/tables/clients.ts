@@ -1,4 +1,5 @@
 import { isUtf8 } from 'node:buffer';
+import { duration } from '../../base/duration.js';
 import type {
   Client,
   ClientDetails,
@@ -9,7 +10,7 @@ import type {
   Subscription,
   Traffic,
 } from '../../clients/clients.js';
-import { counted, duration } from '../../clients/words.js';
+import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { alignedTable } from './cluster.js';

@@ -1,4 +1,5 @@
-import { clean, duration } from '../../control/finding.js';
+import { duration } from '../../base/duration.js';
+import { clean } from '../../control/finding.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { MapListed } from '../../ops/storage/map-commands.js';
 import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../ops/storage/ranges.js';

@@ -1,11 +1,12 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ResultOf } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
 import { useLoad, usePages } from '../loading.js';
 import { call, messageOf } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
-import { count, duration, plural, protocolName, size, visible } from '../values/format.js';
+import { count, plural, protocolName, size, visible } from '../values/format.js';
 import { Dialog, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
 import {
   Await,

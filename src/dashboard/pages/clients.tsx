@@ -1,9 +1,10 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
 import { NEVER, REFRESH_MS, useLoad, usePages } from '../loading.js';
 import { linkTo } from '../location.js';
 import { type PageProps, useSession } from '../session.js';
-import { count, duration, plural, protocolName, size } from '../values/format.js';
+import { count, plural, protocolName, size } from '../values/format.js';
 import { Select, Tabs } from '../widgets/forms.js';
 import { Await, Card, ClientLink, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
 import { queryOf, SearchForm } from '../widgets/search.js';

@@ -1,9 +1,10 @@
 import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
-import { compact, count, duration, percent, plural, size, visible } from '../values/format.js';
+import { compact, count, percent, plural, size, visible } from '../values/format.js';
 import { Dialog, Input, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Empty, Facts, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';

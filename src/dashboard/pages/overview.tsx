@@ -1,10 +1,11 @@
 import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
 import { useLoad } from '../loading.js';
 import { linkTo } from '../location.js';
 import { NO_ANSWER } from '../requests.js';
 import type { PageProps } from '../session.js';
-import { compact, count, duration, percent, plural, size } from '../values/format.js';
+import { compact, count, percent, plural, size } from '../values/format.js';
 import { Chart, RED, TEAL, VIOLET } from '../widgets/chart.js';
 import { Tabs } from '../widgets/forms.js';
 import { HealthPanel } from '../widgets/health.js';

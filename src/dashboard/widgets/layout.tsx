@@ -1,10 +1,11 @@
 import type { ComponentChildren, VNode } from 'preact';
 import type { Pages } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
 import type { Loaded } from '../loading.js';
 import { linkTo, type Params } from '../location.js';
 import { messageOf } from '../requests.js';
 import { useSession } from '../session.js';
-import { duration, visible } from '../values/format.js';
+import { visible } from '../values/format.js';
 
 interface Parent {
   readonly children?: ComponentChildren;

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
 import { payloadOf } from '../values/bytes.js';
-import { duration } from '../values/format.js';
 import { Facts, Name, When } from './layout.js';
 import { Payload } from './payload.js';
 

@@ -1,7 +1,8 @@
+import { duration } from '../../base/duration.js';
 import type { Client, ExplainRequest, Explanation, Forecast, Subscription } from '../../clients/clients.js';
 import { type CopyForecast, maybe, refused } from '../../clients/forecast.js';
 import type { Described, Inspection } from '../../clients/questions.js';
-import { duration, quote, silenceOf } from '../../clients/words.js';
+import { quote, silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { Inquiry } from './inquiry.js';

@@ -1,3 +1,4 @@
+import { duration } from '../../base/duration.js';
 import type {
   Client,
   ClientDetails,
@@ -29,7 +30,7 @@ import {
   SLICE_ITEMS_MAX,
   type Slice,
 } from '../../clients/scan.js';
-import { duration, quote } from '../../clients/words.js';
+import { quote } from '../../clients/words.js';
 import { NAMES_MAX } from '../../control/finding.js';
 import { type Inquiry, tenantIn } from './inquiry.js';
 import { searchWarnings } from './search-warnings.js';

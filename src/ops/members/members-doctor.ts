@@ -1,15 +1,6 @@
+import { duration } from '../../base/duration.js';
 import type { LinkHealth } from '../../control/cluster.js';
-import {
-  clean,
-  duration,
-  type Finding,
-  list,
-  NAMES_MAX,
-  nameOf,
-  note,
-  since,
-  wrong,
-} from '../../control/finding.js';
+import { clean, type Finding, list, NAMES_MAX, nameOf, note, since, wrong } from '../../control/finding.js';
 import type { Conflict } from '../../underlay/admission/conflicts.js';
 import type { SeedResolution } from '../../underlay/io/resolve.js';
 import type { Address } from '../../underlay/message.js';

@@ -1,4 +1,5 @@
-import { duration, type Finding, list, NAMES_MAX, note, wrong } from '../../control/finding.js';
+import { duration } from '../../base/duration.js';
+import { type Finding, list, NAMES_MAX, note, wrong } from '../../control/finding.js';
 import {
   type ClusterView,
   electorsOf,

@@ -288,7 +288,7 @@ static uint64_t total_distinct(void) {
 
 /* Waits until all is accounted for, and then a little longer for duplicates. False after drain_s of silence. */
 static bool drain(uint64_t expected) {
-  uint64_t patience_ns = (uint64_t)(traffic.options->drain_s * (double)NANOSECONDS);
+  uint64_t timeout_ns = (uint64_t)(traffic.options->drain_s * (double)NANOSECONDS);
   uint64_t mark = 0, mark_ns = clock_ns();
   traffic.phase = PHASE_DRAIN;
   while (total_distinct() < expected || total_in_flight() > 0) {
@@ -297,7 +297,7 @@ static bool drain(uint64_t expected) {
     if (now_mark != mark) {
       mark = now_mark;
       mark_ns = traffic.loop.now_ns;
-    } else if (traffic.loop.now_ns - mark_ns > patience_ns) {
+    } else if (traffic.loop.now_ns - mark_ns > timeout_ns) {
       return false;
     }
   }

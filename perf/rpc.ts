@@ -21,7 +21,7 @@ import { median, spread } from './statistics.js';
 
 const ROOT = path.resolve(import.meta.dirname, '..', '..');
 const PEER = path.join(import.meta.dirname, 'rpc-peer.js');
-const PATIENCE_MS = 20_000;
+const TIMEOUT_MS = 20_000;
 
 interface RpcOptions {
   readonly only?: string;
@@ -76,7 +76,7 @@ function hear<K extends keyof Told>(child: ChildProcess, key: K, withinMs: numbe
 
 async function cpuOf(server: ChildProcess | undefined): Promise<number> {
   if (server === undefined) return 0;
-  const told = hear(server, 'cpu', PATIENCE_MS);
+  const told = hear(server, 'cpu', TIMEOUT_MS);
   server.send('cpu');
   const { user, system } = (await told).cpu!;
   return user + system;
@@ -91,10 +91,10 @@ async function run(row: RpcRow, target: RpcTarget, options: RpcOptions): Promise
   };
   try {
     const server = row.name === 'in-process' ? undefined : start('server', target);
-    const port = server === undefined ? 1 : (await hear(server, 'port', PATIENCE_MS)).port!;
+    const port = server === undefined ? 1 : (await hear(server, 'port', TIMEOUT_MS)).port!;
     const client = start('client', target, row.name, port, options.warmup, options.seconds);
-    await hear(client, 'begun', options.warmup * 1_000 + PATIENCE_MS);
-    const result = hear(client, 'count', options.seconds * 1_000 + PATIENCE_MS);
+    await hear(client, 'begun', options.warmup * 1_000 + TIMEOUT_MS);
+    const result = hear(client, 'count', options.seconds * 1_000 + TIMEOUT_MS);
     const before = await cpuOf(server);
     const { count, seconds, cpuUs } = await result;
     if (!(count! > 0)) throw new Error('nothing was answered');

@@ -8,7 +8,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import type { Worker } from 'node:worker_threads';
 import { afterAll, beforeAll, expect } from 'vitest';
 
-const PATIENCE_MS = 4000;
+const TIMEOUT_MS = 4000;
 const LOOK_MS = 20;
 
 const workers = new Set<Worker>();
@@ -56,9 +56,9 @@ beforeAll(() => {
 
 // The first hook to be registered, hence the last to run: after all that a suite closes by itself.
 afterAll(async () => {
-  const deadline = performance.now() + PATIENCE_MS;
+  const deadline = performance.now() + TIMEOUT_MS;
   while (Object.keys(beyond(before)).length > 0 && performance.now() < deadline)
     await new Promise(resolve => setTimeout(resolve, LOOK_MS));
   process.off('worker', watch);
   expect(beyond(before), 'left behind by this suite').toEqual({});
-}, 2 * PATIENCE_MS);
+}, 2 * TIMEOUT_MS);

@@ -107,7 +107,7 @@ const RETIRED_WORD = new RegExp(
   `^(${[
     'lodging|guest|household|territory|attendant|caretaker|errand|book|desk|deputy|deputies|life|lives',
     'division|divided?|residence|dues|lane|keeper|executor|outlet|standstill|mailroom|witness',
-    'wording|asker|leaver|wanderer|mortal|farewell|doomed',
+    'wording|asker|leaver|wanderer|mortal|farewell|doomed|patience|surroundings',
   ].join('|')})s?$`,
 );
 

@@ -8,7 +8,7 @@
  * | questions.ts | the questions that threads answer, and the RPC services that carry them to other nodes |
  * | scan.ts | the order of clients, one thread's bounded slice of that order, and the merging of slices |
  * | filters.ts | the conditions of a search that all threads apply alike |
- * | inquiry.ts | the rounds of questions for one request, and the nodes that did not answer |
+ * | request-context.ts | the rounds of questions for one request, and the nodes that did not answer |
  * | listing.ts | pages of clients and subscriptions, one client, and the rankings |
  * | steering.ts | kicking clients, ending sessions and changing subscriptions |
  * | messages.ts, message-view.ts | publishing, and retained and queued messages |

@@ -21,7 +21,7 @@ export interface HostPorts {
   /** The node's modules, as bits of MODULE. */
   readonly modules: number;
   readonly groups: readonly StoreGroup[];
-  readonly further: readonly StorePort[];
+  readonly extra: readonly StorePort[];
 }
 
 /** The overlay agents that every cluster node joins: one for its stores, and one for its threads that have links. */
@@ -41,8 +41,8 @@ export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {
   for (const port of ports.mqttPorts) writer.u16(port);
   writer.u16(ports.storePort).u8(ports.modules).u8(ports.groups.length);
   for (const { name, port, modules } of ports.groups) writer.text(name).u16(port).u8(modules);
-  writer.u8(ports.further.length);
-  for (const { thread, port } of ports.further) writer.u8(thread).u16(port);
+  writer.u8(ports.extra.length);
+  for (const { thread, port } of ports.extra) writer.u8(thread).u16(port);
 }
 
 export function readHostPorts(reader: ByteReader): HostPorts {
@@ -55,8 +55,8 @@ export function readHostPorts(reader: ByteReader): HostPorts {
   const groups = Array.from({ length: reader.u8() }, () => {
     return { name: reader.text(), port: reader.u16(), modules: reader.u8() };
   });
-  const further = Array.from({ length: reader.u8() }, () => {
+  const extra = Array.from({ length: reader.u8() }, () => {
     return { thread: reader.u8(), port: reader.u16() };
   });
-  return { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups, further };
+  return { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups, extra };
 }

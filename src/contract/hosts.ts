@@ -22,8 +22,8 @@ export interface RemoteHost {
   readonly modules: number;
   /** The node's store threads for groups of tenants (`storage.groups`). */
   readonly groups: readonly StoreGroup[];
-  /** The further store threads of the node's default group (`threads.apply`). Each has a host number of its own. */
-  readonly further?: readonly (StorePort & { readonly number: number })[];
+  /** The extra store threads of the node's default group (`threads.apply`). Each has a host number of its own. */
+  readonly extra?: readonly (StorePort & { readonly number: number })[];
   /**
    * The highest frame version that the node reads and writes. A frame uses the lowest version among its sender and
    * receivers.
@@ -84,7 +84,7 @@ export function forGroup(list: HostList, name: string): HostList {
   const kept = MODULE.INBOX | MODULE.RETAIN;
   const hosts = list.hosts.map(host => {
     const { port = 0, modules = 0 } = host.groups.find(group => group.name === name) ?? {};
-    return { ...host, storePort: port, modules: (host.modules & ~kept) | modules, further: [] };
+    return { ...host, storePort: port, modules: (host.modules & ~kept) | modules, extra: [] };
   });
   return { ...list, hosts };
 }
@@ -98,7 +98,7 @@ export function linkIdOf(host: number, thread: number): number {
 export function forStoreLinks(list: HostList, thread: number): HostList {
   const hosts = list.hosts.flatMap(host => [
     host,
-    ...(host.further ?? []).map(({ thread: its, number, port }) => ({
+    ...(host.extra ?? []).map(({ thread: its, number, port }) => ({
       ...host,
       number,
       id: linkIdOf(host.id, its),

@@ -24,7 +24,7 @@ import { MembersFile } from './cluster/members-file.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
 import { StoredData } from './cluster/stored-data.js';
-import type { FurtherStore } from './further-stores.js';
+import type { ExtraStore } from './extra-stores.js';
 import { groupsOf, modulesOf } from './modules.js';
 import type { PersistentClock } from './process/persistent-clock.js';
 import type { LinksControl } from './threads/links.js';
@@ -43,7 +43,7 @@ export interface ControlPlaneOptions {
   readonly storePeer: number;
   /** The configuration of each group's store thread (modules.ts). */
   readonly stores: readonly Config[];
-  readonly further: readonly FurtherStore[];
+  readonly extra: readonly ExtraStore[];
   /** The node fills this list before it starts the first thread. */
   readonly threads: readonly Thread[];
   /** Sends a control message to every worker thread that has links to other nodes. */
@@ -99,8 +99,8 @@ export class ControlPlane implements Closable {
     this.clientIds = scope.own(new ClientIds(this.dict, env, publishers, this.loop.schedule));
     const self = { id: newHostId(), name: config.node.name };
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
-    const further = options.further.map(({ number }) => number);
-    this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads, further);
+    const extra = options.extra.map(({ number }) => number);
+    this.remote = new RemoteHosts(self, modulesOf(config), names, env.log, sendToLinkedThreads, extra);
   }
 
   private makeGroups({ config, storePeer }: ControlPlaneOptions): StoreGroups {

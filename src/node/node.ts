@@ -5,7 +5,7 @@
  * | --- | --- |
  * | control-plane.ts | the main thread's services: client ids, the relay of stores, the list of other nodes, the features |
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
- * | further-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
+ * | extra-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
  * | node-listeners.ts, reload.ts | the sockets of the listeners; the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
@@ -59,7 +59,7 @@ import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import type { AdminListener } from './admin-port.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
-import { type FurtherStore, Gateways, planWithStores } from './further-stores.js';
+import { type ExtraStore, Gateways, planWithStores } from './extra-stores.js';
 import { sampleRings } from './metrics/rings.js';
 import { startVitals, type Vitals } from './metrics/vitals.js';
 import { configOf, groupsOf } from './modules.js';
@@ -140,7 +140,7 @@ class Node {
   private readonly log: Log;
   private readonly scope = new Scope();
   private readonly plan: ThreadPlan;
-  private readonly further: readonly FurtherStore[];
+  private readonly extra: readonly ExtraStore[];
   private readonly gateways = new Gateways();
   /** The number of store threads, including those that are no longer configured. */
   private readonly applyThreads: number;
@@ -179,22 +179,22 @@ class Node {
     const isKept = stores.some(({ storage }) => storage.kind === 'disk');
     this.config = { ...stores[0]!, storage: { ...config.storage, kind: isKept ? 'disk' : 'memory' } };
     this.log = log;
-    const { plan, further, apply } = planWithStores(config, stores);
+    const { plan, extra, apply } = planWithStores(config, stores);
     this.plan = plan;
-    this.further = further;
+    this.extra = extra;
     this.applyThreads = apply;
     const { mqtt, match } = plan;
     const { connectionsMax } = config.limits;
     this.admission = { memory: admissionMemory(mqtt), connectionsMax, isLimitedByOpenFiles: false };
     // The filter of stored clients has a single writer, so it cannot serve several stores.
     const stored =
-      isClustered(config) || stores.length + further.length > 1 ? undefined : storedClientsMemory();
+      isClustered(config) || stores.length + extra.length > 1 ? undefined : storedClientsMemory();
     this.stored = stored;
     this.memory = createMesh(1 + mqtt + match + apply);
     this.inputs = new ThreadInputs({
       config: this.config,
       stores,
-      further,
+      extra,
       gateways: this.gateways,
       plan: this.plan,
       memory: this.memory,
@@ -211,7 +211,7 @@ class Node {
         part: this.memory.part(MAIN),
         mqttThreads: mqtt,
         stores,
-        further,
+        extra,
         storePeer: 1 + mqtt + match,
         threads: this.threads,
         sendToLinkedThreads: control => this.inputs.broadcast(control),
@@ -275,7 +275,7 @@ class Node {
     const stored = this.watchStores();
     await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread)));
     // The balancers of a lone node run only if it has stores to balance.
-    if (cluster === undefined && this.further.length > 0)
+    if (cluster === undefined && this.extra.length > 0)
       control.groups.all[0]!.setStatus({ ...STANDALONE_STATUS, isSettled: true });
     await cluster?.start();
     const admin = config.admin.enabled === true ? await this.openAdmin() : undefined;
@@ -313,8 +313,8 @@ class Node {
   /** Resolves when the first store of each group can serve. Call it before the store threads start. */
   private watchStores(): Promise<unknown> {
     const working = this.threadsOf('apply').filter(({ hasWork }) => hasWork);
-    const further = working.splice(this.quorumWatches.length).slice(0, this.plan.further);
-    this.gateways.watch([...working.slice(0, 1), ...further]);
+    const extra = working.splice(this.quorumWatches.length).slice(0, this.plan.extra);
+    this.gateways.watch([...working.slice(0, 1), ...extra]);
     return Promise.all(working.map((store, at) => this.quorumWatches[at]!.untilStored(store)));
   }
 
@@ -332,7 +332,7 @@ class Node {
     if (!isKept) return undefined;
     prepareStoreFolders(
       dataDir,
-      this.further.map(({ number }) => number),
+      this.extra.map(({ number }) => number),
     );
     const blocks = () => this.threadsOf('apply').map(({ block }) => block);
     this.disk = scope.own(new DiskWatch(dataDir, log, () => total(blocks(), STORE_FULL) > 0));
@@ -362,7 +362,7 @@ class Node {
     const pool = this.openPool(role, count);
     this.pools.push(pool);
     for (let i = 0; i < count; i++) {
-      const stores = groupsOf(this.config).length + this.further.length;
+      const stores = groupsOf(this.config).length + this.extra.length;
       const thread = new Thread(role, i, firstPeer + i, pool, this.log, role !== 'apply' || i < stores);
       this.threads.push(thread);
       const { linkedAs } = thread;

@@ -4,7 +4,7 @@ import { ShoalError } from '../base/errors.js';
 import { PRIVATE_FOLDER, writePrivate } from '../base/io/private-file.js';
 
 /**
- * The further stores of the default group (`threads.apply`) are numbered from 1. Each has a folder that is laid out
+ * The extra stores of the default group (`threads.apply`) are numbered from 1. Each has a folder that is laid out
  * like a data directory, and a marker outside it, so that the loss of the folder is detected.
  */
 const STORES = 'stores';
@@ -36,8 +36,8 @@ function isRetired(dataDir: string, number: number): boolean {
   return existsSync(join(storeFolder(dataDir, number), RETIRED));
 }
 
-/** Returns the numbers of the further stores that may hold data. */
-export function furtherStoresIn(dataDir: string): number[] {
+/** Returns the numbers of the extra stores that may hold data. */
+export function extraStoresIn(dataDir: string): number[] {
   return markedIn(dataDir).filter(number => !isRetired(dataDir, number));
 }
 

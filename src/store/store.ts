@@ -113,7 +113,7 @@ export interface StoreRangesOptions {
   /** True if other stores of this node share the ranges of sessions with this one. */
   readonly hasSiblings?: boolean;
   /** True for a store besides its group's first, which creates the first ranges and reports their key space. */
-  readonly isFurther?: boolean;
+  readonly isExtra?: boolean;
   /** Overrides of timings and limits. A node sets only the commit delay and those of the journal. */
   readonly tuning?: StoreTuning;
 }
@@ -196,7 +196,7 @@ export class StoreRanges {
     this.proposers = [sessions, retained];
     const { services = TENANT_SERVICES } = options;
     // Without the service, another node's store reports to the match thread through the proxy.
-    const reportsKeySpace = services.has(SERVICE.SESSIONS) && !options.isFurther;
+    const reportsKeySpace = services.has(SERVICE.SESSIONS) && !options.isExtra;
     if (matchPeer !== undefined && reportsKeySpace) this.inbox.keySpaceReports.join(matchPeer);
     this.replicated = [
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
@@ -208,7 +208,7 @@ export class StoreRanges {
     this.inbox.open({ store: raft, proposer: sessions, readBarrier, reads, wire });
     this.retain.proposer = retained;
     this.survey = new Survey(this);
-    if (options.isLone && !options.isFurther) this.bootstrapAll();
+    if (options.isLone && !options.isExtra) this.bootstrapAll();
   }
 
   /** The replicas of sessions that local readers wait for, or undefined while one that they need is missing. */

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { compareClients, compareText, mergeSlices, positionOf, readSlice } from '../../src/clients/scan.js';
 import { SessionIndex } from '../../src/mqtt/operator/session-index.js';
-import { Inquiry } from '../../src/ops/clients/inquiry.js';
+import { RequestContext } from '../../src/ops/clients/request-context.js';
 import { cases, randomFor } from '../seed.js';
 
 const text = (maxLength: number) =>
@@ -53,11 +53,11 @@ describe('pages that are merged from the slices of several threads', () => {
           );
           return mergeSlices(slices, scan.limit, one => one);
         };
-        const inquiry = new Inquiry({ clock: clockOf(400), lost: () => [] } as never);
-        let page = await inquiry.page({ limit, skip }, read);
+        const context = new RequestContext({ clock: clockOf(400), lost: () => [] } as never);
+        let page = await context.page({ limit, skip }, read);
         const found = [...page.items];
         while (page.cursor !== undefined) {
-          page = await inquiry.page({ limit, cursor: page.cursor }, read);
+          page = await context.page({ limit, cursor: page.cursor }, read);
           found.push(...page.items);
         }
         const all = threads

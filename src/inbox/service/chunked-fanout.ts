@@ -290,13 +290,13 @@ export class ChunkedFanout {
   timedOut(number: number): void {
     const line = this.proposed.get(number);
     if (line === undefined) return;
-    if (this.waits(number)) return this.failImpatient(line);
+    if (this.waits(number)) return this.failUnlessWaiting(line);
     this.proposed.delete(number);
     this.timeOut(line);
   }
 
   private timeOut(line: Line): void {
-    this.failImpatient(line);
+    this.failUnlessWaiting(line);
     this.resume(line);
   }
 
@@ -304,7 +304,7 @@ export class ChunkedFanout {
    * Fails the sections of a line and of the lines that wait for it, except those that must not time out. Otherwise they
    * could overtake the message when its publisher sends it again.
    */
-  private failImpatient(line: Line): void {
+  private failUnlessWaiting(line: Line): void {
     for (const other of this.lines.get(line.tenant)!) {
       const { sections } = other;
       for (let left = chunksOverlap(other, line) ? sections.length : 0; left > 0; left--) {

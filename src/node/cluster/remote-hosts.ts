@@ -51,8 +51,8 @@ export class RemoteHosts implements ClusterPart {
   private readonly log: Log;
   private readonly modules: number;
   private readonly groups: readonly Omit<StoreGroup, 'port'>[];
-  /** The numbers of the further stores, whose threads follow those of the groups. */
-  private readonly further: readonly number[];
+  /** The numbers of the extra stores, whose threads follow those of the groups. */
+  private readonly extra: readonly number[];
   private context: ClusterContext | undefined;
   private agent: Agent | undefined;
   private readonly numbers = new Map<HostId, number>();
@@ -79,9 +79,9 @@ export class RemoteHosts implements ClusterPart {
     groups: readonly Omit<StoreGroup, 'port'>[],
     log: Log,
     notify: (control: LinksControl) => void,
-    further: readonly number[] = [],
+    extra: readonly number[] = [],
   ) {
-    this.further = further;
+    this.extra = extra;
     this.modules = modules;
     this.groups = groups;
     this.log = log;
@@ -184,7 +184,7 @@ export class RemoteHosts implements ClusterPart {
         ...group,
         port: ownPorts.get(SOLE_THREAD.STORE - 1 - at) ?? 0,
       })),
-      further: this.further.map((thread, at) => ({
+      extra: this.extra.map((thread, at) => ({
         thread,
         port: ownPorts.get(SOLE_THREAD.STORE - 1 - this.groups.length - at) ?? 0,
       })),
@@ -214,8 +214,8 @@ export class RemoteHosts implements ClusterPart {
       const ports = id === context.self.id ? undefined : portsOf(announced.get(id));
       if (ports === undefined || ports.frameVersion < FRAME_VERSION_MIN) continue;
       const number = numberOf(id);
-      const further = ports.further.map(one => ({ ...one, number: numberOf(linkIdOf(id, one.thread)) }));
-      hosts.push({ number, id, name, ...ports, further });
+      const extra = ports.extra.map(one => ({ ...one, number: numberOf(linkIdOf(id, one.thread)) }));
+      hosts.push({ number, id, name, ...ports, extra });
     }
     for (const id of numbers.keys()) if (!listed.has(id)) numbers.delete(id);
     const fingerprint = JSON.stringify(hosts);

@@ -19,8 +19,8 @@ interface Group {
   readonly name: string;
   readonly statuses: GroupStatuses;
   own: OpenedStore | undefined;
-  /** This node's further stores of the group, by their threads' indexes. */
-  readonly further: Map<number, OpenedStore>;
+  /** This node's extra stores of the group, by their threads' indexes. */
+  readonly extra: Map<number, OpenedStore>;
   /** The view from which the cached answers were computed. */
   view: ClusterView | undefined;
 }
@@ -40,7 +40,7 @@ export class StoredData implements DataSource {
       name,
       statuses,
       own: undefined,
-      further: new Map(),
+      extra: new Map(),
       view: undefined,
     }));
   }
@@ -48,7 +48,7 @@ export class StoredData implements DataSource {
   /** Records the store of the apply thread `index`. The threads after those of the groups are of the default group. */
   opened(index: number, store: OpenedStore): void {
     const group = this.groups[index];
-    if (group === undefined) this.groups[0]!.further.set(index, store);
+    if (group === undefined) this.groups[0]!.extra.set(index, store);
     else group.own = store;
     this.known = undefined;
   }
@@ -107,8 +107,8 @@ export class StoredData implements DataSource {
 }
 
 /** Returns this node's stores of a group. */
-function storesIn({ own, further }: Group): OpenedStore[] {
-  return [...(own === undefined ? [] : [own]), ...further.values()];
+function storesIn({ own, extra }: Group): OpenedStore[] {
+  return [...(own === undefined ? [] : [own]), ...extra.values()];
 }
 
 /**

@@ -16,7 +16,7 @@ import { recordsOf } from '../../store/transfer/export.js';
 import { Notes } from '../../store/transfer/notes.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
-import { furtherStoresIn, storeFolder } from '../store-folders.js';
+import { extraStoresIn, storeFolder } from '../store-folders.js';
 import { RANGES } from '../threads/open-engine.js';
 import { assertComplete, newestRanges, type StoredRange } from './stored-ranges.js';
 import { V2_LAYOUT, V2_STORE_DIR, V2Store } from './v2-store.js';
@@ -152,9 +152,9 @@ function databasesByGroup(dataDirs: readonly string[]): string[][] {
     .filter(paths => paths.length > 0);
 }
 
-/** Returns the databases of a group's first store, and of its further ones. */
+/** Returns the databases of a group's first store, and of its extra ones. */
 function databasesIn(folder: string): string[] {
-  return [folder, ...furtherStoresIn(folder).map(number => storeFolder(folder, number))]
+  return [folder, ...extraStoresIn(folder).map(number => storeFolder(folder, number))]
     .map(store => join(store, RANGES))
     .filter(isDatabase);
 }

@@ -24,7 +24,7 @@ import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { StoreRanges } from '../../store/store.js';
 import { hashKeys } from '../../topic/hash.js';
-import { furtherStoresIn } from '../store-folders.js';
+import { extraStoresIn } from '../store-folders.js';
 import { RANGES } from '../threads/open-engine.js';
 
 /** The mesh index under which requests are sent, as if by an mqtt thread. */
@@ -68,7 +68,7 @@ export class OfflineStore {
             'Import into a node without cluster settings, and start that one as the first of the cluster.',
         },
       );
-    if (furtherStoresIn(node.dataDir).length > 0)
+    if (extraStoresIn(node.dataDir).length > 0)
       throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${node.dataDir} has its sessions in several stores`, {
         remedy: 'Import into a new directory, and then that directory into the running node.',
       });

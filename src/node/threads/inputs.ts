@@ -4,7 +4,7 @@ import type { Config } from '../../config/config.js';
 import { forGroup, type HostList } from '../../contract/hosts.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../shard/mesh.js';
-import { configOfFurther, type FurtherStore, type Gateways } from '../further-stores.js';
+import { configOfExtraStore, type ExtraStore, type Gateways } from '../extra-stores.js';
 import { groupsOf } from '../modules.js';
 import { type LinksControl, type LinksInput, NODE_LINK_BYTES_MAX } from './links.js';
 import type { AdmissionInput } from './mqtt-worker.js';
@@ -15,7 +15,7 @@ export interface ThreadInputsOptions {
   readonly config: Config;
   /** The configuration of each group's store thread (node/modules.ts). */
   readonly stores: readonly Config[];
-  readonly further: readonly FurtherStore[];
+  readonly extra: readonly ExtraStore[];
   readonly gateways: Gateways;
   readonly plan: ThreadPlan;
   readonly memory: MeshMemory;
@@ -59,8 +59,8 @@ export class ThreadInputs {
     };
     if (role === 'mqtt') return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index) };
     const storePeers = this.peersOf('apply').slice(0, stores.length);
-    const further = role === 'apply' ? this.options.further[index - stores.length] : undefined;
-    const own = further ? configOfFurther(stores[0]!, further) : role === 'apply' ? stores[index] : undefined;
+    const extra = role === 'apply' ? this.options.extra[index - stores.length] : undefined;
+    const own = extra ? configOfExtraStore(stores[0]!, extra) : role === 'apply' ? stores[index] : undefined;
     return {
       ...common,
       config: own ?? config,
@@ -70,20 +70,20 @@ export class ThreadInputs {
       mqttPeers: this.peersOf('mqtt'),
       matchPeer: this.peersOf('match')[0] ?? 0,
       storePeers,
-      further,
+      extra,
       siblings: role === 'apply' ? this.siblingsOf(peer) : undefined,
-      stores: stores.length + this.options.further.length,
+      stores: stores.length + this.options.extra.length,
     };
   }
 
   /** Returns the other stores of the default group by their numbers, if the thread `peer` is one of them. */
   private siblingsOf(peer: number): ReadonlyMap<number, number> | undefined {
-    const { stores, further } = this.options;
+    const { stores, extra } = this.options;
     const peers = this.peersOf('apply');
-    const all = further.map(({ number }, at): [number, number] => [number, peers[stores.length + at]!]);
+    const all = extra.map(({ number }, at): [number, number] => [number, peers[stores.length + at]!]);
     all.push([0, peers[0]!]);
     const others = all.filter(([, its]) => its !== peer);
-    return further.length > 0 && others.length < all.length ? new Map(others) : undefined;
+    return extra.length > 0 && others.length < all.length ? new Map(others) : undefined;
   }
 
   private remoteOf(thread: Thread, hosts: HostList): LinksInput {

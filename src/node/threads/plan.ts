@@ -7,9 +7,9 @@ export interface ThreadPlan {
   readonly mqtt: number;
   /** A node has one match thread at most, because the mqtt threads match topics themselves. */
   readonly match: number;
-  /** The configured store threads: one for each group of tenants, and the `further` ones of the default group. */
+  /** The configured store threads: one for each group of tenants, and the `extra` ones of the default group. */
   readonly apply: number;
-  readonly further: number;
+  readonly extra: number;
   /** The most threads on which each mqtt thread checks passwords. Together they are about as many as the CPUs. */
   readonly hash: number;
   /** Returns the CPU to which the thread with this mesh index is pinned, or -1. */
@@ -40,7 +40,7 @@ const BYTES_PER_CPU = 84 * 1024 * 1024;
  * `modules` holds MODULE bits. A node that only stores sessions has one match thread, which announces their filters. A
  * node with the mqtt module has a store thread
  * even if it stores nothing, to proxy requests to other nodes (store/proxy/client.ts). `stores` is the number of store
- * groups, each of which has one thread. Only a default group that `maySpread` its sessions gets further ones.
+ * groups, each of which has one thread. Only a default group that `maySpread` its sessions gets extra ones.
  */
 export function planThreads(
   threads: Config['threads'],
@@ -55,11 +55,11 @@ export function planThreads(
   const isBusy = (modules & (MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN)) !== 0;
   const count = (setting: number | 'auto', automatic: number) => (setting === 'auto' ? automatic : setting);
   const autoStores = Math.min(AUTO_STORES_MAX, Math.max(1, Math.floor(whole / CPUS_PER_STORE)));
-  const further = maySpread ? Math.max(0, count(threads.apply, autoStores + stores - 1) - stores) : 0;
+  const extra = maySpread ? Math.max(0, count(threads.apply, autoStores + stores - 1) - stores) : 0;
   const match = Number((modules & (MODULE.MQTT | MODULE.INBOX)) !== 0);
   // The CPU of the first store also runs the control plane.
-  const mqtt = serves ? count(threads.mqtt, Math.max(1, whole - 1 - further - match)) : 0;
-  const apply = isBusy ? Math.max(count(threads.apply, 1), stores + further) : 0;
+  const mqtt = serves ? count(threads.mqtt, Math.max(1, whole - 1 - extra - match)) : 0;
+  const apply = isBusy ? Math.max(count(threads.apply, 1), stores + extra) : 0;
   const hash = Math.max(1, Math.round(whole / Math.max(1, mqtt)));
   const { pin } = threads;
   const enough = cpus >= numbers.length && whole >= Math.max(PINNING_CPUS_MIN, mqtt + match + apply);
@@ -70,7 +70,7 @@ export function planThreads(
     mqtt,
     match,
     apply,
-    further,
+    extra,
     hash,
     cpuOf: peer => (isPinned(peer) ? used[(peer - 1) % used.length]! : -1),
   };

@@ -7,7 +7,7 @@ import type { AnswerEnvelope, Envelope } from '../../control/worker.js';
 import { pinThread } from '../../shard/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../shard/shard.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
-import type { FurtherStore } from '../further-stores.js';
+import type { ExtraStore } from '../extra-stores.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
 
 /** The start-up input of a match or store thread. It survives structured cloning, with `port` in the transfer list. */
@@ -33,7 +33,7 @@ export interface StoreWorkerInput {
   /** The mesh indexes of the first store thread of each group. */
   readonly storePeers: readonly number[];
   /** Set for a store of the default group other than `apply-0`. */
-  readonly further?: FurtherStore | undefined;
+  readonly extra?: ExtraStore | undefined;
   /** The mesh indexes of the other stores of this thread's group, by their numbers. Omitted if there are none. */
   readonly siblings?: ReadonlyMap<number, number> | undefined;
   /** The number of stores that share the node's memory. The default is 1. */

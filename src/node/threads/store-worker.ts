@@ -140,7 +140,7 @@ class StoreWorker {
     this.scope = scope;
     this.dataDir = config.node.dataDir;
     this.modules = modulesOf(config);
-    this.number = input.further?.number ?? 0;
+    this.number = input.extra?.number ?? 0;
     this.isMigrated = config.storage.kind === 'memory';
     this.port = input.port;
     this.time = new SteadyClock(input.origin);
@@ -258,12 +258,12 @@ class StoreWorker {
   }
 
   private openStoreProxy(
-    { mqttPeers, matchPeer, further }: StoreWorkerInput,
+    { mqttPeers, matchPeer, extra }: StoreWorkerInput,
     deliverer: Deliverer,
   ): StoreProxy {
     const { env, mesh } = this;
-    // No request about retained messages comes to a further store, so it needs no proxy for them.
-    const modules = further === undefined ? this.modules : this.modules | MODULE.RETAIN;
+    // No request about retained messages comes to an extra store, so it needs no proxy for them.
+    const modules = extra === undefined ? this.modules : this.modules | MODULE.RETAIN;
     return new StoreProxy({
       env,
       deliverer,
@@ -317,7 +317,7 @@ class StoreWorker {
       isDiskFull: () => this.diskGuard?.isFull === true,
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,
-      isFurther: input.further !== undefined,
+      isExtra: input.extra !== undefined,
       onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.main),
       tuning: {
         journalLimits: journalLimitsFor(memoryBytes / (input.stores ?? 1)),
@@ -326,12 +326,12 @@ class StoreWorker {
     });
   }
 
-  private openHost({ config, role, index, remote, further, siblings }: StoreWorkerInput): StoreDriver {
+  private openHost({ config, role, index, remote, extra, siblings }: StoreWorkerInput): StoreDriver {
     const { kv, env, ranges } = this;
     const kept = servicesOf(this.modules);
     // Only the default group holds the map, which belongs to the whole cluster.
     const map = index === 0 ? [SERVICE.MAP] : [];
-    const isRetiring = further?.isRetiring === true;
+    const isRetiring = extra?.isRetiring === true;
     const shared = isClustered(config) ? [...map, ...kept] : siblings === undefined ? [] : [...kept];
     const services = isRetiring ? [] : shared;
     const host = new StoreDriver({
@@ -345,7 +345,7 @@ class StoreWorker {
       services: services.map(wholeService),
       thread: this.number,
       isDraining: kept.size === 0 || isRetiring,
-      mayBootstrap: isClustered(config) && further === undefined,
+      mayBootstrap: isClustered(config) && extra === undefined,
       onRetired: isRetiring ? () => this.retired() : undefined,
       // No sweeper detaches the sessions of a store that has no status.
       mayRetire: () => ranges.inbox.hasDetachedEarlier,

@@ -13,24 +13,24 @@ import {
   demand,
 } from './checks.js';
 import { explain } from './explain.js';
-import { Inquiry, type Surroundings, tenantIn } from './inquiry.js';
 import { getClient, listClients, listSubscriptions, rankClients } from './listing.js';
 import { deleteRetained, getRetained, listChildren, listQueue, listRetained, publish } from './messages.js';
+import { type ClusterAccess, RequestContext, tenantIn } from './request-context.js';
 import { changeSession, kickClients } from './steering.js';
 
 const RANKED_MAX = 100;
 /** The largest Remaining Length of a packet (MQTT 5, 2.1.4). */
 const PAYLOAD_BYTES_MAX = 268_435_455;
 
-/** Implements {@link Clients}. Each request is checked, and then gets an `Inquiry` of its own. */
-export function clusterClients(surroundings: Surroundings): Clients {
-  return { ...reading(surroundings), ...steering(surroundings), ...messaging(surroundings) };
+/** Implements {@link Clients}. Each request is checked, and then gets a `RequestContext` of its own. */
+export function clusterClients(access: ClusterAccess): Clients {
+  return { ...reading(access), ...steering(access), ...messaging(access) };
 }
 
-/** Checks the common fields of a request, and begins its inquiry. */
-function begin(surroundings: Surroundings, request: Parameters<typeof checkRequest>[0]): Inquiry {
+/** Checks the common fields of a request, and creates its context. */
+function begin(access: ClusterAccess, request: Parameters<typeof checkRequest>[0]): RequestContext {
   checkRequest(request);
-  return new Inquiry(surroundings);
+  return new RequestContext(access);
 }
 
 type Reading =
@@ -43,30 +43,30 @@ type Reading =
   | 'receivers'
   | 'explain';
 
-function reading(surroundings: Surroundings): Pick<Clients, Reading> {
-  const { limits } = surroundings;
+function reading(access: ClusterAccess): Pick<Clients, Reading> {
+  const { limits } = access;
   const rank = async (query: Ranking, of: 'queuedMessages' | 'delayMs') => {
     checkWhole('limit', query.limit, 1, RANKED_MAX);
-    return rankClients(begin(surroundings, query), query, of);
+    return rankClients(begin(access, query), query, of);
   };
   return {
     async list(query) {
       checkClientFilter(query);
-      return listClients(new Inquiry(surroundings), query);
+      return listClients(new RequestContext(access), query);
     },
-    get: async client => getClient(begin(surroundings, client), client),
-    queue: async query => listQueue(begin(surroundings, query), query),
+    get: async client => getClient(begin(access, client), client),
+    queue: async query => listQueue(begin(access, query), query),
     async subscriptions(query) {
       if (query.topic !== undefined) checkTopic(query.topic, limits);
       checkText('the filter', query.filter);
-      return listSubscriptions(begin(surroundings, query), query);
+      return listSubscriptions(begin(access, query), query);
     },
     largestQueues: query => rank(query, 'queuedMessages'),
     slowestSubscribers: query => rank(query, 'delayMs'),
     async receivers(query) {
       checkTopic(query.topic, limits);
       return listSubscriptions(
-        begin(surroundings, query),
+        begin(access, query),
         { ...query, tenant: tenantIn(query) },
         ({ denied }) => !denied,
       );
@@ -75,14 +75,14 @@ function reading(surroundings: Surroundings): Pick<Clients, Reading> {
       checkTopic(request.topic, limits);
       checkWhole('qos', request.qos, 0, 2);
       checkWhole('payloadBytes', request.payloadBytes, 0, PAYLOAD_BYTES_MAX);
-      return explain(begin(surroundings, request), request);
+      return explain(begin(access, request), request);
     },
   };
 }
 
 type Steering = 'kick' | 'endSession' | 'subscribe' | 'unsubscribe';
 
-function steering(surroundings: Surroundings): Pick<Clients, Steering> {
+function steering(access: ClusterAccess): Pick<Clients, Steering> {
   return {
     async kick(filter, options = {}) {
       checkClientFilter(filter);
@@ -92,28 +92,28 @@ function steering(surroundings: Surroundings): Pick<Clients, Steering> {
         `the reason has more than ${REASON_LENGTH_MAX} characters`,
       );
       checkText('the reason', options.reason);
-      return kickClients(new Inquiry(surroundings), filter, options);
+      return kickClients(new RequestContext(access), filter, options);
     },
     async endSession(client) {
-      await changeSession(begin(surroundings, client), client, { kind: 'end' });
+      await changeSession(begin(access, client), client, { kind: 'end' });
     },
     async subscribe(client, subscriptions) {
       checkCount('subscriptions', subscriptions);
       for (const subscription of subscriptions) checkSubscription(subscription);
-      return changeSession(begin(surroundings, client), client, { kind: 'subscribe', subscriptions });
+      return changeSession(begin(access, client), client, { kind: 'subscribe', subscriptions });
     },
     async unsubscribe(client, filters) {
       checkCount('filters', filters);
       for (const filter of filters) checkText('a filter', filter);
-      return changeSession(begin(surroundings, client), client, { kind: 'unsubscribe', filters });
+      return changeSession(begin(access, client), client, { kind: 'unsubscribe', filters });
     },
   };
 }
 
 const REASON_LENGTH_MAX = 500;
 
-function messaging(surroundings: Surroundings): Omit<Clients, Reading | Steering> {
-  const { limits } = surroundings;
+function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
+  const { limits } = access;
   const checkNumbered = (message: NewMessage, at: number, all: readonly NewMessage[]) => {
     try {
       checkMessage(message, limits);
@@ -126,27 +126,26 @@ function messaging(surroundings: Surroundings): Omit<Clients, Reading | Steering
     async publish(request) {
       checkCount('messages', request.messages);
       request.messages.forEach(checkNumbered);
-      return publish(begin(surroundings, request), request);
+      return publish(begin(access, request), request);
     },
     async retained(query) {
       checkRetainedFilter(query.filter ?? '#', limits);
-      return listRetained(begin(surroundings, query), query);
+      return listRetained(begin(access, query), query);
     },
     async getRetained(name) {
       checkTopic(name.topic, limits);
-      return getRetained(begin(surroundings, name), name);
+      return getRetained(begin(access, name), name);
     },
     async deleteRetained(request) {
       checkRetainedFilter(request.filter, limits);
       demand(!request.filter.startsWith('$SYS/'), 'only the broker changes the topics below $SYS/');
-      return deleteRetained(begin(surroundings, request), request);
+      return deleteRetained(begin(access, request), request);
     },
-    clearRetained: async scope =>
-      deleteRetained(begin(surroundings, scope), { ...scope, filter: EVERY_TOPIC }),
+    clearRetained: async scope => deleteRetained(begin(access, scope), { ...scope, filter: EVERY_TOPIC }),
     async retainedChildren(query) {
       // The first level of a topic may be empty, although a whole topic may not.
       if (query.parent) checkTopic(query.parent, limits, 'the parent');
-      return listChildren(begin(surroundings, query), query);
+      return listChildren(begin(access, query), query);
     },
   };
 }

@@ -5,7 +5,6 @@ import type { Described, Inspection } from '../../clients/questions.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import type { Inquiry } from './inquiry.js';
 import {
   clientOf,
   describeDisconnect,
@@ -14,6 +13,7 @@ import {
   listClients,
   listSubscriptions,
 } from './listing.js';
+import type { RequestContext } from './request-context.js';
 
 const FILTERS_NAMED_MAX = 5;
 
@@ -24,28 +24,31 @@ const VERDICTS = ['yes', 'later', 'maybe', 'no'];
  * Follows a message along its path to a client, and reports the first thing that would stop it. The thread that has the
  * client decides (mqtt/operator/forecast.ts). This file adds what only the whole cluster knows.
  */
-export async function explain(inquiry: Inquiry, request: ExplainRequest): Promise<Explanation> {
+export async function explain(context: RequestContext, request: ExplainRequest): Promise<Explanation> {
   const seesAllTenants = request.seesAllTenants ?? request.tenant === undefined;
-  const described = await describeOne(inquiry, request, seesAllTenants);
-  const client = clientOf(described, inquiry.silent);
+  const described = await describeOne(context, request, seesAllTenants);
+  const client = clientOf(described, context.silent);
   const facts: string[] = [];
-  if (client !== undefined) facts.push(stateOf(inquiry, client));
+  if (client !== undefined) facts.push(stateOf(context, client));
   if (described.lastDisconnect !== undefined && client?.connected !== true)
-    facts.push(sentence(describeDisconnect(inquiry, described.lastDisconnect)));
+    facts.push(sentence(describeDisconnect(context, described.lastDisconnect)));
   const finding =
     client === undefined
-      ? await explainAbsence(inquiry, described, seesAllTenants)
-      : await explainDelivery(inquiry, client, described, request, facts);
-  if (inquiry.missing.length > 0) facts.push(sentence(silenceOf(inquiry.missing)));
-  return { ...finding, facts, missing: inquiry.missing };
+      ? await explainAbsence(context, described, seesAllTenants)
+      : await explainDelivery(context, client, described, request, facts);
+  if (context.missing.length > 0) facts.push(sentence(silenceOf(context.missing)));
+  return { ...finding, facts, missing: context.missing };
 }
 
 function sentence(clause: string): string {
   return `${clause[0]!.toUpperCase()}${clause.slice(1)}.`;
 }
 
-function stateOf(inquiry: Inquiry, { clientId, connection, connected, disconnectedAtMs }: Client): string {
-  const nowMs = inquiry.surroundings.clock.wallMs();
+function stateOf(
+  context: RequestContext,
+  { clientId, connection, connected, disconnectedAtMs }: Client,
+): string {
+  const nowMs = context.access.clock.wallMs();
   if (connection === undefined) {
     if (connected) return 'The client has a stored session, which is in use.';
     return `The client has a stored session, and has not been connected for ${duration(nowMs - (disconnectedAtMs ?? nowMs))}.`;
@@ -64,13 +67,13 @@ const NODE_MISSING: Forecast = {
 };
 
 async function explainAbsence(
-  inquiry: Inquiry,
+  context: RequestContext,
   described: Described,
   seesAllTenants: boolean,
 ): Promise<Forecast> {
   const { tenant, clientId, lastDisconnect } = described;
   const others = seesAllTenants
-    ? await listClients(inquiry, { clientIds: [clientId], limit: 1, skip: 0 })
+    ? await listClients(context, { clientIds: [clientId], limit: 1, skip: 0 })
     : undefined;
   const other = others?.items.find(client => client.tenant !== tenant);
   if (other !== undefined)
@@ -80,7 +83,7 @@ async function explainAbsence(
       summary: `No: the client belongs to tenant ${quote(other.tenant)}, and the topic to tenant ${quote(tenant)}.`,
       remedy: `Messages never pass between tenants. Publish as a user of tenant ${quote(other.tenant)}, or ask about that tenant.`,
     };
-  if (inquiry.silent.length > 0) return NODE_MISSING;
+  if (context.silent.length > 0) return NODE_MISSING;
   return {
     verdict: 'no',
     reason: 'not-connected',
@@ -95,16 +98,16 @@ async function explainAbsence(
 }
 
 async function explainDelivery(
-  inquiry: Inquiry,
+  context: RequestContext,
   client: Client,
   { stored }: Described,
   { topic, qos = 1, payloadBytes = 0 }: ExplainRequest,
   facts: string[],
 ): Promise<Forecast> {
   const { tenant, clientId } = client;
-  const { items: matching } = await listSubscriptions(inquiry, { tenant, clientId, topic, skip: 0 });
+  const { items: matching } = await listSubscriptions(context, { tenant, clientId, topic, skip: 0 });
   const probe = { topic, qos, payloadBytes, subscriptions: matching, queue: stored?.queue };
-  const inspection = await inspect(inquiry, { tenant, clientId, probe });
+  const inspection = await inspect(context, { tenant, clientId, probe });
   if (inspection?.copies === undefined || (client.connected && client.connection === undefined))
     return NODE_MISSING;
   if (matching.length > 0) facts.push(`The topic matches its subscription to ${named(matching)}.`);
@@ -114,7 +117,7 @@ async function explainDelivery(
     );
   if (inspection.obstacle !== undefined) return inspection.obstacle;
   if (inspection.copies.length === 0) {
-    const { items: all } = await listSubscriptions(inquiry, { tenant, clientId, skip: 0 });
+    const { items: all } = await listSubscriptions(context, { tenant, clientId, skip: 0 });
     facts.push(
       all.length === 0
         ? 'It has no subscription.'
@@ -126,24 +129,24 @@ async function explainDelivery(
     facts.push('No Local is set, so it does not get its own messages.');
   if (inspection.seenAtMs === 0)
     facts.push('Its last user is no longer known, so its rights will be checked only when it connects.');
-  const forecasts = await Promise.all(inspection.copies.map(copy => inGroup(inquiry, client, copy)));
+  const forecasts = await Promise.all(inspection.copies.map(copy => inGroup(context, client, copy)));
   return forecasts.sort((one, other) => VERDICTS.indexOf(one.verdict) - VERDICTS.indexOf(other.verdict))[0]!;
 }
 
 /** A shared group gives a message to one member, and to one that is not connected only if none is. */
 async function inGroup(
-  inquiry: Inquiry,
+  context: RequestContext,
   client: Client,
   { forecast, shared }: CopyForecast,
 ): Promise<Forecast> {
   if (shared === undefined || forecast.verdict === 'no') return forecast;
-  const { items, cursor } = await listSubscriptions(inquiry, {
+  const { items, cursor } = await listSubscriptions(context, {
     tenant: client.tenant,
     filter: shared.filter,
     skip: 0,
   });
   const others = items.filter(({ clientId }) => clientId !== client.clientId);
-  const isComplete = cursor === undefined && inquiry.silent.length === 0;
+  const isComplete = cursor === undefined && context.silent.length === 0;
   const group = `the shared group ${quote(shared.group)}`;
   if (!client.connected && others.some(({ node }) => node !== undefined))
     return refused(

@@ -9,7 +9,7 @@ import type { Threads, WorkerThread } from '../../control/threads.js';
 import { absentHolders } from '../storage/holes.js';
 import type { ClientLimits } from './checks.js';
 import { clusterClients } from './cluster-clients.js';
-import type { Surroundings } from './inquiry.js';
+import type { ClusterAccess } from './request-context.js';
 import { CLIENTS_QUESTION } from './thread-messages.js';
 
 export const clientsFeature = feature({
@@ -32,7 +32,7 @@ const ASKING = {
   isOnce: true,
 };
 
-function connect({ config, env, nodes, threads, groups }: FeatureContext): Surroundings {
+function connect({ config, env, nodes, threads, groups }: FeatureContext): ClusterAccess {
   const ofAllThreads = async (asked: Question) => {
     const answers = await askThreads(
       threads,

@@ -32,38 +32,41 @@ import {
 } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
 import { NAMES_MAX } from '../../control/finding.js';
-import { type Inquiry, tenantIn } from './inquiry.js';
+import { type RequestContext, tenantIn } from './request-context.js';
 import { searchWarnings } from './search-warnings.js';
 
 const RANKED_DEFAULT = 10;
 
 /** Lists clients in two steps: all threads find the names, and then those that know these clients describe them. */
-export async function listClients(inquiry: Inquiry, query: ClientFilter & Paging): Promise<Page<Client>> {
-  const page = await inquiry.page(query, scan => findClients(inquiry, { ...scan, filter: query }));
-  const warnings = page.items.length === 0 ? searchWarnings(inquiry, query) : undefined;
-  return { ...page, items: await clientsOf(inquiry, page.items), warnings };
+export async function listClients(
+  context: RequestContext,
+  query: ClientFilter & Paging,
+): Promise<Page<Client>> {
+  const page = await context.page(query, scan => findClients(context, { ...scan, filter: query }));
+  const warnings = page.items.length === 0 ? searchWarnings(context, query) : undefined;
+  return { ...page, items: await clientsOf(context, page.items), warnings };
 }
 
-export async function findClients(inquiry: Inquiry, scan: ClientScan): Promise<Slice<Found>> {
-  return mergeFound(await inquiry.askAll('findClients', scan), scan.limit);
+export async function findClients(context: RequestContext, scan: ClientScan): Promise<Slice<Found>> {
+  return mergeFound(await context.askAll('findClients', scan), scan.limit);
 }
 
 export async function listSubscriptions(
-  inquiry: Inquiry,
+  context: RequestContext,
   query: SubscriptionFilter & Paging,
   isWanted: (subscription: Subscription) => boolean = () => true,
 ): Promise<Page<Subscription>> {
-  const page = await inquiry.page(query, async scan => {
-    const slices = await inquiry.askAll('findSubscriptions', { ...scan, filter: query });
+  const page = await context.page(query, async scan => {
+    const slices = await context.askAll('findSubscriptions', { ...scan, filter: query });
     const { items, next } = mergeSubscriptions(slices, scan.limit);
     return { items: items.filter(isWanted), next };
   });
-  return page.items.length === 0 ? { ...page, warnings: searchWarnings(inquiry, query) } : page;
+  return page.items.length === 0 ? { ...page, warnings: searchWarnings(context, query) } : page;
 }
 
 /** Reads all clients and keeps the highest. Once enough are known, threads report only those that would displace one. */
 export async function rankClients(
-  inquiry: Inquiry,
+  context: RequestContext,
   { tenant, limit = RANKED_DEFAULT }: Ranking,
   of: 'queuedMessages' | 'delayMs',
 ): Promise<Page<Client>> {
@@ -71,86 +74,86 @@ export async function rankClients(
   let top: Found[] = [];
   for (let from: string | undefined = ''; from !== undefined; ) {
     const measure = { of, min: (top[limit - 1]?.measure ?? 0) + 1 };
-    const slice: Slice<Found> = await findClients(inquiry, { from, limit: SLICE_ITEMS_MAX, filter, measure });
+    const slice: Slice<Found> = await findClients(context, { from, limit: SLICE_ITEMS_MAX, filter, measure });
     top = [...top, ...slice.items].sort((one, other) => other.measure! - one.measure!).slice(0, limit);
     from = slice.next;
   }
   const measureOf = (client: Client) => (of === 'delayMs' ? (client.connection?.delayMs ?? 0) : client[of]);
-  const clients = await clientsOf(inquiry, top.sort(compareClients));
+  const clients = await clientsOf(context, top.sort(compareClients));
   return {
     items: clients
       .filter(client => measureOf(client) > 0)
       .sort((one, other) => measureOf(other) - measureOf(one)),
-    missing: inquiry.missing,
+    missing: context.missing,
   };
 }
 
-export async function getClient(inquiry: Inquiry, name: ClientName): Promise<ClientDetails> {
-  const described = await describeOne(inquiry, name);
-  const client = clientOf(described, inquiry.silent);
-  if (client === undefined) throw await noSuchClient(inquiry, described, name);
+export async function getClient(context: RequestContext, name: ClientName): Promise<ClientDetails> {
+  const described = await describeOne(context, name);
+  const client = clientOf(described, context.silent);
+  if (client === undefined) throw await noSuchClient(context, described, name);
   const { tenant, clientId } = client;
   const [subscriptions, inspection] = await Promise.all([
-    listSubscriptions(inquiry, { tenant, clientId }),
-    inspect(inquiry, { tenant, clientId }),
+    listSubscriptions(context, { tenant, clientId }),
+    inspect(context, { tenant, clientId }),
   ]);
   const inflight = inspection?.inflight ?? [];
-  return { ...client, subscriptions: subscriptions.items, inflight, missing: inquiry.missing };
+  return { ...client, subscriptions: subscriptions.items, inflight, missing: context.missing };
 }
 
 /** Returns the findings of the mqtt thread that has the client's connection, or that had it last. */
 export async function inspect(
-  inquiry: Inquiry,
+  context: RequestContext,
   request: RequestOf<'inspect'>,
 ): Promise<Inspection | undefined> {
-  const inspections = await inquiry.askAll('inspect', request);
+  const inspections = await context.askAll('inspect', request);
   return inspections.sort((one, other) => other.seenAtMs - one.seenAtMs)[0];
 }
 
 /** Returns the error for a client that was not found. A request without a tenant learns which tenants have the id. */
 export async function noSuchClient(
-  inquiry: Inquiry,
+  context: RequestContext,
   { tenant, clientId, lastDisconnect }: Described,
   asked: ClientName,
 ): Promise<ClientsError> {
   const search = { from: '', limit: NAMES_MAX, filter: { clientIds: [clientId] } };
-  const others = asked.tenant === undefined ? (await findClients(inquiry, search)).items : [];
+  const others = asked.tenant === undefined ? (await findClients(context, search)).items : [];
   const hint =
     others.length === 0
       ? ''
       : `; the id exists in ${others.map(one => `tenant ${quote(one.tenant)}`).join(' and ')}, so name the tenant`;
-  const last = lastDisconnect === undefined ? '' : `; ${describeDisconnect(inquiry, lastDisconnect)}`;
-  return inquiry.notFound(
+  const last = lastDisconnect === undefined ? '' : `; ${describeDisconnect(context, lastDisconnect)}`;
+  return context.notFound(
     `tenant ${quote(tenant)} has no connection or session ${quote(clientId)}${hint}${last}`,
   );
 }
 
-export function describeDisconnect(inquiry: Inquiry, { by, atMs, reason, node }: Disconnect): string {
-  const ago = `${duration(inquiry.surroundings.clock.wallMs() - atMs)} ago`;
+export function describeDisconnect(context: RequestContext, { by, atMs, reason, node }: Disconnect): string {
+  const ago = `${duration(context.access.clock.wallMs() - atMs)} ago`;
   if (by === 'refusal') return `node ${node} refused its CONNECT ${ago}: ${reason}`;
   return `its last connection, to node ${node}, ended ${ago}: ${reason}`;
 }
 
 /** Joins the knowledge of all threads about one client. The result may be empty. */
 export async function describeOne(
-  inquiry: Inquiry,
+  context: RequestContext,
   name: ClientName,
   seesAllTenants = name.tenant === undefined,
 ): Promise<Described> {
   const key = { tenant: tenantIn(name), clientId: name.clientId };
-  const [described] = await describe(inquiry, [key], seesAllTenants);
+  const [described] = await describe(context, [key], seesAllTenants);
   return described ?? key;
 }
 
 async function describe(
-  inquiry: Inquiry,
+  context: RequestContext,
   keys: readonly ClientKey[],
   seesAllTenants: boolean,
 ): Promise<Described[]> {
   const described: Described[] = [];
   for (let at = 0; at < keys.length; ) {
     const clients = keys.slice(at, at + SLICE_ITEMS_MAX);
-    const slices = await inquiry.askAll('describe', { clients, seesAllTenants });
+    const slices = await context.askAll('describe', { clients, seesAllTenants });
     const { items, next } = mergeSlices(slices, clients.length, joinDescribed);
     described.push(...items);
     at += clients.filter(key => next === undefined || compareText(positionOf(key), next) < 0).length;
@@ -173,9 +176,9 @@ function joinDescribed(one: Described, other: Described): Described {
 }
 
 /** Describes the clients that still exist. The keys must be in order. */
-async function clientsOf(inquiry: Inquiry, keys: readonly ClientKey[]): Promise<Client[]> {
-  const described = await describe(inquiry, keys, false);
-  return described.flatMap(one => clientOf(one, inquiry.silent) ?? []);
+async function clientsOf(context: RequestContext, keys: readonly ClientKey[]): Promise<Client[]> {
+  const described = await describe(context, keys, false);
+  return described.flatMap(one => clientOf(one, context.silent) ?? []);
 }
 
 export function clientOf(

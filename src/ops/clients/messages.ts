@@ -14,20 +14,20 @@ import {
 import { SLICE_BYTES_MAX } from '../../clients/questions.js';
 import { SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
-import { type Inquiry, tenantIn, unwrap } from './inquiry.js';
 import { describeOne, noSuchClient } from './listing.js';
+import { type RequestContext, tenantIn, unwrap } from './request-context.js';
 
 type Query<Method extends keyof Clients> = Parameters<Clients[Method]>[0];
 
 const PREVIEW_BYTES_DEFAULT = 256;
 
 /** Publishes in batches, one after the other. Messages after a batch that got no answer are not attempted. */
-export async function publish(inquiry: Inquiry, request: Query<'publish'>): Promise<PublishResult[]> {
+export async function publish(context: RequestContext, request: Query<'publish'>): Promise<PublishResult[]> {
   const tenant = tenantIn(request);
   const results: PublishResult[] = [];
   try {
     for (const messages of batchesOf(request.messages))
-      results.push(...unwrap(await inquiry.askAny('publish', { tenant, messages })));
+      results.push(...unwrap(await context.askAny('publish', { tenant, messages })));
   } catch (error) {
     if (results.length === 0 || !(error instanceof ClientsError)) throw error;
   }
@@ -52,29 +52,29 @@ function* batchesOf(messages: readonly NewMessage[]): Iterable<readonly NewMessa
 }
 
 export async function listQueue(
-  inquiry: Inquiry,
+  context: RequestContext,
   query: ClientName & Paging & Preview,
 ): Promise<Page<MessageView>> {
-  const described = await describeOne(inquiry, query);
+  const described = await describeOne(context, query);
   if (described.live === undefined && described.stored === undefined)
-    throw await noSuchClient(inquiry, described, query);
+    throw await noSuchClient(context, described, query);
   const { tenant, clientId } = described;
   const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
-  return inquiry.page(query, async scan => {
-    const slices = await inquiry.askAll('queue', { ...scan, tenant, clientId, payloadBytesMax });
+  return context.page(query, async scan => {
+    const slices = await context.askAll('queue', { ...scan, tenant, clientId, payloadBytesMax });
     return slices.find(slice => slice !== null) ?? { items: [] };
   });
 }
 
-export function listRetained(inquiry: Inquiry, query: Query<'retained'>): Promise<Page<MessageView>> {
+export function listRetained(context: RequestContext, query: Query<'retained'>): Promise<Page<MessageView>> {
   const { filter = '#', payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), filter, payloadBytesMax };
-  return inquiry.page(query, async scan => unwrap(await inquiry.askAny('retained', { ...scan, ...request })));
+  return context.page(query, async scan => unwrap(await context.askAny('retained', { ...scan, ...request })));
 }
 
-export async function getRetained(inquiry: Inquiry, name: TopicName): Promise<MessageView> {
+export async function getRetained(context: RequestContext, name: TopicName): Promise<MessageView> {
   const whole = { filter: name.topic, payloadBytesMax: Number.MAX_SAFE_INTEGER, limit: 1 };
-  const [message] = (await listRetained(inquiry, { tenant: name.tenant, ...whole })).items;
+  const [message] = (await listRetained(context, { tenant: name.tenant, ...whole })).items;
   if (message !== undefined) return message;
   throw new ClientsError(
     'not-found',
@@ -82,15 +82,21 @@ export async function getRetained(inquiry: Inquiry, name: TopicName): Promise<Me
   );
 }
 
-export function listChildren(inquiry: Inquiry, query: Query<'retainedChildren'>): Promise<Page<TopicLevel>> {
+export function listChildren(
+  context: RequestContext,
+  query: Query<'retainedChildren'>,
+): Promise<Page<TopicLevel>> {
   const { parent, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), parent, payloadBytesMax };
-  return inquiry.page(query, async scan =>
-    unwrap(await inquiry.askAny('retainedChildren', { ...scan, ...request })),
+  return context.page(query, async scan =>
+    unwrap(await context.askAny('retainedChildren', { ...scan, ...request })),
   );
 }
 
-export async function deleteRetained(inquiry: Inquiry, query: Query<'deleteRetained'>): Promise<number> {
+export async function deleteRetained(
+  context: RequestContext,
+  query: Query<'deleteRetained'>,
+): Promise<number> {
   const request = {
     tenant: tenantIn(query),
     filter: query.filter,
@@ -99,7 +105,7 @@ export async function deleteRetained(inquiry: Inquiry, query: Query<'deleteRetai
   };
   let deleted = 0;
   for (let from: string | undefined = ''; from !== undefined; ) {
-    const slice: Slice<string> = unwrap(await inquiry.askAny('deleteRetained', { ...request, from }));
+    const slice: Slice<string> = unwrap(await context.askAny('deleteRetained', { ...request, from }));
     deleted += slice.items.length;
     from = slice.next;
   }

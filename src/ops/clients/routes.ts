@@ -17,8 +17,8 @@ import { quote, silenceOf } from '../../clients/words.js';
 import { ok, refusal } from '../../control/answer.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { NO_CONTENT, route } from '../../control/route.js';
-import { tenantIn } from './inquiry.js';
 import { refuseBridge } from './node-topics.js';
+import { tenantIn } from './request-context.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const STEERING = { method: 'POST', role: 'administrator', scope: 'tenant' } as const;

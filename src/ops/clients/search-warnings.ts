@@ -3,14 +3,14 @@ import { quote } from '../../clients/words.js';
 import { list } from '../../control/finding.js';
 import { parseAddress } from '../../records/address.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import type { Inquiry } from './inquiry.js';
+import type { RequestContext } from './request-context.js';
 
 /**
  * Returns the likely mistakes in a search that has found nothing, or undefined if it has none. They are no errors,
  * because a client id may contain any character, and a node may have been removed.
  */
 export function searchWarnings(
-  inquiry: Inquiry,
+  context: RequestContext,
   search: ClientFilter & SubscriptionFilter,
 ): string[] | undefined {
   const {
@@ -32,9 +32,7 @@ export function searchWarnings(
     warnings.push(
       `Names are compared literally, so ${quote(pattern)} has no wildcard. Search for the beginning or a part of the name.`,
     );
-  const nodes = [
-    ...new Set([...inquiry.surroundings.nodes().map(({ name }) => name), ...inquiry.missing]),
-  ].sort();
+  const nodes = [...new Set([...context.access.nodes().map(({ name }) => name), ...context.missing])].sort();
   if (node !== undefined && !nodes.includes(node))
     warnings.push(`No node is called ${quote(node)}. The nodes are ${list(nodes)}.`);
   if (address && parseAddress(address) === undefined)

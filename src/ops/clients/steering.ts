@@ -10,8 +10,8 @@ import type { Found, SessionChange } from '../../clients/questions.js';
 import type { Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { type Inquiry, unwrap } from './inquiry.js';
 import { describeOne, findClients, noSuchClient } from './listing.js';
+import { type RequestContext, unwrap } from './request-context.js';
 import { searchWarnings } from './search-warnings.js';
 
 /** Closing a connection costs a system call and perhaps a will, so one question closes only this many. */
@@ -19,38 +19,38 @@ const KICKED_AT_ONCE = 50;
 
 /** Kicks in the order of the clients, so that a client that reconnects at once is not kicked again. */
 export async function kickClients(
-  inquiry: Inquiry,
+  context: RequestContext,
   wanted: ClientFilter,
   { sparesBridges, ...options }: KickOptions,
 ): Promise<Kicked> {
   const filter = { ...wanted, connected: true };
   let kicked = 0;
   for (let from = wanted.connected === false ? undefined : ''; from !== undefined; ) {
-    const { items, next }: Slice<Found> = await findClients(inquiry, { from, limit: KICKED_AT_ONCE, filter });
+    const { items, next }: Slice<Found> = await findClients(context, { from, limit: KICKED_AT_ONCE, filter });
     const clients = items.filter(({ clientId }) => !sparesBridges || !clientId.startsWith(BRIDGE_ID_PREFIX));
     if (clients.length > 0)
-      for (const count of await inquiry.askAll('kick', { ...options, clients })) kicked += count;
+      for (const count of await context.askAll('kick', { ...options, clients })) kicked += count;
     from = next;
   }
   return {
     kicked,
-    missing: inquiry.missing,
-    warnings: kicked === 0 ? searchWarnings(inquiry, wanted) : undefined,
+    missing: context.missing,
+    warnings: kicked === 0 ? searchWarnings(context, wanted) : undefined,
   };
 }
 
 /** Changes a session through its connection or, if it has none, in the store. */
 export async function changeSession(
-  inquiry: Inquiry,
+  context: RequestContext,
   name: ClientName,
   change: SessionChange['change'],
 ): Promise<FilterResult[]> {
-  const described = await describeOne(inquiry, name);
+  const described = await describeOne(context, name);
   const { tenant, clientId, live, stored } = described;
-  if (live !== undefined) return changeConnected(inquiry, { tenant, clientId, change }, live.connection.node);
-  if (stored === undefined) throw await noSuchClient(inquiry, described, name);
-  if (stored.isAttached && inquiry.silent.length > 0)
-    throw new ClientsError('unavailable', `the client is connected, but ${silenceOf(inquiry.silent)}`);
+  if (live !== undefined) return changeConnected(context, { tenant, clientId, change }, live.connection.node);
+  if (stored === undefined) throw await noSuchClient(context, described, name);
+  if (stored.isAttached && context.silent.length > 0)
+    throw new ClientsError('unavailable', `the client is connected, but ${silenceOf(context.silent)}`);
   if (stored.isAttached && change.kind !== 'end') throw new ClientsError('conflict', JUST_CHANGED);
   // The change attaches the session, which would discard the will.
   if (stored.hasPendingWill && change.kind !== 'end')
@@ -60,20 +60,20 @@ export async function changeSession(
     );
   const { expirySeconds, detachedAtMs } = stored;
   return unwrap(
-    await inquiry.askAny('changeStored', { tenant, clientId, change, expirySeconds, detachedAtMs }),
+    await context.askAny('changeStored', { tenant, clientId, change, expirySeconds, detachedAtMs }),
   );
 }
 
 const JUST_CHANGED = 'the client is just connecting or disconnecting; try again';
 
 async function changeConnected(
-  inquiry: Inquiry,
+  context: RequestContext,
   request: SessionChange,
   node: string,
 ): Promise<FilterResult[]> {
-  const outcome = (await inquiry.askAll('changeConnected', request, node)).find(answer => answer !== null);
+  const outcome = (await context.askAll('changeConnected', request, node)).find(answer => answer !== null);
   if (outcome !== undefined) return unwrap(outcome);
-  if (!inquiry.silent.includes(node)) throw new ClientsError('conflict', JUST_CHANGED);
+  if (!context.silent.includes(node)) throw new ClientsError('conflict', JUST_CHANGED);
   throw new ClientsError(
     'unavailable',
     `node ${node} did not answer, so the change may or may not have been made`,

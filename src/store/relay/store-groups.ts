@@ -42,7 +42,7 @@ export class StoreGroups implements ClusterStores, Closable {
   }
 
   relayOfPeer(peer: number): KvRelay | undefined {
-    // The further stores of the default group follow the threads of all groups.
+    // The extra stores of the default group follow the threads of all groups.
     return peer < this.firstPeer ? undefined : (this.relays[peer - this.firstPeer] ?? this.relays[0]);
   }
 

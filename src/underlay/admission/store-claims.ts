@@ -4,13 +4,13 @@ import type { Member } from '../view/members.js';
 import type { View } from '../view/view.js';
 import type { DataSource } from './data-identity.js';
 
-/** Newcomers that are held back at once. Further ones are refused without an inquiry, and try again. */
-const INQUIRIES_MAX = 64;
+/** Newcomers that are held back at once. Further ones are refused without a check, and try again. */
+const CHECKS_MAX = 64;
 
 /** An owner that leaves this many pings unanswered, one in each probe time-out, counts as dead. */
 const PINGS_MAX = 4;
 
-interface Inquiry {
+interface OwnerCheck {
   readonly newcomer: HostRecord;
   /** The address at which the newcomer is answered. */
   readonly to: Address;
@@ -37,7 +37,7 @@ export class StoreClaims {
   private readonly view: View;
   private readonly source: DataSource | undefined;
   private readonly observer: StoreClaimsObserver;
-  private readonly inquiries = new Map<HostId, Inquiry>();
+  private readonly checks = new Map<HostId, OwnerCheck>();
   /** The newcomers whose predecessors did not answer, oldest first. */
   private readonly successors = new Set<HostId>();
 
@@ -49,12 +49,12 @@ export class StoreClaims {
   }
 
   get size(): number {
-    return this.inquiries.size + this.successors.size;
+    return this.checks.size + this.successors.size;
   }
 
   get nextMs(): number {
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const { dueMs } of this.inquiries.values()) nextMs = Math.min(nextMs, dueMs);
+    for (const { dueMs } of this.checks.values()) nextMs = Math.min(nextMs, dueMs);
     return nextMs;
   }
 
@@ -66,45 +66,45 @@ export class StoreClaims {
     if (claim === undefined || claim.store === 0 || this.successors.has(from)) return false;
     const owner = this.view.members.get(this.source?.hostOf(claim.store) ?? 0);
     if (owner === undefined || owner.record.address === (record?.address ?? source)) return false;
-    if (record !== undefined && !this.inquiries.has(from) && this.inquiries.size < INQUIRIES_MAX) {
+    if (record !== undefined && !this.checks.has(from) && this.checks.size < CHECKS_MAX) {
       const { env, timing } = this.context;
       const sinceMs = env.clock.monotonicMs() + timing.probeTimeoutMs;
       const to = source ?? record.address;
-      this.inquiries.set(from, { newcomer: record, to, owner, sinceMs, dueMs: sinceMs, pings: 0 });
+      this.checks.set(from, { newcomer: record, to, owner, sinceMs, dueMs: sinceMs, pings: 0 });
     }
     return true;
   }
 
   tick(nowMs: number): void {
-    for (const [id, inquiry] of this.inquiries) {
-      if (nowMs < inquiry.dueMs) continue;
-      const { newcomer, to, owner, sinceMs, pings } = inquiry;
+    for (const [id, check] of this.checks) {
+      if (nowMs < check.dueMs) continue;
+      const { newcomer, to, owner, sinceMs, pings } = check;
       const isMember = owner.index >= 0;
       const isAlive = isMember && pings > 0 && owner.link !== null && owner.link.heardMs > sinceMs;
       if (isMember && !isAlive && pings < PINGS_MAX) {
-        this.ping(inquiry, nowMs);
+        this.ping(check, nowMs);
         continue;
       }
-      this.inquiries.delete(id);
+      this.checks.delete(id);
       if (isAlive) this.observer.onCopy(newcomer, to, owner.record);
       else this.admit(id, to);
     }
   }
 
   /** Pings the owner, by datagram and by stream in turn. The sequence 0 belongs to no probe. */
-  private ping(inquiry: Inquiry, nowMs: number): void {
+  private ping(check: OwnerCheck, nowMs: number): void {
     const { outbox, timing } = this.context;
-    const { id, address } = inquiry.owner.record;
-    const path = inquiry.pings % 2 === 0 ? 'datagram' : 'stream';
+    const { id, address } = check.owner.record;
+    const path = check.pings % 2 === 0 ? 'datagram' : 'stream';
     outbox.push(address, id, path, { kind: 'ping', sequence: 0, target: id, suspected: -1 });
-    inquiry.pings += 1;
-    inquiry.dueMs = nowMs + timing.probeTimeoutMs;
+    check.pings += 1;
+    check.dueMs = nowMs + timing.probeTimeoutMs;
   }
 
   private admit(id: HostId, to: Address): void {
     const { successors } = this;
     successors.add(id);
-    if (successors.size > INQUIRIES_MAX) successors.delete(successors.values().next().value!);
+    if (successors.size > CHECKS_MAX) successors.delete(successors.values().next().value!);
     this.observer.onSuccessor(id, to);
   }
 }

@@ -63,7 +63,7 @@ describe('threads are told of the other nodes', () => {
     const b = a!.remote.list.hosts.find(({ name }) => name === 'b');
     expect(b).toEqual({
       number: expect.any(Number),
-      further: [],
+      extra: [],
       id: nodes[1]!.host.id,
       name: 'b',
       address: 'b.example',

@@ -29,15 +29,15 @@ describe('the number of threads', () => {
     [16, 11, 1, 4],
     [64, 55, 1, 8],
   ])('on %i cores is %i for mqtt, %i for matching and %i for stores', (cores, mqtt, match, apply) => {
-    expect(plan(cores)).toMatchObject({ mqtt, match, apply, further: apply - 1 });
+    expect(plan(cores)).toMatchObject({ mqtt, match, apply, extra: apply - 1 });
   });
 
-  it('gives a group of tenants one store, and further stores only to a node that keeps sessions', () => {
+  it('gives a group of tenants one store, and extra stores only to a node that keeps sessions', () => {
     const threads = (apply: number | 'auto') => ({ ...defaultConfig().threads, apply });
     const share = { numbers: [...Array(16).keys()], quota: 16 };
-    expect(planThreads(threads('auto'), share, ALL, 2)).toMatchObject({ apply: 5, further: 3 });
-    expect(planThreads(threads(4), share, ALL, 2)).toMatchObject({ apply: 4, further: 2 });
-    expect(planThreads(threads('auto'), share, MODULE.MQTT)).toMatchObject({ apply: 1, further: 0 });
+    expect(planThreads(threads('auto'), share, ALL, 2)).toMatchObject({ apply: 5, extra: 3 });
+    expect(planThreads(threads(4), share, ALL, 2)).toMatchObject({ apply: 4, extra: 2 });
+    expect(planThreads(threads('auto'), share, MODULE.MQTT)).toMatchObject({ apply: 1, extra: 0 });
   });
 
   it('leaves a CPU for each worker on any machine of four or more cores', () => {

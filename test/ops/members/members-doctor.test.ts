@@ -1,7 +1,7 @@
 import { createServer } from 'node:net';
 import { describe, expect, it } from 'vitest';
 import type { Finding } from '../../../src/control/finding.js';
-import { diagnose, type Patient } from '../../../src/ops/members/members-doctor.js';
+import { type DoctorInput, diagnose } from '../../../src/ops/members/members-doctor.js';
 import type { Reached } from '../../../src/ops/members/reach.js';
 import { reach, worthReaching } from '../../../src/ops/members/reach.js';
 import { fingerprint } from '../../../src/ops/members/report.js';
@@ -11,7 +11,7 @@ import { member, NOW_MS, report } from './member-rows.js';
 const B = member('b');
 const SEED = '10.0.0.98:4800';
 
-function findings(change: Partial<Patient> = {}): Finding[] {
+function findings(change: Partial<DoctorInput> = {}): Finding[] {
   return diagnose({
     report: report([B, member('c')]),
     probeIntervalMs: 1_000,
@@ -28,12 +28,12 @@ function findings(change: Partial<Patient> = {}): Finding[] {
   });
 }
 
-function tcp(reached: Reached, address = B.address): Partial<Patient> {
+function tcp(reached: Reached, address = B.address): Partial<DoctorInput> {
   return { reached: new Map([[address, reached]]) };
 }
 
 /** The only finding. */
-function only(change: Partial<Patient>): Finding {
+function only(change: Partial<DoctorInput>): Finding {
   const all = findings(change);
   expect(all, JSON.stringify(all)).toHaveLength(1);
   expect(all[0]!.remedy).toMatch(/\.$/);

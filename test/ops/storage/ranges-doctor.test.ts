@@ -4,7 +4,7 @@ import type { ClusterView } from '../../../src/kv/balance/cluster-view.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { absentHolders } from '../../../src/ops/storage/holes.js';
-import { type KvPatient, kvFindings } from '../../../src/ops/storage/ranges-doctor.js';
+import { type KvDoctorInput, kvFindings } from '../../../src/ops/storage/ranges-doctor.js';
 import { NOW_MS, pictureOf, type RangeSpec } from './stores.js';
 
 const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };
@@ -14,7 +14,7 @@ function sessions(id: number, start: string, end: string): RangeSpec {
   return { ...WHOLE, id, more: { level: 6, boundary: { start: Buffer.from(start), end: Buffer.from(end) } } };
 }
 
-function examine(picture: ClusterView, more: Partial<KvPatient> = {}): readonly Finding[] {
+function examine(picture: ClusterView, more: Partial<KvDoctorInput> = {}): readonly Finding[] {
   return kvFindings({
     view: picture,
     rules: DEFAULT_RULES,
@@ -27,7 +27,7 @@ function examine(picture: ClusterView, more: Partial<KvPatient> = {}): readonly 
 }
 
 /** The only one. */
-function finding(picture: ClusterView, more?: Partial<KvPatient>): Finding {
+function finding(picture: ClusterView, more?: Partial<KvDoctorInput>): Finding {
   const found = examine(picture, more);
   expect(found).toHaveLength(1);
   return found[0]!;

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { ApiKeys } from '../../../src/ops/access/keys.js';
 import { clusterClients } from '../../../src/ops/clients/cluster-clients.js';
-import type { Surroundings } from '../../../src/ops/clients/inquiry.js';
+import type { ClusterAccess } from '../../../src/ops/clients/request-context.js';
 import { type DeletionSources, deleteTenant } from '../../../src/ops/tenants/deletion.js';
 import { Records } from '../../../src/records/records.js';
 import { NO_LOG } from '../../kv/store-harness.js';
@@ -17,16 +17,16 @@ it('a deletion removes a key that the tenant makes before all nodes know of the 
 });
 
 describe('a deletion beside a lost node', () => {
-  function deleteWith(cluster: Partial<Surroundings>): Promise<void> {
+  function deleteWith(cluster: Partial<ClusterAccess>): Promise<void> {
     const records = new Records(undefined, NO_LOG);
-    const surroundings = {
+    const access = {
       clock: { monotonicMs: () => 0 },
       nodes: () => [{ id: 1, name: 'a' }],
       askAll: async () => ({ answers: [], silent: [] }),
       lost: () => ['d'],
       ...cluster,
     };
-    const clients = { ...clusterClients(surroundings as Surroundings), clearRetained: async () => 0 };
+    const clients = { ...clusterClients(access as ClusterAccess), clearRetained: async () => 0 };
     const sources = {
       records,
       keys: new ApiKeys(records),

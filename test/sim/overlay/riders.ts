@@ -14,12 +14,12 @@ import { Services } from './services.js';
 
 /** An overlay that reports the sizes of its lists together with those of its underlay. */
 class SimOverlay extends Overlay {
-  readonly surroundings: Env;
+  readonly hostEnv: Env;
   readonly #below: Underlay;
 
   constructor(underlay: Underlay, env: Env, clock: HybridClock) {
     super({ underlay, env, clock });
-    this.surroundings = env;
+    this.hostEnv = env;
     this.#below = underlay;
   }
 
@@ -85,7 +85,7 @@ export class Riders implements Upper {
     const { world } = this.cluster;
     const seat = this.seatOf(host);
     const drive = () => world.after(0, () => seat.host === host && this.cluster.drive(seat));
-    this.services.set(host.options.id, new Services(overlay, overlay.surroundings, label, drive));
+    this.services.set(host.options.id, new Services(overlay, overlay.hostEnv, label, drive));
   }
 
   turn(host: SimHost, ready: Ready): void {

@@ -1,14 +1,14 @@
 import { expect, it } from 'vitest';
 import { defaultConfig } from '../../src/config/config.js';
-import { planWithStores } from '../../src/node/further-stores.js';
+import { planWithStores } from '../../src/node/extra-stores.js';
 
 it.each([
   ['disk', 2],
   ['memory', 0],
-])('a node with three store threads and storage.kind=%s has %i further stores', (kind, count) => {
+])('a node with three store threads and storage.kind=%s has %i extra stores', (kind, count) => {
   const config = defaultConfig();
   config.threads = { ...config.threads, apply: 3 };
   config.storage = { ...config.storage, kind };
   config.node = { ...config.node, dataDir: new URL('no-such-folder', import.meta.url).pathname };
-  expect(planWithStores(config, [config]).further).toHaveLength(count);
+  expect(planWithStores(config, [config]).extra).toHaveLength(count);
 });

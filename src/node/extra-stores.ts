@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../config/config.js';
 import { modulesOf } from './modules.js';
-import { furtherStoresIn, storeFolder } from './store-folders.js';
+import { extraStoresIn, storeFolder } from './store-folders.js';
 import { cpuShare } from './threads/cpus.js';
 import { planThreads, type ThreadPlan } from './threads/plan.js';
 import type { Thread } from './threads/threads.js';
 
 /** A store of the default group besides `apply-0`. It holds ranges of sessions, and nothing else. */
-export interface FurtherStore {
+export interface ExtraStore {
   /** The store's number within the group, from 1. */
   readonly number: number;
   /** True if the store is no longer configured, and runs only to hand its ranges over. */
@@ -17,7 +17,7 @@ export interface FurtherStore {
 export interface StorePlan {
   readonly plan: ThreadPlan;
   /** The stores that are configured, and then the others that are on the disk. */
-  readonly further: readonly FurtherStore[];
+  readonly extra: readonly ExtraStore[];
   /** The number of all store threads. */
   readonly apply: number;
 }
@@ -28,16 +28,16 @@ export function planWithStores({ threads, storage, node }: Config, stores: reado
   // A store in memory restarts empty. Nothing would recreate its ranges while the other stores hold the rest.
   const maySpread = stores[0]!.services.inbox.enabled && storage.kind === 'disk';
   const plan = planThreads(threads, cpuShare(), modules, stores.length, maySpread);
-  const onDisk = storage.kind === 'disk' ? furtherStoresIn(node.dataDir) : [];
-  const further = [
-    ...Array.from({ length: plan.further }, (_, at) => ({ number: at + 1, isRetiring: false })),
-    ...onDisk.filter(number => number > plan.further).map(number => ({ number, isRetiring: true })),
+  const onDisk = storage.kind === 'disk' ? extraStoresIn(node.dataDir) : [];
+  const extra = [
+    ...Array.from({ length: plan.extra }, (_, at) => ({ number: at + 1, isRetiring: false })),
+    ...onDisk.filter(number => number > plan.extra).map(number => ({ number, isRetiring: true })),
   ];
-  return { plan, further, apply: further.length === 0 ? plan.apply : stores.length + further.length };
+  return { plan, extra, apply: extra.length === 0 ? plan.apply : stores.length + extra.length };
 }
 
-/** Returns the configuration of a further store's thread, given that of `apply-0`. */
-export function configOfFurther(config: Config, { number, isRetiring }: FurtherStore): Config {
+/** Returns the configuration of an extra store's thread, given that of `apply-0`. */
+export function configOfExtraStore(config: Config, { number, isRetiring }: ExtraStore): Config {
   const { node, services, storage } = config;
   return {
     ...config,
@@ -59,7 +59,7 @@ export class Gateways {
   private stored: Promise<unknown> = Promise.resolve();
   private threads: readonly Thread[] = [];
 
-  /** `threads` are `apply-0` and the configured further stores. Call this before they start. */
+  /** `threads` are `apply-0` and the configured extra stores. Call this before they start. */
   watch(threads: readonly Thread[]): void {
     this.threads = threads;
     const reports = threads.slice(1).map(thread => {

@@ -14,7 +14,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import type { ClientLimits } from './checks.js';
 
 /** The cluster as the asking node sees it. A standalone node is a cluster of one. */
-export interface Surroundings {
+export interface ClusterAccess {
   readonly clock: Clock;
   readonly limits: ClientLimits;
   /** Asks the threads of the selected nodes. A node is silent if one of its threads did not answer in time. */
@@ -35,16 +35,16 @@ export interface Surroundings {
 const PAGE_MS_MAX = 1_000;
 
 /** The questions for one request. A node that has failed to answer is not asked again. */
-export class Inquiry {
-  readonly surroundings: Surroundings;
+export class RequestContext {
+  readonly access: ClusterAccess;
   /** The names of the members that did not answer. Any client that was not found may be connected or stored there. */
   readonly silent: string[] = [];
   private readonly silentIds = new Set<number>();
   private isFirst = true;
 
-  constructor(surroundings: Surroundings) {
-    this.surroundings = surroundings;
-    this.silent.push(...new Set(surroundings.absentHolders?.()));
+  constructor(access: ClusterAccess) {
+    this.access = access;
+    this.silent.push(...new Set(access.absentHolders?.()));
   }
 
   /**
@@ -52,14 +52,14 @@ export class Inquiry {
    * whose client ids and sessions the cluster has released.
    */
   get missing(): string[] {
-    return [...new Set([...this.silent, ...this.surroundings.lost()])].sort();
+    return [...new Set([...this.silent, ...this.access.lost()])].sort();
   }
 
   /** Returns the answers of the threads of all nodes, or of the named node only. */
   async askAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<AnswerOf<K>[]> {
     const question = { kind, request, isFirst: this.isFirst };
     this.isFirst = false;
-    const { answers, silent } = await this.surroundings.askAll(
+    const { answers, silent } = await this.access.askAll(
       question,
       ({ id, name }) => !this.silentIds.has(id) && (only === undefined || name === only),
     );
@@ -71,12 +71,12 @@ export class Inquiry {
   }
 
   async askAny<K extends AnyThreadKind>(kind: K, request: RequestOf<K>): Promise<AnswerOf<K>> {
-    return (await this.surroundings.askAny({ kind, request, isFirst: true }, request.tenant)) as AnswerOf<K>;
+    return (await this.access.askAny({ kind, request, isFirst: true }, request.tenant)) as AnswerOf<K>;
   }
 
   /** Reads slice after slice until the page is full, the list ends, or a search has taken too long. */
   async page<Item>(paging: Paging, read: (scan: Scan) => Promise<Slice<Item>>): Promise<Page<Item>> {
-    const { clock } = this.surroundings;
+    const { clock } = this.access;
     const { limit = PAGE_ITEMS_DEFAULT, cursor = '' } = paging;
     const items: Item[] = [];
     let skip = paging.skip ?? 0;

@@ -50,6 +50,7 @@ import { measureKv } from './kv.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
 import { positive, rowsNamed } from './options.js';
+import { formatTime } from './progress.js';
 import { measureQueues } from './queues.js';
 import { judgeAll, markdownReport, type Setting, textReport } from './report.js';
 import { measureRpc } from './rpc.js';
@@ -124,6 +125,7 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
   }
   const bar = new SingleBar({
     format: '{bar} {value}/{total}  {eta_formatted} left  {step}',
+    formatTime,
     hideCursor: true,
     noTTYOutput: true,
     notTTYSchedule: 30_000,

@@ -5,6 +5,7 @@
 import { randomInt } from 'node:crypto';
 import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
+import { formatTime } from '../../perf/progress.js';
 import { IDS_SCENARIOS, playIds } from './client-ids/scenarios.js';
 import { SUITE as DISASTERS } from './disasters/suite.js';
 import { SUITE as INTEREST } from './interest/suite.js';
@@ -226,6 +227,7 @@ function playAll(options: Options): number {
   const total = options.seeds * scenarios.length;
   const bar = new SingleBar({
     format: '{bar} {value}/{total} {what}, {eta_formatted} left',
+    formatTime,
     clearOnComplete: true,
   });
   const hasBar = options.trace === undefined && process.stderr.isTTY;

@@ -139,7 +139,8 @@ function death(world: IdsWorld, host: IdsHost): void {
   for (const { clientId } of back) {
     time.after(random.between(10, IN_TIME_MS), () => {
       const there = world.connect(clientId, random.pick(world.living));
-      if (mayBeBrief && random.chance(0.3)) time.after(random.between(50, 500), () => there.host.disconnect(there));
+      if (mayBeBrief && random.chance(0.3))
+        time.after(random.between(50, 500), () => there.host.disconnect(there));
     });
   }
   time.run(20_000);

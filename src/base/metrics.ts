@@ -102,6 +102,7 @@ export const DROP = {
   PLUGIN_REFUSED: 11,
   PLUGIN_FAILED: 12,
 } as const;
+export type Drop = (typeof DROP)[keyof typeof DROP];
 
 /** The limits that `DROP.LIMIT` stands for, by their names in events and traces: the offsets within {@link LIMIT_DROPS}. */
 export const LIMIT_DROP = { topic_limit: 0, retain_limit: 1, queue_quota: 2, rate_quota: 3 } as const;

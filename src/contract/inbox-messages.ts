@@ -1,7 +1,8 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { hashText } from '../base/hash.js';
 import { readUtf8 } from '../base/short-text.js';
-import { INSERT_RESULT } from './inbox.js';
+import type { Status } from './contract.js';
+import { INSERT_RESULT, type InsertResult } from './inbox.js';
 import { Message, MessageHead, readMessage, writeMessage } from './message.js';
 
 /**
@@ -219,8 +220,8 @@ export class InsertOutcome {
     return this;
   }
 
-  /** Counts the result for one session. `result` is one of INSERT_RESULT. */
-  add(clientId: string, result: number): void {
+  /** Counts the result for one session. */
+  add(clientId: string, result: InsertResult): void {
     if (result === INSERT_RESULT.QUEUED || result === INSERT_RESULT.DROPPED_OLDEST) this.receivers++;
     if (result === INSERT_RESULT.QUEUED) return;
     this.dropped++;
@@ -229,7 +230,7 @@ export class InsertOutcome {
     this.writer.text(clientId).u8(result);
   }
 
-  end(status: number): void {
+  end(status: Status): void {
     const { bytes } = this.writer;
     bytes[this.at] = status;
     bytes.writeUInt32LE(this.receivers, this.at + 1);
@@ -245,7 +246,7 @@ export interface Inserted {
   /** The number of sessions that did not queue the message, or dropped an older one for it. */
   readonly dropped: number;
   /** The first few of the sessions that `dropped` counts. */
-  readonly named: readonly { readonly clientId: string; readonly result: number }[];
+  readonly named: readonly { readonly clientId: string; readonly result: InsertResult }[];
 }
 
 export function writeInserted(writer: ByteWriter, { receivers, dropped, named }: Inserted): void {
@@ -259,7 +260,10 @@ export function readInserted(reader: ByteReader): Inserted {
   const dropped = reader.u32();
   const count = reader.u8();
   if (count === 0) return { receivers, dropped, named: NONE };
-  const named = Array.from({ length: count }, () => ({ clientId: reader.text(), result: reader.u8() }));
+  const named = Array.from({ length: count }, () => ({
+    clientId: reader.text(),
+    result: reader.u8() as InsertResult,
+  }));
   return { receivers, dropped, named };
 }
 

@@ -121,6 +121,7 @@ export const INSERT_RESULT = {
   /** The session has a connection, and its queue has used up its part of the budget. From range version 8 on. */
   OVER_BUDGET: 4,
 } as const;
+export type InsertResult = (typeof INSERT_RESULT)[keyof typeof INSERT_RESULT];
 
 /** The last byte of an INBOX_INSERT whose publisher cannot hear a refusal. */
 export const WAITS = 1;

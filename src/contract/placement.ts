@@ -16,6 +16,7 @@ export const PHASE = {
   /** The tenant's data has been deleted from this group. */
   GONE: 4,
 } as const;
+export type MovePhase = (typeof PHASE)[keyof typeof PHASE];
 
 /**
  * The state of a tenant's move. Its layout in commands, entries and answers is text tenant, u32 move, u8 phase, text
@@ -25,8 +26,7 @@ export interface Placement {
   readonly tenant: string;
   /** The number of this move among the tenant's moves, counted from 1. */
   readonly move: number;
-  /** The phase of the move, as one of {@link PHASE}. */
-  readonly phase: number;
+  readonly phase: MovePhase;
   /** The destination group of the move, or '' for the default group. */
   readonly to: string;
   /** The source id under which the copy is imported exactly once (kv/coprocessor/import-progress.ts). */
@@ -42,7 +42,7 @@ export function readPlacement(reader: ByteReader): Placement {
   return {
     tenant: reader.text(),
     move: reader.u32(),
-    phase: reader.u8(),
+    phase: reader.u8() as MovePhase,
     to: reader.text(),
     source: reader.u53(),
   };

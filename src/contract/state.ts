@@ -118,6 +118,7 @@ export const STATE = {
   /** The imported stream contains a malformed record. */
   MALFORMED: 4,
 } as const;
+export type TransferState = (typeof STATE)[keyof typeof STATE];
 
 export interface ReadRequest {
   readonly kind: typeof STATE_REQUEST.READ;
@@ -189,8 +190,7 @@ export function readStateRequest(reader: ByteReader): StateRequest | undefined {
 const REQUEST_BYTES_MIN = 1 + 1 + 8;
 
 export interface StatePage {
-  /** The outcome of the request, as one of {@link STATE}. */
-  readonly state: number;
+  readonly state: TransferState;
   readonly reader: number;
   readonly isLast: boolean;
   /** On a last page, the first key that the export has left to another one. */
@@ -209,14 +209,13 @@ export function writeStatePage(
 }
 
 export function readStatePage(reader: ByteReader): StatePage {
-  const [state, id, page] = [reader.u8(), reader.u53(), reader.u8()];
+  const [state, id, page] = [reader.u8() as TransferState, reader.u53(), reader.u8()];
   const next = page === PAGE.LAST_HERE ? reader.blob() : undefined;
   return { state, reader: id, isLast: page !== PAGE.INNER, next, piece: reader.raw(reader.remaining) };
 }
 
 export interface ImportStatus {
-  /** The outcome of the request, as one of {@link STATE}. */
-  readonly state: number;
+  readonly state: TransferState;
   /** The number of sessions, or of retained messages, that the cluster stores. */
   readonly held: number;
   /** The number of the source's records that have been imported. */
@@ -233,12 +232,16 @@ export function writeImportStatus(
 }
 
 export function readImportStatus(reader: ByteReader): ImportStatus {
-  return { state: reader.u8(), held: reader.u53(), steps: reader.u53(), taken: reader.u53() };
+  return {
+    state: reader.u8() as TransferState,
+    held: reader.u53(),
+    steps: reader.u53(),
+    taken: reader.u53(),
+  };
 }
 
 export interface PlacementPage {
-  /** The outcome of the request, as one of {@link STATE}. */
-  readonly state: number;
+  readonly state: TransferState;
   readonly change: number;
   readonly placements: readonly Placement[];
 }
@@ -253,7 +256,7 @@ export function writePlacements(
 }
 
 export function readPlacements(reader: ByteReader): PlacementPage {
-  const head = { state: reader.u8(), change: reader.u53() };
+  const head = { state: reader.u8() as TransferState, change: reader.u53() };
   return { ...head, placements: Array.from({ length: reader.u32() }, () => readPlacement(reader)) };
 }
 

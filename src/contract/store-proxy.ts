@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { OP } from './contract.js';
+import { OP, type Op } from './contract.js';
 import { MODULE } from './hosts.js';
 
 /**
@@ -23,7 +23,7 @@ import { MODULE } from './hosts.js';
  * The first thread in PROXY_OPEN is the match thread, or 0 if that needs no stored filters. Frames that precede the
  * first PROXY_STATE belong to a previous epoch.
  */
-export function beginProxyFrame(writer: ByteWriter, op: number, module: number): ByteWriter {
+export function beginProxyFrame(writer: ByteWriter, op: Op, module: number): ByteWriter {
   return writer.reset().u8(op).u32(0).u8(module);
 }
 
@@ -45,7 +45,7 @@ export function readThreads(reader: ByteReader): number[] {
 }
 
 /** Returns true if the op code of an mqtt thread's request belongs to the module. */
-export function isOf(module: number, op: number): boolean {
+export function isOf(module: number, op: Op): boolean {
   return module === MODULE.INBOX
     ? op >= OP.INBOX_ATTACH && op <= OP.INBOX_RELEASED
     : op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;

@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import type { Op } from './contract.js';
 
 /**
  * Starts a frame between the store threads of two nodes, for their direct link. No frame is answered by call id.
@@ -9,7 +10,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * | STORE_BARRIER | u32 round | asks for an answer once all writes pending on the receiver's node are applied |
  * | STORE_BARRIER_DONE | u32 round, u32 n, n × (u53 range, u53 index) | the writes are applied, at or before these indexes |
  */
-export function beginStoreFrame(writer: ByteWriter, op: number): ByteWriter {
+export function beginStoreFrame(writer: ByteWriter, op: Op): ByteWriter {
   return writer.reset().u8(op).u32(0);
 }
 

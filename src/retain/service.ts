@@ -2,7 +2,7 @@ import { BoundedWait } from '../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
 import { TIMINGS } from '../base/timings.js';
-import { OP, STATUS } from '../contract/contract.js';
+import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { type Placement, writePlacement } from '../contract/placement.js';
 import { type RetainQuota, readLookup, readRetainQuotas, writeExceededQuota } from '../contract/retain.js';
@@ -144,19 +144,19 @@ export class RetainService implements RangeProposerOwner {
     return this.lookups.length > 0 && this.range !== undefined;
   }
 
-  owns(op: number): boolean {
+  owns(op: Op): boolean {
     return op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
   }
 
   /** Returns true if a request concerns `$SYS/`, which each node stores for itself. */
-  isNodeLocal(op: number, body: ByteReader): boolean {
+  isNodeLocal(op: Op, body: ByteReader): boolean {
     if (op === OP.RETAIN_LOOKUP) return isSys(readLookup(body, 1).filters[0]!);
     body.text();
     return isSys(readMessage(body, this.message).topic);
   }
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
-  handle(peer: number, op: number, callId: number, body: ByteReader): void {
+  handle(peer: number, op: Op, callId: number, body: ByteReader): void {
     if (op === OP.RETAIN_SET) {
       this.set(peer, callId, body);
       return;
@@ -263,18 +263,18 @@ export class RetainService implements RangeProposerOwner {
       writer => this.sys.mutate(this.reader.over(command), writer, output),
       () => undefined,
     );
-    this.reply(peer, callId, output.bytes[0]!);
+    this.reply(peer, callId, output.bytes[0] as Status);
   }
 
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     if (peer === SELF) return;
-    const status = output === undefined ? this.inferStatus(command) : output.u8();
+    const status = output === undefined ? this.inferStatus(command) : (output.u8() as Status);
     if (status === STATUS.NO_QUORUM) this.refuseLater(peer, callId, TIMINGS.refuseAfterMs);
     else this.reply(peer, callId, status);
   }
 
   /** Infers the status of a SET that was applied but whose output was lost. */
-  private inferStatus(command: ByteReader): number {
+  private inferStatus(command: ByteReader): Status {
     if (!this.proposer.hasAllRanges) return STATUS.UNAVAILABLE;
     command.position += SET_HEAD_BYTES;
     return isMovedOutInAny(this.proposer.coprocessors, command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
@@ -291,7 +291,7 @@ export class RetainService implements RangeProposerOwner {
     this.refused.push({ peer, callId, dueMs: this.options.clock.monotonicMs() + waitMs });
   }
 
-  private reply(peer: number, callId: number, status: number, quota?: RetainQuota): void {
+  private reply(peer: number, callId: number, status: Status, quota?: RetainQuota): void {
     if (callId === 0) return;
     const frame = this.frame.reset().u8(OP.REPLY).u32(callId).u8(status);
     if (quota !== undefined) writeExceededQuota(frame, quota);

@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { SUBSCRIBE_SECONDS } from '../base/metrics.js';
-import { OP, STATUS } from '../contract/contract.js';
+import { OP, type Op, STATUS } from '../contract/contract.js';
 import type { HostList } from '../contract/hosts.js';
 import { readKeySpace } from '../contract/routes.js';
 import { FrameBatch, type FrameSender } from '../kv/coprocessor/frame-batch.js';
@@ -31,7 +31,7 @@ const STORED_SECONDS_MAX = 10;
 /** A ROUTES_MATCH or ROUTES_CONFIRM that cannot be answered yet. */
 interface Query {
   readonly peer: number;
-  readonly op: number;
+  readonly op: Op;
   readonly callId: number;
   readonly body: Buffer;
 }
@@ -121,7 +121,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
 
   // -- Queries -------------------------------------------------------------------------------------------------
 
-  private ask(peer: number, op: number, callId: number, body: ByteReader): void {
+  private ask(peer: number, op: Op, callId: number, body: ByteReader): void {
     if (this.interest?.isCurrent === false)
       this.parked.push({ peer, op, callId, body: Buffer.from(body.raw(body.remaining)) });
     else {
@@ -130,7 +130,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
     }
   }
 
-  private answer(peer: number, op: number, callId: number, body: ByteReader): void {
+  private answer(peer: number, op: Op, callId: number, body: ByteReader): void {
     this.feed.flush();
     const reply = this.out.begin(peer, OP.REPLY, callId).u8(STATUS.OK);
     if (op === OP.ROUTES_MATCH) this.index.match(body, reply);

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
-import { OP } from '../contract/contract.js';
+import { OP, type Op } from '../contract/contract.js';
 import { forStoreLinks, HOST_PEER, type HostList } from '../contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../contract/stores.js';
 import type { Deliverer } from '../deliverer/deliverer.js';
@@ -18,7 +18,7 @@ export interface StoreWireOptions {
   readonly writeBarrier: () => WriteBarrier;
   readonly storeProxy: () => StoreProxy;
   /** Receives a request for an mqtt thread from a store whose node has none. */
-  readonly onThreadCall: (peer: number, op: number, callId: number, body: ByteReader) => void;
+  readonly onThreadCall: (peer: number, op: Op, callId: number, body: ByteReader) => void;
   /** Receives the reply to a request that this store sent to another store. */
   readonly onReply: (peer: number, bytes: Uint8Array, start: number, end: number) => void;
 }
@@ -85,7 +85,7 @@ export class StoreWire implements WriteBarrierWire {
 
   receive(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const reader = this.reader.over(bytes, start, end);
-    const op = reader.u8();
+    const op = reader.u8() as Op;
     const callId = reader.u32();
     if (StoreProxy.owns(op)) this.options.storeProxy().receive(peer, op, reader);
     else if (op >= OP.INBOX_WILL && op <= OP.INBOX_HAS_MEMBER)

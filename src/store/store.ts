@@ -1,7 +1,7 @@
 import { ByteReader } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
-import { OP } from '../contract/contract.js';
+import { OP, type Op, type Status } from '../contract/contract.js';
 import { BACKEND_STATE } from '../contract/store-proxy.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Marks } from '../contract/stores.js';
@@ -333,9 +333,9 @@ export class StoreRanges {
   /** Handles a frame from a thread that this store serves. The bytes need only be valid during the call. */
   handle(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const body = this.reader.over(bytes, start, end);
-    const op = body.u8();
+    const op = body.u8() as Op;
     const callId = body.u32();
-    if (op === OP.REPLY) return this.inbox.threads.answered(peer, callId, body.u8());
+    if (op === OP.REPLY) return this.inbox.threads.answered(peer, callId, body.u8() as Status);
     if (op === OP.ROUTES_RANGE) return this.inbox.rangeFilters.handle(body);
     this.requests++;
     if (this.inbox.owns(op)) this.inbox.handle(peer, op, callId, body);

@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
-import { STATUS } from '../../contract/contract.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { readInsertSpans, type Span } from '../../contract/spans.js';
 import { type Boundary, intersection, overlap } from '../../kv/kv.js';
@@ -26,7 +26,7 @@ interface FanoutJob {
   /** The number of sections that have not ended. */
   open: number;
   /** The status of the first failure, and whether it was a time-out. */
-  status: number;
+  status: Status;
   isTimedOut: boolean;
 }
 
@@ -270,7 +270,7 @@ export class ChunkedFanout {
     if (line === undefined) return;
     this.proposed.delete(number);
     const section = line.sections.at(0)!;
-    const status = output?.u8() ?? STATUS.UNAVAILABLE;
+    const status = (output?.u8() ?? STATUS.UNAVAILABLE) as Status;
     if (status === STATUS.OK) section.job.total.add(output!);
     if (status !== STATUS.OK || ++section.chunksDone > section.bounds!.length) this.endSection(line, status);
     this.resume(line);
@@ -319,7 +319,7 @@ export class ChunkedFanout {
   }
 
   /** Removes the first section of a line, and replies if it was the last of its job. */
-  private endSection({ sections, topics }: Line, status: number): void {
+  private endSection({ sections, topics }: Line, status: Status): void {
     const { job } = sections.shift()!;
     const left = topics.get(job.topic)! - 1;
     if (left === 0) topics.delete(job.topic);

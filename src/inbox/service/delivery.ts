@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { STATUS } from '../../contract/contract.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import {
   type Addressee,
@@ -284,7 +284,7 @@ export class Delivery extends LineCommand {
       if (this.hasEnded) return;
       const at = outputs.findIndex(output => output?.[0] !== STATUS.OK);
       if (at < 0) return done(outputs as readonly Uint8Array[]);
-      const status = outputs[at]?.[0] ?? STATUS.UNAVAILABLE;
+      const status = (outputs[at]?.[0] ?? STATUS.UNAVAILABLE) as Status;
       if (status === STATUS.GONE && this.insert.stamp !== undefined) this.advanceCounter();
       this.fail(status);
     });
@@ -304,7 +304,7 @@ export class Delivery extends LineCommand {
   }
 
   /** Fails the message together with the unsent messages behind it, which would otherwise overtake its repeat. */
-  private fail(status: number): void {
+  private fail(status: Status): void {
     if (this.hasEnded) return;
     const { request, context } = this;
     this.line.forEachWaiting(this.source, later => {

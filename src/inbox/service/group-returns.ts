@@ -9,7 +9,7 @@ import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
-import { INBOX_COMMAND } from '../state/commands.js';
+import { type CommandKind, INBOX_COMMAND } from '../state/commands.js';
 import { type AwayMember, type ReturnedMessage, returnableTo } from '../state/group-messages.js';
 import { type Client, InboxKeys, nameOf } from '../state/keys.js';
 import type { Session } from '../state/session.js';
@@ -202,7 +202,12 @@ export class GroupReturns {
     return endSeq;
   }
 
-  private propose(client: Client, kind: number, write: (body: ByteWriter) => void, done: PartDone): void {
+  private propose(
+    client: Client,
+    kind: CommandKind,
+    write: (body: ByteWriter) => void,
+    done: PartDone,
+  ): void {
     const { tenant, clientId } = client;
     const writer = new ByteWriter(256).u8(kind).text(tenant).text(clientId);
     write(writer);

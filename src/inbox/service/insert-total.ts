@@ -1,5 +1,6 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
+import type { InsertResult } from '../../contract/inbox.js';
 import { type Inserted, readInserted, writeInserted } from '../../contract/inbox-messages.js';
 
 const REPLY = new ByteWriter(256);
@@ -18,7 +19,7 @@ export class InsertTotal implements Inserted {
     this.named.push(...named);
   }
 
-  addDropped(clientId: string, result: number): void {
+  addDropped(clientId: string, result: InsertResult): void {
     this.dropped++;
     this.named.push({ clientId, result });
   }

@@ -1,5 +1,5 @@
 import { ByteReader } from '../../base/bytes.js';
-import { STATUS } from '../../contract/contract.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { readInsertSpans } from '../../contract/spans.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
@@ -11,7 +11,7 @@ import type { Outputs, RangeProposer, RangeRequest } from '../../kv/propose/rang
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { INBOX_COMMAND } from '../state/commands.js';
+import { type CommandKind, INBOX_COMMAND } from '../state/commands.js';
 import { InboxKeys, nameOf } from '../state/keys.js';
 import type { Stamp } from '../state/publisher-dedup.js';
 import type { Sessions } from '../state/sessions.js';
@@ -38,7 +38,13 @@ interface RouterContext {
   readonly sweeps: (replica: Replica) => boolean;
   readonly monotonicMs: () => number;
   /** Answers a command of which nothing has been queued. */
-  readonly refuse: (caller: number, callId: number, kind: number, body: ByteReader, isFull: boolean) => void;
+  readonly refuse: (
+    caller: number,
+    callId: number,
+    kind: CommandKind,
+    body: ByteReader,
+    isFull: boolean,
+  ) => void;
 }
 
 /**
@@ -121,7 +127,7 @@ export class RangeRouter {
     return this.sessions.tenantStates.get(tenant)?.span ?? this.keys.ofTenant(tenant);
   }
 
-  private end(routed: RangeRequest, status: number): void {
+  private end(routed: RangeRequest, status: Status): void {
     this.proposer.finish(routed, Uint8Array.of(status));
   }
 
@@ -204,7 +210,7 @@ export class RangeRouter {
     const { caller, callId, command } = request;
     request.mustApply = false;
     request.caller = NO_CALLER;
-    this.context.refuse(caller, callId, command[0]!, new ByteReader(command, 1), isFull);
+    this.context.refuse(caller, callId, command[0] as CommandKind, new ByteReader(command, 1), isFull);
     request.end();
   }
 

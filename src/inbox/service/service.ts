@@ -2,10 +2,10 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
-import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
+import { type CounterBlock, DROP, DROPS, type Drop } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { StoredQueue } from '../../clients/forecast.js';
-import { DISK_FULL, OP, STATUS } from '../../contract/contract.js';
+import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
 import { PullReader, writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
@@ -30,7 +30,7 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
-import { CANCELLABLE, COMMAND_OF, INBOX_COMMAND } from '../state/commands.js';
+import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../state/commands.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { Client } from '../state/keys.js';
 import type { SessionEnd } from '../state/lifecycle.js';
@@ -332,12 +332,12 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   // -- Requests ------------------------------------------------------------------------------------------------
 
-  owns(op: number): boolean {
+  owns(op: Op): boolean {
     return op >= OP.INBOX_ATTACH && op <= OP.INBOX_RELEASED;
   }
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
-  handle(peer: number, op: number, callId: number, body: ByteReader): void {
+  handle(peer: number, op: Op, callId: number, body: ByteReader): void {
     if (op === OP.INBOX_PULL) {
       const { attachment, fromSeq, credit } = this.pull.over(body);
       return this.attachments.grant(peer, attachment, fromSeq, credit);
@@ -358,7 +358,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   /** Returns true for a DETACH or ACKED of a connection that has lost its session. It would go to all ranges. */
-  private isOfLost(kind: number, body: ByteReader): boolean {
+  private isOfLost(kind: CommandKind, body: ByteReader): boolean {
     if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return false;
     const { position } = body;
     const attachment = body.u53();
@@ -369,7 +369,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   // -- Results -------------------------------------------------------------------------------------------------
 
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
-    const kind = command.u8();
+    const kind = command.u8() as CommandKind;
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.applied(peer, callId, command, output);
     if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output);
     if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(command.u53());
@@ -412,7 +412,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
    * retried on another node.
    */
   timedOut(peer: number, callId: number, command: ByteReader): boolean | 'waits' {
-    const kind = command.u8();
+    const kind = command.u8() as CommandKind;
     const waits = this.waits(peer, callId, kind, command);
     if (kind === INBOX_COMMAND.INSERT_CHUNK) this.fanout.timedOut(callId);
     if (waits) return 'waits';
@@ -421,7 +421,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
-  private waits(peer: number, callId: number, kind: number, body: ByteReader): boolean {
+  private waits(peer: number, callId: number, kind: CommandKind, body: ByteReader): boolean {
     if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.waits(callId);
     return (
       kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments)
@@ -432,7 +432,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
    * Refuses a request of which nothing has been queued. If there is no room for a message that would wait, UNAVAILABLE
    * closes its publisher's connection.
    */
-  private refuse(peer: number, callId: number, kind: number, body: ByteReader, isFull: boolean): void {
+  private refuse(peer: number, callId: number, kind: CommandKind, body: ByteReader, isFull: boolean): void {
     const closes = isFull && this.waits(peer, callId, kind, body);
     if (peer !== SELF) this.reply(peer, callId, closes ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
     else if (kind !== INBOX_COMMAND.INSERT_CHUNK) return;
@@ -440,7 +440,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     else this.fanout.timedOut(callId);
   }
 
-  private reply(peer: number, callId: number, status: number): void {
+  private reply(peer: number, callId: number, status: Status): void {
     if (callId !== 0) this.replyWith(peer, callId, Uint8Array.of(status));
   }
 
@@ -459,7 +459,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   }
 
   /** Every replica sees the drop, so only the leader counts it. */
-  readonly dropped = (client: Client, reason: number, messages: number): void => {
+  readonly dropped = (client: Client, reason: Drop, messages: number): void => {
     if (this.sweeper.sweeps(this.sweeper.replicaOf(client))) this.drops[reason]! += messages;
   };
 

@@ -34,7 +34,7 @@ import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
 import type { QueueJournal } from '../state/journal.js';
-import { DATA, InboxKeys, KIND } from '../state/keys.js';
+import { DATA, type DataKind, InboxKeys, KIND } from '../state/keys.js';
 import { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 
@@ -184,7 +184,7 @@ export class SessionReader implements Responder<StoreKind> {
     return { items: views.items, next };
   }
 
-  private dataOf(session: Session, kind: number): Boundary {
+  private dataOf(session: Session, kind: DataKind): Boundary {
     const start = this.keys.data(session).u8(kind).copy();
     return { start, end: prefixEnd(start) };
   }

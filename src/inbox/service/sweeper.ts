@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
@@ -8,7 +8,7 @@ import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
-import { type Client, InboxKeys, KIND, nameOf } from '../state/keys.js';
+import { type Client, InboxKeys, type KeyKind, KIND, nameOf } from '../state/keys.js';
 import { numberOfWill } from '../state/lifecycle.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import type { Session } from '../state/session.js';
@@ -106,7 +106,7 @@ export class Sweeper {
   }
 
   /** Returns true if this store takes care of an entry. Only garbage is deleted after its tenant has moved out. */
-  private isOwn(key: Uint8Array, tenant: string, kind: number): boolean {
+  private isOwn(key: Uint8Array, tenant: string, kind: KeyKind): boolean {
     const replica = this.context.proposer.directory.replicaAt(key);
     if (replica === undefined || !this.sweeps(replica)) return false;
     return (
@@ -242,7 +242,7 @@ export class Sweeper {
     );
   }
 
-  private answered(will: FiredWill, number: number, status: number | undefined): void {
+  private answered(will: FiredWill, number: number, status: Status | undefined): void {
     const { tenant, clientId, instance } = will;
     // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
     if (status === STATUS.OK || status === STATUS.FULL) {

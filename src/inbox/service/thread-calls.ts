@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { STATUS } from '../../contract/contract.js';
+import { type Op, STATUS, type Status } from '../../contract/contract.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 
 /** The most requests that mqtt threads may be working on at once. */
@@ -10,7 +10,7 @@ const CALL_ID_MAX = 0xffff_ffff;
 const TICKS_MAX = 30;
 
 /** Receives the STATUS of a reply, or undefined if the thread is lost or has not answered in time. */
-export type CallDone = (status: number | undefined) => void;
+export type CallDone = (status: Status | undefined) => void;
 
 interface Call {
   readonly peer: number;
@@ -39,7 +39,7 @@ export class ThreadCalls {
   }
 
   /** Sends a request to the next thread. If that thread is being replaced, `peerLost` reports the loss. */
-  ask(op: number, write: (body: ByteWriter) => unknown, done: CallDone, ticksMax = TICKS_MAX): void {
+  ask(op: Op, write: (body: ByteWriter) => unknown, done: CallDone, ticksMax = TICKS_MAX): void {
     if (this.peers.length === 0) return done(undefined);
     this.lastPeer = (this.lastPeer + 1) % this.peers.length;
     this.lastCallId = (this.lastCallId % CALL_ID_MAX) + 1;
@@ -50,14 +50,14 @@ export class ThreadCalls {
   }
 
   /** Passes on the request of another store, which retries if it fails. */
-  relay(peer: number, op: number, callId: number, body: ByteReader): void {
+  relay(peer: number, op: Op, callId: number, body: ByteReader): void {
     const reply: CallDone = status =>
       this.out.reply(peer, callId, Uint8Array.of(status ?? STATUS.UNAVAILABLE));
     if (!this.hasRoom) return reply(undefined);
     this.ask(op, writer => writer.raw(body.bytes, body.position, body.end), reply, Number.POSITIVE_INFINITY);
   }
 
-  answered(peer: number, callId: number, status: number): void {
+  answered(peer: number, callId: number, status: Status): void {
     const call = this.calls.get(callId);
     if (call?.peer !== peer) return;
     this.calls.delete(callId);

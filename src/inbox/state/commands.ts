@@ -92,6 +92,7 @@ export const INBOX_COMMAND = {
   /** Deletes returned messages that their groups have got. Layout: tenant, client id, u32 n, n × u53 number. */
   RETURN_DONE: 31,
 } as const;
+export type CommandKind = (typeof INBOX_COMMAND)[keyof typeof INBOX_COMMAND];
 
 /** The size of the ATTACH fields before the request: store, incarnation, claim and newest known number. */
 export const OWNER_BYTES = 8 + 8 + 4 + 8;
@@ -105,7 +106,7 @@ export const CANCELLABLE: ReadonlySet<number> = new Set([
   INBOX_COMMAND.INSERT_CHUNK,
 ]);
 
-export const COMMAND_OF: Readonly<Record<number, number>> = {
+export const COMMAND_OF: Readonly<Record<number, CommandKind>> = {
   [OP.INBOX_ATTACH]: INBOX_COMMAND.ATTACH,
   [OP.INBOX_DETACH]: INBOX_COMMAND.DETACH,
   [OP.INBOX_SUBSCRIBE]: INBOX_COMMAND.SUBSCRIBE,

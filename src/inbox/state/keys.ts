@@ -46,9 +46,11 @@ export const KIND = {
   EXPIRY: 0x78,
   CLIENTS: KIND_CLIENT,
 } as const;
+export type KeyKind = (typeof KIND)[keyof typeof KIND];
 
 /** The kinds of entries that a session stores under `KIND.DATA` and its instance number. */
 export const DATA = { FILTER: 0x66, OWED: 0x6f, QUEUED: 0x71, RECEIVED: 0x72 } as const;
+export type DataKind = (typeof DATA)[keyof typeof DATA];
 
 /** The size of an instance number, a time or a sequence number in a key. */
 export const NUMBER_BYTES = 7;
@@ -100,7 +102,7 @@ export class InboxKeys {
   }
 
   /** Returns the span of a tenant's keys of one kind: `KIND.CLIENTS`, or a kind in the old layout by instance. */
-  ofKind(tenant: string, kind: number): Boundary {
+  ofKind(tenant: string, kind: KeyKind): Boundary {
     return under(tenantKey(this.writer, this.service, tenant, kind));
   }
 
@@ -111,7 +113,7 @@ export class InboxKeys {
 
   private begin(
     { tenant, clientId, isByClient }: Omit<SessionAddress, 'instance'>,
-    kind: number,
+    kind: KeyKind,
     writer = this.writer,
   ): ByteWriter {
     if (!isByClient) return tenantKey(writer, this.service, tenant, kind);
@@ -126,12 +128,12 @@ export class InboxKeys {
   }
 
   /** Returns the key of a session's WILL or FIRED_WILL entry. */
-  ofInstance(address: SessionAddress, kind: number): Uint8Array {
+  ofInstance(address: SessionAddress, kind: KeyKind): Uint8Array {
     return ordered53(this.begin(address, kind), address.instance).view();
   }
 
   /** Returns the key of a session's WILL_DUE, EXPIRY or GARBAGE entry. */
-  due(address: SessionAddress, kind: number, dueMs: number): Uint8Array {
+  due(address: SessionAddress, kind: KeyKind, dueMs: number): Uint8Array {
     return ordered53(ordered53(this.begin(address, kind), dueMs), address.instance).view();
   }
 
@@ -166,7 +168,7 @@ export class InboxKeys {
   }
 
   /** Returns the key of a session's OWED or QUEUED entry. */
-  seq(address: SessionAddress, kind: number, seq: number): Uint8Array {
+  seq(address: SessionAddress, kind: DataKind, seq: number): Uint8Array {
     const { last } = this;
     if (address !== last.address) {
       last.bytes = this.data(address, last.key).length;

@@ -17,7 +17,7 @@ import { readWillNumber } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
 import { Garbage } from './garbage.js';
-import { DATA, KIND, nameOf, OWED_FROM, type SessionAddress } from './keys.js';
+import { DATA, type KeyKind, KIND, nameOf, OWED_FROM, type SessionAddress } from './keys.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
@@ -276,7 +276,7 @@ export class SessionLifecycle {
     if (dueMs >= 0) this.putDue(session, KIND.EXPIRY, dueMs, writer);
   }
 
-  private putDue(session: Session, kind: number, dueMs: number, writer: KvWriter): void {
+  private putDue(session: Session, kind: KeyKind, dueMs: number, writer: KvWriter): void {
     const { keys, value } = this.sessions;
     this.sessions.putDue(
       keys.due(session, kind, dueMs),
@@ -304,7 +304,7 @@ export class SessionLifecycle {
 
   // -- Wills ---------------------------------------------------------------------------------------------------
 
-  private willKey(kind: number, address: SessionAddress): Uint8Array {
+  private willKey(kind: KeyKind, address: SessionAddress): Uint8Array {
     return this.sessions.keys.ofInstance(address, kind);
   }
 

@@ -1,8 +1,8 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { DROP } from '../../base/metrics.js';
+import { DROP, type Drop } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import { STATUS } from '../../contract/contract.js';
-import { INSERT_RESULT, type QueueLimits } from '../../contract/inbox.js';
+import { INSERT_RESULT, type InsertResult, type QueueLimits } from '../../contract/inbox.js';
 import {
   type Addressee,
   type InsertReader,
@@ -52,8 +52,8 @@ export type QueuedSink = (
   end: number,
 ) => void;
 
-/** Is told of accepted messages that a client does not get, and that no reply reports. `reason` is one of DROP. */
-export type DropSink = (client: Client, reason: number, messages: number) => void;
+/** Is told of accepted messages that a client does not get, and that no reply reports. */
+export type DropSink = (client: Client, reason: Drop, messages: number) => void;
 
 export interface QueueListener {
   readonly queued: QueuedSink;
@@ -109,7 +109,7 @@ export class Queue {
     { qos, retain, ids }: Omit<Addressee, 'group' | 'draw'>,
     { messageAt, messageEnd, bytes }: InsertReader,
     writer: KvWriter,
-  ): number {
+  ): InsertResult {
     if (session === undefined) return INSERT_RESULT.GONE;
     const value = writeTargetPart(this.sessions.value.reset(), qos, retain, ids);
     const targetBytes = value.length;
@@ -118,7 +118,7 @@ export class Queue {
   }
 
   /** Like `enqueue`, for a client that is addressed by name. A member whose session has ended returns the message. */
-  enqueueFor(tenant: string, addressee: Addressee, request: InsertReader, writer: KvWriter): number {
+  enqueueFor(tenant: string, addressee: Addressee, request: InsertReader, writer: KvWriter): InsertResult {
     const { clientId, group, qos, retain, ids } = addressee;
     const { sessions, meta } = this;
     const session = sessions.load(tenant, clientId, writer);
@@ -156,11 +156,11 @@ export class Queue {
   }
 
   /** Appends the value in `sessions.value`. It bypasses the journal unless the offset of its Message is given. */
-  private appendValue(session: Session, writer: KvWriter, messageAt?: number): number {
+  private appendValue(session: Session, writer: KvWriter, messageAt?: number): InsertResult {
     const limits = session.queueLimits ?? this.limits;
     const allowanceBytes = allowanceBytesOf(session, this.allowance);
     const bytes = this.sessions.value.length;
-    let result: number = INSERT_RESULT.QUEUED;
+    let result: InsertResult = INSERT_RESULT.QUEUED;
     for (;;) {
       const admission = admissionOf(limits, session.queueMessages, session.queueBytes, bytes, allowanceBytes);
       if (admission === 'fits') break;

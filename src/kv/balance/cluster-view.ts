@@ -71,12 +71,12 @@ export interface ReplicaStatus {
 }
 
 export const MEMBER = { VOTER: 0, LEARNER: 1 } as const;
+export type MemberRole = (typeof MEMBER)[keyof typeof MEMBER];
 
 export interface Member {
   readonly replica: ReplicaId;
   readonly store: number;
-  /** One of {@link MEMBER}. */
-  readonly role: number;
+  readonly role: MemberRole;
 }
 
 export interface Silence {
@@ -275,7 +275,7 @@ export function isEverywhere(replica: Pick<ReplicaStatus, 'boundary'>): boolean 
 }
 
 /** Returns the sorted stores of the members that have the given role. */
-export function storesOf(members: readonly Member[], role: number): readonly number[] {
+export function storesOf(members: readonly Member[], role: MemberRole): readonly number[] {
   return members
     .filter(member => member.role === role)
     .map(member => member.store)

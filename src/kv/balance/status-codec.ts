@@ -4,7 +4,7 @@ import { RangeMember } from '../../schema/gen/range-member.js';
 import { ReplicaRecord } from '../../schema/gen/replica-record.js';
 import { StoreRecord } from '../../schema/gen/store-record.js';
 import type { MessageBuilder } from '../../schema/schema.js';
-import { LOAD_FIGURES, MEMBER, type Member, type ReplicaStatus } from './cluster-view.js';
+import { LOAD_FIGURES, MEMBER, type Member, type MemberRole, type ReplicaStatus } from './cluster-view.js';
 
 /**
  * The statuses are published in the shared map of the stores' agent, with one entry per store and one per replica, so
@@ -220,7 +220,11 @@ function bytesOf(array: Uint8Array | null): Uint8Array {
 }
 
 function memberOf(found: RangeMember | null): Member {
-  return { replica: found?.replica() ?? 0, store: found?.store() ?? 0, role: found?.role() ?? -1 };
+  return {
+    replica: found?.replica() ?? 0,
+    store: found?.store() ?? 0,
+    role: (found?.role() ?? -1) as MemberRole,
+  };
 }
 
 function isStore({ host, node, zone, name, cores, services }: PublishedStore): boolean {

@@ -1,6 +1,6 @@
 import type { Env } from '../../base/env.js';
 import { type Boundary, overlap } from '../kv.js';
-import { type MemberSpec, OUTCOME, raiseCommand } from '../replicated/commands.js';
+import { type MemberSpec, OUTCOME, type Outcome, raiseCommand } from '../replicated/commands.js';
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
@@ -325,7 +325,7 @@ export class StoreManager {
   }
 
   /** Handles a proposal's outcome. A refused command fails at once, without waiting for its time-out. */
-  outcome(session: number, sequence: number, outcome: number): void {
+  outcome(session: number, sequence: number, outcome: Outcome): void {
     if (session !== this.session || this.rangeRequest?.sequence !== sequence) return;
     if (outcome === OUTCOME.DONE || outcome === OUTCOME.DONE_BEFORE || outcome === OUTCOME.UNKNOWN) return;
     this.end(false, this.options.env.clock.monotonicMs());

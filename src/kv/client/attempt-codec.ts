@@ -1,14 +1,13 @@
 import type { VarintReader, VarintWriter } from '../../base/varint.js';
-import { OUTCOME } from '../replicated/commands.js';
-import { ASK, type Attempt } from './client.js';
+import { OUTCOME, type Outcome } from '../replicated/commands.js';
+import { ASK, type Ask, type Attempt } from './client.js';
 import type { RangeLocation } from './range-cache.js';
 
 /** A store's answer to one attempt. */
 export interface AttemptAnswer {
   /** The sequence number of the attempt. */
   readonly sequence: number;
-  /** One of OUTCOME. */
-  readonly outcome: number;
+  readonly outcome: Outcome;
   readonly output: Uint8Array;
   /** Range locations with which the client can correct its cache. */
   readonly places: readonly RangeLocation[];
@@ -41,7 +40,7 @@ export function readAttempt(reader: VarintReader, session: number): Attempt | un
   if (reader.remaining < ATTEMPT_BYTES_MIN - 1) reader.broken = true;
   const range = reader.number();
   const epoch = reader.number();
-  const ask = reader.byte();
+  const ask = reader.byte() as Ask;
   const sequence = reader.number();
   const lowest = sequence - reader.number();
   const body = reader.blob();
@@ -73,7 +72,7 @@ export function writeAnswer(
 export function readAnswer(reader: VarintReader): AttemptAnswer | undefined {
   if (reader.remaining < ANSWER_BYTES_MIN) reader.broken = true;
   const sequence = reader.number();
-  const outcome = reader.byte();
+  const outcome = reader.byte() as Outcome;
   const output = reader.blob();
   const count = reader.count(PLACE_BYTES_MIN);
   if (outcome > OUTCOME.FORGOTTEN || count > PLACES_MAX) reader.broken = true;

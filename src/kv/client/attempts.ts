@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import type { RefusalReason } from '../raft/ready.js';
-import { OUTCOME } from '../replicated/commands.js';
+import { OUTCOME, type Outcome } from '../replicated/commands.js';
 import { type Descriptor, ROLE } from '../replicated/descriptor.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { RangeSink } from '../replicated/replica.js';
@@ -17,7 +17,7 @@ const NEIGHBOURS_MAX = 3;
 
 /** Observes all outcomes and range changes of a store, in addition to the callers that wait for them. */
 export interface StoreHost {
-  outcome(session: number, sequence: number, outcome: number): void;
+  outcome(session: number, sequence: number, outcome: Outcome): void;
   changed(): void;
 }
 
@@ -103,7 +103,7 @@ export class Attempts implements RangeSink {
     range: number,
     session: number,
     sequence: number,
-    outcome: number,
+    outcome: Outcome,
     bytes: Uint8Array,
     start: number,
     end: number,
@@ -157,7 +157,7 @@ export class Attempts implements RangeSink {
 
   // -- Locations -----------------------------------------------------------------------------------------------
 
-  private placesFor(outcome: number, range: number): readonly RangeLocation[] {
+  private placesFor(outcome: Outcome, range: number): readonly RangeLocation[] {
     if (outcome === OUTCOME.WRONG_RANGE || outcome === OUTCOME.MERGING) return this.placesAround(range);
     return outcome === OUTCOME.NOT_LEADER ? this.placeOf(range) : [];
   }
@@ -192,7 +192,7 @@ export class Attempts implements RangeSink {
 function answer(
   caller: AttemptCaller,
   sequence: number,
-  outcome: number,
+  outcome: Outcome,
   output: Uint8Array = NO_BYTES,
   places: readonly RangeLocation[] = [],
 ): void {
@@ -200,7 +200,7 @@ function answer(
 }
 
 /** Maps a refused read to an outcome. A read has no effect, so the client can always retry it. */
-function outcomeOf(reason: RefusalReason | 'wrong-range'): number {
+function outcomeOf(reason: RefusalReason | 'wrong-range'): Outcome {
   if (reason === 'wrong-range') return OUTCOME.WRONG_RANGE;
   return reason === 'overloaded' ? OUTCOME.OVERLOADED : OUTCOME.NOT_LEADER;
 }

@@ -1,6 +1,6 @@
 import { backoffMs } from '../../base/backoff.js';
 import type { Clock, Random } from '../../base/env.js';
-import { OUTCOME } from '../replicated/commands.js';
+import { OUTCOME, type Outcome } from '../replicated/commands.js';
 import type { RangeCache, RangeLocation } from './range-cache.js';
 
 export const ASK = {
@@ -9,13 +9,13 @@ export const ASK = {
   /** A linearizable query, which sees every write that completed before it was made. */
   QUERY: 1,
 } as const;
+export type Ask = (typeof ASK)[keyof typeof ASK];
 
 /** One attempt of a call, as it is sent to a store. */
 export interface Attempt {
   readonly range: number;
   readonly epoch: number;
-  /** One of {@link ASK}. */
-  readonly ask: number;
+  readonly ask: Ask;
   readonly session: number;
   /** The sequence number, which a call keeps for as long as one of its attempts may have been applied. */
   readonly sequence: number;
@@ -58,7 +58,7 @@ export const CLIENT_LIMITS: ClientLimits = { callsMax: 16_384, retryMinMs: 5, re
 interface Call {
   sequence: number;
   readonly key: Uint8Array;
-  readonly ask: number;
+  readonly ask: Ask;
   readonly body: Uint8Array;
   readonly deadlineMs: number;
   readonly sink: CallSink;
@@ -126,7 +126,7 @@ export class KvClient {
   /**
    * Starts a call, without copying `key` or `body`. If too many are in flight, it returns false and never calls `sink`.
    */
-  call(ask: number, key: Uint8Array, body: Uint8Array, deadlineMs: number, sink: CallSink): boolean {
+  call(ask: Ask, key: Uint8Array, body: Uint8Array, deadlineMs: number, sink: CallSink): boolean {
     if (this.calls.size >= this.limits.callsMax) return false;
     const sequence = ++this.lastSequence;
     const dueMs = this.clock.monotonicMs();
@@ -154,7 +154,7 @@ export class KvClient {
   answered(
     store: number,
     sequence: number,
-    outcome: number,
+    outcome: Outcome,
     output: Uint8Array,
     places: readonly RangeLocation[] = [],
   ): void {

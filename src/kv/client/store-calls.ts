@@ -2,6 +2,7 @@ import { VarintReader, VarintWriter } from '../../base/varint.js';
 import type { BidiStream } from '../../rpc/bidi-stream.js';
 import type { Client } from '../../rpc/client.js';
 import type { RpcFailure } from '../../rpc/failure.js';
+import type { Outcome } from '../replicated/commands.js';
 import type { AttemptAnswer } from './attempt-codec.js';
 import { readAnswer, writeAttempt } from './attempt-codec.js';
 import type { Attempt, ClientWire } from './client.js';
@@ -14,7 +15,7 @@ export interface AnswerSink {
   answered(
     store: number,
     sequence: number,
-    outcome: number,
+    outcome: Outcome,
     output: Uint8Array,
     places: AttemptAnswer['places'],
   ): void;

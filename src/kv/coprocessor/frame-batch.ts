@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
-import { OP } from '../../contract/contract.js';
+import { OP, type Op } from '../../contract/contract.js';
 
 /**
  * Sends a frame to another thread, and returns false if that thread does not exist. The caller may reuse the bytes at
@@ -24,7 +24,7 @@ export class FrameBatch {
   }
 
   /** Starts a frame; the caller appends the body and calls `end`. */
-  begin(peer: number, op: number, callId: number): ByteWriter {
+  begin(peer: number, op: Op, callId: number): ByteWriter {
     assert(!this.open, 'one frame at a time');
     this.open = true;
     this.peers.push(peer);

@@ -26,6 +26,7 @@ export const LIST_BYTES_MAX = 256 * 1024;
 const FROM_BYTES_MAX = 4096;
 
 const KIND = { PUT: 1, DELETE: 2, GET: 3, LIST: 4 } as const;
+type RequestKind = (typeof KIND)[keyof typeof KIND];
 
 /** The status byte of an answer, which follows the version. */
 export const MAP_STATUS = {
@@ -43,6 +44,7 @@ export const MAP_STATUS = {
   /** The request has an unsupported version. */
   UNSUPPORTED: 9,
 } as const;
+export type MapStatus = (typeof MAP_STATUS)[keyof typeof MAP_STATUS];
 
 export interface MapEntry {
   readonly key: string;
@@ -102,7 +104,13 @@ export function encodeDelete({ key, nowMs, expected }: Omit<MapPut, 'value'>): U
   return change(KIND.DELETE, nowMs, expected, key, 0).copy();
 }
 
-function change(kind: number, nowMs: number, expected: number | undefined, key: string, valueBytes: number) {
+function change(
+  kind: RequestKind,
+  nowMs: number,
+  expected: number | undefined,
+  key: string,
+  valueBytes: number,
+) {
   const writer = new VarintWriter(64 + key.length * 3 + valueBytes);
   writer.byte(MAP_VERSION).byte(kind).number(nowMs);
   if (expected === undefined) writer.byte(0);
@@ -145,7 +153,7 @@ export type MapQuery =
 /** A request that could not be decoded, with the status to answer. */
 export interface Unread {
   readonly kind: 'unread';
-  readonly status: number;
+  readonly status: MapStatus;
 }
 
 const MALFORMED: Unread = { kind: 'unread', status: MAP_STATUS.MALFORMED };
@@ -267,13 +275,13 @@ export type MapAnswer =
 export function decodeMapAnswer(bytes: Uint8Array): MapAnswer {
   const reader = new VarintReader(bytes);
   const version = reader.byte();
-  const answer = version === MAP_VERSION ? readAnswer(reader, reader.byte()) : GARBLED;
+  const answer = version === MAP_VERSION ? readAnswer(reader, reader.byte() as MapStatus) : GARBLED;
   return reader.isDone ? answer : GARBLED;
 }
 
 const GARBLED: MapAnswer = { kind: 'garbled' };
 
-function readAnswer(reader: VarintReader, status: number): MapAnswer {
+function readAnswer(reader: VarintReader, status: MapStatus): MapAnswer {
   switch (status) {
     case MAP_STATUS.PUT:
       return { kind: 'put', revision: reader.number() };
@@ -320,7 +328,7 @@ function readListed(reader: VarintReader): MapAnswer {
 
 const ENTRY_BYTES_MIN = 4;
 /** Starts an answer. The caller appends the fields that belong to the status. */
-export function beginAnswer(writer: VarintWriter, status: number): VarintWriter {
+export function beginAnswer(writer: VarintWriter, status: MapStatus): VarintWriter {
   return writer.reset().byte(MAP_VERSION).byte(status);
 }
 

@@ -25,13 +25,14 @@ export const GATEWAY_MESSAGE = {
   PUSH: 8,
   PULL_ENDED: 9,
 } as const;
+export type GatewayKind = (typeof GATEWAY_MESSAGE)[keyof typeof GATEWAY_MESSAGE];
 
 /** Handles a message from the store `from`. The handler may keep the bytes. */
 export type GatewayHandler = (from: number, body: ByteReader) => void;
 
 interface Received {
   readonly from: number;
-  readonly kind: number;
+  readonly kind: GatewayKind;
   readonly body: Uint8Array;
 }
 
@@ -49,10 +50,11 @@ export class GatewayWire {
 
   constructor(store: RaftStore) {
     this.store = store;
-    store.onGatewayItem = (from, kind, body) => void this.received.push({ from, kind, body });
+    store.onGatewayItem = (from, kind, body) =>
+      void this.received.push({ from, kind: kind as GatewayKind, body });
   }
 
-  on(kind: number, handler: GatewayHandler): void {
+  on(kind: GatewayKind, handler: GatewayHandler): void {
     this.handlers[kind] = handler;
   }
 
@@ -61,7 +63,7 @@ export class GatewayWire {
     return this.writer.reset();
   }
 
-  send(to: number, kind: number, body: ByteWriter = this.writer): void {
+  send(to: number, kind: GatewayKind, body: ByteWriter = this.writer): void {
     if (to === this.store.id) {
       this.received.push({ from: to, kind, body: body.copy() });
       return;

@@ -4,7 +4,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
-import { OUTCOME } from '../replicated/commands.js';
+import { OUTCOME, type Outcome } from '../replicated/commands.js';
 
 /** One batch of commands, as it is proposed. */
 export interface Entry {
@@ -317,7 +317,7 @@ export class ProposalQueue<Call = number> {
   // -- Results -------------------------------------------------------------------------------------------------
 
   /** Handles the outcome that the range reports for one proposal of this queue's session. */
-  outcome(sequence: number, outcome: number, bytes: Uint8Array, start: number, end: number): void {
+  outcome(sequence: number, outcome: Outcome, bytes: Uint8Array, start: number, end: number): void {
     const { inFlight } = this;
     const batch = inFlight[sequence - (inFlight[0]?.sequence ?? 0)];
     if (batch === undefined || batch.isApplied) return;

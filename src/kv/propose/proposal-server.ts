@@ -1,7 +1,7 @@
 import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { Boundary } from '../kv.js';
-import { OUTCOME } from '../replicated/commands.js';
+import { OUTCOME, type Outcome } from '../replicated/commands.js';
 import { SEQUENCE_STATE } from '../replicated/proposal-dedup.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
@@ -55,7 +55,13 @@ export class ProposalServer {
       store.pacer.defer(body.remaining, () => this.receive(from, body)),
     );
     wire?.on(GATEWAY_MESSAGE.OUTCOME, (_, body) =>
-      localQueueOf(body.u53())?.outcome(body.u53(), body.u8(), body.bytes, body.position, body.end),
+      localQueueOf(body.u53())?.outcome(
+        body.u53(),
+        body.u8() as Outcome,
+        body.bytes,
+        body.position,
+        body.end,
+      ),
     );
   }
 
@@ -114,7 +120,7 @@ export class ProposalServer {
   }
 
   /** Handles an outcome that the store reports for any session. */
-  outcome(range: number, session: number, sequence: number, outcome: number, output: Uint8Array): void {
+  outcome(range: number, session: number, sequence: number, outcome: Outcome, output: Uint8Array): void {
     const replica = this.store.replica(range);
     if (outcome === OUTCOME.DONE) {
       const isOfService = replica === undefined || this.directory.replicas.includes(replica);
@@ -126,7 +132,7 @@ export class ProposalServer {
       this.answer(session, sequence, outcome === OUTCOME.EARLY ? outcome : OUTCOME.UNKNOWN);
   }
 
-  private answer(session: number, sequence: number, outcome: number, output: Uint8Array = NO_BYTES): void {
+  private answer(session: number, sequence: number, outcome: Outcome, output: Uint8Array = NO_BYTES): void {
     const gateway = this.gateways.get(session);
     if (gateway === undefined)
       return this.localQueueOf(session)?.outcome(sequence, outcome, output, 0, output.length);

@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { RangeLocation } from '../client/range-cache.js';
 import { compareKeys, copyOf } from '../keys.js';
 import { type Boundary, type Coprocessor, intersection, onlyKey, overlap, wholeService } from '../kv.js';
+import type { Outcome } from '../replicated/commands.js';
 import { randomU53 } from '../replicated/identity.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { Replica } from '../replicated/replica.js';
@@ -359,7 +360,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   // -- Operations on all queues --------------------------------------------------------------------------------
 
   /** Handles an outcome that the store reports for any session. */
-  outcome(range: number, session: number, sequence: number, outcome: number, output: Uint8Array): void {
+  outcome(range: number, session: number, sequence: number, outcome: Outcome, output: Uint8Array): void {
     this.server.outcome(range, session, sequence, outcome, output);
   }
 

@@ -1,7 +1,7 @@
 import { VarintReader, type VarintWriter } from '../../base/varint.js';
 import { decodeConfiguration } from './configuration-codec.js';
 import { MESSAGE, type Message, type Proposal, type VoteAnswer } from './message.js';
-import { ENTRY, type Entry, REFUSAL_REASONS } from './ready.js';
+import { ENTRY, type Entry, type EntryKind, REFUSAL_REASONS } from './ready.js';
 
 /**
  * Messages as bytes: kind, from, to and term, then the fields in their order; all numbers as varints. An entry takes
@@ -169,7 +169,7 @@ function readAppend(reader: VarintReader, from: number, to: number, term: number
   let last = previousTerm;
   for (let i = 0; i < count && !reader.broken; i++) {
     last += reader.number();
-    const kind = reader.byte();
+    const kind = reader.byte() as EntryKind;
     const session = reader.number();
     const sequence = reader.number();
     const data = reader.blob();

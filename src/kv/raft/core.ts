@@ -8,6 +8,7 @@ import type { ReadReady, Ready, Refusal, RefusalReason, StoredLog } from './read
 import type { RaftLimits, RaftTiming } from './settings.js';
 
 export const ROLE = { FOLLOWER: 0, PRE_CANDIDATE: 1, CANDIDATE: 2, LEADER: 3 } as const;
+export type RaftRole = (typeof ROLE)[keyof typeof ROLE];
 
 export interface RaftOptions {
   /** The id of this replica. */
@@ -65,7 +66,7 @@ export class Core {
   private readonly clock: Clock;
   private readonly random: Random;
 
-  role: number = ROLE.FOLLOWER;
+  role: RaftRole = ROLE.FOLLOWER;
   term: number;
   vote: ReplicaId;
   leader: ReplicaId = NOBODY;

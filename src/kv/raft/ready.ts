@@ -3,13 +3,14 @@ import type { Message } from './message.js';
 
 /** The kinds of log entries. */
 export const ENTRY = { COMMAND: 0, CONFIGURATION: 1, EMPTY: 2 } as const;
+export type EntryKind = (typeof ENTRY)[keyof typeof ENTRY];
 
 export interface Entry {
   readonly term: number;
   /** The entry's index. Indices start at 1 and have no gaps. */
   readonly index: number;
-  /** One of {@link ENTRY}. `EMPTY` is the first of a leader's term. */
-  readonly kind: number;
+  /** An `EMPTY` entry is the first of a leader's term. */
+  readonly kind: EntryKind;
   /**
    * `session` and `sequence` identify a proposal, so that a repeated one is applied only once
    * (replicated/proposal-dedup.ts). Both are 0 in entries that Raft appends itself.

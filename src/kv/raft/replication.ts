@@ -2,13 +2,13 @@ import type { Core } from './core.js';
 import { entryBytes } from './log.js';
 import { type Append, type AppendAnswer, type Heartbeat, type HeartbeatAnswer, MESSAGE } from './message.js';
 import { FEED, type Progress } from './progress.js';
-import type { Entry } from './ready.js';
+import type { Entry, EntryKind } from './ready.js';
 import { checkCommit } from './restore.js';
 
 /** Appends an entry on the leader and returns its index. The entry is sent with the next `Ready`. */
 export function appendOwn(
   core: Core,
-  kind: number,
+  kind: EntryKind,
   session: number,
   sequence: number,
   data: Uint8Array,

@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { copyOf } from '../keys.js';
 import { union } from '../kv.js';
 import { ENTRY, type Entry } from '../raft/ready.js';
-import { type Descriptor, type Merging, storesOf } from './descriptor.js';
+import { type Descriptor, type Merging, type ReplicaRole, storesOf } from './descriptor.js';
 
 /** The command types of a range's log. An entry's data is the type byte, the epoch, and then the body. */
 export const COMMAND = {
@@ -61,6 +61,7 @@ export const OUTCOME = {
   /** The command was rejected because an earlier command of its session has not been applied yet. */
   EARLY: 9,
 } as const;
+export type Outcome = (typeof OUTCOME)[keyof typeof OUTCOME];
 
 /** The size of a command's fixed header, which is the type byte and the epoch. */
 const COMMAND_HEAD_BYTES = 9;
@@ -135,7 +136,7 @@ export function splitCommand(epoch: number, child: number, key: Uint8Array): Uin
 
 export interface MemberSpec {
   readonly store: number;
-  readonly role: number;
+  readonly role: ReplicaRole;
 }
 
 export function configureCommand(
@@ -151,7 +152,8 @@ export function configureCommand(
 
 export function readMemberSpecs(body: ByteReader): MemberSpec[] {
   const out: MemberSpec[] = [];
-  for (let left = body.u16(); left > 0; left--) out.push({ store: body.u53(), role: body.u8() });
+  for (let left = body.u16(); left > 0; left--)
+    out.push({ store: body.u53(), role: body.u8() as ReplicaRole });
   return out;
 }
 

@@ -10,12 +10,12 @@ import { RANGE_VERSION, RECORD } from './records.js';
 
 /** The desired role of a member. A `LEAVING` replica stays a member until a configuration without it is applied. */
 export const ROLE = { VOTER: 0, LEARNER: 1, LEAVING: 2 } as const;
+export type ReplicaRole = (typeof ROLE)[keyof typeof ROLE];
 
 export interface Member {
   readonly replica: ReplicaId;
   readonly store: number;
-  /** One of {@link ROLE}. */
-  readonly role: number;
+  readonly role: ReplicaRole;
 }
 
 /** Describes a range that is frozen, and takes no commands, until it is merged into `target`. */
@@ -182,7 +182,7 @@ export function readDescriptor(reader: ByteReader): Descriptor {
   const boundary = { start: copyOf(reader.blob()), end: copyOf(reader.blob()) };
   const members: Member[] = [];
   for (let left = reader.u16(); left > 0; left--)
-    members.push({ replica: reader.u53(), store: reader.u53(), role: reader.u8() });
+    members.push({ replica: reader.u53(), store: reader.u53(), role: reader.u8() as ReplicaRole });
   const membersAt = reader.u53();
   const nextReplica = reader.u53();
   const flags = reader.u8();

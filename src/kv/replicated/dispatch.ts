@@ -5,7 +5,7 @@ import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
 import { isCommand } from './commands.js';
 import { type Descriptor, memberOf } from './descriptor.js';
-import { type Frames, ITEM } from './frames.js';
+import { type Frames, ITEM, type ItemKind } from './frames.js';
 import { Install } from './install.js';
 import type { Replica } from './replica.js';
 import type { ReplicaTable } from './replica-table.js';
@@ -82,7 +82,7 @@ export class MessageDispatch {
   /** Delivers the items of a frame whose header has already been read. */
   receive(from: number, reader: VarintReader): void {
     while (reader.remaining > 0) {
-      const kind = reader.byte();
+      const kind = reader.byte() as ItemKind;
       const range = reader.number();
       const body = reader.blob();
       if (reader.broken) {
@@ -93,7 +93,7 @@ export class MessageDispatch {
     }
   }
 
-  private deliver(from: number, kind: number, range: number, body: Uint8Array): void {
+  private deliver(from: number, kind: ItemKind, range: number, body: Uint8Array): void {
     if (kind === ITEM.RAFT) {
       const message = decodeMessage(body);
       if (message === undefined || !isWellFormed(message)) this.dropped++;

@@ -19,6 +19,7 @@ export const ITEM = {
   /** A message of a gateway or to one (kv/propose/gateway-wire.ts). Its kind takes the place of the range. */
   GATEWAY: 7,
 } as const;
+export type ItemKind = (typeof ITEM)[keyof typeof ITEM];
 
 const FRAME_VERSION = 1;
 /** A frame that exceeds this size is sent before the next item is added. */
@@ -49,7 +50,7 @@ export class Frames {
     this.add(store, ITEM.RAFT, range, this.body.view());
   }
 
-  add(store: number, kind: number, range: number, body: Uint8Array): void {
+  add(store: number, kind: ItemKind, range: number, body: Uint8Array): void {
     this.items++;
     const frame = this.open(store).byte(kind).number(range).blob(body);
     if (frame.length <= FRAME_BYTES_MAX) return;

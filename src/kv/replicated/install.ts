@@ -53,6 +53,7 @@ function isWithin(key: Uint8Array, spans: readonly Span[]): boolean {
 }
 
 const PHASE = { RECEIVING: 0, CLEARING: 1, PLACING: 2 } as const;
+type Phase = (typeof PHASE)[keyof typeof PHASE];
 
 /** These limits bound one turn's work on a snapshot to about a quarter of a megabyte. */
 const CLEAR_KEYS_MAX = 1000;
@@ -90,7 +91,7 @@ export class Install {
   isUnwanted = false;
   /** True if the sender is due a progress report once the turn is durable. */
   mustAnswer = false;
-  private phase: number = PHASE.RECEIVING;
+  private phase: Phase = PHASE.RECEIVING;
   private placed = 0;
   private clear: Span[] = [];
   private incoming: Uint8Array[] = [];
@@ -108,7 +109,7 @@ export class Install {
     const record = new ByteReader(copyOf(stored));
     readVersion(record);
     const install = new Install(rangeId, record.u53());
-    install.phase = record.u8();
+    install.phase = record.u8() as Phase;
     install.received = record.u32();
     install.total = record.u32();
     install.placed = record.u32();

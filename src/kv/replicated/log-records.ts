@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
-import type { Entry, HardState, SnapshotMeta } from '../raft/ready.js';
+import type { Entry, EntryKind, HardState, SnapshotMeta } from '../raft/ready.js';
 import { ENTRY_OVERHEAD_BYTES } from '../raft/settings.js';
 import { RANGE_VERSION, RECORDS_VERSION } from './records.js';
 
@@ -40,7 +40,7 @@ export function writeEntry(writer: ByteWriter, entry: Entry): void {
 
 /** Reads one entry of a batch. Its data is a view into the reader's bytes. */
 export function readEntry(reader: ByteReader, term: number, index: number): Entry {
-  const kind = reader.u8();
+  const kind = reader.u8() as EntryKind;
   const session = reader.u53();
   return { term, index, kind, session, sequence: reader.u53(), data: reader.blob() };
 }

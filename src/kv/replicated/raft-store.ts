@@ -15,6 +15,7 @@ import {
   type MemberSpec,
   mergeCommand,
   OUTCOME,
+  type Outcome,
   splitCommand,
 } from './commands.js';
 import { CommitPacer } from './commit-pacer.js';
@@ -354,7 +355,7 @@ export class RaftStore implements ReplicaHost {
     return replica;
   }
 
-  private answer(range: number, session: number, sequence: number, outcome: number): void {
+  private answer(range: number, session: number, sequence: number, outcome: Outcome): void {
     this.sink.outcome(range, session, sequence, outcome, NO_BYTES, 0, 0);
   }
 

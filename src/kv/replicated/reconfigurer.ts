@@ -5,6 +5,7 @@ import {
   commitMergeCommand,
   fenceCommand,
   OUTCOME,
+  type Outcome,
   type Recovery,
   recoverCommand,
   rollBackMergeCommand,
@@ -128,7 +129,7 @@ export class Reconfigurer {
   }
 
   /** Handles the outcome of one of the reconfigurer's own proposals. */
-  outcome(range: number, sequence: number, outcome: number): void {
+  outcome(range: number, sequence: number, outcome: Outcome): void {
     for (const rangeRequest of this.rangeRequests.values()) {
       if (rangeRequest.sequence !== sequence || rangeRequest.asked !== range) continue;
       // A COMMIT_MERGE that was refused or met another epoch can never succeed.

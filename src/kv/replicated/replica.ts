@@ -8,7 +8,7 @@ import { FEED } from '../raft/progress.js';
 import { Raft } from '../raft/raft.js';
 import type { Entry, HardState, Ready, Refusal, RefusalReason } from '../raft/ready.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
-import { commandsInOrder, isInOrder, OUTCOME, serviceCommand, targetOf } from './commands.js';
+import { commandsInOrder, isInOrder, OUTCOME, type Outcome, serviceCommand, targetOf } from './commands.js';
 import { type Descriptor, memberOf, writeDescriptor } from './descriptor.js';
 import type { Install } from './install.js';
 import type { LogLimits, RangeLog } from './log.js';
@@ -456,7 +456,7 @@ export class Replica {
     this.report(session, sequence, outcome, bytes);
   }
 
-  private report(session: number, sequence: number, outcome: number, bytes: ByteWriter): void {
+  private report(session: number, sequence: number, outcome: Outcome, bytes: ByteWriter): void {
     this.host.sink.outcome(this.rangeId, session, sequence, outcome, bytes.bytes, 0, bytes.length);
   }
 

@@ -17,7 +17,7 @@ import {
 import { ProposalDedup, SEQUENCE_STATE } from './proposal-dedup.js';
 import { replayOf } from './replay.js';
 import { applyTransition, type TransitionHost } from './transitions.js';
-import { NO_OUTCOME, type Turn } from './turn.js';
+import { type ApplyResult, NO_OUTCOME, type Turn } from './turn.js';
 
 /**
  * A range's state machine: its descriptor, its deduplication table, and its coprocessor. Two replicas that have applied
@@ -59,8 +59,8 @@ export class RangeState {
     this.coprocessor.setLevel?.(this.descriptor.level);
   }
 
-  /** Applies the next entry and appends its output to the turn's. It returns one of OUTCOME, WAITS or NO_OUTCOME. */
-  apply(entry: Entry, turn: Turn, host: TransitionHost): number {
+  /** Applies the next entry and appends its output to the turn's. */
+  apply(entry: Entry, turn: Turn, host: TransitionHost): ApplyResult {
     if (entry.kind === ENTRY.EMPTY) return NO_OUTCOME;
     if (entry.kind === ENTRY.CONFIGURATION) return this.applyConfiguration(entry);
     const { session, sequence } = entry;
@@ -76,7 +76,7 @@ export class RangeState {
       writeDescriptor(turn.outcomes.output, this.descriptor);
       return OUTCOME.WRONG_RANGE;
     }
-    let outcome: number;
+    let outcome: ApplyResult;
     if (command === COMMAND.SERVICE) {
       if (this.descriptor.merging !== undefined) return OUTCOME.MERGING;
       if (head.isInOrder && !this.sessions.isNext(session, sequence, head.lowest)) return OUTCOME.EARLY;
@@ -112,7 +112,7 @@ export class RangeState {
   }
 
   /** Applies a configuration entry. The one that matches the desired members completes the membership change. */
-  private applyConfiguration(entry: Entry): number {
+  private applyConfiguration(entry: Entry): ApplyResult {
     const configuration = decodeConfiguration(entry.data);
     assert(configuration !== undefined, 'a committed configuration is well-formed');
     this.configuration = configuration;

@@ -2,7 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { copyOf } from '../keys.js';
 import { overlap, union } from '../kv.js';
 import type { Configuration } from '../raft/configuration.js';
-import { COMMAND, type MemberSpec, OUTCOME, readKey, readMemberSpecs } from './commands.js';
+import { COMMAND, type MemberSpec, OUTCOME, type Outcome, readKey, readMemberSpecs } from './commands.js';
 import {
   ABSORBED_MAX,
   BOUNDARY_KEY_BYTES_MAX,
@@ -17,7 +17,7 @@ import {
 import { assertLevelSupported } from './log-records.js';
 import { localSpan } from './spans.js';
 import type { RangeState } from './state.js';
-import { type Turn, WAITS } from './turn.js';
+import { type ApplyResult, type Turn, WAITS } from './turn.js';
 
 /**
  * This file applies the commands that change ranges: splits, merges and membership changes. Each step is written in the
@@ -77,7 +77,7 @@ export function applyTransition(
   index: number,
   turn: Turn,
   host: TransitionHost,
-): number {
+): ApplyResult {
   switch (command) {
     case COMMAND.SPLIT:
       return split(state, body.u53(), readKey(body), turn, host);
@@ -107,7 +107,7 @@ export function applyTransition(
   }
 }
 
-function raise(state: RangeState, level: number): number {
+function raise(state: RangeState, level: number): Outcome {
   assertLevelSupported(level);
   if (level <= state.descriptor.level) return OUTCOME.REFUSED;
   state.change({ level });
@@ -124,7 +124,7 @@ function split(
   key: Uint8Array,
   turn: Turn,
   host: Pick<TransitionHost, 'createChild'>,
-): number {
+): Outcome {
   const { descriptor, configuration } = state;
   const { boundary, epoch } = descriptor;
   if (descriptor.merging !== undefined || isJoint(configuration)) return OUTCOME.REFUSED;
@@ -178,7 +178,7 @@ function configure(
   membersAt: number,
   places: readonly MemberSpec[],
   index: number,
-): number {
+): Outcome {
   const { descriptor } = state;
   if (descriptor.merging !== undefined || descriptor.membersAt !== membersAt) return OUTCOME.REFUSED;
   const stores = new Set(places.map(({ store }) => store));
@@ -206,20 +206,20 @@ function isSettled({ descriptor, configuration }: RangeState): boolean {
   return !descriptor.changing && !isJoint(configuration) && descriptor.merging === undefined;
 }
 
-function prepareMerge(state: RangeState, body: ByteReader, at: number): number {
+function prepareMerge(state: RangeState, body: ByteReader, at: number): Outcome {
   const merging = { target: body.u53(), targetEpoch: body.u53(), targetMembersAt: body.u53(), at };
   if (!isSettled(state) || merging.target === state.descriptor.id) return OUTCOME.REFUSED;
   state.change({ epoch: state.descriptor.epoch + 1, merging });
   return OUTCOME.DONE;
 }
 
-function rollBackMerge(state: RangeState, preparedAt: number): number {
+function rollBackMerge(state: RangeState, preparedAt: number): Outcome {
   if (state.descriptor.merging?.at !== preparedAt) return OUTCOME.REFUSED;
   state.change({ epoch: state.descriptor.epoch + 1, merging: undefined });
   return OUTCOME.DONE;
 }
 
-function commitMerge(state: RangeState, body: ByteReader, turn: Turn, host: TransitionHost): number {
+function commitMerge(state: RangeState, body: ByteReader, turn: Turn, host: TransitionHost): ApplyResult {
   const membersAt = body.u53();
   const range = body.u53();
   const sourceEpoch = body.u53();
@@ -281,7 +281,7 @@ function recover(
   index: number,
   turn: Turn,
   host: TransitionHost,
-): number {
+): Outcome {
   const { descriptor, configuration } = state;
   const inForce = [...configuration.voters, ...configuration.learners];
   const members = descriptor.members

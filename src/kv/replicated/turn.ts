@@ -1,6 +1,7 @@
 import { ByteWriter } from '../../base/bytes.js';
 import type { KvWriter } from '../engine/engine.js';
 import type { Coprocessor } from '../kv.js';
+import type { Outcome } from './commands.js';
 import type { Replica } from './replica.js';
 import type { Creation, Destruction } from './replica-table.js';
 
@@ -8,6 +9,7 @@ import type { Creation, Destruction } from './replica-table.js';
 export const WAITS = -1;
 /** Returned in place of an OUTCOME for an entry that has no proposer to answer. */
 export const NO_OUTCOME = -2;
+export type ApplyResult = Outcome | typeof WAITS | typeof NO_OUTCOME;
 
 /** Receives the outcomes of the proposals made on this store. It is called between turns, never during a write. */
 export interface OutcomeSink {
@@ -16,7 +18,7 @@ export interface OutcomeSink {
     range: number,
     session: number,
     sequence: number,
-    outcome: number,
+    outcome: Outcome,
     bytes: Uint8Array,
     start: number,
     end: number,
@@ -28,7 +30,7 @@ export class Outcomes {
   private ranges: number[] = [];
   private sessions: number[] = [];
   private sequences: number[] = [];
-  private kinds: number[] = [];
+  private kinds: Outcome[] = [];
   private ends: number[] = [];
   /** The output of the command being applied is appended here. */
   readonly output = new ByteWriter(4096);
@@ -38,7 +40,7 @@ export class Outcomes {
   }
 
   /** Records an outcome, whose bytes are everything appended to `output` since the previous outcome. */
-  add(range: number, session: number, sequence: number, outcome: number): void {
+  add(range: number, session: number, sequence: number, outcome: Outcome): void {
     this.ranges.push(range);
     this.sessions.push(session);
     this.sequences.push(sequence);
@@ -65,7 +67,7 @@ export class Outcomes {
   }
 
   /** Reports `outcome` in place of every buffered outcome, after the transaction has failed. */
-  fail(sink: OutcomeSink, outcome: number): void {
+  fail(sink: OutcomeSink, outcome: Outcome): void {
     const { ranges, sessions, sequences, output } = this;
     this.clear();
     for (let at = 0; at < ranges.length; at++)

@@ -17,7 +17,7 @@ import {
 import { Scope } from '../../base/scope.js';
 import type { Question, StoreKind } from '../../clients/questions.js';
 import { isClustered } from '../../config/cluster.js';
-import { OP } from '../../contract/contract.js';
+import { OP, type Op } from '../../contract/contract.js';
 import { forStoreLinks, linkIdOf, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
@@ -403,7 +403,7 @@ class StoreWorker {
   }
 
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
-    const op = bytes[start]!;
+    const op = bytes[start] as Op;
     try {
       if (op === OP.STORE_FRAME) this.storeFrame(frameIn(bytes, start, end));
       else if (KvThread.owns(op)) this.control(bytes, start, end);

@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
-import { comparePlacement, PHASE, type Placement } from '../../contract/placement.js';
+import { comparePlacement, type MovePhase, PHASE, type Placement } from '../../contract/placement.js';
 import {
   encodeStateRequest,
   type ImportStatus,
@@ -86,7 +86,7 @@ export class TenantMove {
   }
 
   /** Repeats the placement request until a store reports this phase or a later one. */
-  private async reach(stores: Stores, service: number, phase: number) {
+  private async reach(stores: Stores, service: number, phase: MovePhase) {
     const placement = { ...this.plan, phase };
     const ask = encodeStateRequest({ kind: STATE_REQUEST.PLACE, service, placement });
     for (this.pauses = 0; ; await this.pause()) {

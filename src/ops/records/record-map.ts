@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/env.js';
-import { ASK } from '../../kv/client/client.js';
+import { ASK, type Ask } from '../../kv/client/client.js';
 import { encodeDelete, encodeGet, encodePut, mapKey } from '../../kv/map/map-codec.js';
 import { MapListing } from '../../kv/map/map-listing.js';
 import { RECORD_PREFIX, RecordsError } from '../../records/records.js';
@@ -10,7 +10,7 @@ const CALL_MS = 5_000;
 
 /** Returns the records' view of the cluster's map. */
 export function recordMap(access: MapAccess, clock: Clock): RecordMap {
-  const ask = async (kind: number, key: Uint8Array, body: Uint8Array) => {
+  const ask = async (kind: Ask, key: Uint8Array, body: Uint8Array) => {
     const end = await call(access, kind, key, body, CALL_MS);
     if (end.kind !== 'answer') throw new RecordsError('unavailable', end.why);
     return end;

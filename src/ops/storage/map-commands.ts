@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { type Data, model, time } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { type Answer, ok, refusal } from '../../control/answer.js';
-import { ASK, type CallSink } from '../../kv/client/client.js';
+import { ASK, type Ask, type CallSink } from '../../kv/client/client.js';
 import {
   decodeMapAnswer,
   encodeDelete,
@@ -51,7 +51,7 @@ const PAGES_MAX = 1_000;
 /** The client that sends calls to the ranges of the map. */
 export interface MapAccess {
   /** Starts a call. Returns false if too many calls are in flight. */
-  call(ask: number, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
+  call(ask: Ask, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
 }
 
 type WallClock = Pick<Clock, 'wallMs'>;
@@ -154,7 +154,7 @@ export type CallEnd =
 /** Calls the range that has the key, and resolves to its answer or to a readable reason for the failure. */
 export function call(
   access: MapAccess,
-  ask: number,
+  ask: Ask,
   key: Uint8Array,
   body: Uint8Array,
   timeoutMs: number,

@@ -2,7 +2,7 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock, Log } from '../../base/env.js';
 import { TIMINGS } from '../../base/timings.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, type Op, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
 import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
 import { beginStoreFrame, type Marks } from '../../contract/stores.js';
@@ -134,7 +134,7 @@ export class StoreProxyClient implements PendingWrites {
     this.pump();
   }
 
-  private begin(op: number): ByteWriter {
+  private begin(op: Op): ByteWriter {
     return beginProxyFrame(this.writer, op, this.module);
   }
 
@@ -263,7 +263,7 @@ export class StoreProxyClient implements PendingWrites {
   // -- Frames from the backend ---------------------------------------------------------------------------------
 
   /** Handles a frame from a backend. `body` is positioned after the frame's header. */
-  receive(host: number, op: number, body: ByteReader): void {
+  receive(host: number, op: Op, body: ByteReader): void {
     if (host !== this.backend) return;
     if (op === OP.PROXY_STATE && body.u32() === this.epoch) {
       this.isConfirmed = true;

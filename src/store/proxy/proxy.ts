@@ -1,6 +1,6 @@
 import { type ByteReader, ByteReader as Reader } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
-import { OP } from '../../contract/contract.js';
+import { OP, type Op } from '../../contract/contract.js';
 import { FRONTEND_PEER, HOST_PEER, type HostList, MODULE } from '../../contract/hosts.js';
 import { isOf } from '../../contract/store-proxy.js';
 import type { Marks } from '../../contract/stores.js';
@@ -19,7 +19,7 @@ export interface StoreProxyOptions extends Omit<StoreProxyServerOptions, 'wire' 
   readonly mqttPeers: readonly number[];
   readonly matchPeer: number;
   /** Returns true if a retained-message request concerns `$SYS/`, which each node stores for itself. */
-  isNodeLocal(op: number, body: ByteReader): boolean;
+  isNodeLocal(op: Op, body: ByteReader): boolean;
 }
 
 /**
@@ -87,7 +87,7 @@ export class StoreProxy implements PendingWrites {
   takes(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const { proxyClients, reader } = this;
     if (proxyClients.length === 0) return false;
-    const op = bytes[start]!;
+    const op = bytes[start] as Op;
     if (op === OP.REPLY) {
       const callId = reader.over(bytes, start + 1, end).u32();
       return proxyClients.some(proxyClient => proxyClient.answered(peer, callId));
@@ -109,12 +109,12 @@ export class StoreProxy implements PendingWrites {
 
   // -- From stores of other nodes ------------------------------------------------------------------------------
 
-  static owns(op: number): boolean {
+  static owns(op: Op): boolean {
     return op >= OP.PROXY_OPEN && op <= OP.PROXY_STATE;
   }
 
   /** Handles a proxy frame from another node's store. `body` is positioned after the call id. */
-  receive(host: number, op: number, body: ByteReader): void {
+  receive(host: number, op: Op, body: ByteReader): void {
     const module = body.u8();
     // A node is never both frontend and backend for one module, so the module decides which role gets the frame.
     if ((this.options.modules & module) !== 0 || op === OP.PROXY_OPEN)

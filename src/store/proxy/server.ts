@@ -1,5 +1,5 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
-import { OP } from '../../contract/contract.js';
+import { OP, type Op } from '../../contract/contract.js';
 import { FRONTEND_PEER } from '../../contract/hosts.js';
 import { beginProxyFrame, readThreads } from '../../contract/store-proxy.js';
 import type { Deliverer } from '../../deliverer/deliverer.js';
@@ -88,7 +88,7 @@ export class StoreProxyServer {
     return frontend !== undefined && (frontend.flow.isFull || this.options.wire.congested(frontend.host));
   }
 
-  private begin(op: number, { module }: Pick<Frontend, 'module'>): ByteWriter {
+  private begin(op: Op, { module }: Pick<Frontend, 'module'>): ByteWriter {
     return beginProxyFrame(this.writer, op, module);
   }
 
@@ -99,7 +99,7 @@ export class StoreProxyServer {
   // -- Frames from frontends -----------------------------------------------------------------------------------
 
   /** Handles a frame from a frontend. `body` is positioned after the frame's header. */
-  receive(host: number, op: number, module: number, body: ByteReader): void {
+  receive(host: number, op: Op, module: number, body: ByteReader): void {
     if (op === OP.PROXY_OPEN) return this.open(host, module, body.u32(), readThreads(body));
     const frontend = this.frontends.get(keyOf(host, module));
     if (frontend === undefined) {

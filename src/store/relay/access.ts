@@ -3,7 +3,7 @@ import type { Closable } from '../../base/scope.js';
 import { NODE_AGENT } from '../../contract/host-ports.js';
 import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
-import { type CallSink, KvClient } from '../../kv/client/client.js';
+import { type Ask, type CallSink, KvClient } from '../../kv/client/client.js';
 import { RangeCache } from '../../kv/client/range-cache.js';
 import { kvService } from '../../kv/client/service.js';
 import { StoreCalls } from '../../kv/client/store-calls.js';
@@ -116,7 +116,7 @@ export class KvAccess implements Closable {
   }
 
   /** As {@link KvClient.call}; the deadline is `timeoutMs` from now. */
-  call(ask: number, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean {
+  call(ask: Ask, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean {
     if (this.isClosed) return false;
     const isTaken = this.client.call(ask, key, body, this.env.clock.monotonicMs() + timeoutMs, sink);
     this.arm();

@@ -1,5 +1,5 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, type Op, STATUS } from '../../contract/contract.js';
 import {
   CALL_EVENT,
   CALLER_WANTS,
@@ -174,7 +174,7 @@ export class KvStoreThread {
   }
 
   /** Sends a KV_STEER or KV_STATE request. `done` is called as for {@link steer}. */
-  ask(op: number, order: Uint8Array, done: (result: RpcResult<Uint8Array>) => void): void {
+  ask(op: Op, order: Uint8Array, done: (result: RpcResult<Uint8Array>) => void): void {
     if (this.pendingOrders.size >= PENDING_ORDERS_MAX || this.congested || this.isGone)
       return done(rpcFailure('throttled', 'the store is too busy to take orders'));
     this.lastCall = (this.lastCall % 0xffff_ffff) + 1;
@@ -203,7 +203,7 @@ export class KvStoreThread {
     this.send(writeCallerSignal(this.begin(OP.KV_CALL_EVENT), caller, CALL_EVENT.CLOSED));
   }
 
-  private begin(op: number, callId = 0): ByteWriter {
+  private begin(op: Op, callId = 0): ByteWriter {
     return this.writer.reset().u8(op).u32(callId);
   }
 

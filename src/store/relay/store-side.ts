@@ -1,6 +1,6 @@
 import { type ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Closable } from '../../base/scope.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { OP, type Op, STATUS } from '../../contract/contract.js';
 import {
   CALL_EVENT,
   CALLER_WANTS,
@@ -93,7 +93,7 @@ export class KvThread implements Closable {
     this.send(writeCallerSignal(this.begin(OP.KV_CALLER), caller, what));
   }
 
-  private begin(op: number, callId = 0): ByteWriter {
+  private begin(op: Op, callId = 0): ByteWriter {
     return this.writer.reset().u8(op).u32(callId);
   }
 
@@ -126,7 +126,7 @@ export class KvThread implements Closable {
   // -- From main -----------------------------------------------------------------------------------------------
 
   /** Returns whether an op code belongs to the relay protocol. */
-  static owns(op: number): boolean {
+  static owns(op: Op): boolean {
     return op >= OP.KV_OPEN && op <= OP.KV_STATE;
   }
 

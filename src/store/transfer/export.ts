@@ -9,6 +9,7 @@ import {
   STATE,
   type StatePage,
   type StateRecord,
+  type TransferState,
   writeRecord,
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
@@ -87,7 +88,7 @@ export class StateExport implements Closable {
    */
   private notes: Notes | undefined;
   /** The state to report while the export is not open. */
-  private waiting: number = STATE.LATER;
+  private waiting: TransferState = STATE.LATER;
   private snapshot: EngineSnapshot | undefined;
   private records: Iterator<StateRecord> | undefined;
   /** The records that have been read. The bytes before the offset `given` have been returned already. */

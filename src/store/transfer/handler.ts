@@ -8,6 +8,7 @@ import {
   readStateRequest,
   STATE,
   STATE_REQUEST,
+  type TransferState,
   writeImportStatus,
   writeStatePage,
 } from '../../contract/state.js';
@@ -85,7 +86,7 @@ export class TransferHandler implements Closable {
 
   private read(ask: ReadRequest): ByteWriter {
     const { service, reader } = ask;
-    const refused = (state: number) =>
+    const refused = (state: TransferState) =>
       writeStatePage(this.answer.reset(), { state, reader, isLast: false, piece: NO_BYTES });
     if (service !== SERVICE.SESSIONS && service !== SERVICE.RETAINED) return refused(STATE.ELSEWHERE);
     if (reader === 0 && this.exports.size >= EXPORTS_MAX) return refused(STATE.LATER);

@@ -2,7 +2,14 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { skipTarget, withoutGroup } from '../../contract/inbox-messages.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
-import { type ImportStatus, RECORD, RecordReader, STATE, type StateRecord } from '../../contract/state.js';
+import {
+  type ImportStatus,
+  RECORD,
+  RecordReader,
+  STATE,
+  type StateRecord,
+  type TransferState,
+} from '../../contract/state.js';
 import { readWillOrigin } from '../../contract/will.js';
 import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import {
@@ -64,7 +71,7 @@ export class StateImport {
    */
   take(at: number, piece: Uint8Array): Pick<ImportStatus, 'state' | 'taken'> {
     const { ranges } = this;
-    let state: number = STATE.OK;
+    let state: TransferState = STATE.OK;
     if (this.isMalformed) state = STATE.MALFORMED;
     else if (at !== this.taken) state = STATE.LOST;
     else if (ranges.hasBacklog) state = STATE.LATER;

@@ -4,6 +4,7 @@ import {
   STATE,
   STATE_REQUEST,
   type TenantRequest,
+  type TransferState,
   writePlacements,
   writeTenants,
 } from '../../contract/state.js';
@@ -57,7 +58,7 @@ export function unansweredTenantRequest({ kind }: TenantRequest): ByteWriter {
 }
 
 /** Returns STATE.OK if all ranges of the service can take a step of a move. */
-function stateOf(ranges: StoreRanges, service: number): number {
+function stateOf(ranges: StoreRanges, service: number): TransferState {
   const { directory } = ranges.serviceOf(service).proposer;
   if (directory.ranges.length === 0 || directory.ranges.some(({ leader }) => leader === 0))
     return STATE.LATER;

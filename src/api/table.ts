@@ -34,6 +34,7 @@ import { recordsFeature } from '../ops/records/feature.js';
 import { type DashboardSource, dashboardRoutes } from './dashboard-routes.js';
 import { emqxBanRoutes } from './emqx/banned.js';
 import { emqxClientRoutes } from './emqx/clients.js';
+import { emqxDelayedRoutes } from './emqx/delayed.js';
 import { emqxPublishRoutes, emqxRetainerRoutes } from './emqx/messages.js';
 import { emqxNodeRoutes } from './emqx/nodes.js';
 import { emqxSubscriptionRoutes } from './emqx/subscriptions.js';
@@ -64,6 +65,7 @@ export async function routeTable(sources: ApiSources) {
     ...emqxSubscriptionRoutes(clients),
     ...emqxPublishRoutes(clients, env),
     ...emqxRetainerRoutes(clients),
+    ...emqxDelayedRoutes(clients, sources.context),
     ...emqxBanRoutes({ env, records: use(recordsFeature).records }),
     ...emqxNodeRoutes(use(monitorFeature)),
     openApiRoute((): readonly Route[] => routes, sources.version),

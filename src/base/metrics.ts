@@ -101,11 +101,19 @@ export const DROP = {
   READ_DENIED: 10,
   PLUGIN_REFUSED: 11,
   PLUGIN_FAILED: 12,
+  DELAY_INVALID: 13,
+  DELAY_UNSUPPORTED: 14,
 } as const;
 export type Drop = (typeof DROP)[keyof typeof DROP];
 
 /** The limits that `DROP.LIMIT` stands for, by their names in events and traces: the offsets within {@link LIMIT_DROPS}. */
-export const LIMIT_DROP = { topic_limit: 0, retain_limit: 1, queue_quota: 2, rate_quota: 3 } as const;
+export const LIMIT_DROP = {
+  topic_limit: 0,
+  retain_limit: 1,
+  queue_quota: 2,
+  rate_quota: 3,
+  delayed_limit: 4,
+} as const;
 
 /** Why a connection was closed by us: the offsets within {@link VIOLATIONS}. */
 export const VIOLATION = {
@@ -249,6 +257,18 @@ export const LED_QUEUED = gauge(
 export const LED_QUEUED_BYTES = gauge(
   'leader_queued_bytes',
   'Bytes of messages that wait in the ranges that this store leads.',
+);
+export const DELAYED = gauge(
+  'delayed_messages',
+  'Delayed messages that wait in the ranges that this store leads.',
+);
+export const DELAYED_BYTES = gauge(
+  'delayed_bytes',
+  'Bytes of the delayed messages in the ranges that this store leads.',
+);
+export const DELAYED_PUBLISHED = counter(
+  'delayed_published_total',
+  'Delayed messages published when they were due.',
 );
 export const RETAIN_SCANS = counter('retain_scans_total', 'Look-ups of retained messages.');
 

@@ -73,6 +73,16 @@ export interface Clients {
   retainedChildren(
     query: Scope & Paging & Preview & { readonly parent?: string | undefined },
   ): Promise<Page<TopicLevel>>;
+  /** Lists the delayed messages whose topics match a filter, or all of them, in the order in which they are due. */
+  delayed(
+    query: Scope & Paging & Preview & { readonly filter?: string | undefined },
+  ): Promise<Page<DelayedView>>;
+  /** Returns a delayed message with its whole payload, or fails with `not-found`. */
+  getDelayed(name: Scope & { readonly id: string }): Promise<DelayedView>;
+  /** Deletes the delayed message with an id, which must exist, or else those that `delayed` lists. Returns their number. */
+  deleteDelayed(
+    request: Scope & { readonly id?: string | undefined; readonly filter?: string | undefined },
+  ): Promise<number>;
   /** Lists the subscriptions that match a topic and whose clients may read it. */
   receivers(query: TopicName & Paging): Promise<Page<Subscription>>;
   /** Says whether a client would get a message that is published now, and why. */
@@ -193,6 +203,7 @@ export type FilterResult = Data<typeof schemas.filterResult>;
 
 export type MessageProperties = Data<typeof schemas.properties>;
 export type MessageView = Data<typeof schemas.message>;
+export type DelayedView = Data<typeof schemas.delayedMessage>;
 export type TopicLevel = Data<typeof schemas.topicLevel>;
 export type PublishResult = Data<typeof schemas.publishResult>;
 
@@ -241,6 +252,8 @@ export type ExplainReason =
   | 'queue-quota'
   | 'rate-quota'
   | 'topic-limit'
+  | 'delayed'
+  | 'delay-invalid'
   | 'qos-not-supported'
   | 'tenant-inactive'
   | 'store-unavailable'

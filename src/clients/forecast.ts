@@ -35,6 +35,7 @@ const REASONS = {
   queue_quota: 'queue-quota',
   rate_quota: 'rate-quota',
   topic_limit: 'topic-limit',
+  delay_invalid: 'delay-invalid',
   read_denied: 'denied',
   slow_consumer: 'slow-subscriber',
   too_large: 'packet-too-large',

@@ -1,6 +1,7 @@
 import type {
   ClientFilter,
   Connection,
+  DelayedView,
   Disconnect,
   FilterResult,
   Forecast,
@@ -19,12 +20,14 @@ import { type ClientKey, mergeSlices, type Scan, type Slice } from './scan.js';
 
 /** The questions that threads answer. A field may be added, but none may change its meaning between releases. */
 export interface Questions {
-  /** Every mqtt thread and every store answers these four. */
+  /** Every mqtt thread and every store answers these five. */
   findClients(request: ClientScan): Slice<Found>;
   findSubscriptions(request: SubscriptionScan): Slice<Subscription>;
   describe(request: DescribeRequest): Slice<Described>;
   /** The answer is null from a thread that does not have the client's queue. */
   queue(request: ClientKey & MessageScan): Slice<MessageView> | null;
+  /** The answer is null from a thread that has no delayed message of the tenant. A position is an id. */
+  delayed(request: DelayedScan): Slice<DelayedView> | null;
 
   /** Every mqtt thread answers these. The last is null from a thread that does not have the connection. */
   inspect(request: ClientKey & { readonly probe?: Probe | undefined }): Inspection;
@@ -40,13 +43,20 @@ export interface Questions {
   retained(request: RetainedScan): Outcome<Slice<MessageView>>;
   retainedChildren(request: ChildrenScan): Outcome<Slice<TopicLevel>>;
   deleteRetained(request: RetainedScan): Outcome<Slice<string>>;
+  deleteDelayed(request: { readonly tenant: string; readonly ids: readonly string[] }): Outcome<number>;
 }
 
 export type Kind = keyof Questions;
 export type RequestOf<K extends Kind> = Parameters<Questions[K]>[0];
 export type AnswerOf<K extends Kind> = ReturnType<Questions[K]>;
-export type StoreKind = 'findClients' | 'findSubscriptions' | 'describe' | 'queue';
-export type AnyThreadKind = 'changeStored' | 'publish' | 'retained' | 'retainedChildren' | 'deleteRetained';
+export type StoreKind = 'findClients' | 'findSubscriptions' | 'describe' | 'queue' | 'delayed';
+export type AnyThreadKind =
+  | 'changeStored'
+  | 'publish'
+  | 'retained'
+  | 'retainedChildren'
+  | 'deleteRetained'
+  | 'deleteDelayed';
 
 export interface Question<K extends Kind = Kind> {
   readonly kind: K;
@@ -62,7 +72,7 @@ export type Responder<Kinds extends Kind> = {
 
 export type Outcome<T> =
   | { readonly kind: 'ok'; readonly value: T }
-  | { readonly kind: 'not-found' | 'conflict' | 'unavailable'; readonly message: string };
+  | { readonly kind: 'invalid' | 'not-found' | 'conflict' | 'unavailable'; readonly message: string };
 
 // -- Clients -------------------------------------------------------------------------------------------------
 
@@ -151,6 +161,11 @@ export interface RetainedScan extends MessageScan {
   readonly filter: string;
 }
 
+export interface DelayedScan extends MessageScan {
+  readonly tenant: string;
+  readonly filter?: string | undefined;
+}
+
 export interface ChildrenScan extends MessageScan {
   readonly tenant: string;
   readonly parent?: string | undefined;
@@ -166,6 +181,7 @@ const STORE_KINDS: ReadonlySet<Kind> = new Set<StoreKind>([
   'findSubscriptions',
   'describe',
   'queue',
+  'delayed',
 ]);
 
 export function isForStores(question: Question): question is Question<StoreKind> {

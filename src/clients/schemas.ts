@@ -165,7 +165,7 @@ export const topicLevel = model('TopicLevel', {
  * `refused` means that a queue is full, a setting or quota of the tenant forbids it or the store has no majority, and
  * `failed` that a thread or node was lost. Some receivers may have the message in both cases.
  */
-export const publishResult = z.enum(['published', 'no-subscribers', 'refused', 'failed']);
+export const publishResult = z.enum(['published', 'no-subscribers', 'delayed', 'refused', 'failed']);
 
 // -- Explain -------------------------------------------------------------------------------------------------
 
@@ -179,4 +179,13 @@ export const explanation = z.object({
   facts: texts.describe('The facts that lead to the answer, one sentence each.'),
   remedy: z.string().optional().describe('A sentence that says what the operator can do.'),
   missing,
+});
+
+/** The topic is the one to which the message will be published, and `publishedAtMs` is the time of its arrival. */
+export const delayedMessage = model('DelayedMessage', {
+  id: z.string(),
+  dueAtMs: time,
+  clientId: z.string().optional().describe('Absent if the API has published the message.'),
+  user: z.string().optional(),
+  ...message.shape,
 });

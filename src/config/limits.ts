@@ -114,6 +114,12 @@ export const LIMITS = {
   ),
   retainedMessagesMax: fixed(whole(10_000_000, 0, 1_000_000_000, 'retained messages, whole cluster')),
   retainedBytesMax: fixed(whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages, whole cluster')),
+  delayedMessagesMax: perTenant(
+    whole(100_000, 0, 100_000_000, 'delayed messages of one tenant, whole cluster'),
+  ),
+  delayedBytesMax: perTenant(
+    whole(64 * MIB, 0, 64 * GIB, 'bytes of delayed messages of one tenant, whole cluster'),
+  ),
   willBytesMax: perTenant(whole(65_535, 0, 65_535, 'largest will payload')),
   clientMessagesPerSecondMax: perTenant(
     whole(
@@ -162,6 +168,7 @@ export const FEATURES = {
   wildcards: flag(true, '+ and # in filters'),
   sharedSubscriptions: flag(true, '$share and $oshare'),
   subscriptionIdentifiers: flag(true, 'subscription identifiers (MQTT 5)'),
+  delayedMessages: flag(true, '$delayed/SECONDS/TOPIC publishes later; false makes it an ordinary topic'),
   copyPerSubscription: flag(
     true,
     'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',

@@ -60,6 +60,7 @@ export const OP = {
   INBOX_ACKED: 26,
   INBOX_RECEIVED: 27,
   INBOX_RELEASED: 28,
+  INBOX_DELAYED_DELETE: 29,
   /** The inbox pushes queued messages, within the granted credit, to the mqtt thread that owns the session. */
   INBOX_MESSAGES: 30,
   /** The inbox asks any mqtt thread to publish a will. The reply comes once the will has been published. */
@@ -67,6 +68,8 @@ export const OP = {
   /** The inbox asks any mqtt thread to give messages to a shared group, or whether the group has a connected member. */
   INBOX_RETURNED: 32,
   INBOX_HAS_MEMBER: 33,
+  /** The inbox asks any mqtt thread to publish delayed messages (contract/delayed.ts). */
+  INBOX_DELAYED_DUE: 34,
 
   RETAIN_SET: 40,
   RETAIN_LOOKUP: 42,

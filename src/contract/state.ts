@@ -13,12 +13,13 @@ import { type Placement, readPlacement, writePlacement } from './placement.js';
  * | RETAINED | tenant, Message |
  * | SESSION | see `writeSessionExport` |
  * | QUEUE | see `writeQueueExport`; it continues the queue of the preceding session |
+ * | DELAYED | tenant, DelayedMessage (contract/delayed.ts); it belongs to the stream of sessions |
  * | ENTRY | text key, blob value: an entry of the cluster's map |
  *
  * In a SESSION, detachedAtMs is 0 if the client was connected, and the will's dueMs is 0 if the client had no chance to
  * reconnect. Both timers then start at the import.
  */
-export const RECORD = { RETAINED: 1, SESSION: 2, QUEUE: 3, ENTRY: 4 } as const;
+export const RECORD = { RETAINED: 1, SESSION: 2, QUEUE: 3, ENTRY: 4, DELAYED: 5 } as const;
 
 /** The size of a record's length field. */
 const RECORD_HEAD_BYTES = 4;

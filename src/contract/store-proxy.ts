@@ -47,6 +47,6 @@ export function readThreads(reader: ByteReader): number[] {
 /** Returns true if the op code of an mqtt thread's request belongs to the module. */
 export function isOf(module: number, op: Op): boolean {
   return module === MODULE.INBOX
-    ? op >= OP.INBOX_ATTACH && op <= OP.INBOX_RELEASED
+    ? op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE
     : op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
 }

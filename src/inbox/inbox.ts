@@ -45,6 +45,7 @@ import { RangeTally } from './state/tallies.js';
  * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
  * | state/garbage.ts | deleting the entries of ended sessions |
  * | state/group-messages.ts, service/group-returns.ts | giving a member's messages to the rest of its shared group |
+ * | state/delayed-messages.ts, service/due-messages.ts | storing delayed messages, and publishing them when they are due |
  * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
  * | state/tallies.ts | the totals of each range and tenant |
  * | state/session-loader.ts | reading and forgetting the sessions of ranges that arrive and leave |
@@ -75,7 +76,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
  * | service/key-space-reports.ts | telling match threads whose range sets they need |
- * | service/session-reader.ts | an operator's questions about sessions |
+ * | service/session-reader.ts, service/delayed-reader.ts | an operator's questions about sessions and delayed messages |
  * | service/backlog-budget.ts | how far the queues of connected sessions may exceed the queue limits |
  * | service/gauges.ts | the metrics of stored sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
@@ -204,6 +205,10 @@ export class InboxCoprocessor implements Coprocessor {
         return queue.returnAway(input, writer);
       case INBOX_COMMAND.RETURN_DONE:
         return this.sessions.groupMessages.done(input, writer);
+      case INBOX_COMMAND.DELAYED_DELETE:
+        return this.sessions.delayed.delete(input, this.meta, writer, output);
+      case INBOX_COMMAND.ADD_DELAYED:
+        return this.importer.addDelayed(input, writer);
       case INBOX_COMMAND.REKEY:
         return rekey(this.sessions, this.meta, input.text(), writer);
       default:

@@ -119,6 +119,8 @@ export interface Limits {
   readonly connectionBufferBytesMax: number;
   readonly pendingPublishMax: number;
   readonly pendingPublishBytesMax: number;
+  readonly delayedMessagesMax: number;
+  readonly delayedBytesMax: number;
   readonly willBytesMax: number;
   readonly clientMessagesPerSecondMax: number;
   readonly clientBytesPerSecondMax: number;
@@ -135,6 +137,7 @@ export interface Features {
   readonly wildcards: boolean;
   readonly sharedSubscriptions: boolean;
   readonly subscriptionIdentifiers: boolean;
+  readonly delayedMessages: boolean;
   readonly copyPerSubscription: boolean;
 }
 

@@ -1,6 +1,7 @@
 import type { Addressee } from '../contract/inbox-messages.js';
 import type { EncodedSpans } from '../contract/spans.js';
 import { OPTION } from '../contract/subscription.js';
+import { DELAYED_PREFIX } from '../topic/delay.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import { DOLLAR } from '../topic/level-key.js';
 import { isLocal, isReserved, type TopicLimits } from '../topic/topic.js';
@@ -135,6 +136,8 @@ export class Topic {
   readonly topicBytes: Buffer;
   /** True if only the broker itself may publish to the topic. */
   readonly isReserved: boolean;
+  /** True if the topic is reserved or begins with `$delayed/`. All other messages pay for one check only. */
+  readonly isSpecial: boolean;
   /** True if the topic's messages stay on this node. */
   readonly isLocal: boolean;
   private text: string | null = null;
@@ -154,6 +157,7 @@ export class Topic {
     this.tenant = tenant;
     this.topicBytes = topicBytes;
     this.isReserved = topicBytes[0] === DOLLAR && isReserved(this.name);
+    this.isSpecial = topicBytes[0] === DOLLAR && (this.isReserved || this.name.startsWith(DELAYED_PREFIX));
     this.isLocal = this.isReserved && isLocal(this.name);
   }
 

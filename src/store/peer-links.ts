@@ -88,7 +88,7 @@ export class StoreWire implements WriteBarrierWire {
     const op = reader.u8() as Op;
     const callId = reader.u32();
     if (StoreProxy.owns(op)) this.options.storeProxy().receive(peer, op, reader);
-    else if (op >= OP.INBOX_WILL && op <= OP.INBOX_HAS_MEMBER)
+    else if (op >= OP.INBOX_WILL && op <= OP.INBOX_DELAYED_DUE)
       this.options.onThreadCall(peer, op, callId, reader);
     else if (op === OP.REPLY) this.options.onReply(peer, bytes, start, end);
     else if (op === OP.STORE_FRAME) this.options.onFrame(Buffer.from(reader.raw(reader.remaining)));

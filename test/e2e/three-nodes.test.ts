@@ -39,6 +39,28 @@ describe('a message', () => {
       for (const payload of payloads) await reader.receive({ topic: `${topic}/x`, payload, qos });
   });
 
+  it('with a delay is listed and deleted on any node, or else arrives later', async () => {
+    const [topic, clientId] = [unique('later/'), unique('reader')];
+    const [reader, writer] = [await client(1, { clientId }), await client(0, { clientId: unique('timer') })];
+    const [operator, emqx] = [new Operator(hosts[2]!), new ApiClient(hosts[1]!.broker)];
+    await reader.subscribe(topic, { qos: 1 });
+    for (const text of ['a', 'b']) await writer.publish(`$delayed/3600/${topic}`, text, { qos: 1 });
+    const [one, other] = await operator.all('/delayed', { filter: topic, limit: 1 });
+    expect(one).toMatchObject({ topic, payloadBase64: btoa('a'), dueAtMs: one.publishedAtMs + 3_600_000 });
+    expect(await operator.ask(`DELETE /delayed/${one.id}`)).toEqual({ deleted: 1 });
+    const path = '/api/v5/mqtt/delayed/messages';
+    await eventually(async () =>
+      expect((await emqx.send(`GET ${path}`)).body.data).toMatchObject([
+        { msgid: other.id, delayed_interval: 3600 },
+      ]),
+    );
+    expect(await emqx.status(`DELETE ${path}/any/${other.id}`)).toBe(204);
+    expect(await operator.explain(clientId, `$delayed/1/${topic}`)).toMatchObject({ reason: 'delayed' });
+    const message = { topic: `$delayed/1/${topic}`, payload: 'due', qos: 1 };
+    expect(await operator.ask('POST /publish', {}, message)).toEqual({ result: 'delayed' });
+    await reader.receive({ topic, payload: 'due', qos: 1 });
+  });
+
   it('keeps its MQTT 5 properties, and reaches clients of all versions', async () => {
     const topic = unique('versions/');
     const readers = await Promise.all(VERSIONS.map((version, at) => client(at, { version })));

@@ -1,6 +1,6 @@
-import type { ByteWriter } from '../../src/base/bytes.js';
-import { ByteReader } from '../../src/base/bytes.js';
+import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP } from '../../src/contract/contract.js';
+import { DELAYED_ADDRESS, writeEnvelope } from '../../src/contract/delayed.js';
 import {
   type Attached,
   type AttachRequest,
@@ -182,4 +182,13 @@ export function pushed(store: StoreHarness): Pushed[] {
 /** Returns each pushed message as `seq:payload`. */
 export function payloads(store: StoreHarness): string[] {
   return pushed(store).map(({ seq, payload }) => `${seq}:${payload}`);
+}
+
+/** Stores a delayed message, and returns the STATUS. */
+export function delay(store: StoreHarness, dueMs: number, number: number, tenant = TENANT): number {
+  const limits = { delayedMessagesMax: 1000, delayedBytesMax: 2 ** 20 };
+  const delayed = { dueMs, number, message: message('t', `${number}`), origin: undefined };
+  const payload = writeEnvelope(new ByteWriter(), limits, delayed).view();
+  const envelope = Object.assign(message('t', ''), { payload });
+  return insert(store, envelope, { tenant, targets: [{ clientId: DELAYED_ADDRESS }] }).status;
 }

@@ -132,7 +132,7 @@ describe('a backup', () => {
         yield record;
       }
     }
-    await importRecords(portOf(second), head.source, part(), counts, expect.unreachable);
+    await importRecords(portOf(second), head.source, part, counts, expect.unreachable);
     await timed(second, 'restore of the other half', () => run(second, 'restore', one));
     await run(second, 'backup', other);
     const [was, is] = [await listing(one), await listing(other)];

@@ -18,6 +18,7 @@ import { eventually, until } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/rotation.js';
 
 const QUOTA_EXCEEDED = 0x97;
+const NO_SUBSCRIBERS = 0x10;
 const STORED = { clean: false, expiry: 600 };
 /** Each change of settings also sets this limit, by which a CONNACK shows that its node has the change. */
 const MARK = 7;
@@ -117,6 +118,11 @@ const refuses =
   (options: ConnectOptions, code: number): Check =>
   async tenant =>
     expect(connackCode(await tenant.attempt(B, options))).toBe(code);
+
+const answersDelayed =
+  (code: number): Check =>
+  async tenant =>
+    expect(await (await tenant.connect(B)).publish('$delayed/60/t', 'x', { qos: 1 })).toBe(code);
 
 const refusesTopic =
   (topic: string): Check =>
@@ -314,6 +320,9 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
     },
   ],
   'limits.willBytesMax': [1, refuses({ will: { topic: 't', payload: Buffer.from('xx') } }, QUOTA_EXCEEDED)],
+  'limits.delayedMessagesMax': [0, answersDelayed(QUOTA_EXCEEDED)],
+  'limits.delayedBytesMax': [10, answersDelayed(QUOTA_EXCEEDED)],
+  'features.delayedMessages': [false, answersDelayed(NO_SUBSCRIBERS)],
   'features.mqtt31': [false, refuses({ version: 3 }, 1)],
   'features.mqtt311': [false, refuses({ version: 4 }, 1)],
   'features.mqtt5': [false, refuses({}, 0x84)],
@@ -390,7 +399,8 @@ describe('a tenant', () => {
       await tenant.leaveSession('absent');
       const will = { topic: 'will', payload: Buffer.from('x'), retain: true };
       const client = await tenant.connect(C, { ...STORED, will });
-      for (const topic of ['t', '$own/t']) await client.publish(topic, 'x', { qos: 1, retain: true });
+      for (const topic of ['t', '$own/t', '$delayed/3600/$own/t'])
+        await client.publish(topic, 'x', { qos: 1, retain: true });
       clients.push(client);
       await api().send(`PUT /api/v1/users/bob?tenant=${tenant.name}`, { password: 'secret' });
       await api().send(`PUT /api/v1/access-rules/all?tenant=${tenant.name}`, { rules: [] });
@@ -411,6 +421,9 @@ describe('a tenant', () => {
       ).toEqual(['shop2']);
     }
     await kept.uses(usage);
+    const delayedOf = async ({ name }: Tenant) =>
+      (await api(B).send(`GET /api/v1/delayed?tenant=${name}`)).body.items.length;
+    expect([await delayedOf(gone), await delayedOf(kept)]).toEqual([0, 1]);
     const fresh = await eventually(() => gone.connect(B, { clientId: 'absent', ...STORED }));
     expect(fresh.connack.sessionPresent).toBe(false);
     await fresh.subscribe(['will', '$own/#']);

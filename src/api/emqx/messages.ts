@@ -60,7 +60,9 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
   // Messages have no ids, so a random one stands in for EMQX's.
   const newId = () => Array.from({ length: 4 }, () => hex(env.random.u32(), 8)).join('');
   const answerOf = (result: PublishResult) =>
-    result === 'published' ? { status: 200, body: { id: newId() } } : FAILURES[result];
+    result === 'published' || result === 'delayed'
+      ? { status: 200, body: { id: newId() } }
+      : FAILURES[result];
   return [
     route({
       ...publishing,

@@ -23,9 +23,9 @@ const HELP = `
   $ shoalmq backup shoalmq.backup                   # on any node of the cluster, or of a lone node
   $ shoalmq restore shoalmq.backup                  # on a node of an empty cluster
 
-A backup contains all persistent sessions with their subscriptions, waiting messages and half-finished handshakes, retained
-messages, the cluster's map and its rules. It is made while the broker serves. Elapsed time counts: what has expired when it
-is restored is gone. If a restore is interrupted, run it again: it continues.
+A backup contains all persistent sessions with their subscriptions, waiting messages and half-finished handshakes, retained and
+delayed messages, the cluster's map and its rules. It is made while the broker serves. Elapsed time counts: what has expired
+when it is restored is gone. If a restore is interrupted, run it again: it continues.
 
 Exit code 0: all is done. 1: it is not; a line says why.`;
 
@@ -94,7 +94,7 @@ async function restore(file: string, port: AdminPort): Promise<void> {
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = reportProgress(counts);
   try {
-    await importRecords(port, found.head.source, readBackup(file), counts, complain);
+    await importRecords(port, found.head.source, () => readBackup(file), counts, complain);
   } finally {
     clearInterval(progress);
   }
@@ -128,10 +128,11 @@ export function reportProgress(counts: Counts): NodeJS.Timeout {
   return setInterval(() => complain(`${countsText(counts)} so far`), PROGRESS_INTERVAL_MS);
 }
 
-export function countsText({ sessions, retained, entries }: Counts): string {
+export function countsText({ sessions, retained, entries, delayed = 0 }: Counts): string {
   const number = (value: number, one: string, more = `${one}s`) =>
     `${value.toLocaleString('en')} ${value === 1 ? one : more}`;
   const all = [number(sessions, 'session'), number(retained, 'retained message')];
+  if (delayed > 0) all.push(number(delayed, 'delayed message'));
   if (entries > 0) all.push(number(entries, 'entry of the map', 'entries of the map'));
   return `${all.slice(0, -1).join(', ')} and ${all.at(-1)}`;
 }

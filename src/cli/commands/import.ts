@@ -71,7 +71,7 @@ async function importDirectories(paths: readonly string[], port: AdminPort): Pro
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = reportProgress(counts);
   try {
-    await importRecords(port, dataDir.source, dataDir.records(), counts, complain);
+    await importRecords(port, dataDir.source, () => dataDir.records(), counts, complain);
   } finally {
     clearInterval(progress);
     await dataDir.close();

@@ -1,20 +1,21 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { ShoalError } from '../../base/errors.js';
-import { PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
+import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { readAll, wholeNumber } from '../arguments.js';
 import { agrees, print, warnOfNewTenant } from '../asking.js';
-import { payloadText, retainedText } from '../tables/clients.js';
+import { delayedText, payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
-/** Defines the commands `shoalmq publish`, and `shoalmq retained list`, `get` and `delete`. */
+/** Defines the commands `shoalmq publish`, and `list`, `get` and `delete` of `shoalmq retained` and `shoalmq delayed`. */
 
 const PUBLISH_HELP = `
 The message is published in the broker's name, so no ACL applies. The command ends when a client would have got its acknowledgement.
 
   $ shoalmq publish home/kitchen/light on
   $ shoalmq publish config/mode eco --qos 1 --retain
+  $ shoalmq publish '$delayed/600/home/kitchen/light' off # in ten minutes
   $ shoalmq publish firmware/latest - <image.bin          # the payload from standard input, byte for byte
   $ shoalmq publish jobs '{"id":7}' --content-type application/json --property origin=cron --expiry 60`;
 
@@ -26,6 +27,15 @@ Quote a filter, because # begins a comment in a shell. No wildcard matches a fir
   $ shoalmq retained get config/mode                      # the payload, byte for byte
   $ shoalmq retained delete config/mode                   # subscribers are not told
   $ shoalmq retained delete 'test/#' --yes`;
+
+const DELAYED_HELP = `
+A message for $delayed/SECONDS/TOPIC waits in the cluster, and is then published to TOPIC. A filter concerns TOPIC.
+
+  $ shoalmq delayed list
+  $ shoalmq delayed list 'home/#'
+  $ shoalmq delayed get ID                                # the payload, byte for byte
+  $ shoalmq delayed delete ID
+  $ shoalmq delayed delete --filter 'test/#' --yes`;
 
 /** Base64 needs four bytes for three, and the rest of the request needs some too. */
 const PAYLOAD_BYTES_MAX = (PUBLISH_BODY_BYTES_MAX * 3) / 4 - 65_536;
@@ -62,6 +72,7 @@ export function addMessageCommands(program: Command): void {
     program,
     new TenantRequests(RETAINED_HELP, '"shoalmq retained list" shows the retained topics.'),
   );
+  addDelayed(program, new TenantRequests(DELAYED_HELP, '"shoalmq delayed list" shows the ids.'));
 }
 
 function addProperty(entry: string, all: readonly string[][] = []): string[][] {
@@ -88,6 +99,7 @@ async function publish(
   };
   const body = { topic, payloadBase64: bytes.toString('base64'), qos: Number(qos), retain, properties };
   const answer = await requests.ask(options, 'POST /api/v1/publish', { body });
+  if (answer.result === 'delayed') return printResult(options, answer, () => 'stored until it is due');
   const retained =
     bytes.length === 0 ? 'published, and the retained message is deleted' : 'published and retained';
   const unheard = answer.result === 'no-subscribers' ? '; no client receives it now' : '';
@@ -104,13 +116,9 @@ function addRetained(program: Command, requests: TenantRequests): void {
     );
   requests
     .command(retained, 'get <topic>', 'print the payload of a retained message')
-    .action(async (topic: string, options: TenantOptions) => {
-      const message = await requests.ask(options, 'GET /api/v1/retained/message', { topic });
-      if (options.json) print(JSON.stringify(message));
-      // Any client may have chosen the payload, so a terminal gets no control characters from it.
-      else if (process.stdout.isTTY) print(payloadText(message));
-      else process.stdout.write(Buffer.from(message.payloadBase64, 'base64'));
-    });
+    .action(async (topic: string, options: TenantOptions) =>
+      printPayload(options, await requests.ask(options, 'GET /api/v1/retained/message', { topic })),
+    );
   requests
     .command(
       retained,
@@ -119,16 +127,63 @@ function addRetained(program: Command, requests: TenantRequests): void {
     )
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
     .action(async (filter: string, options: TenantOptions & { readonly yes?: true }) => {
-      if (/[+#]/.test(filter) && !options.yes) await confirmDeletion(filter);
+      if (!options.yes) await confirmDeletion('retained', filter);
       const answer = await requests.ask(options, 'DELETE /api/v1/retained', { filter });
       printResult(options, answer, ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`);
     });
 }
 
-async function confirmDeletion(filter: string): Promise<void> {
+function addDelayed(program: Command, requests: TenantRequests): void {
+  const delayed = program.command('delayed').description('list, read and delete delayed messages');
+  delayed.addHelpText('after', DELAYED_HELP);
+  requests
+    .listCommand(delayed, 'list [filter]', 'list the delayed messages, or those that match a filter')
+    .action(async (filter: string | undefined, options: PageOptions) =>
+      printResult(options, await requests.list(options, 'GET /api/v1/delayed', { filter }), delayedText),
+    );
+  requests
+    .command(delayed, 'get <id>', 'print the payload of a delayed message')
+    .action(async (id: string, options: TenantOptions) =>
+      printPayload(options, await requests.ask(options, 'GET /api/v1/delayed/:id', { id })),
+    );
+  const deleting = requests.command(
+    delayed,
+    'delete [id]',
+    'delete a delayed message, or all that match a filter',
+  );
+  deleting
+    .option('--filter <filter>', 'a topic or a topic filter, in place of the id')
+    .option('-y, --yes', 'do not ask before deleting by a wildcard')
+    .action(
+      async (
+        id: string | undefined,
+        options: TenantOptions & { readonly filter?: string; readonly yes?: true },
+      ) => {
+        const { filter, yes } = options;
+        if ((id === undefined) === (filter === undefined))
+          deleting.error('error: give either an id or --filter');
+        if (filter !== undefined && !yes) await confirmDeletion('delayed', filter);
+        const answer = await (filter === undefined
+          ? requests.ask(options, 'DELETE /api/v1/delayed/:id', { id: id! })
+          : requests.ask(options, 'DELETE /api/v1/delayed', { filter }));
+        printResult(options, answer, ({ deleted }) => `deleted ${counted(deleted, 'delayed message')}`);
+      },
+    );
+}
+
+function printPayload(options: TenantOptions, message: MessageView): void {
+  if (options.json) print(JSON.stringify(message));
+  // Any client may have chosen the payload, so a terminal gets no control characters from it.
+  else if (process.stdout.isTTY) print(payloadText(message));
+  else process.stdout.write(Buffer.from(message.payloadBase64, 'base64'));
+}
+
+/** Throws unless the filter has no wildcard, or the operator agrees. */
+async function confirmDeletion(kind: string, filter: string): Promise<void> {
+  if (!/[+#]/.test(filter)) return;
   if (
     process.stdin.isTTY &&
-    (await agrees(`Delete all retained messages that match ${clean(filter)}? [y/N] `))
+    (await agrees(`Delete all ${kind} messages that match ${clean(filter)}? [y/N] `))
   )
     return;
   throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {

@@ -22,11 +22,12 @@ export interface BackupHead {
   readonly atMs: number;
 }
 
-/** The numbers of retained messages, sessions and map entries in a backup or an import. */
+/** The numbers of retained messages, sessions, map entries and delayed messages in a backup or an import. */
 export interface Counts {
   retained: number;
   sessions: number;
   entries: number;
+  delayed?: number;
 }
 
 const MAGIC = /^ShoalMQ backup (\d+)\n/;

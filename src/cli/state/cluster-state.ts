@@ -151,12 +151,12 @@ export type Remark = (remark: string) => void;
 
 /**
  * Imports records into the cluster, and adds them to `counts`. Retained messages must come first, then sessions, then
- * the rest.
+ * the rest. Delayed messages are imported in a second pass, because one that is due needs its receivers and its user.
  */
 export async function importRecords(
   port: AdminPort,
   source: number,
-  records: Iterable<StateRecord> | AsyncIterable<StateRecord>,
+  read: () => Iterable<StateRecord> | AsyncIterable<StateRecord>,
   counts: Counts,
   remark: Remark,
 ): Promise<void> {
@@ -164,27 +164,34 @@ export async function importRecords(
   /** The current import stream of each store group. */
   const feeds = new Map<string, Feed>();
   const entries = new Entries(port, remark);
-  for await (const record of records) {
+  const add = async (record: StateRecord) => {
+    const service = record.kind === RECORD.RETAINED ? 'retained' : 'sessions';
+    const group = placements.groupOf(record);
+    let feed = feeds.get(group);
+    if (feed?.service !== service) {
+      await feed?.finish();
+      feed = new Feed(ofGroup(port, group), service, placements.importIdOf(source));
+      feeds.set(group, feed);
+    }
+    count(counts, record.kind);
+    await feed.add(record);
+  };
+  let hasDelayed = false;
+  for await (const record of read()) {
     const { kind, body } = record;
-    if (kind === RECORD.ENTRY) {
+    if (kind === RECORD.DELAYED) hasDelayed = true;
+    else if (kind === RECORD.ENTRY) {
       counts.entries++;
       await entries.put(body);
     } else if (kind === FILE_RECORD.RULES) await setRules(port, readJson(body), remark);
-    else if (kind < FILE_RECORD.HEAD) {
-      const service = kind === RECORD.RETAINED ? 'retained' : 'sessions';
-      const group = placements.groupOf(record);
-      let feed = feeds.get(group);
-      if (feed?.service !== service) {
-        await feed?.finish();
-        feed = new Feed(ofGroup(port, group), service, placements.importIdOf(source));
-        feeds.set(group, feed);
-      }
-      count(counts, kind);
-      await feed.add(record);
-    }
+    else if (kind < FILE_RECORD.HEAD) await add(record);
   }
   for (const feed of feeds.values()) await feed.finish();
   await entries.finish();
+  if (hasDelayed) {
+    for await (const record of read()) if (record.kind === RECORD.DELAYED) await add(record);
+    for (const feed of feeds.values()) await feed.finish();
+  }
   await placements.confirm();
 }
 
@@ -192,6 +199,7 @@ export function count(counts: Counts, kind: number): void {
   if (kind === RECORD.RETAINED) counts.retained++;
   else if (kind === RECORD.SESSION) counts.sessions++;
   else if (kind === RECORD.ENTRY) counts.entries++;
+  else if (kind === RECORD.DELAYED) counts.delayed = (counts.delayed ?? 0) + 1;
 }
 
 /** Imports map entries whose keys do not exist yet, several at a time. A standalone node takes only the records among them. */

@@ -4,6 +4,7 @@ import type {
   Client,
   ClientDetails,
   Connection,
+  DelayedView,
   Explanation,
   MessageView,
   Page,
@@ -195,18 +196,32 @@ export function payloadText(message: MessageView): string {
   return lines.map(line => clean(line.replaceAll('\t', '  '))).join('\n');
 }
 
+function previewOf(message: MessageView): string {
+  const text = [...(textOf(message)?.replace(/\s+/g, ' ') ?? '(binary)')];
+  return text.length > PREVIEW_MAX ? `${text.slice(0, PREVIEW_MAX - 1).join('')}…` : text.join('');
+}
+
+export function delayedText({ items }: Page<DelayedView>): string {
+  if (items.length === 0) return 'No delayed message matches.';
+  const rows = items.map(message => [
+    message.id,
+    duration(Math.max(0, message.dueAtMs - Date.now())),
+    message.topic,
+    String(message.qos),
+    message.clientId ?? '(API)',
+    previewOf(message),
+  ]);
+  return alignedTable([['ID', 'DUE IN', 'TOPIC', 'QOS', 'FROM', 'PAYLOAD'], ...rows], new Set([1]), NAME_MAX);
+}
+
 export function retainedText({ items }: Page<MessageView>): string {
   if (items.length === 0) return 'No retained message matches.';
-  const rows = items.map(message => {
-    const text = [...(textOf(message)?.replace(/\s+/g, ' ') ?? '(binary)')];
-    const preview = text.length > PREVIEW_MAX ? `${text.slice(0, PREVIEW_MAX - 1).join('')}…` : text.join('');
-    return [
-      message.topic,
-      String(message.qos),
-      ago(message.publishedAtMs),
-      String(message.payloadBytes),
-      preview,
-    ];
-  });
+  const rows = items.map(message => [
+    message.topic,
+    String(message.qos),
+    ago(message.publishedAtMs),
+    String(message.payloadBytes),
+    previewOf(message),
+  ]);
   return alignedTable([['TOPIC', 'QOS', 'AGE', 'BYTES', 'PAYLOAD'], ...rows], new Set([2, 3]), NAME_MAX);
 }

@@ -27,10 +27,12 @@ const DROP_LABELS: Readonly<Record<string, string>> = {
   too_large: 'Too large for the client (too_large)',
   not_authorized: 'Publisher has no right (not_authorized)',
   read_denied: 'Subscriber has no right (read_denied)',
-  limit: 'Quota or limit (rate_quota, queue_quota, retain_limit, topic_limit)',
+  limit: 'Quota or limit (rate_quota, queue_quota, retain_limit, topic_limit, delayed_limit)',
   session_gone: 'Session had ended (session_gone)',
   store_unavailable: 'Store unavailable (store_unavailable)',
   payload_format: 'Payload is not UTF-8 (payload_format)',
+  delay_invalid: 'Invalid $delayed topic (delay_invalid)',
+  delay_unsupported: 'Delay needs the upgrade to finish (delay_unsupported)',
   link_congested: 'Link to a node congested (link_congested)',
 };
 

@@ -22,6 +22,8 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
   limits: {
     packetBytesMax: 'Largest packet',
     willBytesMax: 'Largest will',
+    delayedMessagesMax: 'Delayed messages of the tenant',
+    delayedBytesMax: 'Size of its delayed messages',
     qosMax: 'Highest QoS',
     clientMessagesPerSecondMax: 'Messages a second (0 is unlimited)',
     clientBytesPerSecondMax: 'Data a second (0 is unlimited)',
@@ -49,6 +51,7 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
     wildcards: 'Wildcards',
     sharedSubscriptions: 'Shared subscriptions',
     subscriptionIdentifiers: 'Subscription identifiers',
+    delayedMessages: 'Delayed messages',
     copyPerSubscription: 'A copy for each subscription',
   },
 };

@@ -1,13 +1,18 @@
 import {
   type CounterBlock,
+  DELAYED,
+  DELAYED_BYTES,
   LED_QUEUED,
   LED_QUEUED_BYTES,
   QUEUED,
   QUEUED_BYTES,
   SESSIONS,
 } from '../../base/metrics.js';
+import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
+import type { DelayedMessages } from '../state/delayed-messages.js';
+import type { Client } from '../state/keys.js';
 import { Tally } from '../state/tallies.js';
 
 /** The offset of the kind `persistent_stored` among the gauges of sessions. */
@@ -29,4 +34,15 @@ export function measureSessions(replicas: readonly Replica[], { values }: Counte
   values[QUEUED_BYTES] = held.bytes;
   values[LED_QUEUED] = led.messages;
   values[LED_QUEUED_BYTES] = led.bytes;
+}
+
+/** Updates the gauges of delayed messages, which only the leaders of their ranges count. */
+export function measureDelayed(
+  { totals }: DelayedMessages,
+  replicaOf: (client: Client) => Replica | undefined,
+  { values }: CounterBlock,
+): void {
+  const led = [...totals].filter(([tenant]) => replicaOf({ tenant, clientId: DELAYED_ADDRESS })?.isLeader);
+  values[DELAYED] = led.reduce((sum, [, { messages }]) => sum + messages, 0);
+  values[DELAYED_BYTES] = led.reduce((sum, [, { bytes }]) => sum + bytes, 0);
 }

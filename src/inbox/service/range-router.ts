@@ -1,5 +1,6 @@
 import { ByteReader } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
+import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { readInsertSpans } from '../../contract/spans.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
@@ -106,7 +107,10 @@ export class RangeRouter {
         return this.routeByAttachment(routed, body);
       case INBOX_COMMAND.WILL_DONE:
         return proposer.forward(routed, this.clientAt(command, 1));
+      case INBOX_COMMAND.DELAYED_DELETE:
+        return proposer.forward(routed, this.keys.client(body.text(), DELAYED_ADDRESS));
       case INBOX_COMMAND.ADD:
+      case INBOX_COMMAND.ADD_DELAYED:
       case INBOX_COMMAND.ADD_QUEUED: {
         const key = this.clientAt(command, STEP_END);
         return proposer.scatter(routed, ALL, (writer, _, range) =>

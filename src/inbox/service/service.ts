@@ -27,6 +27,7 @@ import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/p
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
+import { DELAYED_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
@@ -43,8 +44,9 @@ import { BacklogBudget, cautiousAllowance } from './backlog-budget.js';
 import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
 import { Claims } from './claims.js';
 import { Dispatcher } from './dispatcher.js';
+import { DueMessages } from './due-messages.js';
 import { FullRanges } from './full-ranges.js';
-import { measureSessions } from './gauges.js';
+import { measureDelayed, measureSessions } from './gauges.js';
 import { serveMember } from './group-members.js';
 import { GroupReturns } from './group-returns.js';
 import { KeySpaceReports } from './key-space-reports.js';
@@ -124,6 +126,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   private restart!: Restart;
   private sweeper!: Sweeper;
   private groupReturns!: GroupReturns;
+  private dueMessages!: DueMessages;
   private readBarrier!: ReadBarrier;
   private router!: RangeRouter;
   readonly memory: Sessions;
@@ -257,6 +260,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.sweeper = new Sweeper({ ...options, proposer, threads });
     const publishesFor = (client: Client) => this.sweeper.publishesFor(client);
     this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
+    this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
     this.memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
     const sweeps = (replica: Replica) => this.sweeper.sweeps(replica);
     const refuse = this.refuse.bind(this);
@@ -321,6 +325,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   measure(counters: CounterBlock): void {
     measureSessions(this.proposer.directory.replicas, counters);
+    measureDelayed(this.memory.delayed, client => this.sweeper.replicaOf(client), counters);
     for (const [reason, count] of this.drops.entries()) counters.values[DROPS + reason]! += count;
     this.drops.fill(0);
   }
@@ -333,7 +338,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   // -- Requests ------------------------------------------------------------------------------------------------
 
   owns(op: Op): boolean {
-    return op >= OP.INBOX_ATTACH && op <= OP.INBOX_RELEASED;
+    return op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE;
   }
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
@@ -345,6 +350,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const kind = COMMAND_OF[op]!;
     if (kind === INBOX_COMMAND.INSERT && this.fullRanges.refuses(body))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
+    if (kind === INBOX_COMMAND.DELAYED_DELETE && this.proposer.directory.version < DELAYED_VERSION)
+      return this.reply(peer, callId, STATUS.UNAVAILABLE);
     // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
     // proposed.
     const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
@@ -491,6 +498,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.claims.turned(sessions);
     this.sweeper.publish(sessions, options.engine);
     this.groupReturns.turned();
+    this.dueMessages.turned();
     this.keySpaceReports.flush(this.proposer.directory.genesis);
     this.rangeFilters.turned();
     if (out.count > 0) out.sendAll(options.send);
@@ -535,6 +543,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       this.fanout.behind ||
       this.sweeper.behind ||
       this.groupReturns.behind ||
+      this.dueMessages.behind ||
       this.rangeFilters.isPending ||
       this.out.count > 0
     );
@@ -548,6 +557,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.attachments.tick();
     this.pullServer.tick();
     this.updateAllowance();
+    if (!this.proposer.isBehind) this.dueMessages.tick();
   }
 
   /** Runs the periodic work of the inbox. Call it about once a second. */
@@ -562,6 +572,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     if (this.proposer.isBehind) return;
     this.sweeper.tick(this.localSessions, nowMs);
     this.groupReturns.tick();
+    this.dueMessages.retry();
     this.router.sweep();
   }
 

@@ -1,7 +1,7 @@
 import { ByteReader } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { readUtf8 } from '../../base/short-text.js';
-import type { MessageView, Subscription } from '../../clients/clients.js';
+import type { DelayedView, MessageView, Subscription } from '../../clients/clients.js';
 import {
   boundsOfClients,
   boundsOfSubscriptions,
@@ -37,6 +37,7 @@ import type { QueueJournal } from '../state/journal.js';
 import { DATA, type DataKind, InboxKeys, KIND } from '../state/keys.js';
 import { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
+import { readDelayedSlice } from './delayed-reader.js';
 
 export interface SessionReaderOptions {
   readonly engine: KvReader;
@@ -182,6 +183,13 @@ export class SessionReader implements Responder<StoreKind> {
       return next === undefined;
     });
     return { items: views.items, next };
+  }
+
+  delayed(scan: RequestOf<'delayed'>): Slice<DelayedView> | null {
+    const { engine } = this.options;
+    const totals = this.keys.delayedTotals(scan.tenant);
+    const hasAny = this.spans.some(span => contains(span, totals)) && engine.get(totals) !== undefined;
+    return hasAny ? readDelayedSlice(engine, scan) : null;
   }
 
   private dataOf(session: Session, kind: DataKind): Boundary {

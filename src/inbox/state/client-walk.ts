@@ -9,7 +9,7 @@ const STEPS_MAX = 4;
 const PAGE_RECORDS = 64;
 
 /**
- * Visits the per-client entries in `span`, skipping queued messages, until `visit` returns false. `at` is the offset of
+ * Visits the per-client entries in `span`, skipping queued and delayed messages, until `visit` returns false. `at` is the offset of
  * the entry's kind in its key.
  */
 export function walkClients(
@@ -24,6 +24,10 @@ export function walkClients(
     next = undefined;
     reader.scan(from, span.end, (key, value) => {
       const at = key.indexOf(0, clientAt) + 1;
+      if (key[at] === KIND.DELAYED) {
+        next = prefixEnd(key.subarray(0, at + 1));
+        return false;
+      }
       const isQueued = key[at] === KIND.DATA && key[at + 1 + NUMBER_BYTES] === DATA.QUEUED;
       steps = isQueued ? steps + 1 : 0;
       if (!isQueued) return visit(key, at, value);

@@ -91,6 +91,12 @@ export const INBOX_COMMAND = {
   RETURN: 30,
   /** Deletes returned messages that their groups have got. Layout: tenant, client id, u32 n, n × u53 number. */
   RETURN_DONE: 31,
+
+  // The commands for delayed messages (delayed-messages.ts) exist from range version 8 on.
+
+  DELAYED_DELETE: 32,
+  /** Imports a delayed message, as a step like ADD. Layout: tenant, text DELAYED_ADDRESS, DelayedMessage. */
+  ADD_DELAYED: 33,
 } as const;
 export type CommandKind = (typeof INBOX_COMMAND)[keyof typeof INBOX_COMMAND];
 
@@ -115,4 +121,5 @@ export const COMMAND_OF: Readonly<Record<number, CommandKind>> = {
   [OP.INBOX_ACKED]: INBOX_COMMAND.ACKED,
   [OP.INBOX_RECEIVED]: INBOX_COMMAND.RECEIVED,
   [OP.INBOX_RELEASED]: INBOX_COMMAND.RELEASED,
+  [OP.INBOX_DELAYED_DELETE]: INBOX_COMMAND.DELAYED_DELETE,
 };

@@ -202,6 +202,15 @@ export class SessionImporter {
       this.takeQueue(session, source, readEntries(input), writer);
   }
 
+  /** Imports a delayed message. It was accepted before, so the limits do not apply. */
+  addDelayed(input: ByteReader, writer: KvWriter): void {
+    const source = peekSource(input);
+    if (!this.progress.acceptStep(input, writer) || input.remaining === 0) return;
+    const [tenant] = [input.text(), input.text()];
+    if (this.meta.placements.admits(tenant, source))
+      this.sessions.delayed.add(tenant, input.raw(input.remaining), writer);
+  }
+
   /**
    * Imports queued messages under their old sequence numbers, from which their packet ids are derived. Unsent messages
    * of a connected client are appended instead, because its cursor has passed their positions.

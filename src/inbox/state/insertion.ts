@@ -1,9 +1,11 @@
 import { type ByteReader, type ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
-import { INSERT_RESULT } from '../../contract/inbox.js';
+import { DELAYED_ADDRESS } from '../../contract/delayed.js';
+import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import { type Addressee, InsertOutcome, InsertReader, isToBeDrawn } from '../../contract/inbox-messages.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
+import { DELAYED_VERSION } from '../../kv/replicated/records.js';
 import { type DeliveredSet, hasServed, join, memberName, NO_RECEIVERS, unserved } from './delivered-set.js';
 import {
   addMembers,
@@ -199,8 +201,15 @@ export class Insertion {
   }
 
   private toAddressees(tenant: string, all: readonly Addressee[], writer: KvWriter): void {
-    for (const one of all)
-      this.outcome.add(one.clientId, this.queue.enqueueFor(tenant, one, this.request, writer));
+    for (const one of all) this.outcome.add(one.clientId, this.toAddressee(tenant, one, writer));
+  }
+
+  private toAddressee(tenant: string, one: Addressee, writer: KvWriter): InsertResult {
+    const { request } = this;
+    if (one.clientId !== DELAYED_ADDRESS || this.meta.version < DELAYED_VERSION)
+      return this.queue.enqueueFor(tenant, one, request, writer);
+    const { payloadStart, payloadEnd } = request.message;
+    return this.sessions.delayed.insert(tenant, request.bytes.subarray(payloadStart, payloadEnd), writer);
   }
 
   /** Returns the set of clients to which the current request has delivered the message. */

@@ -1,4 +1,5 @@
 import { ByteWriter } from '../../base/bytes.js';
+import { DELAYED_ADDRESS, type DelayedId } from '../../contract/delayed.js';
 import {
   KIND_CLIENT,
   ordered53,
@@ -30,6 +31,13 @@ import type { Boundary } from '../../kv/kv.js';
  * | g 0 instance | text client id, u53 sentSeq | the same, and messages of shared groups among them to be returned |
  * | h number | as `q` | a message that was returned to its shared group (group-messages.ts) |
  *
+ * A tenant's delayed messages follow the prefix of `DELAYED_ADDRESS`, and so read as entries of an empty client id.
+ *
+ * | rest of the key | value | meaning |
+ * | --- | --- | --- |
+ * | t due number | DelayedMessage (contract/delayed.ts) | a delayed message |
+ * | u | u53 messages, u53 bytes, u53 first due time | their totals |
+ *
  * Sessions that were created below range version 5 are keyed by instance until rekey.ts converts them. Their keys have
  * the same endings directly after `s tenant 0`, and the client id follows the `s` of the record. That layout also had
  * an index, `n instance`, of which entries may remain.
@@ -41,6 +49,8 @@ export const KIND = {
   FIRED_WILL: 0x6c,
   NAME: 0x6e,
   SESSION: 0x73,
+  DELAYED: 0x74,
+  DELAYED_TOTALS: 0x75,
   WILL: 0x77,
   WILL_DUE: 0x76,
   EXPIRY: 0x78,
@@ -149,6 +159,22 @@ export class InboxKeys {
     return this.begin({ tenant, clientId, isByClient: true }, KIND.RETURNED);
   }
 
+  delayed(tenant: string, { dueMs, number }: DelayedId): Uint8Array {
+    return ordered53(ordered53(this.beginDelayed(tenant, KIND.DELAYED), dueMs), number).view();
+  }
+
+  allDelayed(tenant: string): Boundary {
+    return under(this.beginDelayed(tenant, KIND.DELAYED));
+  }
+
+  delayedTotals(tenant: string): Uint8Array {
+    return this.beginDelayed(tenant, KIND.DELAYED_TOTALS).view();
+  }
+
+  private beginDelayed(tenant: string, kind: KeyKind): ByteWriter {
+    return rawText(tenantKey(this.writer, this.service, tenant, KIND.CLIENTS), DELAYED_ADDRESS).u8(kind);
+  }
+
   /** Writes the prefix of a session's data keys, which no other session shares. */
   data(address: SessionAddress, writer = this.writer): ByteWriter {
     return ordered53(this.begin(address, KIND.DATA, writer), address.instance);
@@ -197,7 +223,7 @@ export class InboxKeys {
   }
 }
 
-/** Returns the deadline in a key that `InboxKeys.due` built. */
+/** Returns the deadline in a key that `InboxKeys.due` or `InboxKeys.delayed` built. */
 export function dueMsOf(key: Uint8Array): number {
   return readOrdered53(key, key.length - 2 * NUMBER_BYTES);
 }

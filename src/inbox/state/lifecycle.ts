@@ -2,6 +2,7 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS } from '../../contract/contract.js';
+import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import {
   type AttachRequest,
   NOT_ATTACHED,
@@ -433,7 +434,7 @@ export class SessionLifecycle {
     this.detachAll(isAffected, nowMs, STOP_GRACE_MS, writer);
   }
 
-  /** Ends some of a tenant's sessions without firing their wills. Returns true when none is left. */
+  /** Ends some of a tenant's sessions without firing their wills, and deletes some delayed messages. Returns true when none is left. */
   private clear(tenant: string, writer: KvWriter): boolean {
     const some = this.sessions.someOf(tenant, this.meta.boundary, CLEARED_MAX, writer);
     for (const session of some) {
@@ -442,7 +443,8 @@ export class SessionLifecycle {
       session.hasWill = false;
       this.end(session, writer, true);
     }
-    return some.length < CLEARED_MAX;
+    const hasDelayed = this.meta.holds({ tenant, clientId: DELAYED_ADDRESS });
+    return (!hasDelayed || this.sessions.delayed.clear(tenant, writer)) && some.length < CLEARED_MAX;
   }
 }
 

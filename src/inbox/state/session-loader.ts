@@ -27,6 +27,7 @@ export interface EntryVisitor {
   firedWill(will: FiredWill): void;
   /** Receives the client of each message that was returned to a shared group. */
   returner(client: Client): void;
+  delayedTotals(tenant: string, value: Uint8Array): void;
 }
 
 /**
@@ -157,6 +158,7 @@ export class SessionLoader implements StoreCache {
           own.map(({ subscription }) => subscription),
         );
       } else if (key[at] === KIND.RETURNED) visitor.returner({ tenant, clientId });
+      else if (key[at] === KIND.DELAYED_TOTALS) visitor.delayedTotals(tenant, value);
       else if (key[at] !== KIND.DATA) this.visitOther(tenant, key, at, value, visitor);
       else if (key[dataAt] === DATA.FILTER) {
         const subscription = sessions.subscriptionOf(key, dataAt + 1, value);

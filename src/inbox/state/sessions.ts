@@ -9,6 +9,7 @@ import { type Boundary, entriesIn, intersection, overlap } from '../../kv/kv.js'
 import type { HashKeys } from '../../topic/hash.js';
 import { ClientSample } from './client-sample.js';
 import { recordsByClient } from './client-walk.js';
+import { DelayedMessages } from './delayed-messages.js';
 import { GroupMessages } from './group-messages.js';
 import type { QueueJournal } from './journal.js';
 import { type Client, DATA, InboxKeys, KIND, nameOf, type SessionAddress } from './keys.js';
@@ -36,6 +37,7 @@ export class Sessions {
   readonly loader: SessionLoader;
   readonly sample = new ClientSample();
   readonly groupMessages = new GroupMessages();
+  readonly delayed = new DelayedMessages();
   readonly tenantStates = new Map<string, TenantState>();
   /** The wills that are being published, by {@link nameOf} and then by instance. */
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
@@ -341,6 +343,7 @@ export class Sessions {
     deadline: key => this.tenantStateOf(tenantOf(key)).addDue(key),
     firedWill: will => this.addFiredWill(will),
     returner: client => this.groupMessages.addReturner(client),
+    delayedTotals: (tenant, value) => this.delayed.load(tenant, value),
   };
 
   readonly forgetting: EntryVisitor = {
@@ -355,6 +358,7 @@ export class Sessions {
     deadline: key => this.dropDue(key),
     firedWill: will => this.dropFiredWill(will),
     returner: ({ tenant, clientId }) => this.groupMessages.returners.delete(nameOf(tenant, clientId)),
+    delayedTotals: tenant => this.delayed.totals.delete(tenant),
   };
 
   /** Drops everything from memory. */
@@ -363,6 +367,7 @@ export class Sessions {
     this.backlogged.clear();
     this.sample.clear();
     this.groupMessages.clear();
+    this.delayed.totals.clear();
     this.stored?.clear();
     this.dirty = [];
     this.count = this.messages = 0;

@@ -43,11 +43,13 @@ export const RECORDS_VERSION = 2;
  * reached it, and the previous format to all others. The versions are:
  *
  *   7  the format of release 0.3.0
- *   8  the queue of a connected session may exceed the queue limits (inbox/service/backlog-budget.ts), and
- *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts)
+ *   8  the queue of a connected session may exceed the queue limits (inbox/service/backlog-budget.ts),
+ *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts), and
+ *      a range stores delayed messages (inbox/state/delayed-messages.ts)
  */
 export const RANGE_VERSION = 8;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
+export const DELAYED_VERSION = 8;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

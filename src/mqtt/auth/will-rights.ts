@@ -4,22 +4,27 @@ import type { Access } from '../../plugin/access.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { type DueWill, restoreLogin, saveLogin } from '../../plugin/saved-login.js';
 import type { Connection } from '../connection/connection.js';
+import { finalTopicOf } from '../publish/delayed-publish.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { type Decision, decide, whenDecided } from './async-acl.js';
 
 type Hooks = Pick<Access, 'authenticator' | 'authorizer'>;
 
-export function originOf({ remote, access }: Connection, identity: Identity, will: DueWill): WillOrigin {
-  const { clientId, user } = identity;
-  const login = saveLogin(identity, will);
+export function originOf(
+  { remote, access, shard }: Connection,
+  identity: Identity,
+  { topic, qos, retain }: DueWill,
+): WillOrigin {
+  const { tenant, clientId, user } = identity;
+  const login = saveLogin(identity, { topic: finalTopicOf(shard, tenant, topic), qos, retain });
   return { clientId, user, address: remote.remoteAddress, listener: access.name, login };
 }
 
 /**
  * Judges wills at the moment when they are due, like a PUBLISH of their client. A will is dropped if its tenant is
  * suspended, its client is banned, or its topic is denied. A will that has waited in a session or on another node is
- * also dropped if its user is gone.
+ * also dropped if its user is gone. Delayed messages are judged like those wills.
  */
 export class WillRights {
   /** The number of wills that wait for the authorizer. */
@@ -69,9 +74,9 @@ export class WillRights {
     this.whenJudged(isKnown && this.mayPublish(hooks, identity, will), proceed);
   }
 
-  countDropped(tenant: string, clientId: string | undefined, topic: Buffer): void {
+  countDropped(tenant: string, clientId: string | undefined, topic: Buffer, what = 'will'): void {
     this.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
-    this.shard.monitor?.willDenied({ tenant, clientId }, topic);
+    this.shard.monitor?.willDenied({ tenant, clientId }, topic, what);
   }
 
   private admits(tenant: string, client: Omit<WillOrigin, 'listener' | 'login'> | undefined): boolean {
@@ -83,8 +88,9 @@ export class WillRights {
   private mayPublish(
     access: Pick<Access, 'authorizer'>,
     identity: Identity,
-    { topic, qos, retain }: DueWill,
+    { topic: name, qos, retain }: DueWill,
   ): Decision | Promise<Decision> {
+    const topic = finalTopicOf(this.shard, identity.tenant, name);
     if (!access.authorizer.mayPublish(identity, topic, qos, retain)) return false;
     return decide({ access, shard: this.shard }, identity, 'publish', topic, qos, retain);
   }

@@ -18,6 +18,11 @@ import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
 import type { Client, EventFields, Remote } from './trace.js';
 import { messageFields, Tracer } from './tracer.js';
 
+const ORIGIN_TEXTS = {
+  api: 'published through the API',
+  will: 'a will',
+  delayed: 'a delayed message that is due',
+};
 const STRANGER: Client = { tenant: undefined, clientId: undefined };
 
 /**
@@ -163,27 +168,23 @@ export class ShardMonitor {
     return this.tracer.publish(session, view, topic, 'accepted');
   }
 
-  /** Reports a will, or a message of the API. `clientId` is undefined if it is unknown or there is no client. */
+  /** Reports a message that comes without a PUBLISH. `clientId` is undefined if it is unknown or there is no client. */
   published(
     tenant: string,
     clientId: string | undefined,
     message: Publication,
-    origin: 'api' | 'will',
+    origin: keyof typeof ORIGIN_TEXTS,
   ): void {
-    this.tracer.published(
-      { tenant, clientId },
-      message,
-      origin === 'api' ? 'published through the API' : 'a will',
-    );
+    this.tracer.published({ tenant, clientId }, message, ORIGIN_TEXTS[origin]);
   }
 
-  /** Reports a will that is dropped because its client has lost the right to publish it. */
-  willDenied(client: Client, topic: Buffer): void {
+  /** Reports a will or a delayed message that is dropped because its client has lost the right to publish it. */
+  willDenied(client: Client, topic: Buffer, what: string): void {
     this.tracer.event(client, { remoteAddress: '' }, topic, () => ({
       kind: 'denied',
       topic: topic.toString(),
       reason: 'not_authorized',
-      detail: 'the client may no longer publish its will',
+      detail: `the client may no longer publish its ${what}`,
     }));
     this.reportDrop(client, topic, 1, 'not_authorized');
   }

@@ -2,6 +2,8 @@
  * Foresees what a message would come to at one client, for `shoalmq explain`. It follows the path of a PUBLISH, and asks
  * the functions that decide there. It publishes nothing and counts nothing.
  */
+
+import { duration } from '../../base/duration.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import type { Forecast } from '../../clients/clients.js';
 import {
@@ -13,7 +15,7 @@ import {
   refused,
   type StoredQueue,
 } from '../../clients/forecast.js';
-import { counted } from '../../clients/words.js';
+import { counted, quote } from '../../clients/words.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import { queueEntryBytes } from '../../contract/inbox-messages.js';
 import type { Identity } from '../../plugin/plugin.js';
@@ -23,6 +25,7 @@ import type { ListenerAccess } from '../auth/listener-access.js';
 import { denialOf, mayReceive, subscriptionsTo } from '../auth/read-acl.js';
 import { plainPublishLength } from '../codec/publish-encoder.js';
 import { sentLength } from '../connection/sender.js';
+import { delayOf } from '../publish/delayed-publish.js';
 import { costOf } from '../publish/publication.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Filter } from '../routing/local-routes.js';
@@ -75,7 +78,7 @@ export class Forecaster {
 
   /** Returns the reason why the message would not get as far as the client's subscriptions, if there is one. */
   obstacle(): Forecast | undefined {
-    return this.refusal(this.account.policy) ?? this.denial();
+    return this.refusal(this.account.policy) ?? this.delay() ?? this.denial();
   }
 
   copies(): CopyForecast[] {
@@ -145,6 +148,18 @@ export class Forecaster {
     return violation === null
       ? undefined
       : dropped('topic_limit', violation.why, 'Use a shorter topic, or raise limits.topic*.');
+  }
+
+  private delay(): Forecast | undefined {
+    const { shard } = this;
+    const delay = delayOf(shard, this.account.name, this.probe.topic);
+    if (delay === undefined) return undefined;
+    if (delay.kind === 'invalid') return dropped('delay_invalid', delay.why, 'Correct the topic.');
+    return maybe(
+      'delayed',
+      `the message would be stored, and published to ${quote(delay.topic)} in ${duration(delay.dueMs - shard.wallMs())}`,
+      `The subscriptions and rights of that moment decide. Ask about ${quote(delay.topic)} for the present ones.`,
+    );
   }
 
   /** The client's subscriptions decide, because rules may depend on their filters and their QoS. */

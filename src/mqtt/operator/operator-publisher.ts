@@ -6,6 +6,7 @@ import type { Outcome, RequestOf } from '../../clients/questions.js';
 import type { Message } from '../../contract/message.js';
 import { REASON } from '../codec/packet.js';
 import { BrokerPublisher } from '../publish/broker-publisher.js';
+import { delayOf, wrapIfDelayed } from '../publish/delayed-publish.js';
 import { Publication } from '../publish/publication.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Router } from '../routing/router.js';
@@ -24,6 +25,10 @@ export async function publish(
   const account = shard.tenants.accountOf(request.tenant);
   const { policy } = account;
   if (policy.refusal !== undefined) return { kind: 'conflict', message: policy.refusal };
+  for (const { topic } of request.messages) {
+    const delay = delayOf(shard, request.tenant, topic);
+    if (delay?.kind === 'invalid') return { kind: 'invalid', message: delay.why };
+  }
   const waiting = new Fifo<(result: PublishResult) => void>();
   const publisher = new OperatorPublisher(router, result => waiting.shift()!(result));
   const results = request.messages.map(input => {
@@ -34,6 +39,7 @@ export async function publish(
     counters.values[PUBLISH_BYTES]! += message.payload.length;
     const publication = Publication.of(message);
     shard.monitor?.published(request.tenant, undefined, publication, 'api');
+    wrapIfDelayed(shard, request.tenant, publication, () => undefined);
     const result = new Promise<PublishResult>(resolve => waiting.push(resolve));
     publisher.publish(router.tenant(request.tenant), publication);
     return result;
@@ -59,8 +65,9 @@ class OperatorPublisher extends BrokerPublisher {
     this.report = report;
   }
 
-  protected override acknowledge({ failure, receivers }: Publication): void {
+  protected override acknowledge({ failure, receivers, onlyStored }: Publication): void {
     if (failure !== 0) this.report(failure === REASON.quotaExceeded ? 'refused' : 'failed');
+    else if (onlyStored === 'delayed') this.report('delayed');
     else this.report(receivers === 0 ? 'no-subscribers' : 'published');
   }
 }

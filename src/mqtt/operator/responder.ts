@@ -1,6 +1,7 @@
 import type { Kind, Responder } from '../../clients/questions.js';
 import type { Shard } from '../shard.js';
 import { ConnectionReader } from './connection-reader.js';
+import { deleteDelayed } from './delayed-deletion.js';
 import { publish } from './operator-publisher.js';
 import { deleteRetained, readChildren, readRetained } from './retained-reader.js';
 import { changeConnected, changeStored, kick } from './session-changes.js';
@@ -21,6 +22,7 @@ export function shardResponder(shard: Shard): Responder<Kind> {
     findSubscriptions: inTurn(request => reader.findSubscriptions(request)),
     describe: inTurn(request => reader.describe(request)),
     queue: inTurn(request => reader.queue(request)),
+    delayed: () => null,
     inspect: inTurn(request => reader.inspect(request)),
     kick: inTurn(request => kick(shard, request)),
     changeConnected: inTurn(request => changeConnected(shard, request)),
@@ -29,5 +31,6 @@ export function shardResponder(shard: Shard): Responder<Kind> {
     retained: inTurn(request => readRetained(shard, request)),
     retainedChildren: inTurn(request => readChildren(shard, request)),
     deleteRetained: inTurn(request => deleteRetained(shard, request)),
+    deleteDelayed: inTurn(request => deleteDelayed(shard, request)),
   };
 }

@@ -8,6 +8,7 @@ import { KICK } from '../../contract/session-dict.js';
 import { readPublishTenant } from '../../contract/shard.js';
 import { isOf } from '../../contract/store-proxy.js';
 import { publishStoredWill } from '../publish/broker-publisher.js';
+import { publishDue } from '../publish/due-messages.js';
 import { Publication } from '../publish/publication.js';
 import { answerHasMember, publishReturned } from '../publish/returned-messages.js';
 import type { Router } from '../routing/router.js';
@@ -71,6 +72,8 @@ export class FrameDispatcher {
         return publishReturned(this.router, peer, callId, reader);
       case OP.INBOX_HAS_MEMBER:
         return answerHasMember(this.router, peer, callId, reader);
+      case OP.INBOX_DELAYED_DUE:
+        return publishDue(this.shard, peer, callId, reader);
       case OP.BACKEND_LOST:
         return this.backendLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:

@@ -10,6 +10,7 @@ import type { Router } from '../routing/router.js';
 import { RetainWillStep } from '../session/will.js';
 import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
+import { wrapIfDelayed } from './delayed-publish.js';
 import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
 import { statusOf } from './store-calls.js';
@@ -55,6 +56,21 @@ export class BrokerPublisher extends Publisher {
   onStoreLost(): void {}
 }
 
+/** Reports each finished message. An instance serves one request, so that requests do not wait for each other. */
+export class ReportingPublisher extends BrokerPublisher {
+  private readonly onFinished: (publication: Publication) => void;
+
+  constructor(router: Router, onFinished: (publication: Publication) => void) {
+    super(router);
+    this.onFinished = onFinished;
+  }
+
+  protected override acknowledge(publication: Publication): void {
+    super.acknowledge(publication);
+    this.onFinished(publication);
+  }
+}
+
 /** Replies only after a flush. The reply lets the will's client connect again, and its messages must not overtake the will. */
 class WillPublisher extends BrokerPublisher {
   private readonly flusher: Flusher;
@@ -98,6 +114,7 @@ export function publishStoredWill(shard: Shard, peer: number, callId: number, re
     publication.replyCall = callId;
     router.counters.values[WILLS]! += 1;
     router.monitor?.published(name, origin?.clientId, publication, 'will');
+    wrapIfDelayed(shard, name, publication, () => origin);
     new WillPublisher(router, flusher).publish(router.tenant(name), publication);
   });
 }

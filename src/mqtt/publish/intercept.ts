@@ -1,4 +1,5 @@
 /** Applies `Hooks.intercept` to a PUBLISH or a will, and checks a changed message as a client's own is checked. */
+
 import { DROP, DROPS } from '../../base/metrics.js';
 import type { DropReason } from '../../contract/drops.js';
 import type { Identity, InterceptedMessage } from '../../plugin/plugin.js';
@@ -7,6 +8,7 @@ import type { WillMessage } from '../codec/packet.js';
 import { OutgoingPublish, publishLength, writePublish } from '../codec/publish-encoder.js';
 import { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
+import { finalTopicOf } from './delayed-publish.js';
 import { isUtf8Payload } from './publish-checks.js';
 
 /** A message that the hook has refused, that it has failed on, or that it has made invalid. */
@@ -88,15 +90,17 @@ function changeOf(
   payloadFormat: number,
 ): { readonly topic: string; readonly payload: Buffer } | Stopped | undefined {
   const { intercept, tenants } = connection.shard;
+  // The hook sees a delayed message under its final topic, so that no client can get around it. The delay stays.
+  const seen = finalTopicOf(connection.shard, identity.tenant, message.topic);
+  const delayPrefix = message.topic.slice(0, -seen.length);
   // A bridge keeps its own state under `$`.
-  if (connection.remote.bridge !== undefined && (message.isWill || message.topic.startsWith('$')))
-    return undefined;
-  const answer = intercept!(identity, { ...message, payload: Buffer.from(message.payload) });
+  if (connection.remote.bridge !== undefined && (message.isWill || seen.startsWith('$'))) return undefined;
+  const answer = intercept!(identity, { ...message, topic: seen, payload: Buffer.from(message.payload) });
   if (answer === undefined) return undefined;
   if (answer instanceof Error)
     return new Stopped(connection, 'plugin_failed', 'the hook has thrown an error, which is in the log');
   if (answer.refuse !== undefined) return new Stopped(connection, 'plugin_refused', answer.refuse);
-  const { topic = message.topic } = answer;
+  const topic = delayPrefix + (answer.topic ?? seen);
   const payload = Buffer.from(answer.payload ?? message.payload);
   if (checkTopicName(topic, tenants.policyOf(identity.tenant).topicLimits).kind === 'invalid')
     return invalid(connection, 'its topic is not valid, or exceeds limits.topic*');

@@ -88,8 +88,8 @@ export class Publication {
    * insert is deferred.
    */
   deferredInsert: InsertCall | null = null;
-  /** True for a resent message that was already published and must only be retained again. */
-  onlyRetained = false;
+  /** Set if nobody gets the message now: it is delayed, or it was resent and must only be retained again. */
+  onlyStored: 'delayed' | 'retained' | null = null;
   /**
    * The key of the only shared group that receives the message, for example after a member has left it unacknowledged.
    */
@@ -175,8 +175,8 @@ export class Publication {
     this.dispatched = false;
     this.failure = 0;
     this.markAttachment = 0;
-    this.isBehind = this.onlyRetained = false;
-    this.deferredInsert = null;
+    this.isBehind = false;
+    this.deferredInsert = this.onlyStored = null;
     this.onlyGroup = this.origin = null;
     this.take = -1;
     this.isRemote = false;

@@ -5,24 +5,9 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { Router } from '../routing/router.js';
 import type { Tenant } from '../tenant.js';
-import { BrokerPublisher } from './broker-publisher.js';
+import { ReportingPublisher } from './broker-publisher.js';
 import { Publication } from './publication.js';
-import { statusOf } from './store-calls.js';
-
-/** Reports each finished message. An instance serves one request, so that requests do not wait for each other. */
-class ReportingPublisher extends BrokerPublisher {
-  private readonly onFinished: (publication: Publication) => void;
-
-  constructor(router: Router, onFinished: (publication: Publication) => void) {
-    super(router);
-    this.onFinished = onFinished;
-  }
-
-  protected override acknowledge(publication: Publication): void {
-    super.acknowledge(publication);
-    this.onFinished(publication);
-  }
-}
+import { mustBeRepeated } from './store-calls.js';
 
 /** Handles INBOX_RETURNED. */
 export function publishReturned(router: Router, peer: number, callId: number, reader: ByteReader): void {
@@ -38,8 +23,7 @@ export function publishReturned(router: Router, peer: number, callId: number, re
     if (--open === 0) caller.reply(peer, incarnation, callId, status);
   };
   const publisher = new ReportingPublisher(router, publication => {
-    // A full queue has counted the message as dropped, and a repeat would not reach it.
-    if (publication.failure !== 0 && statusOf(publication) !== STATUS.FULL) status = STATUS.UNAVAILABLE;
+    if (mustBeRepeated(publication)) status = STATUS.UNAVAILABLE;
     settle();
   });
   while (reader.remaining > 0) {

@@ -1,9 +1,10 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
 import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
-import { countLimitDrop, type DropReason } from '../../contract/drops.js';
+import { DELAYED_ADDRESS } from '../../contract/delayed.js';
+import { countLimitDrop, DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
-import { readInserted } from '../../contract/inbox-messages.js';
+import { addressee, type Inserted, readInserted } from '../../contract/inbox-messages.js';
 import { readExceededQuota } from '../../contract/retain.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import { isReturnedNumber } from '../../contract/will.js';
@@ -20,6 +21,11 @@ import type { Source } from './publisher.js';
 export function statusOf({ failure }: Publication): Status {
   if (failure === 0 || failure === STATUS.NO_QUORUM || failure === STATUS.NAMED) return failure;
   return failure === REASON.quotaExceeded ? STATUS.FULL : STATUS.UNAVAILABLE;
+}
+
+/** Returns true if a store must ask again for a finished message. A full queue has counted its drop, and would repeat it. */
+export function mustBeRepeated(publication: Publication): boolean {
+  return publication.failure !== 0 && statusOf(publication) !== STATUS.FULL;
 }
 
 /** Converts the STATUS of a reply into a `Publication.failure`, which is 0 for OK. */
@@ -248,10 +254,7 @@ export class InsertCall extends AckCall {
    * Counts the sessions that dropped this message or an older one. Only a drop of this message is reported to the
    * publisher.
    */
-  private onDropped(
-    dropped: number,
-    named: readonly { readonly clientId: string; readonly result: number }[],
-  ): void {
+  protected onDropped(dropped: number, named: Inserted['named']): void {
     const { router, publication } = this;
     const { values } = router.counters;
     let gone = 0;
@@ -268,5 +271,34 @@ export class InsertCall extends AckCall {
     }
     values[DROPS + DROP.SESSION_GONE]! += gone;
     values[DROPS + DROP.QUEUE_FULL]! += dropped - gone;
+  }
+}
+
+const DELAYED_TARGETS = [addressee({ clientId: DELAYED_ADDRESS, qos: 1 })];
+
+/** Stores the Envelope of a delayed message (contract/delayed.ts). */
+export class DelayedCall extends InsertCall {
+  constructor(router: Router, publication: Publication, publisher: Source) {
+    super(router, publication, publisher, publication.markAttachment, null);
+    this.targets = DELAYED_TARGETS;
+  }
+
+  /** A connection detaches without waiting for its QoS 0 messages. */
+  override get source(): number {
+    return this.publication.qos === 0 ? 0 : super.source;
+  }
+
+  /** The quota of queued bytes applies when the message is due. */
+  override send(): void {
+    this.router.sendInsert(this.publication, this);
+  }
+
+  protected override onDropped(_dropped: number, named: Inserted['named']): void {
+    const { router, publisher, publication } = this;
+    const reason = named[0]!.result === INSERT_RESULT.GONE ? 'delay_unsupported' : 'delayed_limit';
+    if (reason === 'delayed_limit') countLimitDrop(router.counters, reason);
+    else router.counters.values[DROPS + DROP.DELAY_UNSUPPORTED]! += 1;
+    router.monitor?.droppedFrom(publisher, publication, reason);
+    publication.refuseForQuota(DROP_TEXTS[reason]);
   }
 }

@@ -26,7 +26,7 @@ import type { Links, StorePeers } from '../peers/thread-peers.js';
 import { BURST_BYTES_MAX, BurstParts, isPlain } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
-import { AckCall, InsertCall, Qos0RetainCall, RetainCall } from '../publish/store-calls.js';
+import { AckCall, DelayedCall, InsertCall, Qos0RetainCall, RetainCall } from '../publish/store-calls.js';
 import type { DropLog } from '../session/drop-log.js';
 import type { WillNumbers } from '../session/will.js';
 import { type InboxTarget, Tenant, type Topic } from '../tenant.js';
@@ -207,9 +207,12 @@ export class Router {
         publication.refuse(STATUS.UNAVAILABLE);
       return;
     }
-    if (publication.onlyRetained) {
+    if (publication.onlyStored !== null) {
       publication.dispatched = true;
-      this.setRetained(publication, publisher);
+      if (publication.onlyStored === 'retained') this.setRetained(publication, publisher);
+      else if (publication.isBehind)
+        publication.deferredInsert = new DelayedCall(this, publication, publisher);
+      else this.insert(new DelayedCall(this, publication, publisher), publication);
       return;
     }
     if (this.taps !== null && !publication.isRemote) this.taps.apply(publication, publisher);

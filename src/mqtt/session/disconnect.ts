@@ -3,8 +3,10 @@ import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
 import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
+import { originOf } from '../auth/will-rights.js';
 import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
+import { wrapIfDelayed } from '../publish/delayed-publish.js';
 import type { Shard } from '../shard.js';
 import { takeRedeliveries } from './publish-out.js';
 import type { Session } from './session.js';
@@ -121,6 +123,7 @@ function publishWill(session: Session, done: () => void): void {
   shard.counters.values[WILLS]! += 1;
   const publication = willToPublication(will!, shard.wallMs());
   shard.monitor?.published(tenant.name, session.clientId, publication, 'will');
+  wrapIfDelayed(shard, tenant.name, publication, () => originOf(session.connection, session.identity, will!));
   // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
   session.publishWill(publication, () =>
     detachInbox(session, publication.failure === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),

@@ -5,10 +5,12 @@ import { STATUS } from '../../contract/contract.js';
 import { countLimitDrop } from '../../contract/drops.js';
 import { type Decision, decide, failUndecided, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
+import { originOf } from '../auth/will-rights.js';
 import { encodeExplainedAck } from '../codec/encoder.js';
 import { PUBACK, PUBCOMP, PUBREC, REASON } from '../codec/packet.js';
 import type { PublishView } from '../codec/publish-view.js';
 import { allowsBursts } from '../publish/burst.js';
+import { delayOf, finalTopicOf, wrapIfDelayed } from '../publish/delayed-publish.js';
 import { interceptPublish, Stopped } from '../publish/intercept.js';
 import type { Publication } from '../publish/publication.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
@@ -40,7 +42,7 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
     shard.monitor?.publishRefused(session, view, topic, 'topic_limit');
     return refusePublish(session, view, REASON.topicNameInvalid);
   }
-  if (topic.isReserved) return deny(session, view, topic);
+  if (topic.isSpecial && refusesSpecial(session, view, topic)) return;
   if (!connection.access.permitsAll && !mayPublish(session, topic, view.qos, view.retain === 1))
     return deny(session, view, topic);
   if (view.payloadFormat === 1 && !isUtf8Payload(view)) {
@@ -52,6 +54,33 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
   else intercept(session, view, topic);
 }
 
+/** Refuses a PUBLISH whose topic is reserved or has an invalid delay, and returns whether it has. */
+function refusesSpecial(session: Session, view: PublishView, topic: Topic): boolean {
+  const { shard, tenant } = session;
+  if (topic.isReserved) {
+    deny(session, view, topic);
+    return true;
+  }
+  const delay = delayOf(shard, tenant.name, topic.name);
+  if (delay?.kind !== 'invalid') return false;
+  shard.counters.values[DROPS + DROP.DELAY_INVALID]! += 1;
+  shard.monitor?.publishRefused(session, view, topic, 'delay_invalid', () => delay.why);
+  refusePublish(session, view, REASON.topicNameInvalid);
+  return true;
+}
+
+/** Returns the topic name for which the client needs the right to publish. */
+function finalNameOf({ shard, tenant }: Session, { isSpecial, name }: Topic): string {
+  return isSpecial ? finalTopicOf(shard, tenant.name, name) : name;
+}
+
+function wrapDelayed({ shard, tenant, connection, identity }: Session, publication: Publication): void {
+  const { topic, qos, retain } = publication;
+  wrapIfDelayed(shard, tenant.name, publication, () =>
+    originOf(connection, identity, { topic: topic!.name, qos, retain }),
+  );
+}
+
 function route(session: Session, view: PublishView, topic: Topic, mayBurst: boolean): void {
   const { connection, shard } = session;
   const { limits } = connection.policy;
@@ -59,7 +88,8 @@ function route(session: Session, view: PublishView, topic: Topic, mayBurst: bool
   if (shard.observer !== null) notifyPublished(session, view, topic);
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
-  if (view.packetEnd < view.burstLimit && mayBurst && !isTraced) beginBurst(session, publication, view);
+  if (topic.isSpecial) wrapDelayed(session, publication);
+  else if (view.packetEnd < view.burstLimit && mayBurst && !isTraced) beginBurst(session, publication, view);
   if (view.qos === 2 && session.inboxConsumer !== null)
     publication.markAttachment = session.inboxConsumer.attachment;
   if (session.submit(publication)) shard.replaceReusable();
@@ -80,8 +110,9 @@ function intercept(session: Session, received: PublishView, receivedTopic: Topic
   const topic = session.router.topicOf(session.tenant, view.buffer, view.topicStart, view.topicEnd);
   if (topic.name === receivedTopic.name) return route(session, view, topic, false);
   const retain = view.retain === 1;
-  if (topic.isReserved || !mayPublish(session, topic, view.qos, retain)) return deny(session, view, topic);
-  const answer = decide(connection, identity, 'publish', topic.name, view.qos, retain);
+  if (topic.isSpecial && refusesSpecial(session, view, topic)) return;
+  if (!mayPublish(session, topic, view.qos, retain)) return deny(session, view, topic);
+  const answer = decide(connection, identity, 'publish', finalNameOf(session, topic), view.qos, retain);
   if (answer instanceof Promise) {
     connection.memory.keep();
     connection.pauseForChangedTopic();
@@ -143,11 +174,11 @@ export function decidePublish(session: Session, view: PublishView): void {
   const { qos } = view;
   const retain = view.retain === 1;
   const acl = (session.publishAcl ??= new PublishAcl());
-  if (acl.isDecided(authorizer, topic.name, qos, retain, connection.lastReceivedMs))
+  const name = finalNameOf(session, topic);
+  if (acl.isDecided(authorizer, name, qos, retain, connection.lastReceivedMs))
     return receivePublish(session, view, true);
-  const answer = decide(connection, identity, 'publish', topic.name, qos, retain);
-  if (answer === true)
-    return receivePublish(session, view, acl.keepDecision(authorizer, topic.name, qos, retain));
+  const answer = decide(connection, identity, 'publish', name, qos, retain);
+  if (answer === true) return receivePublish(session, view, acl.keepDecision(authorizer, name, qos, retain));
   awaitDecision(session, view, topic, answer);
 }
 
@@ -186,6 +217,7 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
     if (
       view.retain === 1 &&
       topic !== null &&
+      finalNameOf(session, topic) === topic.name &&
       inflightIn.isRestored(packetId) &&
       session.shard.intercept === null
     )
@@ -213,7 +245,7 @@ function retainAgain(session: Session, view: PublishView, topic: Topic): void {
   const { shard } = session;
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
-  publication.onlyRetained = true;
+  publication.onlyStored = 'retained';
   if (session.submit(publication)) shard.replaceReusable();
 }
 
@@ -223,7 +255,7 @@ function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean
   return session.publishAcl.mayPublish(
     session.connection.access.authorizer,
     session.identity,
-    topic.name,
+    finalNameOf(session, topic),
     qos,
     retain,
   );
@@ -235,13 +267,16 @@ function logDenial(session: Session, view: PublishView, topic: Topic): void {
 }
 
 /** Names the rule that denies a PUBLISH. */
-function ruleOf(
-  { connection, identity }: Session,
-  { qos, retain }: PublishView,
-  topic: Topic,
-): string | undefined {
+function ruleOf(session: Session, { qos, retain }: PublishView, topic: Topic): string | undefined {
+  const { connection, identity } = session;
   if (topic.isReserved) return 'the topic is reserved for the broker';
-  return connection.access.authorizer.explain?.(identity, topic.name, 'publish', qos, retain === 1);
+  return connection.access.authorizer.explain?.(
+    identity,
+    finalNameOf(session, topic),
+    'publish',
+    qos,
+    retain === 1,
+  );
 }
 
 function deny(session: Session, view: PublishView, topic: Topic): void {

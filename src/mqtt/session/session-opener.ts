@@ -22,6 +22,7 @@ import { originOf } from '../auth/will-rights.js';
 import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
+import { delayOf } from '../publish/delayed-publish.js';
 import { interceptWill, Stopped } from '../publish/intercept.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { NONE } from '../tenant.js';
@@ -100,12 +101,15 @@ export class SessionOpener {
   }
 
   private whenWillIsAllowed(proceed: () => void): void {
-    whenDecided(this.connection.shard, this.mayPublishWill(), isAllowed => {
+    const { shard } = this.connection;
+    const { topic: name, qos, retain } = this.packet.will!;
+    const delay = delayOf(shard, this.identity.tenant, name);
+    if (delay?.kind === 'invalid')
+      return this.handshake.refuse(REASON.topicNameInvalid, `the will is not valid: ${delay.why}`);
+    const topic = delay?.topic ?? name;
+    whenDecided(shard, this.mayPublishWill(topic), isAllowed => {
       if (isAllowed) proceed();
-      else {
-        const { topic, qos, retain } = this.packet.will!;
-        this.refuseFor(isAllowed, 'publish', topic, qos, retain);
-      }
+      else this.refuseFor(isAllowed, 'publish', topic, qos, retain);
     });
   }
 
@@ -127,9 +131,9 @@ export class SessionOpener {
       );
   }
 
-  private mayPublishWill(): Decision | Promise<Decision> {
+  private mayPublishWill(topic: string): Decision | Promise<Decision> {
     const { identity, connection } = this;
-    const { topic, qos, retain } = this.packet.will!;
+    const { qos, retain } = this.packet.will!;
     if (isReserved(topic) || !connection.access.authorizer.mayPublish(identity, topic, qos, retain))
       return false;
     return decide(connection, identity, 'publish', topic, qos, retain);

@@ -14,7 +14,17 @@ import {
 } from './checks.js';
 import { explain } from './explain.js';
 import { getClient, listClients, listSubscriptions, rankClients } from './listing.js';
-import { deleteRetained, getRetained, listChildren, listQueue, listRetained, publish } from './messages.js';
+import {
+  deleteDelayed,
+  deleteRetained,
+  getDelayed,
+  getRetained,
+  listChildren,
+  listDelayed,
+  listQueue,
+  listRetained,
+  publish,
+} from './messages.js';
 import { type ClusterAccess, RequestContext, tenantIn } from './request-context.js';
 import { changeSession, kickClients } from './steering.js';
 
@@ -142,6 +152,15 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
       return deleteRetained(begin(access, request), request);
     },
     clearRetained: async scope => deleteRetained(begin(access, scope), { ...scope, filter: EVERY_TOPIC }),
+    async delayed(query) {
+      checkRetainedFilter(query.filter ?? '#', limits);
+      return listDelayed(begin(access, query), query);
+    },
+    getDelayed: async name => getDelayed(begin(access, name), name),
+    async deleteDelayed(request) {
+      checkRetainedFilter(request.filter ?? '#', limits);
+      return deleteDelayed(begin(access, request), request);
+    },
     async retainedChildren(query) {
       // The first level of a topic may be empty, although a whole topic may not.
       if (query.parent) checkTopic(query.parent, limits, 'the parent');

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { type Clients, type NewMessage, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import {
+  delayedMessage,
   message,
   preview,
   properties,
@@ -11,6 +12,7 @@ import {
 import { ok, refusal } from '../../control/answer.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { route } from '../../control/route.js';
+import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { refuseNodeTopic } from './node-topics.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
@@ -22,7 +24,7 @@ const PUBLISHING = {
 } as const;
 
 export function messageRoutes(clients: Clients) {
-  return [...publishRoutes(clients), ...retainedRoutes(clients)];
+  return [...publishRoutes(clients), ...retainedRoutes(clients), ...delayedRoutes(clients)];
 }
 
 const newMessage = z
@@ -50,6 +52,10 @@ const FAILURES = {
   failed: 'a thread or node was lost, or the disk is full',
 } as const;
 
+const NOT_DELAYED =
+  'the message may not be stored: limits.delayedMessagesMax, limits.delayedBytesMax or another setting forbids it, ' +
+  'a node of 0.3.0 still stores sessions, or the store has no majority';
+
 function publishRoutes(clients: Clients) {
   return [
     route({
@@ -60,7 +66,8 @@ function publishRoutes(clients: Clients) {
       response: z.object({ result: publishResult }),
       handle: ({ body, tenant }) =>
         clients.publish({ tenant, messages: [messageOf(body)] }).then(([result = 'failed']) => {
-          if (result === 'published' || result === 'no-subscribers') return ok({ result });
+          if (result !== 'refused' && result !== 'failed') return ok({ result });
+          if (result === 'refused' && body.topic.startsWith(DELAYED_PREFIX)) return refusal(503, NOT_DELAYED);
           return refusal(
             503,
             `not all subscribers have the message, or it is not retained: ${FAILURES[result]}`,
@@ -147,6 +154,51 @@ function retainedRoutes(clients: Clients) {
           .deleteRetained({ ...query, tenant })
           .then(deleted => ({ deleted }))
           .then(ok),
+    }),
+  ];
+}
+
+function delayedRoutes(clients: Clients) {
+  const one = { path: '/api/v1/delayed/:id', params: z.object({ id: z.string() }) } as const;
+  const deleting = {
+    method: 'DELETE',
+    role: 'administrator',
+    scope: 'tenant',
+    response: z.object({ deleted: z.number() }),
+  } as const;
+  const answer = (deleted: number) => ok({ deleted });
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v1/delayed',
+      summary: 'List delayed messages in the order in which they are due',
+      query: z.object({
+        ...paging,
+        ...preview,
+        filter: z.string().optional().describe('A filter for the topics, without $delayed/SECONDS/.'),
+      }),
+      response: clusterPageOf(delayedMessage),
+      handle: ({ query, tenant }) => clients.delayed({ ...query, tenant }).then(ok),
+    }),
+    route({
+      ...deleting,
+      path: '/api/v1/delayed',
+      summary: 'Delete the delayed messages of some topics',
+      query: z.object({ filter: z.string().describe('A topic or a filter, without $delayed/SECONDS/.') }),
+      handle: ({ query, tenant }) => clients.deleteDelayed({ ...query, tenant }).then(answer),
+    }),
+    route({
+      ...VIEWING,
+      ...one,
+      summary: 'Read a delayed message',
+      response: delayedMessage,
+      handle: ({ params, tenant }) => clients.getDelayed({ ...params, tenant }).then(ok),
+    }),
+    route({
+      ...deleting,
+      ...one,
+      summary: 'Delete a delayed message',
+      handle: ({ params, tenant }) => clients.deleteDelayed({ ...params, tenant }).then(answer),
     }),
   ];
 }

@@ -2,6 +2,7 @@ import {
   type ClientName,
   type Clients,
   ClientsError,
+  type DelayedView,
   type MessageView,
   type NewMessage,
   type Page,
@@ -11,9 +12,10 @@ import {
   type TopicLevel,
   type TopicName,
 } from '../../clients/clients.js';
-import { SLICE_BYTES_MAX } from '../../clients/questions.js';
+import { type DelayedScan, SLICE_BYTES_MAX } from '../../clients/questions.js';
 import { SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
+import { idOfText } from '../../contract/delayed.js';
 import { describeOne, noSuchClient } from './listing.js';
 import { type RequestContext, tenantIn, unwrap } from './request-context.js';
 
@@ -107,6 +109,45 @@ export async function deleteRetained(
   for (let from: string | undefined = ''; from !== undefined; ) {
     const slice: Slice<string> = unwrap(await context.askAny('deleteRetained', { ...request, from }));
     deleted += slice.items.length;
+    from = slice.next;
+  }
+  return deleted;
+}
+
+export function listDelayed(context: RequestContext, query: Query<'delayed'>): Promise<Page<DelayedView>> {
+  const { filter, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
+  return context.page(query, scan =>
+    readDelayed(context, { ...scan, tenant: tenantIn(query), filter, payloadBytesMax }),
+  );
+}
+
+/** One range has all delayed messages of a tenant, so any replica's answer is complete. */
+async function readDelayed(context: RequestContext, scan: DelayedScan): Promise<Slice<DelayedView>> {
+  return (await context.askAll('delayed', scan)).find(slice => slice) ?? { items: [] };
+}
+
+export async function getDelayed(context: RequestContext, name: Query<'getDelayed'>): Promise<DelayedView> {
+  const tenant = tenantIn(name);
+  const id = name.id.toUpperCase();
+  const scan = { tenant, from: id, limit: 1, payloadBytesMax: Number.MAX_SAFE_INTEGER };
+  const [found] = idOfText(id) === undefined ? [] : (await readDelayed(context, scan)).items;
+  if (found?.id === id) return found;
+  throw context.notFound(`tenant ${quote(tenant)} has no delayed message ${quote(name.id)}`);
+}
+
+export async function deleteDelayed(context: RequestContext, query: Query<'deleteDelayed'>): Promise<number> {
+  const { id, filter } = query;
+  const tenant = tenantIn(query);
+  const remove = async (all: readonly DelayedView[]) =>
+    all.length === 0
+      ? 0
+      : unwrap(await context.askAny('deleteDelayed', { tenant, ids: all.map(one => one.id) }));
+  if (id !== undefined) return remove([await getDelayed(context, { tenant, id })]);
+  let deleted = 0;
+  for (let from: string | undefined = ''; from !== undefined; ) {
+    const scan: DelayedScan = { tenant, filter, from, limit: SLICE_ITEMS_MAX, payloadBytesMax: 0 };
+    const slice = await readDelayed(context, scan);
+    deleted += await remove(slice.items);
     from = slice.next;
   }
   return deleted;

@@ -33,11 +33,7 @@ export async function deleteTenant(sources: DeletionSources, tenant: string): Pr
   await timers.sleep(SETTLE_MS);
   // Until now, another node may have accepted one of the tenant's keys, and stored a user or a rule with it.
   await deleteAccess(sources, tenant);
-  for (
-    let pass = 1;
-    (await endSessions(clients, tenant)) + (await clients.clearRetained({ tenant })) > 0;
-    pass++
-  ) {
+  for (let pass = 1; (await deleteStored(clients, tenant)) > 0; pass++) {
     if (pass === PASSES_MAX)
       throw new ClientsError('conflict', 'the tenant keeps getting new data; do all nodes run this release?');
     await timers.sleep(PASS_PAUSE_MS);
@@ -54,6 +50,12 @@ async function deleteAccess({ records, keys }: DeletionSources, tenant: string):
   const found = [...records.stored.keys()].filter(key => prefixes.some(prefix => key.startsWith(prefix)));
   for (let at = 0; at < found.length; at += BATCH)
     await Promise.all(found.slice(at, at + BATCH).map(key => records.updateText(key, () => undefined)));
+}
+
+/** Deletes the tenant's sessions, delayed messages and retained messages, and returns how many it found. */
+async function deleteStored(clients: Clients, tenant: string): Promise<number> {
+  const sessions = await endSessions(clients, tenant);
+  return sessions + (await clients.deleteDelayed({ tenant })) + (await clients.clearRetained({ tenant }));
 }
 
 /** Ends the tenant's sessions, and returns how many it found. */

@@ -151,7 +151,7 @@ function deletionRoute(sources: TenantSources) {
   return route({
     ...named,
     method: 'DELETE',
-    summary: 'Delete a tenant with its sessions, retained messages, users, rules, bans and keys',
+    summary: 'Delete a tenant with its sessions, retained and delayed messages, users, rules, bans and keys',
     role: 'administrator',
     scope: 'cluster',
     response: z.object({

@@ -32,7 +32,7 @@ const PIECE_BYTES = 128 * 1024;
 const WORK_MS = 5;
 
 /**
- * Yields the retained messages or the sessions as records, lazily. Each body is valid until the next record is read.
+ * Yields the retained messages, or the sessions and delayed messages, lazily. Each body is valid until the next is read.
  * A move leaves out the origins of wills, because its target may be a store of 0.3.0, which would reject them.
  */
 export function* recordsOf(state: StoredState, service: number, isMove = false): Generator<StateRecord> {
@@ -50,6 +50,8 @@ export function* recordsOf(state: StoredState, service: number, isMove = false):
       yield { kind: RECORD.QUEUE, body: writer.view() };
     }
   }
+  for (const { tenant, delayed } of state.delayed())
+    yield { kind: RECORD.DELAYED, body: writer.reset().text(tenant).raw(delayed).view() };
 }
 
 function withoutWillOrigin(session: SessionExport): SessionExport {

@@ -1,5 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { DELAYED_ADDRESS, readDelayedId } from '../../contract/delayed.js';
 import { skipTarget, withoutGroup } from '../../contract/inbox-messages.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
 import {
@@ -25,7 +26,7 @@ import { STOP_GRACE_MS } from '../../inbox/state/lifecycle.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
-import { RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { DELAYED_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_FAULT, topicNameFault } from '../../topic/topic.js';
 import type { StoreRanges } from '../store.js';
 
@@ -100,8 +101,10 @@ export class StateImport {
       this.takeRetained(input, step);
     } else if (kind === RECORD.SESSION) {
       this.takeSession(readSessionExport(input), step);
+    } else if (kind === RECORD.DELAYED) {
+      this.takeDelayed(input.text(), input.raw(input.remaining), step);
     } else {
-      assert(kind === RECORD.QUEUE, 'a stream of sessions holds only sessions and queues');
+      assert(kind === RECORD.QUEUE, 'a stream of sessions holds no other records');
       const session = { tenant: input.text(), clientId: input.text() };
       const entries = readEntries(input);
       assert(input.remaining === 0, 'no bytes follow a queue');
@@ -161,6 +164,18 @@ export class StateImport {
     this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, queue));
   }
 
+  private takeDelayed(tenant: string, delayed: Uint8Array, step: number): void {
+    const { version } = this.ranges.inbox.proposer.directory;
+    assert(
+      isName(tenant) && version >= DELAYED_VERSION,
+      'a delayed message has a tenant, and ranges that know it',
+    );
+    this.check(delayed, checkDelayedId, readWillOrigin);
+    this.submit(INBOX_COMMAND.ADD_DELAYED, step, command =>
+      command.text(tenant).text(DELAYED_ADDRESS).raw(delayed),
+    );
+  }
+
   /** Checks queued messages, and returns them in a form that all replicas can read. */
   private storable(entries: readonly QueuedEntry[]): readonly QueuedEntry[] {
     for (const { value } of entries) this.check(value, skipTarget);
@@ -192,6 +207,14 @@ function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillE
   if (will.dueMs > 0) return will;
   const delayMs = Math.min(will.delaySeconds, expirySeconds) * 1000;
   return { ...will, dueMs: nowMs + Math.max(delayMs, STOP_GRACE_MS) };
+}
+
+function checkDelayedId(reader: ByteReader): void {
+  const { dueMs, number } = readDelayedId(reader);
+  assert(
+    Number.isSafeInteger(dueMs) && Number.isSafeInteger(number),
+    'the id of a delayed message fits a key',
+  );
 }
 
 function isName(text: string): boolean {

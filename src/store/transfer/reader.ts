@@ -188,6 +188,14 @@ export class StoredState {
       for (const [address, value] of this.recordsOf(tenant)) yield this.sessionOf(address, value, nowMs);
   }
 
+  *delayed(): Generator<{ readonly tenant: string; readonly delayed: Uint8Array }> {
+    for (const tenant of this.tenants(this.layout.sessions)) {
+      const span = this.within(this.keys.allDelayed(tenant));
+      if (span !== undefined)
+        for (const [, delayed] of this.entries(span.start, span.end)) yield { tenant, delayed };
+    }
+  }
+
   private sessionOf(
     { tenant, clientId, isByClient }: Omit<SessionAddress, 'instance'>,
     value: Uint8Array,

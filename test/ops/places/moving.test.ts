@@ -8,6 +8,7 @@ import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import {
   attach,
   attachRequest,
+  delay,
   detach,
   insert,
   insertRequest,
@@ -190,6 +191,30 @@ describe('a tenant that is moved', () => {
     young.store.ranges.second();
     young.rest();
     expect(young.store.take(OP.INBOX_WILL)).toHaveLength(1);
+  });
+
+  it('takes its delayed messages along, which do not fall due on the way', async () => {
+    const cluster = new Cluster();
+    const { old, young } = cluster;
+    for (const { store } of [old, young]) {
+      store.split(SERVICE.SESSIONS, `${TENANT}/m`);
+      store.pass(200);
+    }
+    const dueMs = old.store.nowMs + 3_600_000;
+    for (let number = 1; number <= 300; number++) delay(old.store, dueMs, number);
+    delay(old.store, 2 * dueMs, 1, 'other');
+    const totalsOf = ({ store }: Group) => new Map(store.ranges.inbox.localSessions.delayed.totals);
+    const before = totalsOf(old).get(TENANT);
+    await cluster.move('gold', () => {
+      if (old.store.ranges.inbox.placements!.isMovedOut(TENANT)) old.store.nowMs = dueMs;
+    });
+    expect(old.store.take(OP.INBOX_DELAYED_DUE)).toEqual([]);
+    for (const group of [old, young]) group.restart();
+    expect([...totalsOf(old).keys()]).toEqual(['other']);
+    expect([before?.messages, totalsOf(young).get(TENANT)]).toEqual([300, before]);
+    young.store.nowMs = dueMs;
+    young.rest();
+    expect(young.store.take(OP.INBOX_DELAYED_DUE)).toHaveLength(1);
   });
 
   it('goes to exactly one group when two nodes get different orders at once', async () => {

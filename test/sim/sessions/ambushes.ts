@@ -8,7 +8,7 @@ import type { StoreNode } from './node.js';
 import type { SessionWorld } from './world.js';
 
 /** The probability of an ambush at each kind of moment. */
-const CHANCE = { published: 0.12, will: 0.3, returned: 0.1 };
+const CHANCE = { published: 0.12, will: 0.3, returned: 0.1, due: 0.2 };
 
 /** Calls `strike` while the steps of a message are still in flight. */
 function soon({ time, random, link }: SessionWorld, strike: () => void): void {
@@ -54,6 +54,12 @@ export function ambushReturn(world: SessionWorld): void {
     if (world.isInTrouble && world.stores.every(({ node }) => node.isUp))
       ambushLeader(world, CHANCE.returned, ({ groupMessages }) => groupMessages.returners.size > 0);
   });
+}
+
+/** May inject a fault after a delayed message has reached a client, but before it is deleted. */
+export function ambushDue(world: SessionWorld): void {
+  if (world.stores.every(({ node }) => node.isUp))
+    ambushLeader(world, CHANCE.due, ({ delayed }) => delayed.totals.size > 0);
 }
 
 function ambushLeader(

@@ -17,6 +17,7 @@ const OPEN_MAX = 4;
 const PACKET_IDS = 40;
 const TOPICS = 3;
 const WILL_DELAY_SECONDS = 5;
+const DELAY_MS = 2000;
 export const EXPIRY_SECONDS = 3600;
 /** A short session expiry. Without faults a client reconnects within it, so its session must still exist. */
 const SHORT_EXPIRY_SECONDS = 20;
@@ -348,8 +349,9 @@ export class Client {
       const isOnly = this.#random.chance(0.1);
       const topic = isOnly ? this.#onlyTopic() : `t/${this.id}/${this.#random.below(TOPICS)}`;
       const qos = this.#random.pick([1, 2]);
-      const isRetained = isOnly || this.#random.chance(0.3);
-      const sent = this.#world.truth.publish(topic, qos, isRetained, this.#nowMs);
+      const delayMs = this.#world.settings.hasDelays && !isOnly && topic.endsWith('/0') ? DELAY_MS : 0;
+      const isRetained = isOnly || (delayMs === 0 && this.#random.chance(0.3));
+      const sent = this.#world.truth.publish(topic, qos, isRetained, this.#nowMs, delayMs);
       const id = this.#nextId();
       this.#open.push({ id, sent, isReceived: false });
       this.#send(link, id, sent);
@@ -369,7 +371,8 @@ export class Client {
     return former ?? this.#only!;
   }
 
-  #send(link: Link, id: number, { qos, topic, text, retain }: Sent): void {
+  #send(link: Link, id: number, { qos, topic: final, text, retain, delayMs }: Sent): void {
+    const topic = delayMs === 0 ? final : `$delayed/${delayMs / 1000}/${final}`;
     link.up({ kind: 'publish', id, qos, topic, text, retain, via: this.#connections });
   }
 

@@ -114,4 +114,12 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-returns',
     edits: [edit('src/inbox/state/garbage', 'hasGroupMessages && messages > 0', 'false')],
   },
+  {
+    name: 'due-without-number',
+    about: 'receivers cannot recognize a second attempt to publish a delayed message',
+    scenario: 'session-delays',
+    edits: [
+      edit('src/mqtt/publish/due-messages', 'publication.willNumber = number', 'publication.willNumber = 0'),
+    ],
+  },
 ];

@@ -61,6 +61,16 @@ export const ROUTING_SCENARIOS: readonly SessionScenario[] = [
     hasGroups: true,
     hasTurnover: true,
   },
+  {
+    name: 'session-delays',
+    about: 'delayed messages are ambushed when they are stored and when they are due, and their leaders die',
+    faults: [loseLeader, loseLeader, crashInWriting, freezeStore, weather],
+    everyMs: 5000,
+    isBrief: true,
+    hasAmbushes: true,
+    hasGroups: true,
+    hasDelays: true,
+  },
 ];
 
 /** The members lie between the ordinary clients, so that splits separate them. */
@@ -130,7 +140,8 @@ export class SharedGroup {
     member.incarnation!.receivesCopy(sent, packet);
   }
 
-  #checkOrder({ id }: Client, { text, topic, qos, number }: Sent, via: number): void {
+  #checkOrder({ id }: Client, { text, topic, qos, number, delayMs }: Sent, via: number): void {
+    if (delayMs > 0) return;
     const key = `${id} ${topic} ${qos} ${via}`;
     const last = this.#last.get(key) ?? 0;
     if (number < last) fail(`${id} gets ${text} behind number ${last}`);

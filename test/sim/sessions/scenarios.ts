@@ -43,6 +43,8 @@ export interface SessionScenario {
   readonly hasGroups?: true;
   /** Members of one of these groups come and go. */
   readonly hasTurnover?: true;
+  /** One topic of each client has delayed messages. */
+  readonly hasDelays?: true;
   /** The longest wait that a client may see. Only scenarios that always keep a majority set it. */
   readonly waitMsMax?: number;
   /** Five nodes have three replicas of each range of sessions, and the ranges move. */
@@ -162,6 +164,7 @@ function settingsOf(
     hasAmbushes,
     hasGroups,
     hasTurnover,
+    hasDelays,
     isSpread,
     waitMsMax = Number.POSITIVE_INFINITY,
   }: SessionScenario,
@@ -179,6 +182,7 @@ function settingsOf(
     hasAmbushes: hasAmbushes === true,
     hasGroups: hasGroups === true,
     hasTurnover: hasTurnover === true,
+    hasDelays: hasDelays === true,
     reshapeMs: random.pick(hasGroups ? [400, 2000] : [isSpread ? 1000 : 0, 400, 2000, 10_000]),
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,

@@ -10,6 +10,8 @@ export interface Sent {
   readonly qos: number;
   readonly retain: boolean;
   readonly atMs: number;
+  /** The delay that the publisher asks for, or 0. */
+  readonly delayMs: number;
   /** The time at which the publisher received the acknowledgement. */
   ackedMs: number;
   /** The publisher has given the message up, so it may arrive at any time, or never. */
@@ -22,6 +24,8 @@ export interface Sent {
 const COPY_MS = 12_000;
 /** A node may have forwarded a message before it refused it. */
 const PASSED_ON_MS = 2_000;
+/** The clocks of two nodes differ by less than this. */
+const SKEW_MS = 200;
 
 /** Says whether a will must be published after its connection has ended. */
 export const FATE = {
@@ -99,6 +103,9 @@ export class Incarnation {
     const fits = this.wanted.some(({ filter, endedMs }) => matches(filter, topic) && endedMs >= sent.atMs);
     if (!fits) fail(`${this.client} gets ${text}, which it has not asked for`);
     if (count > 1 && qos === 2) fail(`${this.client} gets ${text} twice at QoS 2`);
+    if (nowMs < sent.atMs + sent.delayMs - SKEW_MS) fail(`${this.client} gets ${text} before it is due`);
+    // The delay of a resent message begins anew.
+    if (sent.delayMs > 0) return;
     // A resent message also reaches sessions that have subscribed since, and then arrives after later messages.
     if (count > 1 || sent.isAbandoned || !this.#wants(topic, sent.atMs, nowMs)) return;
     const last = this.#last.get(topic) ?? 0;
@@ -110,12 +117,12 @@ export class Incarnation {
    * Checks that each PUBLISH is queued once, even at QoS 1, and that a publisher's previous connection cannot overtake
    * its new one.
    */
-  receivesCopy({ text, topic }: Sent, { via, dup }: Publish): void {
+  receivesCopy({ text, topic, delayMs }: Sent, { via, dup }: Publish): void {
     const publisher = topic.split('/')[1]!;
     const newest = this.#newest.get(publisher) ?? 0;
     const isKnown = this.#copies.has(`${text} ${via}`);
     if (isKnown && !dup) fail(`${this.client} gets ${text} twice from one PUBLISH`);
-    if (via < newest && !isKnown)
+    if (via < newest && !isKnown && delayMs === 0)
       fail(`${this.client} gets ${text} from a former connection of ${publisher}`);
     this.#copies.add(`${text} ${via}`);
     this.#newest.set(publisher, Math.max(via, newest));
@@ -151,7 +158,7 @@ export class Incarnation {
   missing(truth: Truth, isOwed: (sent: Sent) => boolean = () => true): Sent | undefined {
     for (const sent of truth.sent.values()) {
       if (sent.ackedMs === NEVER || this.got.has(sent.text) || !isOwed(sent)) continue;
-      if (this.#wants(sent.topic, sent.atMs, sent.ackedMs)) return sent;
+      if (this.#wants(sent.topic, sent.atMs, sent.delayMs === 0 ? sent.ackedMs : NEVER)) return sent;
       if (sent.retain && this.#hasMissed(sent, truth)) return sent;
     }
     return undefined;
@@ -185,12 +192,12 @@ export class Truth {
   readonly wills = new Map<string, LeftWill>();
   readonly #numbers = new Map<string, number>();
 
-  publish(topic: string, qos: number, retain: boolean, atMs: number): Sent {
+  publish(topic: string, qos: number, retain: boolean, atMs: number, delayMs = 0): Sent {
     const number = (this.#numbers.get(topic) ?? 0) + 1;
     this.#numbers.set(topic, number);
     const text = `${topic} ${number}`;
     const later = { ackedMs: NEVER, isAbandoned: false, underWayMs: 0 };
-    const sent = { text, topic, number, qos, retain, atMs, ...later };
+    const sent = { text, topic, number, qos, retain, atMs, delayMs, ...later };
     this.sent.set(text, sent);
     return sent;
   }

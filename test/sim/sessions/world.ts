@@ -8,7 +8,7 @@ import { NodeClock, type SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { World } from '../world.js';
-import { ambushReturn, ambushWill } from './ambushes.js';
+import { ambushDue, ambushReturn, ambushWill } from './ambushes.js';
 import { Client } from './client.js';
 import { TENANT } from './front.js';
 import type { Publish } from './link.js';
@@ -32,6 +32,7 @@ export interface SessionSettings {
   readonly keepsClients: boolean;
   readonly hasGroups: boolean;
   readonly hasTurnover: boolean;
+  readonly hasDelays: boolean;
 }
 
 export const RULES: Rules = { ...DEFAULT_RULES, bootstrapAfterMs: 3000, deadAfterMs: 5000 };
@@ -146,6 +147,7 @@ export class SessionWorld {
     }
     const sent = this.truth.sent.get(text);
     if (sent === undefined) fail(`${client.id} gets "${text}", which nobody has published`);
+    if (sent.delayMs > 0 && this.isAmbushed) ambushDue(this);
     client.incarnation!.receives(sent, qos, this.time.nowMs);
     client.incarnation!.receivesCopy(sent, packet);
   }
@@ -220,6 +222,7 @@ export class SessionWorld {
       if (sessions.count !== held.length) return `${store.node.label} counts ${sessions.count} sessions`;
       if (sessions.tenantStates.get(TENANT)?.byInstance) return 'sessions lie by instance';
       if (sessions.groupMessages.returners.size > 0) return 'returned messages wait';
+      if (sessions.delayed.totals.size > 0) return 'delayed messages wait';
       if (sessions.messages !== 0) return `${sessions.messages} messages wait`;
     }
     return undefined;

@@ -1,0 +1,94 @@
+/**
+ * Defines the requests for delayed messages. A tenant's delayed messages lie together in one range of sessions, under the
+ * client id {@link DELAYED_ADDRESS}.
+ *
+ * An mqtt thread stores one with an INBOX_INSERT whose only target is that address, and whose payload is an Envelope. The
+ * message thus has the order, the retries and the QoS 2 mark of any stored message. The target's result is QUEUED,
+ * DROPPED_NEWEST at a limit, or GONE from a range below version 8, which finds no session with that id.
+ *
+ * INBOX_DELAYED_DUE
+ *   push: tenant, any number of (blob DelayedMessage)
+ * - The mqtt thread replies OK once each message has been published, or has been counted as dropped.
+ *
+ * INBOX_DELAYED_DELETE
+ *   request: tenant, any number of DelayedId
+ *   reply:   u8 STATUS, u32 number of deleted messages
+ *
+ * | type | layout |
+ * | --- | --- |
+ * | DelayedId | u53 dueMs, u53 number (contract/will.ts) |
+ * | DelayedMessage | DelayedId, Message, [WillOrigin, unless the API has published it] |
+ * | Envelope | u53 most messages of the tenant, u53 most bytes, DelayedMessage |
+ */
+import { ByteReader, type ByteWriter } from '../base/bytes.js';
+import { Message, readMessage, writeMessage } from './message.js';
+import { readWillOrigin, type WillOrigin, writeWillOrigin } from './will.js';
+
+/** No client has this id, because MQTT forbids U+0000. */
+export const DELAYED_ADDRESS = '\0';
+
+/** Identifies and orders a tenant's delayed messages. Receivers drop a second attempt by the number, as for a will. */
+export interface DelayedId {
+  readonly dueMs: number;
+  readonly number: number;
+}
+
+export interface DelayedMessage extends DelayedId {
+  /** The message with the topic to which it will be published, and the time of its arrival. */
+  readonly message: Message;
+  readonly origin: WillOrigin | undefined;
+}
+
+export interface DelayedLimits {
+  readonly delayedMessagesMax: number;
+  readonly delayedBytesMax: number;
+}
+
+export function writeDelayedId(writer: ByteWriter, { dueMs, number }: DelayedId): ByteWriter {
+  return writer.u53(dueMs).u53(number);
+}
+
+export function readDelayedId(reader: ByteReader): DelayedId {
+  return { dueMs: reader.u53(), number: reader.u53() };
+}
+
+export function writeEnvelope(
+  writer: ByteWriter,
+  limits: DelayedLimits,
+  delayed: DelayedMessage,
+): ByteWriter {
+  writer.u53(limits.delayedMessagesMax).u53(limits.delayedBytesMax);
+  writeMessage(writeDelayedId(writer, delayed), delayed.message);
+  if (delayed.origin !== undefined) writeWillOrigin(writer, delayed.origin);
+  return writer;
+}
+
+/** Reads the limits of an Envelope, and leaves the reader at its DelayedMessage. */
+export function readDelayedLimits(reader: ByteReader): DelayedLimits {
+  return { delayedMessagesMax: reader.u53(), delayedBytesMax: reader.u53() };
+}
+
+/** Reads a DelayedMessage. The arrays of its message are views of `bytes`. */
+export function readDelayed(bytes: Uint8Array): DelayedMessage {
+  const reader = new ByteReader(bytes);
+  return {
+    ...readDelayedId(reader),
+    message: readMessage(reader, new Message()),
+    origin: readWillOrigin(reader),
+  };
+}
+
+/** Each half of an id's text has this many hexadecimal digits, so the whole is as long as a message id of EMQX. */
+const HALF_DIGITS = 16;
+
+/** Returns the id as the API shows it. The texts sort as the messages do. */
+export function idText({ dueMs, number }: DelayedId): string {
+  return [dueMs, number].map(half => half.toString(16).toUpperCase().padStart(HALF_DIGITS, '0')).join('');
+}
+
+/** Returns undefined for a text that {@link idText} cannot have made. */
+export function idOfText(text: string): DelayedId | undefined {
+  if (!/^(00[01][\dA-F]{13}){2}$/i.test(text)) return undefined;
+  const [dueMs, number] = [text.slice(0, HALF_DIGITS), text.slice(HALF_DIGITS)];
+  return { dueMs: Number.parseInt(dueMs, 16), number: Number.parseInt(number, 16) };
+}

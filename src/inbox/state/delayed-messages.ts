@@ -1,0 +1,118 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { STATUS } from '../../contract/contract.js';
+import { type DelayedId, readDelayedId, readDelayedLimits } from '../../contract/delayed.js';
+import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
+import { entriesIn } from '../../kv/kv.js';
+import { dueMsOf, InboxKeys } from './keys.js';
+import type { RangeMeta } from './range-meta.js';
+
+/** The totals of one tenant's delayed messages. */
+export interface DelayedTotals {
+  readonly messages: number;
+  readonly bytes: number;
+  readonly firstDueMs: number;
+}
+
+const NO_TOTALS: DelayedTotals = { messages: 0, bytes: 0, firstDueMs: Number.POSITIVE_INFINITY };
+/** One command deletes at most this many messages of a tenant that has moved out. */
+const CLEARED_MAX = 256;
+
+/**
+ * Stores the delayed messages of tenants (contract/delayed.ts) in the order in which they are due. Only their totals are
+ * kept in memory. The key of a message follows from its bytes, so storing it a second time changes nothing.
+ */
+export class DelayedMessages {
+  /** The tenants that have delayed messages in a local replica. */
+  readonly totals = new Map<string, DelayedTotals>();
+  private readonly keys = new InboxKeys();
+
+  /** Takes the value of a `u` entry that was read from storage. */
+  load(tenant: string, value: Uint8Array): void {
+    const reader = new ByteReader(value);
+    this.totals.set(tenant, { messages: reader.u53(), bytes: reader.u53(), firstDueMs: reader.u53() });
+  }
+
+  /** Stores the message in an Envelope unless it would exceed the limits. */
+  insert(tenant: string, envelope: Uint8Array, writer: KvWriter): InsertResult {
+    const reader = new ByteReader(envelope);
+    const { delayedMessagesMax, delayedBytesMax } = readDelayedLimits(reader);
+    const { messages, bytes } = this.totals.get(tenant) ?? NO_TOTALS;
+    if (messages >= delayedMessagesMax || bytes + reader.remaining > delayedBytesMax)
+      return INSERT_RESULT.DROPPED_NEWEST;
+    this.add(tenant, reader.raw(reader.remaining), writer);
+    return INSERT_RESULT.QUEUED;
+  }
+
+  add(tenant: string, delayed: Uint8Array, writer: KvWriter): void {
+    const id = readDelayedId(new ByteReader(delayed));
+    const key = this.keys.delayed(tenant, id);
+    if (writer.get(key) !== undefined) return;
+    writer.put(key, delayed);
+    const { messages, bytes, firstDueMs } = this.totals.get(tenant) ?? NO_TOTALS;
+    this.setTotals(
+      tenant,
+      { messages: messages + 1, bytes: bytes + delayed.length, firstDueMs: Math.min(firstDueMs, id.dueMs) },
+      writer,
+    );
+  }
+
+  /** Applies DELAYED_DELETE. A tenant that is moving stays as it is, because every export of it must be the same. */
+  delete(input: ByteReader, meta: RangeMeta, writer: KvWriter, output: ByteWriter): void {
+    const tenant = input.text();
+    if (meta.placements.isMovedOut(tenant)) return void output.u8(STATUS.NO_QUORUM);
+    const ids: DelayedId[] = [];
+    while (input.remaining > 0) ids.push(readDelayedId(input));
+    output.u8(STATUS.OK).u32(this.remove(tenant, ids, writer));
+  }
+
+  /** Deletes some messages of a tenant that has moved out. Returns true when none is left. */
+  clear(tenant: string, writer: KvWriter): boolean {
+    const some = entriesIn(writer, this.keys.allDelayed(tenant), CLEARED_MAX);
+    this.remove(
+      tenant,
+      some.map(([, delayed]) => readDelayedId(new ByteReader(delayed))),
+      writer,
+    );
+    return some.length < CLEARED_MAX;
+  }
+
+  /** Visits a tenant's messages in order until `visit` returns false. The bytes are valid only during the call. */
+  scan(tenant: string, reader: KvReader, visit: (delayed: Uint8Array, dueMs: number) => boolean): void {
+    const { start, end } = this.keys.allDelayed(tenant);
+    reader.scan(start, end, (key, delayed) => visit(delayed, dueMsOf(key)));
+  }
+
+  /** Returns how many of the messages existed. */
+  private remove(tenant: string, ids: readonly DelayedId[], writer: KvWriter): number {
+    const before = this.totals.get(tenant) ?? NO_TOTALS;
+    const after = { ...before };
+    for (const id of ids) {
+      const key = this.keys.delayed(tenant, id);
+      const bytes = writer.get(key)?.length;
+      if (bytes === undefined) continue;
+      writer.remove(key);
+      after.messages--;
+      after.bytes -= bytes;
+    }
+    if (after.messages === before.messages) return 0;
+    this.scan(tenant, writer, (_, dueMs) => {
+      after.firstDueMs = dueMs;
+      return false;
+    });
+    this.setTotals(tenant, after, writer);
+    return before.messages - after.messages;
+  }
+
+  private setTotals(tenant: string, totals: DelayedTotals, writer: KvWriter): void {
+    const { messages, bytes, firstDueMs } = totals;
+    const key = this.keys.delayedTotals(tenant);
+    if (messages === 0) {
+      this.totals.delete(tenant);
+      writer.remove(key);
+    } else {
+      this.totals.set(tenant, totals);
+      writer.put(key, new ByteWriter(24).u53(messages).u53(bytes).u53(firstDueMs).view());
+    }
+  }
+}

@@ -1,0 +1,36 @@
+import { isReserved } from './topic.js';
+
+export const DELAYED_PREFIX = '$delayed/';
+
+/** As in EMQX, a number from this one on is a Unix time, which may be at most this many seconds away. */
+const SECONDS_LIMIT = 42_949_670;
+
+/** The meaning of the topic name `$delayed/SECONDS/TOPIC`. */
+export interface Delay {
+  readonly kind: 'valid';
+  readonly topic: string;
+  readonly dueMs: number;
+}
+
+export interface InvalidDelay {
+  readonly kind: 'invalid';
+  readonly why: string;
+}
+
+/** Reads a valid topic name that was published at `nowMs`. Returns undefined if it does not begin with `$delayed/`. */
+export function parseDelay(name: string, nowMs: number): Delay | InvalidDelay | undefined {
+  if (!name.startsWith(DELAYED_PREFIX)) return undefined;
+  const [, digits, topic] = /^(\d+)\/(.+)$/s.exec(name.slice(DELAYED_PREFIX.length)) ?? [];
+  if (topic === undefined) return invalid('the topic must be $delayed/SECONDS/TOPIC, with whole seconds');
+  if (topic.startsWith(DELAYED_PREFIX) || isReserved(topic))
+    return invalid('a topic below $delayed/, $SYS/ or $share/ cannot be delayed');
+  const seconds = Number(digits);
+  const delayMs = seconds * 1000 - (seconds < SECONDS_LIMIT ? 0 : nowMs);
+  if (Math.abs(delayMs) >= SECONDS_LIMIT * 1000)
+    return invalid(`SECONDS must be below ${SECONDS_LIMIT}, or a Unix time within that many seconds`);
+  return { kind: 'valid', topic, dueMs: Math.round(nowMs + Math.max(0, delayMs)) };
+}
+
+function invalid(why: string): InvalidDelay {
+  return { kind: 'invalid', why };
+}

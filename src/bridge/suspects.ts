@@ -16,6 +16,11 @@ const JITTER_SHARE = 0.2;
 const ANSWER_MS_MAX = 20_000;
 /** All suspects are forgotten after this time without a trial, because the broker may take an equal message by then. */
 const MEMORY_MS = 60_000;
+/**
+ * Each trial's reconnect adds a replay of the retained messages. While their copies keep coming, the suspects are kept up to
+ * this long, because new trials would add more replays than the bridge can work off.
+ */
+const REPLAYED_MEMORY_MS = 600_000;
 const SUSPECTS_MAX = 100_000;
 
 interface Suspect {
@@ -41,6 +46,7 @@ export class Suspects {
   private keepAlive: KeepAlive | undefined;
   private connectedAtMs = 0;
   private lastTrialAtMs = 0;
+  private retainedSkippedAtMs = 0;
   /** The ping that confirms all output before the next trial. */
   private pause: { readonly ping: number; readonly atMs: number } | undefined;
   private trial: { readonly message: Message; readonly suspect: Suspect; readonly atMs: number } | undefined;
@@ -61,7 +67,9 @@ export class Suspects {
   }
 
   isPoison(message: Message): boolean {
-    return this.find(message)?.failedTrials === TRIALS;
+    const isPoison = this.find(message)?.failedTrials === TRIALS;
+    if (isPoison && message.retain === 1) this.retainedSkippedAtMs = this.clock.monotonicMs();
+    return isPoison;
   }
 
   /** Returns whether a message needs a trial for which the connection has not been idle long enough. */
@@ -94,7 +102,8 @@ export class Suspects {
     const { trial } = this;
     const nowMs = this.clock.monotonicMs();
     if (trial === undefined) {
-      if (nowMs - this.lastTrialAtMs > MEMORY_MS) this.suspects.clear();
+      const memoryMs = nowMs - this.retainedSkippedAtMs < MEMORY_MS ? REPLAYED_MEMORY_MS : MEMORY_MS;
+      if (nowMs - this.lastTrialAtMs > memoryMs) this.suspects.clear();
     } else if (nowMs - trial.atMs > ANSWER_MS_MAX + transferMs(trial.message.payload.length))
       this.onConfirmed(trial.message);
   }

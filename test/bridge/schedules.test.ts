@@ -74,6 +74,15 @@ describe('messages', () => {
     });
   });
 
+  it('that are retained stay skipped while the replays of their trials are worked off', () => {
+    const world = simpleWorld({ inflightMax: 1 });
+    world.far.latencyMs = 200;
+    world.near.closesOn = ({ payload }) => payload === 'poison';
+    for (let at = 0; at < 16; at++) world.far.publish(`in/${at}`, at % 3 === 0 ? 'poison' : 'good', 2, true);
+    const { connects } = world.run(600_000).bridge!.status;
+    expect(world.run(120_000).bridge!.status).toMatchObject({ state: 'connected', connects });
+  });
+
   it('are not skipped when the link keeps breaking under them', () => {
     forEachCase('flapping', 10, (random, label) => {
       const world = anyWorld(random, { keepAliveSeconds: 30 });

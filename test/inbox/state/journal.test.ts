@@ -117,7 +117,8 @@ class Twins {
     this.ask(OP.INBOX_SUBSCRIBE, subscribeRequest(attachment, subscription));
   }
 
-  private request(): void {
+  /** A round has one publisher of QoS 2, because the order of several that lie in different ranges is open. */
+  private request(publisher: string): void {
     const { random } = this;
     const clientId = random.pick(CLIENTS);
     const attachment = this.attachments.get(clientId)!;
@@ -125,7 +126,10 @@ class Twins {
     const packetId = random.pick([1, 2, 65_535]);
     if (kind < 10) {
       const made = message(random.pick(['x', 'y']), `${++this.published}`, { qos: random.pick([1, 2]) });
-      this.ask(OP.INBOX_INSERT, insertRequest(made, made.qos === 2 ? { source: attachment, packetId } : {}));
+      this.ask(
+        OP.INBOX_INSERT,
+        insertRequest(made, made.qos === 2 ? { source: this.attachments.get(publisher)!, packetId } : {}),
+      );
     } else if (kind < 19) {
       const nextSeq = this.stores[1]!.ranges.inbox.localSessions.attached.get(attachment)?.nextSeq ?? 1;
       const seqs = [2, 5, 25].map(back => Math.max(1, nextSeq - random.below(back)));
@@ -164,7 +168,8 @@ class Twins {
     const { failures } = journaled;
     this.disturb();
     if (random.chance(0.1)) journaled.failsIn = 1 + random.below(3);
-    for (let left = random.below(6); left >= 0; left--) this.request();
+    const publisher = random.pick(CLIENTS);
+    for (let left = random.below(6); left >= 0; left--) this.request(publisher);
     this.run(100);
     journaled.failsIn = 0;
     // A retry may group the commands differently, so only the results are comparable.

@@ -25,6 +25,7 @@
  *   tenants.ts      `npm run perf -- tenants`: a tenant far over its rate, and very many tenants
  *   scale.ts        `npm run perf -- scale`: the busiest store's share of one tenant on 3, 6 and 9 nodes
  *   clients.ts      `npm run perf -- clients`: an operator's lists of very many clients
+ *   sinks.ts        `npm run perf -- sinks`: bridges to HTTP, PostgreSQL and Kafka beside an MQTT.js subscriber
  *
  * Invariants:
  * - A figure without its accounts does not count: a row in which ShoalMQ lost, repeated or disordered one message is
@@ -56,6 +57,7 @@ import { judgeAll, markdownReport, type Setting, textReport } from './report.js'
 import { measureRpc } from './rpc.js';
 import { measureScale } from './scale.js';
 import { ROWS, type Row, type TargetName } from './scenarios.js';
+import { measureSinks } from './sinks.js';
 import { measureStored } from './stored.js';
 import { buildNative, ROOT, targetVersion } from './targets.js';
 import { measureTenants } from './tenants.js';
@@ -189,6 +191,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   queues: measureQueues,
   scale: measureScale,
   clients: measureClients,
+  sinks: measureSinks,
   tenants: measureTenants,
   deployments: measureDeployments,
 };

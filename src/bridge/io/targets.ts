@@ -32,7 +32,7 @@ export async function runSinkTask({ handle, write }: SinkTask): Promise<Outcome>
 /** The libraries may wait for a frozen server without a limit, so the time-out is kept here. */
 async function writeInTime(handle: number, write: Write): Promise<Outcome> {
   const { name, settings, batch } = write;
-  if (!targets.has(handle)) targets.set(handle, open(write));
+  if (!targets.has(handle)) targets.set(handle, openTarget(write));
   let timer: NodeJS.Timeout | undefined;
   try {
     const target = await targets.get(handle)!;
@@ -50,7 +50,7 @@ async function writeInTime(handle: number, write: Write): Promise<Outcome> {
 }
 
 /** The files are read for each connection, so a renewed password or certificate needs no reload. */
-async function open({ name, settings, url }: Write): Promise<Target> {
+export async function openTarget({ name, settings, url }: Omit<Write, 'batch'>): Promise<Target> {
   const Class = await CLASSES[sinkKindOf(url)!]();
   const { password = settings.password, tls } = await readSecrets(name, settings);
   return new Class({ name, settings, url: new URL(url), password, tls });

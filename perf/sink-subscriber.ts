@@ -1,0 +1,40 @@
+/**
+ * The program that people write instead of a sink: an MQTT.js subscriber with a persistent session, which writes batches with the
+ * sink's own code. MQTT.js acknowledges each message on arrival, so a crash loses those in memory. Acknowledging after the write
+ * would allow one message for each round trip, because MQTT.js reads nothing meanwhile.
+ */
+import { randomUUID } from 'node:crypto';
+import mqtt from 'mqtt';
+import { openTarget } from '../src/bridge/io/targets.js';
+import type { SinkRecord } from '../src/bridge/sink-record.js';
+import { bridges } from '../src/config/bridges.js';
+
+const BATCH_MAX = 2_000;
+
+const [port, url] = process.argv.slice(2) as [string, string];
+const { sink: settings } = bridges.parse({ sink: { url, topics: [{ filter: 'plant/#' }] } });
+const target = await openTarget({ name: 'subscriber', settings: settings!, url });
+const client = await mqtt.connectAsync({ port: Number(port), clientId: 'subscriber', clean: false });
+const waiting: SinkRecord[] = [];
+let isWriting = false;
+let stored = 0;
+
+async function writeAll(): Promise<void> {
+  isWriting = true;
+  while (waiting.length > 0) {
+    const batch = waiting.splice(0, BATCH_MAX);
+    const outcome = await target.write(batch);
+    if (outcome.kind !== 'stored') throw new Error(outcome.why);
+    stored += batch.length;
+    process.send!(stored);
+  }
+  isWriting = false;
+}
+
+client.on('message', (topic, payload, { qos, retain }) => {
+  const unknown = { tenant: 'default', clientid: null, username: null, properties: {} };
+  waiting.push({ id: randomUUID(), timestamp: Date.now(), topic, payload, qos, retain, ...unknown });
+  if (!isWriting) void writeAll();
+});
+await client.subscribeAsync('plant/#', { qos: 1 });
+process.send!(0);

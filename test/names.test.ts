@@ -16,6 +16,7 @@ import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
 import { clusterMetrics } from '../src/ops/members/metrics.js';
 import { overlayMetrics, rpcMetrics } from '../src/ops/members/rpc-metrics.js';
 import { SysTopics } from '../src/ops/monitor/sys-topics.js';
+import { queueMetrics } from '../src/ops/queues/metrics.js';
 import { kvMetrics } from '../src/ops/storage/metrics.js';
 import { tenantMetrics } from '../src/ops/tenants/metrics.js';
 import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
@@ -93,12 +94,14 @@ function metrics(): string {
     family(NOBODY),
   );
   const byListener = listenerMetrics(NOBODY, NOBODY).map(({ name }) => `${name}{listener}`);
+  const byQueue = queueMetrics(NOBODY).map(({ name }) => `${name}{tenant,queue}`);
   const byTenant = tenantMetrics(NOBODY, NOBODY, 0).map(({ name }) => `${name}{tenant}`);
   return filled([
     releaseMetric().name,
     ...own,
     ...byListener,
     ...byTenant,
+    ...byQueue,
     ...clustered.map(({ name }) => name),
   ]);
 }

@@ -50,6 +50,7 @@ const RANKS: Readonly<Record<string, number>> = {
   bridge: 8,
   store: 8,
   control: 9,
+  queue: 9,
   ops: 10,
   api: 11,
   node: 12,

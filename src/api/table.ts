@@ -30,6 +30,7 @@ import type { Route } from '../control/route.js';
 import { clientsFeature } from '../ops/clients/feature.js';
 import { monitorFeature } from '../ops/monitor/feature.js';
 import { featureRoutes } from '../ops/ops.js';
+import { queuesFeature } from '../ops/queues/feature.js';
 import { recordsFeature } from '../ops/records/feature.js';
 import { type DashboardSource, dashboardRoutes } from './dashboard-routes.js';
 import { emqxBanRoutes } from './emqx/banned.js';
@@ -37,6 +38,7 @@ import { emqxClientRoutes } from './emqx/clients.js';
 import { emqxDelayedRoutes } from './emqx/delayed.js';
 import { emqxPublishRoutes, emqxRetainerRoutes } from './emqx/messages.js';
 import { emqxNodeRoutes } from './emqx/nodes.js';
+import { emqxQueueRoutes } from './emqx/queues.js';
 import { emqxSubscriptionRoutes } from './emqx/subscriptions.js';
 import type { Gate } from './io/gate.js';
 import { openApiRoute } from './openapi.js';
@@ -67,6 +69,7 @@ export async function routeTable(sources: ApiSources) {
     ...emqxRetainerRoutes(clients),
     ...emqxDelayedRoutes(clients, sources.context),
     ...emqxBanRoutes({ env, records: use(recordsFeature).records }),
+    ...emqxQueueRoutes(use(queuesFeature)),
     ...emqxNodeRoutes(use(monitorFeature)),
     openApiRoute((): readonly Route[] => routes, sources.version),
   ];

@@ -31,6 +31,7 @@ import { addImportCommand } from './commands/import.js';
 import { addKvCommands } from './commands/kv.js';
 import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
+import { addQueueCommands } from './commands/queues.js';
 import { addReloadCommand } from './commands/reload.js';
 import { addServiceCommands } from './commands/services.js';
 import { addStatusCommand } from './commands/status.js';
@@ -202,6 +203,7 @@ export function commandLine(): Command {
   addBackupCommands(program);
   addImportCommand(program);
   addBridgesCommand(program);
+  addQueueCommands(program);
   addTenantCommands(program);
   addBanCommands(program);
   addUserCommands(program);

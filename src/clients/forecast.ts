@@ -27,6 +27,8 @@ export interface CopyForecast {
   /** For a shared subscription, it holds if the group chooses this client. */
   readonly forecast: Forecast;
   readonly shared?: { readonly filter: string; readonly group: string } | undefined;
+  /** The name of the queue from which the client would get this copy. */
+  readonly queue?: string | undefined;
 }
 
 /** A reason of Explain is the name of the drop with hyphens, apart from those that have other names for good. */

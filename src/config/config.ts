@@ -11,6 +11,7 @@ import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
+import { queueFaults } from './queues.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
@@ -27,6 +28,7 @@ import type { KeyFacts } from './values.js';
  * | values.ts | the types of values, and the facts of a key: whether it is a path, is secret, or changes at a reload |
  * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | bridges.ts, bridge-filter.ts, bridge-urls.ts | the keys of a bridge |
+ * | queues.ts | the keys of a queue |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
  * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
@@ -140,6 +142,7 @@ function parseConfig(input: ConfigInput, text: string): Config {
   failOn(faults);
   checkListenerKeys(effective, faults);
   faults.push(...bridgeFaults(nest(effective).bridges as object | undefined));
+  faults.push(...queueFaults(nest(effective).queues as object | undefined));
   failOn(faults);
 
   const config = configSchema.parse(nest(effective));

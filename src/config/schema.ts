@@ -3,6 +3,7 @@ import { TIMINGS } from '../base/timings.js';
 import { loginLinks, rightsLinks } from './auth-links.js';
 import { bridges } from './bridges.js';
 import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
+import { queues } from './queues.js';
 import { address, choice, file, flag, live, path, secret, text, whole, withFacts } from './values.js';
 
 /**
@@ -413,6 +414,7 @@ export const configSchema = z.strictObject({
     })
     .prefault({}),
   bridges: live(bridges).prefault({}),
+  queues: live(queues).prefault({}),
   events: events.prefault({}),
   shutdown: z
     .strictObject({

@@ -29,6 +29,7 @@
  * | RETAIN_SET, RETAIN_LOOKUP | mqtt → retain | see contract/retain.ts | |
  * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/threads/own-clients.ts) | see contract/session-dict.ts | |
  * | SHARD_PUBLISH … | mqtt, main → mqtt | see contract/shard.ts | |
+ * | QUEUE | mqtt → mqtt | see contract/queues.ts | |
  * | KV_OPEN … | main ↔ stores | see contract/kv-relay.ts | |
  * | STORE_FRAME … | store ↔ store of another node | see contract/stores.ts | |
  * | PROXY_OPEN … | store of a node without a module ↔ store that serves it | see contract/store-proxy.ts | |
@@ -96,6 +97,8 @@ export const OP = {
   SHARD_FLUSH: 65,
   /** Carries a message to the subscribers on another node, between mqtt threads (contract/remote.ts). */
   HOST_PUBLISH: 63,
+  /** Passes between the runner of a queue and its members, on any mqtt threads (contract/queues.ts). */
+  QUEUE: 68,
 
   /** The INTEREST frames pass between the match threads of different nodes (contract/interest.ts). */
   INTEREST_HELLO: 90,

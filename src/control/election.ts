@@ -34,17 +34,41 @@ export class Election {
 
   /** Makes this node a candidate for exactly these tasks, and returns those that it has won, for each mqtt thread. */
   assign(names: readonly string[]): string[][] {
-    const { config, threads } = this.context;
-    const { mqtt } = threads;
-    const own = isClustered(config) ? this.elect(mqtt.length > 0 ? names : []) : names;
-    return mqtt.map(({ index }) => own.filter(name => sumOf(name) % mqtt.length === index));
+    const hosts = this.hostsOf(names);
+    return this.context.threads.mqtt.map(({ index }) =>
+      names.filter(name => hosts.get(name) === 0 && this.threadOf(name) === index),
+    );
   }
 
-  private elect(names: readonly string[]): readonly string[] {
+  /**
+   * Like `assign`, but returns the winner of each task that has one, as its host number (contract/hosts.ts) or as 0 for
+   * this node.
+   */
+  hostsOf(names: readonly string[]): Map<string, number> {
+    const { config, threads, nodes } = this.context;
+    if (!isClustered(config)) return new Map(names.map(name => [name, 0]));
+    const winners = this.elect(threads.mqtt.length > 0 ? names : []);
+    const numbers = new Map(this.context.hosts().hosts.map(({ id, number }) => [id, number]));
+    if (nodes.context !== undefined) numbers.set(nodes.context.self.id, 0);
+    return new Map(
+      names.flatMap(name => {
+        const number = numbers.get(winners.get(name) ?? Number.NaN);
+        return number === undefined ? [] : [[name, number]];
+      }),
+    );
+  }
+
+  /** Spreads tasks over threads by their names, so that a reload moves none of them. */
+  threadOf(name: string): number {
+    return Buffer.from(name).reduce((sum, byte) => sum + byte, 0) % this.context.threads.mqtt.length;
+  }
+
+  /** Updates this node's candidacies, and returns the id of the host that has won each task. */
+  private elect(names: readonly string[]): Map<string, number> {
     const { registered } = this;
     const { context } = this.context.nodes;
     const wanted = new Set(this.context.node.status().ready ? names : []);
-    if (context === undefined || wanted.size + registered.size === 0) return [];
+    if (context === undefined || names.length + registered.size === 0) return new Map();
     const agent = (this.agent ??= context.overlay.host(this.agentName));
     for (const name of new Set([...registered, ...wanted])) {
       if (registered.has(name) === wanted.has(name)) continue;
@@ -56,16 +80,10 @@ export class Election {
       context.overlayUsed();
     }
     // A later entry of a map replaces an earlier one, so the oldest candidate comes last.
-    const winners = new Map([...agent.members()].sort(youngestFirst).map(({ name, host }) => [name, host]));
-    return names.filter(name => winners.get(name) === context.self.id);
+    return new Map([...agent.members()].sort(youngestFirst).map(({ name, host }) => [name, host]));
   }
 }
 
 function youngestFirst(one: AgentMember, other: AgentMember): number {
   return other.hlc - one.hlc || other.host - one.host;
-}
-
-/** Spreads tasks over threads by their names, so that a reload moves none of them. */
-function sumOf(name: string): number {
-  return Buffer.from(name).reduce((sum, byte) => sum + byte, 0);
 }

@@ -9,6 +9,7 @@ import { KeysPage } from './pages/keys.js';
 import { ListenersPage } from './pages/listeners.js';
 import { MqttClientPage } from './pages/mqtt-client.js';
 import { OverviewPage } from './pages/overview.js';
+import { QueuesPage } from './pages/queues.js';
 import { RetainedPage } from './pages/retained.js';
 import { SubscriptionsPage } from './pages/subscriptions.js';
 import { TenantPage } from './pages/tenant.js';
@@ -71,6 +72,14 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       isFor: views,
       tenants: 'one',
       icon: 'M6 4h12v16l-6-4-6 4z',
+    },
+    {
+      name: 'queues',
+      title: 'Queues',
+      View: QueuesPage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M4 6v12M8 6v12m4-12v12m3-6h6m-3-3 3 3-3 3',
     },
     {
       name: 'trace',

@@ -1,4 +1,4 @@
-import { ByteWriter } from '../base/bytes.js';
+import { type ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Env, Log } from '../base/env.js';
 import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
@@ -40,6 +40,7 @@ import { DropLog } from './session/drop-log.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
 import { QueueBudget } from './session/queue-budget.js';
+import type { QueueFilters, QueueMembers } from './session/queue-subscriptions.js';
 import type { Session } from './session/session.js';
 import { WillNumbers } from './session/will.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
@@ -71,6 +72,10 @@ export class Shard {
   intercept: GuardedIntercept | null;
   /** Null while no trace runs and events are off. */
   monitor: ShardMonitor | null = null;
+  /** These three are null until the node has a queue. */
+  queues: QueueFilters | null = null;
+  queueMembers: QueueMembers | null = null;
+  onQueueFrame: ((peer: number, reader: ByteReader) => void) | null = null;
   readonly takeConnect: () => boolean;
   readonly stored: StoredClients | undefined;
   readonly reads: ReadScope | undefined;

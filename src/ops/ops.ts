@@ -29,6 +29,7 @@ import { maintenanceFeature } from './maintenance/feature.js';
 import { membersFeature } from './members/feature.js';
 import { monitorFeature } from './monitor/feature.js';
 import { placesFeature } from './places/feature.js';
+import { queuesFeature } from './queues/feature.js';
 import { recordsFeature } from './records/feature.js';
 import { storageFeature } from './storage/feature.js';
 import { tenantsFeature } from './tenants/feature.js';
@@ -49,6 +50,7 @@ export const FEATURES = [
   clientsFeature,
   accessFeature,
   tenantsFeature,
+  queuesFeature,
   bridgesFeature,
   monitorFeature,
   tracesFeature,

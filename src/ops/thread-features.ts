@@ -4,6 +4,7 @@ import { clientsInThread } from './clients/thread.js';
 import { maintenanceInThread } from './maintenance/thread.js';
 import { monitorInThread } from './monitor/thread.js';
 import { placesInThread } from './places/thread.js';
+import { queuesInThread } from './queues/thread.js';
 import { recordsInThread } from './records/thread.js';
 import { tenantsInThread } from './tenants/thread.js';
 import { ticketsInThread } from './tickets/thread.js';
@@ -16,6 +17,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   maintenanceInThread,
   monitorInThread,
   placesInThread,
+  queuesInThread,
   recordsInThread,
   tenantsInThread,
   ticketsInThread,

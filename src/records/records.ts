@@ -109,6 +109,7 @@ export class Records {
   private readonly log: Log;
   private lastCommit: Promise<unknown> = Promise.resolve();
   private hasSaveFailed = false;
+  private readonly watchers: ((change: RecordChange) => void)[] = [];
   private readonly budgets = new Budgets();
 
   /** Without a journal, the copy is kept in memory only. */
@@ -126,6 +127,16 @@ export class Records {
 
   get<Value>(kind: RecordKind<Value>, id: string): Value | undefined {
     return readRecord(kind, this.copy.get(prefixOf(kind) + id)?.text);
+  }
+
+  /** Calls `listen` for each record of a kind, and later for each change. The value is undefined for a deletion. */
+  watch<Value>(kind: RecordKind<Value>, listen: (key: string, value: Value | undefined) => void): void {
+    const prefix = prefixOf(kind);
+    const watcher = ([key, text]: RecordChange) => {
+      if (key.startsWith(prefix)) listen(key, readRecord(kind, text));
+    };
+    this.watchers.push(watcher);
+    for (const [key, { text }] of this.copy) watcher([key, text]);
   }
 
   /** Reads a record from the authority instead of the copy. @throws RecordsError. */
@@ -219,6 +230,6 @@ export class Records {
     this.budgets.count(key, this.copy.get(key)?.text, record?.text);
     if (record === undefined) this.copy.delete(key);
     else this.copy.set(key, record);
-    this.onChange([key, record?.text]);
+    for (const listen of [this.onChange, ...this.watchers]) listen([key, record?.text]);
   }
 }

@@ -374,7 +374,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
       'topics?topic=plant/line-1/sensor-0000/temperature',
       'trace?by=topic&text=plant/%23',
     ];
-    const others = ['try', 'users', 'bans', 'keys', 'bridges', 'tenant?name=default'];
+    const others = ['try', 'users', 'bans', 'keys', 'bridges', 'queues', 'tenant?name=default'];
     for (const address of [...lists, ...details, ...others]) {
       await visit(address);
       await page.reload();

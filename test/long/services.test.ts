@@ -60,7 +60,7 @@ describe('three nodes', () => {
     expect(code).toBe(0);
     expect(stdout).toMatch(/^SERVICE +NODE +ADDRESS +GROUPS +STATE/);
     expect(stdout).toMatch(/^members +c +127\.0\.0\.1:\d+ +canary +serving/m);
-    expect(stdout).toContain('9 services, 27 servers; the calls are those of b, which was asked.');
+    expect(stdout).toContain('10 services, 30 servers; the calls are those of b, which was asked.');
     const json = JSON.parse((await b.services('--json')).stdout) as ServicesReport;
     expect(json.services.map(({ name }) => name)).toEqual([
       'bridges',
@@ -70,6 +70,7 @@ describe('three nodes', () => {
       'maintenance',
       'members',
       'messages',
+      'queues',
       'session-dict',
       'stats',
     ]);

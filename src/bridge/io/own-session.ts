@@ -74,6 +74,12 @@ export class OwnSession {
     if (this.client === undefined && this.options.clock.monotonicMs() >= this.dueMs) this.connect();
   }
 
+  /** Continues with the stored messages if `isFull` has turned false without an acknowledgement. */
+  resume(): void {
+    const { shard, clientId, local } = this.options;
+    shard.sessions.get({ tenant: local.tenant, clientId })?.inboxConsumer?.pump();
+  }
+
   /** Closes the connection without calling `onLost`. The next `tick` would open another. */
   disconnect(): void {
     this.client?.close(false);

@@ -64,14 +64,14 @@ export class ReadAcl {
   }
 
   /** Returns whether one of the session's subscriptions delivers a topic that it matches. */
-  allows({ filter, qos }: Subscription, topic: string): boolean {
+  allows({ filter, group, qos }: Subscription, topic: string): boolean {
     const extent = this.extentOf(filter);
     if (extent !== 'some') return extent === 'all';
     const key = `${qos}${filter}\0${topic}`;
     const known = this.known?.get(key);
     if (known !== undefined) return known;
     const { connection, identity } = this.session;
-    const isAllowed = mayReceive(connection.access.authorizer, identity, topic, filter, qos);
+    const isAllowed = mayReceive(connection.access.authorizer, identity, topic, group?.filter ?? filter, qos);
     this.remember(key, isAllowed);
     return isAllowed;
   }

@@ -1,6 +1,7 @@
 import { identityAfterReload } from '../../plugin/access.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { REASON } from '../codec/packet.js';
+import { readsWholeQueue } from '../session/queue-subscriptions.js';
 import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';
 import type { Subscription } from '../tenant.js';
@@ -65,7 +66,8 @@ export function recheckRights(session: Session, policy?: 'drop-refused'): void {
 
 /**
  * Lets a subscription deliver what the rules allow, or nothing if `Authorizer.decide` has refused it. A shared one that
- * is not allowed as a whole is removed, because no other member would receive the messages that this one skips.
+ * is not allowed as a whole is removed, because no other member would receive the messages that this one skips. A queue
+ * keeps them, so its member stays.
  */
 export function restrict(session: Session, { filter, group, qos }: Subscription, isDecided: boolean): void {
   const { shard, connection, identity, tenant } = session;
@@ -77,6 +79,8 @@ export function restrict(session: Session, { filter, group, qos }: Subscription,
     readAcl.setExtent(filter, isWhole ? 'all' : isDecided ? 'some' : 'none');
     return session.router.subscribers.recheck(tenant, filter);
   }
+  if (isWhole || (isDecided && readsWholeQueue(session, group)))
+    return readAcl.setExtent(filter, isWhole ? 'all' : 'some');
   shard.clientLog.denied(connection, tenant.name, 'subscribe', filter, () =>
     authorizer.explain?.(identity, group.filter, 'subscribe', qos),
   );

@@ -29,12 +29,14 @@ export class ClientLog {
   private readonly log: Log;
   private readonly refusals: LimitedLog;
   private readonly denials: LimitedLog;
+  private readonly warnings: LimitedLog;
 
   constructor(log: Log, nowMs: () => number) {
     const info = (fields: object, message: string) => log.info(fields, message);
     this.log = log;
     this.refusals = new LimitedLog(info, REFUSALS_PER_SECOND_MAX, nowMs);
     this.denials = new LimitedLog(info, DENIALS_PER_SECOND_MAX, nowMs);
+    this.warnings = new LimitedLog((fields, message) => log.warn(fields, message), 1, nowMs);
   }
 
   /** Logs a refused or disconnected client. `fields` holds the MQTT 5 reason code and, for a violation, the clause. */
@@ -61,6 +63,17 @@ export class ClientLog {
       ...nameOf(connection),
     });
     this.denials.write(fieldsOf, DENIED[action]);
+  }
+
+  /** Logs a subscription to `$queue/…` that reaches no queue. */
+  missingQueue(connection: Connection, tenant: string, filter: string, because: string): void {
+    const fieldsOf = () => ({
+      tenant,
+      filter: filter.slice(0, TOPIC_LENGTH_MAX),
+      because,
+      ...nameOf(connection),
+    });
+    this.warnings.write(fieldsOf, 'a SUBSCRIBE names a queue that does not exist');
   }
 
   lifecycle(connection: Connection, what: string): void {

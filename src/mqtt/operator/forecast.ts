@@ -18,9 +18,10 @@ import {
 import { counted, quote } from '../../clients/words.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import { queueEntryBytes } from '../../contract/inbox-messages.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
-import { isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { denialOf, mayReceive, subscriptionsTo } from '../auth/read-acl.js';
 import { plainPublishLength } from '../codec/publish-encoder.js';
@@ -89,7 +90,20 @@ export class Forecaster {
       copies.push({ qos: Math.max(...parts.map(({ qos }) => qos)), ids: parts.flatMap(({ ids }) => ids) });
     // A copy that is denied or too large takes a place in the queue, because it is dropped only when it leaves it.
     const rivals = this.matches.length - readable.length + copies.filter(copy => this.tooLarge(copy)).length;
-    return copies.map(copy => ({ forecast: this.forecastOf(copy, rivals), shared: copy.shared }));
+    return copies.map(
+      copy => this.asJob(copy) ?? { forecast: this.forecastOf(copy, rivals), shared: copy.shared },
+    );
+  }
+
+  /** Returns undefined unless the copy would be a job of a queue. */
+  private asJob(copy: Copy): CopyForecast | undefined {
+    const { filter = '', group: queue = '' } = copy.shared ?? {};
+    const collected = this.shard.queues?.get(this.account.name)?.get(queue);
+    if (collected === undefined || !filter.startsWith('$share/') || !matches(collected, this.probe.topic))
+      return undefined;
+    const cause = `the queue "${queue}" would keep the message, and hand it to one of its connected members`;
+    const tooLarge = this.tooLarge(copy);
+    return { forecast: tooLarge ? { ...tooLarge, drop: undefined } : maybe('shared-group', cause), queue };
   }
 
   private liveMatches(session: Session): Match[] {
@@ -251,8 +265,9 @@ export class Forecaster {
     const { session } = this.recipient;
     const key = messages < limits.queueMessagesMax ? 'queueBytesMax' : 'queueMessagesMax';
     const full = `its queue is full with ${counted(messages, 'message')} of ${queue.bytes} bytes`;
-    const remedy =
-      session?.connection.remote.bridge !== undefined
+    const remedy = session?.clientId.startsWith(QUEUE_ID_PREFIX)
+      ? "Start more workers, or raise the queue's messagesMax and bytesMax."
+      : session?.connection.remote.bridge !== undefined
         ? `Restore the bridge's connection, or raise its ${key}.`
         : `${session === undefined ? 'Let the client connect' : 'Make the client acknowledge faster'}, or raise limits.${key}.`;
     if (admission === 'refused') return dropped('queue_full', full, remedy);

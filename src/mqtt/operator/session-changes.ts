@@ -15,10 +15,10 @@ import { writeOwnership } from '../../contract/session-dict.js';
 import { OPTION, type Subscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
-import { REASON, type SubscriptionRequest } from '../codec/packet.js';
+import { REASON } from '../codec/packet.js';
 import { releaseClientId } from '../session/disconnect.js';
 import { explainRefusals } from '../session/reason-string.js';
-import { Subscribing, Unsubscribing, unsupported } from '../session/subscribe.js';
+import { subscribeFor, Unsubscribing, unsupported } from '../session/subscribe.js';
 import type { Shard } from '../shard.js';
 import type { TenantAccount } from '../tenants/account.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
@@ -50,11 +50,6 @@ function changed(change: Change, codes: readonly number[]): Changed {
   return { kind: 'ok', value: filters.map((filter, at) => filterResult(change.kind, filter, codes[at]!)) };
 }
 
-function requestOf(subscription: NewSubscription): SubscriptionRequest {
-  const { filter, qos = 0, noLocal = false, retainAsPublished = false, retainHandling = 0 } = subscription;
-  return { filter, qos, noLocal, retainAsPublished, retainHandling } as SubscriptionRequest;
-}
-
 /** Changes a connected session as its client could. Returns null if the client is not connected to this shard. */
 export function changeConnected(shard: Shard, request: SessionChange): Promise<Changed> | null {
   const session = shard.sessions.get(request);
@@ -67,26 +62,20 @@ export function changeConnected(shard: Shard, request: SessionChange): Promise<C
       connection.kick('the session is ended by the operator');
       return shard.closingSessions.whenGone(connection.id, () => resolve(changed(change, [])));
     }
-    const common = { packetId: 0, userProperties: [] };
-    const step =
-      change.kind === 'subscribe'
-        ? new Subscribing(
-            session,
-            {
-              ...common,
-              kind: 'subscribe',
-              subscriptions: change.subscriptions.map(requestOf),
-              subscriptionId: 0,
-            },
-            0,
-          )
-        : new Unsubscribing(session, { ...common, kind: 'unsubscribe', filters: change.filters }, 0);
-    step.onFinished = codes =>
+    const done = (codes: readonly number[]) =>
       resolve(
         session.ended
           ? { kind: 'conflict', message: 'the client disconnected during the change; try again' }
           : changed(change, codes),
       );
+    if (change.kind === 'subscribe') return subscribeFor(session, change.subscriptions, 0, done);
+    const { filters } = change;
+    const step = new Unsubscribing(
+      session,
+      { kind: 'unsubscribe', packetId: 0, userProperties: [], filters },
+      0,
+    );
+    step.onFinished = done;
     session.onControl(step);
   });
 }

@@ -74,6 +74,8 @@ export class FrameDispatcher {
         return answerHasMember(this.router, peer, callId, reader);
       case OP.INBOX_DELAYED_DUE:
         return publishDue(this.shard, peer, callId, reader);
+      case OP.QUEUE:
+        return this.shard.onQueueFrame?.(peer, reader);
       case OP.BACKEND_LOST:
         return this.backendLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:

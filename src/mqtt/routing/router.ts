@@ -224,7 +224,8 @@ export class Router {
     }
     if (hosts.length > 0 && !topic.isLocal) this.egress!.forward(publication, publisher);
     // The groups choose first: a QoS 2 message is inserted everywhere, and marked received, in one transaction.
-    for (const group of groups) this.shared.deliver(publication, group, publisher);
+    for (const group of this.taps === null ? groups : this.taps.servedGroups(topic, publisher))
+      this.shared.deliver(publication, group, publisher);
     publication.dispatched = true;
     if (publication.retain && publication.willNumber === 0) this.setRetained(publication, publisher);
     // A marked message is never published again, so its insert waits until it is retained and transient receivers have

@@ -6,6 +6,7 @@ import { addressee, readTarget, writeTarget } from '../../contract/inbox-message
 import { Message, readMessage } from '../../contract/message.js';
 import { ASKS_NAME, readStatuses, TAKE } from '../../contract/remote.js';
 import { OfferReader, writeOffer } from '../../contract/shard.js';
+import { countDenied } from '../auth/read-acl.js';
 import type { Call } from '../peers/caller.js';
 import type { FrameCall } from '../peers/egress.js';
 import { Publication } from '../publish/publication.js';
@@ -194,7 +195,13 @@ export class SharedRouter {
   private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
-    if (effective === 0) deliverQos0(session, publication, member);
+    // A queue's member may lack rights, and a node that does not know the queue sends it messages all the same.
+    if (
+      session.readAcl?.extentOf(member.filter) === 'some' &&
+      !session.readAcl.allows(member, publication.topic!.name)
+    )
+      countDenied(session, publication);
+    else if (effective === 0) deliverQos0(session, publication, member);
     else if (session.inboxConsumer !== null)
       this.store(publication, publisher, inboxOf(member, effective, publication.retain));
     else if (!deliverOrQueue(session, publication, member, effective))

@@ -1,10 +1,11 @@
 import { addressee } from '../../contract/inbox-messages.js';
 import { encodeOrigin, type Origin } from '../../contract/origin.js';
-import { matchesBytes } from '../../topic/topic.js';
+import { groupKey, matchesBytes } from '../../topic/topic.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { NONE, type Topic } from '../tenant.js';
 import type { Router } from './router.js';
+import type { TopicGroup } from './shared-group.js';
 
 /**
  * The filters of a bridge or a queue, as every publishing thread knows them from the configuration. A message that matches
@@ -18,6 +19,8 @@ export interface Tap {
   readonly filters: readonly string[];
   /** True to store QoS 0 messages in the owner's session. Their publishers do not wait for that. */
   readonly storesQos0?: boolean;
+  /** The shared group whose members get the messages from the owner, and therefore not from their publishers. */
+  readonly group?: string;
   /** Gets a copy of each message in the publisher's thread. */
   readonly receive?: ((publication: Publication) => void) | undefined;
 }
@@ -73,6 +76,16 @@ export class Taps {
       else continue;
       publication.receivers++;
     }
+  }
+
+  /** Returns those of a topic's shared groups that the publisher serves itself. */
+  servedGroups(topic: Topic, publisher: Source): readonly TopicGroup[] {
+    const { groups, spans } = topic.receivers;
+    // Without a stored subscriber, the owner has not subscribed yet.
+    if (groups.length === 0 || spans === null) return groups;
+    const taps = this.of(topic).filter(({ group, clientId }) => group && clientId !== publisher.clientId);
+    if (taps.length === 0) return groups;
+    return groups.filter(({ key }) => !taps.some(({ group }) => key.startsWith(groupKey(group!, false, ''))));
   }
 
   private of(topic: Topic): readonly Tap[] {

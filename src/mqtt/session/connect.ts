@@ -216,6 +216,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     // A reload during the handshake must apply before the packets that wait behind CONNECT.
     if (this.authVersions.hooks !== connection.access.versions.hooks)
       recheck(session, connection.access.versions);
+    if (!session.ended) shard.queueMembers?.onConnected(session);
     connection.resumeAfterConnect();
     // The tenant may have moved to another store thread during the handshake.
     if (session.inboxConsumer !== null && session.inboxConsumer.store !== session.tenant.store)

@@ -86,6 +86,7 @@ function removeSession(session: Session): void {
   session.ended = true;
   shard.sessions.remove(session);
   session.published?.clear();
+  shard.queueMembers?.onEnded(session);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   const unconfirmed = session.queuedCount + session.inflightOut.countUnconfirmed();
   const redeliveries = takeRedeliveries(session);

@@ -341,6 +341,18 @@ export class InboxConsumer {
   private finish(id: number): void {
     if (this.finished.length === 0) this.session.shard.reportFinished(this);
     this.finished.push(this.seqOf(id));
+    this.releaseId(id);
+  }
+
+  /**
+   * Takes a packet id for a QoS 1 message that is not in the inbox. It is far from the ids of the next and the last messages,
+   * and varies with `draw`.
+   */
+  takeSpareId(draw: number): number {
+    return this.inflight.takeNext(this.sentSeq + (IDS >> 2) + (draw % (IDS >> 1)), AWAITING.PUBACK);
+  }
+
+  releaseId(id: number): void {
     if (this.otherSeqs?.delete(id) && this.otherSeqs.size === 0) this.otherSeqs = null;
     this.inflight.release(id);
   }

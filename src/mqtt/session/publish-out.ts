@@ -170,6 +170,7 @@ export function resumeSending(session: Session): void {
 }
 
 export function receiveAck(session: Session, type: number, packetId: number, reasonCode: number): void {
+  if (type === PUBACK && session.shard.queueMembers?.onPuback(session, packetId, reasonCode)) return;
   if (session.inboxConsumer !== null)
     onInboxConsumerAck(session, session.inboxConsumer, type, packetId, reasonCode);
   else onTransientAck(session, type, packetId, reasonCode);

@@ -14,8 +14,8 @@ const WHY = new Map<number, string>([
 
 /**
  * Returns the Reason String of a SUBACK or UNSUBACK (3.9.2.1.2, 3.11.2.1.2), which covers all of its filters. It lists
- * the refused filters, counted from 1, with their reasons. `reasons` has more exact ones, by index. Returns undefined if
- * none was refused.
+ * the refused filters, counted from 1, with their reasons. `reasons` has more exact ones, and warnings for granted filters,
+ * by index. Returns undefined if there is nothing to list.
  */
 export function explainRefusals(
   reasonCodes: readonly number[],
@@ -24,7 +24,7 @@ export function explainRefusals(
   const listed: string[] = [];
   let refused = 0;
   for (let i = 0; i < reasonCodes.length; i++) {
-    if (reasonCodes[i]! < 0x80) continue;
+    if (reasonCodes[i]! < 0x80 && !reasons?.has(i)) continue;
     refused++;
     if (refused > LISTED_MAX) continue;
     const why = reasons?.get(i) ?? WHY.get(reasonCodes[i]!) ?? 'refused';

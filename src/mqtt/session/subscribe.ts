@@ -1,6 +1,7 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
+import type { NewSubscription } from '../../clients/clients.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { type QueueLimits, writeAttachment, writeQueueLimits } from '../../contract/inbox.js';
 import {
@@ -32,6 +33,14 @@ import { Subscription } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
 import { returnUnsent } from './group-leaving.js';
 import { type Effect, Handover, needsHandover, type Replaced } from './handover.js';
+import {
+  isForQueue,
+  mayJoin,
+  NO_QUEUES,
+  readsWholeQueue,
+  resolveRequest,
+  subscribedText,
+} from './queue-subscriptions.js';
 import { explainRefusals } from './reason-string.js';
 import { RetainedFeed } from './retained-feed.js';
 import type { Session } from './session.js';
@@ -117,7 +126,7 @@ abstract class Control extends Step {
  * (routes/range-sets.ts).
  */
 export class Subscribing extends Control {
-  private readonly packet: SubscribePacket;
+  private packet: SubscribePacket;
   private readonly granted: Granted[] = [];
   /** The results of `Authorizer.decide`, by index of the filter. Empty if the authorizer has no such hook. */
   private decided: readonly Decision[] = [];
@@ -132,6 +141,7 @@ export class Subscribing extends Control {
   }
 
   override begin(): void {
+    if (this.session.shard.queues?.has(this.session.tenant.name)) this.resolveQueues();
     const { session, packet } = this;
     (session.retainedFeed ??= new RetainedFeed(session)).beginSubscribe();
     pruneDecisions(session);
@@ -141,6 +151,17 @@ export class Subscribing extends Control {
       this.decided = decided;
       super.begin();
     });
+  }
+
+  /** Replaces the short filters of queues. One that names no queue gets a reason, and is refused. */
+  private resolveQueues(): void {
+    const subscriptions = this.packet.subscriptions.map((request, index) => {
+      const resolved = resolveRequest(this.session, request);
+      if (typeof resolved !== 'string') return resolved;
+      (this.reasons ??= new Map()).set(index, resolved);
+      return request;
+    });
+    this.packet = { ...this.packet, subscriptions };
   }
 
   protected handlePart(start: number): boolean {
@@ -156,7 +177,9 @@ export class Subscribing extends Control {
     for (let index = start; index < end; index++) {
       const request = subscriptions[index]!;
       const filter = parseFilter(request.filter, topicLimits);
-      let code = refusal(session, request, filter, subscriptionId, this.decided[index]);
+      let code = this.reasons?.has(index)
+        ? REASON.topicFilterInvalid
+        : refusal(session, request, filter, subscriptionId, this.decided[index]);
       if (code === 0 && !isWithinQuota(session, request.filter)) {
         code = REASON.quotaExceeded;
         (this.reasons ??= new Map()).set(index, quotaReached('subscriptions'));
@@ -176,10 +199,13 @@ export class Subscribing extends Control {
         });
         noteReplaced(session, replaced, request.filter, filter);
         attach(session, request.filter, filter, options, subscriptionId);
-        if (authorizer.takesWider && !authorizer.maySubscribe(session.identity, filter.filter, code))
+        const mayBeWider =
+          filter.kind === 'shared' ? readsWholeQueue(session, filter) : authorizer.takesWider;
+        if (mayBeWider && !authorizer.maySubscribe(session.identity, filter.filter, code))
           (session.readAcl ??= new ReadAcl(session)).setExtent(request.filter, 'some');
       }
       codes.push(code);
+      if (isForQueue(request.filter)) this.reportMissingQueue(request.filter, index, code);
       if (code >= 0x80)
         session.shard.monitor?.filterRefused(session, request.filter, code, this.reasons?.get(index));
       if (code >= 0x80 && this.onFinished === null)
@@ -187,6 +213,14 @@ export class Subscribing extends Control {
     }
     this.makeEffective(granted, replaced);
     return true;
+  }
+
+  /** In a tenant without queues the filter is granted, because `$queue/` is an ordinary level of a topic there. */
+  private reportMissingQueue(filter: string, index: number, code: number): void {
+    const { shard, connection, tenant } = this.session;
+    if (code < 0x80) (this.reasons ??= new Map()).set(index, NO_QUEUES);
+    const why = this.reasons?.get(index);
+    if (why !== undefined) shard.clientLog.missingQueue(connection, tenant.name, filter, why);
   }
 
   private makeEffective(granted: readonly Granted[], replaced: Replaced | null): void {
@@ -255,7 +289,37 @@ export class Subscribing extends Control {
       session.shard.monitor?.events?.subscribed(session, request, options & OPTION.QOS);
     if (session.rightsChanges !== this.rightsChanges) session.onRightsChanged();
     sendRetained(session, this.granted);
+    if (session.shard.queueMembers === null) return;
+    for (const { request } of this.granted) {
+      const subscription = session.subscriptions.get(request.filter);
+      if (subscription !== undefined) session.shard.queueMembers.onSubscribed(subscription);
+    }
   }
+}
+
+/** Subscribes for a client, which gets no SUBACK. `done` receives the reason codes. */
+export function subscribeFor(
+  session: Session,
+  wanted: readonly NewSubscription[],
+  subscriptionId: number,
+  done: (codes: readonly number[]) => void,
+): void {
+  const subscriptions = wanted.map(requestOf);
+  const packet = {
+    kind: 'subscribe',
+    packetId: 0,
+    userProperties: [],
+    subscriptions,
+    subscriptionId,
+  } as const;
+  const step = new Subscribing(session, packet, 0);
+  step.onFinished = done;
+  session.onControl(step);
+}
+
+function requestOf(subscription: NewSubscription): SubscriptionRequest {
+  const { filter, qos = 0, noLocal = false, retainAsPublished = false, retainHandling = 0 } = subscription;
+  return { filter, qos, noLocal, retainAsPublished, retainHandling } as SubscriptionRequest;
 }
 
 /** Returns the options of a granted subscription, apart from its QoS. */
@@ -298,7 +362,10 @@ function refusal(
   const isNew = session.subscriptions.get(request.filter) === undefined;
   if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
   const qos = Math.min(request.qos, limits.qosMax);
-  const takesWider = authorizer.takesWider && filter.kind !== 'shared';
+  const takesWider =
+    filter.kind === 'shared'
+      ? readsWholeQueue(session, filter) && mayJoin(session, filter.group, qos)
+      : authorizer.takesWider;
   if (isDecided && (takesWider || authorizer.maySubscribe(session.identity, filter.filter, qos))) return 0;
   counters.values[ACL_DENIALS + 1]! += 1;
   session.shard.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter, () =>
@@ -357,7 +424,9 @@ export function detach(session: Session, text: string): boolean {
   const filter = parseFilter(text, shard.topicLimits) as Filter;
   unlink(session, old);
   session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
-  if (old.group !== null) returnUnsent(session, old.group);
+  if (old.group === null) return true;
+  returnUnsent(session, old.group);
+  shard.queueMembers?.onUnsubscribed(old);
   return true;
 }
 
@@ -507,7 +576,8 @@ export class Unsubscribing extends Control {
   protected handlePart(start: number): boolean {
     const { session, codes } = this;
     const { limits, topicLimits } = session.shard;
-    const texts = this.packet.filters.slice(start, start + limits.filtersPerSubscribeMax);
+    const part = this.packet.filters.slice(start, start + limits.filtersPerSubscribeMax);
+    const texts = part.map(text => subscribedText(session, text));
     if (texts.length === 0) return false;
     const replaced = replacedIn(session);
     for (const text of texts) {

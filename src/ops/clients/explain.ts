@@ -4,6 +4,7 @@ import { type CopyForecast, maybe, refused } from '../../clients/forecast.js';
 import type { Described, Inspection } from '../../clients/questions.js';
 import { quote, silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import {
   clientOf,
@@ -54,6 +55,7 @@ function stateOf(
     return `The client has a stored session, and has not been connected for ${duration(nowMs - (disconnectedAtMs ?? nowMs))}.`;
   }
   const { node, address, user, connectedAtMs } = connection;
+  if (clientId.startsWith(QUEUE_ID_PREFIX)) return `The client is a queue, which runs on node ${node}.`;
   if (clientId.startsWith(BRIDGE_ID_PREFIX)) return `The client is a bridge, which runs on node ${node}.`;
   const as = user === '' ? 'without a user name' : `as user ${quote(user)}`;
   return `The client has been connected to node ${node} for ${duration(nowMs - connectedAtMs)}, from ${address}, ${as}.`;
@@ -106,7 +108,9 @@ async function explainDelivery(
 ): Promise<Forecast> {
   const { tenant, clientId } = client;
   const { items: matching } = await listSubscriptions(context, { tenant, clientId, topic, skip: 0 });
-  const probe = { topic, qos, payloadBytes, subscriptions: matching, queue: stored?.queue };
+  // A queue stores QoS 0 messages too.
+  const storedQos = clientId.startsWith(QUEUE_ID_PREFIX) ? qos || 1 : qos;
+  const probe = { topic, qos: storedQos, payloadBytes, subscriptions: matching, queue: stored?.queue };
   const inspection = await inspect(context, { tenant, clientId, probe });
   if (inspection?.copies === undefined || (client.connected && client.connection === undefined))
     return NODE_MISSING;
@@ -131,8 +135,30 @@ async function explainDelivery(
     facts.push('No Local is set, so it does not get its own messages.');
   if (inspection.seenAtMs === 0)
     facts.push('Its last user is no longer known, so its rights will be checked only when it connects.');
-  const forecasts = await Promise.all(inspection.copies.map(copy => inGroup(context, client, copy)));
+  const forecasts = await Promise.all(
+    inspection.copies.map(copy =>
+      copy.queue === undefined
+        ? inGroup(context, client, copy)
+        : inQueue(
+            context,
+            { tenant, clientId: QUEUE_ID_PREFIX + copy.queue, topic, qos, payloadBytes },
+            copy,
+          ),
+    ),
+  );
   return forecasts.sort((one, other) => VERDICTS.indexOf(one.verdict) - VERDICTS.indexOf(other.verdict))[0]!;
+}
+
+/** A member gets a job only if the queue's own session has room for it. */
+async function inQueue(
+  context: RequestContext,
+  request: ExplainRequest,
+  copy: CopyForecast,
+): Promise<Forecast> {
+  const { reason, verdict, remedy, drop } = await explain(context, request);
+  if (drop === undefined) return copy.forecast;
+  const summary = `No: the queue ${quote(copy.queue!)} has no room for the message.`;
+  return { verdict, reason, summary, remedy, drop: drop as Forecast['drop'] };
 }
 
 /** A shared group gives a message to one member, and to one that is not connected only if none is. */
@@ -199,6 +225,8 @@ function plainFilterOf(text: string): string | undefined {
 function nearMiss(filter: string, topic: string): string | undefined {
   const differs = (how: string) => `The filter ${quote(filter)} misses the topic only by ${how}.`;
   const matchesAfter = (change: (text: string) => string) => matches(change(filter), change(topic));
+  if (filter.startsWith('$queue/'))
+    return `The filter ${quote(filter)} is an ordinary one, because the queue did not exist. See "shoalmq queues".`;
   if (matchesAfter(text => text.toLowerCase())) return differs('upper and lower case');
   if (matchesAfter(text => text.replace(/^\/|\/$/g, '')))
     return differs('a slash at the beginning or the end');

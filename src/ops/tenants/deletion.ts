@@ -1,9 +1,11 @@
 import { type Clients, ClientsError } from '../../clients/clients.js';
+import { queueKey } from '../../contract/queues.js';
 import { RULE_LIST, tenantFault, USER } from '../../records/access.js';
 import { BAN, banIdPrefix } from '../../records/bans.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import type { ApiKeys } from '../access/keys.js';
+import { QUEUE } from '../queues/record.js';
 import type { Timers } from '../storage/ranges-commands.js';
 
 export interface DeletionSources {
@@ -41,9 +43,11 @@ export async function deleteTenant(sources: DeletionSources, tenant: string): Pr
   await records.update(TENANT, tenant, () => undefined);
 }
 
-/** Deletes the tenant's API keys, users, access rules and bans. */
+/** Deletes the tenant's API keys, queues, users, access rules and bans. */
 async function deleteAccess({ records, keys }: DeletionSources, tenant: string): Promise<void> {
   for (const key of keys.stored()) if (key.tenant === tenant) await keys.delete(key.name);
+  for (const queue of [...records.list(QUEUE, `${tenant}/`)])
+    if (queue.tenant === tenant) await records.update(QUEUE, queueKey(queue), () => undefined);
   const prefixes = [prefixOf(BAN) + banIdPrefix(tenant)];
   if (tenantFault(tenant) === undefined)
     prefixes.push(...[USER, RULE_LIST].map(kind => `${prefixOf(kind)}${tenant}/`));

@@ -106,6 +106,11 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).toMatch(/"topic":"demo\/state".*"who":"sensor-17".*^\{"openapi":"3\.1/ms);
   });
 
+  it('queues: a job waits for its worker', async () => {
+    const output = await paste(`npm start >broker.log 2>&1 &\nup\n${blocks('docs/queues.md')[0]}`);
+    expect(output).toMatch(/^crew +default +jobs\/# +\S+ +running +0 +1 .*^photo-17$/ms);
+  });
+
   it('logins: a stored user publishes under stored rules', async () => {
     expect(await paste(blocks('docs/logins.md')[0]!)).toMatch(
       /^acme +user bob +allow +all +home\/# .*^on$/ms,

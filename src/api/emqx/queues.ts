@@ -1,0 +1,143 @@
+import { z } from 'zod';
+import { queueKeys } from '../../config/queues.js';
+import type { Queue } from '../../contract/queues.js';
+import { type Answer, ok } from '../../control/answer.js';
+import { NO_CONTENT, route } from '../../control/route.js';
+import {
+  declareQueue,
+  deleteQueue,
+  getQueue,
+  noSuchQueue,
+  type QueueSources,
+} from '../../ops/queues/commands.js';
+import { queueName } from '../../ops/queues/record.js';
+import { reportQueues } from '../../ops/queues/report.js';
+import { CHANGING, tenantOf, VIEWING } from './conventions.js';
+
+/** The paths of EMQX 6 for queues. Queues that keep only the last value of a key do not exist here. */
+
+const SECONDS = { ms: 0.001, s: 1, m: 60, h: 3_600, d: 86_400 };
+const BYTES = { B: 1, KB: 2 ** 10, MB: 2 ** 20, GB: 2 ** 30 };
+
+/** Reads a number, or a text such as `7d`, and rounds it up. A bare number has the first unit. */
+function amount(units: Readonly<Record<string, number>>) {
+  const pattern = new RegExp(`^(\\d+)(${Object.keys(units).join('|')})$`);
+  const text = z.string().regex(pattern, `must be a number with one of ${Object.keys(units).join(', ')}`);
+  return z.union([z.number(), text]).transform(value => {
+    const [, number = value, unit = Object.keys(units)[0]!] = pattern.exec(String(value)) ?? [];
+    return Math.ceil(Number(number) * units[unit]!);
+  });
+}
+
+/** A queue is always bounded, so EMQX's `infinity` stands for the default. */
+const unlimited = z.literal('infinity').transform(() => undefined);
+
+const settings = z.object({
+  is_lastvalue: z.literal(false, 'must be false, because a queue keeps every message').optional(),
+  data_retention_period: amount(SECONDS).pipe(queueKeys.ageSecondsMax.unwrap()).optional(),
+  limits: z
+    .object({
+      max_shard_message_count: z.union([unlimited, queueKeys.messagesMax.unwrap()]).optional(),
+      max_shard_message_bytes: z
+        .union([unlimited, amount(BYTES).pipe(queueKeys.bytesMax.unwrap())])
+        .optional(),
+    })
+    .optional(),
+});
+
+const row = z.object({
+  name: z.string(),
+  topic_filter: z.string(),
+  is_lastvalue: z.boolean(),
+  dispatch_strategy: z.string(),
+  data_retention_period: z.number().describe('In milliseconds.'),
+  limits: z.object({ max_shard_message_count: z.number(), max_shard_message_bytes: z.number() }),
+});
+
+export function emqxQueueRoutes(sources: QueueSources) {
+  const one = { ...CHANGING, path: '/api/v5/queue/:name', params: z.object({ name: queueName }) } as const;
+  return [
+    route({
+      ...VIEWING,
+      path: '/api/v5/queues',
+      summary: 'List queues, as EMQX does',
+      response: z.object({ data: z.array(row), meta: z.object({ hasnext: z.boolean() }) }),
+      handle: async request => {
+        const { items } = await reportQueues(sources, tenantOf(request), false);
+        return ok({ data: items.map(rowOf), meta: { hasnext: false } });
+      },
+    }),
+    route({
+      ...CHANGING,
+      method: 'POST',
+      path: '/api/v5/queues',
+      summary: 'Declare a queue, as EMQX does',
+      body: settings.extend({ name: queueName, topic_filter: queueKeys.filter }),
+      response: row,
+      handle: async ({ body, tenant }) => {
+        const exists = { status: 400, body: { error: 'the queue exists already', code: 'ALREADY_EXISTS' } };
+        const answer = await declareQueue(
+          sources,
+          { tenant: tenantOf({ tenant }), name: body.name },
+          present => (present === undefined ? settingsOf({ filter: body.topic_filter }, body) : exists),
+        );
+        return answer.status === 409 ? exists : converted(answer);
+      },
+    }),
+    route({
+      ...one,
+      ...VIEWING,
+      summary: 'Show a queue, as EMQX does',
+      response: row,
+      handle: async request =>
+        converted(await getQueue(sources, { ...request.params, tenant: tenantOf(request) })),
+    }),
+    route({
+      ...one,
+      method: 'PUT',
+      summary: 'Change a queue, as EMQX does',
+      body: settings,
+      response: row,
+      handle: async request => {
+        const name = { ...request.params, tenant: tenantOf(request) };
+        const decide = (present?: Queue) => (present ? settingsOf(present, request.body) : noSuchQueue(name));
+        return converted(await declareQueue(sources, name, decide));
+      },
+    }),
+    route({
+      ...one,
+      method: 'DELETE',
+      summary: 'Delete a queue, as EMQX does',
+      handle: async request =>
+        (await deleteQueue(sources, { ...request.params, tenant: tenantOf(request) })) ?? NO_CONTENT,
+    }),
+  ];
+}
+
+/** The limits that a request leaves out get their defaults. The settings that EMQX lacks stay as they are. */
+function settingsOf(
+  present: Pick<Queue, 'filter'>,
+  { data_retention_period, limits }: z.infer<typeof settings>,
+) {
+  return z.object(queueKeys).parse({
+    ...present,
+    ageSecondsMax: data_retention_period,
+    messagesMax: limits?.max_shard_message_count,
+    bytesMax: limits?.max_shard_message_bytes,
+  });
+}
+
+function converted(answer: Answer<Queue>): Answer<z.infer<typeof row>> {
+  return 'error' in answer.body ? { status: answer.status, body: answer.body } : ok(rowOf(answer.body));
+}
+
+function rowOf({ name, filter, ageSecondsMax, messagesMax, bytesMax }: Queue): z.infer<typeof row> {
+  return {
+    name,
+    topic_filter: filter,
+    is_lastvalue: false,
+    dispatch_strategy: 'round_robin',
+    data_retention_period: ageSecondsMax * 1_000,
+    limits: { max_shard_message_count: messagesMax, max_shard_message_bytes: bytesMax },
+  };
+}

@@ -1,0 +1,150 @@
+/**
+ * The settings and the reports of queues (queue/queue.ts), and the frames between a queue's runner and its members.
+ *
+ * The body of a QUEUE frame is u8 kind, u53 relayed, tenant, name, u53 member, and then:
+ *
+ * | kind | from | rest |
+ * | --- | --- | --- |
+ * | STATUS | member | filter, u16 window |
+ * | LEFT | member | |
+ * | OUTCOME | member | u53 token, u8 OUTCOME, u8 reason code |
+ * | JOB | runner | u53 token, Message |
+ *
+ * No frame has a reply. A thread has a link to only one mqtt thread of another node, which passes a member's frames on to
+ * the runner's thread, and the jobs back. Between these two threads, `relayed` is the peer of the member's thread.
+ * Otherwise it is 0.
+ */
+import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { BRIDGE_ID_PREFIX } from './bridges.js';
+import { Message, readMessage, writeMessage } from './message.js';
+
+/** A queue's session has this prefix and its name as the client id. The name of a bridge contains no slash. */
+export const QUEUE_ID_PREFIX = `${BRIDGE_ID_PREFIX}queue/`;
+
+export interface QueueName {
+  readonly tenant: string;
+  readonly name: string;
+}
+
+/** config/queues.ts describes the settings. */
+export interface Queue extends QueueName {
+  readonly filter: string;
+  readonly messagesMax: number;
+  readonly bytesMax: number;
+  readonly ageSecondsMax: number;
+  readonly attemptsMax: number;
+  readonly ackTimeoutSeconds: number;
+  readonly inflightMax: number;
+  readonly deadLetterTopic: string;
+}
+
+/** A queue with the place of its runner, as the main thread tells its mqtt threads. */
+export interface AssignedQueue {
+  readonly queue: Queue;
+  /** The number of the node that runs the queue (hosts.ts). It is 0 for this node, and undefined if there is none. */
+  readonly host: number | undefined;
+  /** The index of the mqtt thread that runs the queue if this node does. */
+  readonly thread: number;
+}
+
+/** Returns a text that identifies a queue among those of all tenants. A name contains no slash. */
+export function queueKey({ tenant, name }: QueueName): string {
+  return `${tenant}/${name}`;
+}
+
+/** The states of a queue, from the best to the worst. */
+export const QUEUE_STATES = ['running', 'unavailable', 'starting', 'unassigned'] as const;
+
+/** The events that a runner counts. An attempt has failed if a member was sent the job and has not acknowledged it. */
+export const QUEUE_COUNTS = ['acknowledged', 'failedAttempts', 'deadLettered'] as const;
+export type QueueCounts = Record<(typeof QUEUE_COUNTS)[number], number>;
+
+export function noQueueCounts(): QueueCounts {
+  return { acknowledged: 0, failedAttempts: 0, deadLettered: 0 };
+}
+
+/** The report of a queue's runner. */
+export interface QueueStatus extends QueueName {
+  readonly state: (typeof QUEUE_STATES)[number];
+  readonly problem?: string | undefined;
+  readonly members: number;
+  /** The jobs that members have been sent and have not acknowledged yet. */
+  readonly inflight: number;
+  readonly oldest?: OldestJob | undefined;
+  readonly counts: QueueCounts;
+}
+
+export interface OldestJob {
+  readonly topic: string;
+  readonly publishedAtMs: number;
+  /** True if there are members, and none of them subscribes to the topic and is able to get the job. */
+  readonly isUnwanted: boolean;
+}
+
+export const OUTCOME = {
+  ACKNOWLEDGED: 0,
+  /** The PUBACK had a reason code of 0x80 or above. */
+  REFUSED: 1,
+  /** The job was not sent, because the connection has no capacity. The member wants no more until its next STATUS. */
+  BUSY: 2,
+  /** The job was not sent, because this member may not read it or cannot take a packet of its size. */
+  UNFIT: 3,
+} as const;
+export type Outcome = (typeof OUTCOME)[keyof typeof OUTCOME];
+
+export const QUEUE_FRAME = { STATUS: 0, LEFT: 1, OUTCOME: 2, JOB: 3 } as const;
+
+export type MemberReport =
+  | { readonly kind: typeof QUEUE_FRAME.STATUS; readonly filter: string; readonly window: number }
+  | { readonly kind: typeof QUEUE_FRAME.LEFT }
+  | {
+      readonly kind: typeof QUEUE_FRAME.OUTCOME;
+      readonly token: number;
+      readonly outcome: Outcome;
+      readonly reasonCode: number;
+    };
+
+export interface JobOffer {
+  readonly kind: typeof QUEUE_FRAME.JOB;
+  readonly token: number;
+  readonly message: Message;
+}
+
+export interface QueueFrame {
+  readonly relayed: number;
+  readonly queue: QueueName;
+  readonly member: number;
+  readonly body: MemberReport | JobOffer;
+}
+
+export function writeQueueFrame(writer: ByteWriter, { relayed, queue, member, body }: QueueFrame): void {
+  writer.u8(body.kind).u53(relayed).text(queue.tenant).text(queue.name).u53(member);
+  if (body.kind === QUEUE_FRAME.STATUS) writer.text(body.filter).u16(body.window);
+  else if (body.kind === QUEUE_FRAME.OUTCOME) writer.u53(body.token).u8(body.outcome).u8(body.reasonCode);
+  else if (body.kind === QUEUE_FRAME.JOB) writeMessage(writer.u53(body.token), body.message);
+}
+
+/** Returns undefined for a kind of a later release. The arrays of a job's message are views of the reader's bytes. */
+export function readQueueFrame(reader: ByteReader): QueueFrame | undefined {
+  const kind = reader.u8();
+  const relayed = reader.u53();
+  const queue = { tenant: reader.text(), name: reader.text() };
+  const member = reader.u53();
+  const body = readBody(kind, reader);
+  return body && { relayed, queue, member, body };
+}
+
+function readBody(kind: number, reader: ByteReader): QueueFrame['body'] | undefined {
+  switch (kind) {
+    case QUEUE_FRAME.STATUS:
+      return { kind, filter: reader.text(), window: reader.u16() };
+    case QUEUE_FRAME.LEFT:
+      return { kind };
+    case QUEUE_FRAME.OUTCOME:
+      return { kind, token: reader.u53(), outcome: reader.u8() as Outcome, reasonCode: reader.u8() };
+    case QUEUE_FRAME.JOB:
+      return { kind, token: reader.u53(), message: readMessage(reader, new Message()) };
+    default:
+      return undefined;
+  }
+}

@@ -1,0 +1,126 @@
+import type { VNode } from 'preact';
+import type { ItemOf } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
+import { useLoad } from '../loading.js';
+import { call } from '../requests.js';
+import { useSession } from '../session.js';
+import { count, plural, size, visible } from '../values/format.js';
+import { Dialog, Input, type Values } from '../widgets/forms.js';
+import {
+  Await,
+  Badge,
+  Card,
+  Empty,
+  Facts,
+  Heading,
+  Name,
+  Notice,
+  type Tone,
+  When,
+} from '../widgets/layout.js';
+import { TenantSelect } from '../widgets/tenant-choice.js';
+
+type Queue = ItemOf<'GET /api/v1/queues'>;
+
+const TONES: Readonly<Record<Queue['state'], Tone>> = {
+  running: 'good',
+  starting: 'plain',
+  unavailable: 'bad',
+  unassigned: 'bad',
+};
+
+export function QueuesPage(): VNode {
+  const { tenant, mayChange } = useSession();
+  const loaded = useLoad('GET /api/v1/queues', { tenant });
+  return (
+    <>
+      <Heading title="Queues" about="A queue keeps each job until one of its workers has acknowledged it.">
+        {mayChange && <NewQueue tenant={tenant} onAdded={loaded.reload} />}
+      </Heading>
+      <Await loaded={loaded}>
+        {({ items }) =>
+          items.length === 0 ? (
+            <Card>
+              <Empty title="There are no queues">
+                An administrator can add one here, or in the section <code>queues</code> of the configuration.
+              </Empty>
+            </Card>
+          ) : (
+            <div class="columns">
+              {items.map(queue => (
+                <QueueCard key={`${queue.tenant}/${queue.name}`} queue={queue} onDeleted={loaded.reload} />
+              ))}
+            </div>
+          )
+        }
+      </Await>
+    </>
+  );
+}
+
+function QueueCard({ queue, onDeleted }: { readonly queue: Queue; readonly onDeleted: () => void }): VNode {
+  const { name, tenant, state, problem, depth, oldest, counts } = queue;
+  const remove = async () => {
+    await call('DELETE /api/v1/queues/:name', { name, tenant });
+    onDeleted();
+    return `The queue ${name} was deleted.`;
+  };
+  const { mayChange } = useSession();
+  return (
+    <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
+      {problem && <Notice tone="bad">{visible(problem)}</Notice>}
+      {oldest?.isUnwanted && <Notice tone="warn">No member can take the oldest job.</Notice>}
+      <Facts
+        facts={{
+          Filter: <Name text={queue.filter} />,
+          Tenant: <Name text={tenant} />,
+          Node: queue.node,
+          Depth: depth ? `${plural(depth.messages, 'job')}, ${size(depth.bytes)}` : 'unknown',
+          'Oldest job': oldest ? (
+            <>
+              <Name text={oldest.topic} />, <When atMs={oldest.publishedAtMs} />
+            </>
+          ) : (
+            'none'
+          ),
+          Members: `${count(queue.members)}, with ${plural(queue.inflight, 'job')} in flight`,
+          Acknowledged: count(counts.acknowledged),
+          'Failed attempts': count(counts.failedAttempts),
+          'Dead letters': (
+            <>
+              {count(counts.deadLettered)} to <Name text={queue.deadLetterTopic} />
+            </>
+          ),
+          'Refused while full': depth && count(depth.dropped),
+          Limits: `${plural(queue.messagesMax, 'job')}, ${size(queue.bytesMax)}, ${duration(queue.ageSecondsMax * 1_000)}`,
+          Attempts: `${count(queue.attemptsMax)} of ${duration(queue.ackTimeoutSeconds * 1_000)} each`,
+        }}
+      />
+      {mayChange && queue.source === 'api' && (
+        <Dialog action="Delete" title="Delete this queue?" tenant={tenant} onSubmit={remove} isDangerous>
+          <p>
+            The queue <Name text={name} /> is deleted with all its jobs.
+          </p>
+        </Dialog>
+      )}
+    </Card>
+  );
+}
+
+function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded: () => void }): VNode {
+  const add = async ({ tenant, name = '', filter = '', attempts, seconds }: Values) => {
+    const body = { filter, attemptsMax: Number(attempts), ackTimeoutSeconds: Number(seconds) };
+    await call('PUT /api/v1/queues/:name', { name, tenant, body });
+    props.onAdded();
+    return `Workers can now subscribe to $queue/${name}.`;
+  };
+  return (
+    <Dialog action="Add queue" title="New queue" onSubmit={add} isPrimary>
+      <TenantSelect value={props.tenant ?? 'default'} />
+      <Input label="Name" name="name" required />
+      <Input label="Topic filter" name="filter" required />
+      <Input label="Attempts for each job" name="attempts" type="number" value="5" required />
+      <Input label="Seconds for an acknowledgement" name="seconds" type="number" value="30" required />
+    </Dialog>
+  );
+}

@@ -1,0 +1,148 @@
+import { z } from 'zod';
+import { everyTick } from '../../base/io/every-tick.js';
+import type { Closable } from '../../base/scope.js';
+import { isClustered } from '../../config/cluster.js';
+import { type AssignedQueue, type Queue, type QueueStatus, queueKey } from '../../contract/queues.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { Election } from '../../control/election.js';
+import { objectOf, question } from '../../control/nodes.js';
+import { clientsFeature } from '../clients/feature.js';
+import { recordsFeature } from '../records/feature.js';
+import { TIMERS } from '../storage/timers.js';
+import type { QueueSources } from './commands.js';
+import { QUEUE, queueOf } from './record.js';
+import type { NodeQueue } from './report.js';
+import { ASSIGNED_QUEUES, QUEUE_STATUSES } from './thread.js';
+
+const TICK_MS = 250;
+/** A standalone node delays its listeners at most this long for the sessions of its queues. */
+const START_MS_MAX = 5_000;
+const START_POLL_MS = 10;
+/** Every node knows all stored queues, so one election serves them all. No queue has this name. */
+const STORED_QUEUES = '*';
+
+export const queuesFeature = feature({
+  name: 'queues',
+  start: context => new QueueControl(context),
+  routes: async queues => (await import('./routes.js')).queueRoutes(queues),
+  metrics: async queues => (await import('./metrics.js')).queueMetrics(queues),
+  async findings(queues, _, isThorough) {
+    const { queueFindings, reportQueues } = await import('./report.js');
+    const report = await reportQueues(queues, undefined, isThorough);
+    // A member that does not answer may well run the queue.
+    const isComplete = report.missing.length === queues.lostNodes;
+    const items = report.items.filter(({ state }) => isComplete || state !== 'unassigned');
+    return queueFindings({ ...report, items });
+  },
+});
+
+/** Tells the mqtt threads which queues there are, from the configuration and the records, and which thread runs each. */
+export class QueueControl implements Hooks, QueueSources {
+  readonly records;
+  readonly clients;
+  readonly clock;
+  readonly timers = TIMERS;
+  private readonly context: FeatureContext;
+  private readonly questions;
+  private readonly election: Election;
+  private readonly stored = new Map<string, Queue>();
+  /** The queues by key. One of the file hides a stored one. */
+  private declared = new Map<string, NodeQueue>();
+  /** The nodes that won the last election, as JSON. */
+  private winners = '';
+  /** The latest report of each incarnation, so that a dead thread's report does not outlive it. */
+  private readonly reports = new WeakMap<object, readonly QueueStatus[]>();
+  private ticking: Closable | undefined;
+  private phase: 'starting' | 'open' | 'stopped' = 'starting';
+
+  constructor(context: FeatureContext) {
+    const { config, nodes, threads, use } = context;
+    this.context = context;
+    this.clock = context.env.clock;
+    this.records = use(recordsFeature).records;
+    this.clients = use(clientsFeature).clients;
+    this.questions = nodes.serve('queues', {
+      list: question({
+        request: z.object({ tenant: z.string().optional() }),
+        answer: z.array(objectOf<NodeQueue>()),
+        handle: ({ tenant }) => this.own().filter(({ queue }) => (tenant ?? queue.tenant) === queue.tenant),
+      }),
+    });
+    this.records.watch(QUEUE, (key, queue) => {
+      if (queue === undefined) this.stored.delete(key);
+      else this.stored.set(key, queue);
+      this.reload();
+    });
+    this.election = new Election(
+      context,
+      'queues',
+      () => Object.keys(config.queues).length + this.stored.size > 0,
+    );
+    threads.onReport(QUEUE_STATUSES, (statuses, { ended }) => this.reports.set(ended, statuses));
+  }
+
+  get lostNodes(): number {
+    return this.context.nodes.lost().length;
+  }
+
+  askAll(tenant: string | undefined): ReturnType<QueueSources['askAll']> {
+    return this.questions.list.askAll({ tenant });
+  }
+
+  /** Returns the queues that this node knows, with the status of those that it runs. */
+  own(): NodeQueue[] {
+    const statuses = this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []);
+    const byKey = new Map(statuses.map(status => [queueKey(status), status]));
+    return Array.from(this.declared, ([key, one]) => ({ ...one, status: byKey.get(key) }));
+  }
+
+  /** On a standalone node it resolves when the queues have subscribed, so that they miss no client's first message. */
+  async open(): Promise<void> {
+    const { config, threads } = this.context;
+    this.phase = 'open';
+    this.reload();
+    if (isClustered(config) || threads.mqtt.length === 0) return;
+    const isStarting = () => this.own().some(({ status }) => (status?.state ?? 'starting') === 'starting');
+    for (let ms = 0; ms < START_MS_MAX && isStarting(); ms += START_POLL_MS)
+      await TIMERS.sleep(START_POLL_MS);
+  }
+
+  reload(): void {
+    if (this.phase !== 'open') return;
+    const inFile = Object.entries(this.context.config.queues).map(
+      ([name, settings]): NodeQueue => ({ queue: queueOf({ ...settings, name }, settings), source: 'file' }),
+    );
+    const stored = Array.from(this.stored.values(), (queue): NodeQueue => ({ queue, source: 'api' }));
+    this.declared = new Map([...stored, ...inFile].map(one => [queueKey(one.queue), one]));
+    if (this.declared.size > 0) this.ticking ??= everyTick(TICK_MS, () => this.update(false));
+    if (this.ticking !== undefined) this.update(true);
+  }
+
+  private update(hasChanged: boolean): void {
+    const { election, context } = this;
+    const taskOf = ({ queue, source }: NodeQueue) => (source === 'file' ? queue.name : STORED_QUEUES);
+    const declared = [...this.declared.values()];
+    const hosts = election.hostsOf([...new Set(declared.map(taskOf))]);
+    for (const [task, host] of hosts) if (host === 0 && this.phase === 'stopped') hosts.delete(task);
+    const winners = JSON.stringify([...hosts]);
+    if (!hasChanged && winners === this.winners) return;
+    this.winners = winners;
+    const assignedOf = (one: NodeQueue): AssignedQueue => ({
+      queue: one.queue,
+      host: hosts.get(taskOf(one)),
+      thread: election.threadOf(queueKey(one.queue)),
+    });
+    context.threads.publish(ASSIGNED_QUEUES, declared.map(assignedOf));
+  }
+
+  /** Stops the runners. The node is no longer ready, so another one takes over while it shuts down. */
+  stop(): void {
+    this.phase = 'stopped';
+    if (this.ticking !== undefined) this.update(false);
+  }
+
+  close(): void {
+    this.phase = 'stopped';
+    void this.ticking?.close();
+  }
+}

@@ -1,0 +1,49 @@
+import { queueKey } from '../../contract/queues.js';
+import { type CollectedMetric, collected } from '../../control/metrics.js';
+import type { QueueControl } from './feature.js';
+import { type QueueRow, readSessions, rowOf } from './report.js';
+
+/** A scrape waits this long for the stores, and then leaves the depths out. */
+const DEPTH_MS_MAX = 2_000;
+
+/** Returns the `shoalmq_queue_*` metrics. Only the node that runs a queue has its series. */
+export function queueMetrics(queues: QueueControl): CollectedMetric[] {
+  const readRows = async (): Promise<QueueRow[]> => {
+    const rows = queues.own().flatMap(one => (one.status === undefined ? [] : rowOf(one, '')));
+    if (rows.length === 0) return rows;
+    const sessions = await queues.timers.inTime(readSessions(queues.clients, undefined), DEPTH_MS_MAX);
+    return rows.map(row => ({ ...row, depth: sessions?.get(queueKey(row))?.depth }));
+  };
+  let reading: Promise<QueueRow[]> | undefined;
+  const family = (
+    short: string,
+    help: string,
+    of: (row: QueueRow) => number | undefined,
+  ): CollectedMetric => {
+    const name = `shoalmq_queue_${short}`;
+    const type = short.endsWith('_total') ? 'counter' : 'gauge';
+    const get = async () => {
+      // The families of one scrape share one request to the stores.
+      const rows = await (reading ??= readRows().finally(() => (reading = undefined)));
+      const known = rows.filter(row => of(row) !== undefined);
+      return collected(type, name, help, () =>
+        known.map(row => [{ tenant: row.tenant, queue: row.name }, of(row)!]),
+      ).get();
+    };
+    return { name, help, type, get };
+  };
+  return [
+    family('running', '1 while the queue hands out jobs.', row => Number(row.state === 'running')),
+    family('depth_messages', 'Stored jobs, including those in flight.', row => row.depth?.messages),
+    family('depth_bytes', 'Bytes of the stored jobs.', row => row.depth?.bytes),
+    family('oldest_seconds', 'Age of the oldest job, or 0.', ({ oldest }) =>
+      oldest === undefined ? 0 : Math.max(0, queues.clock.wallMs() - oldest.publishedAtMs) / 1_000,
+    ),
+    family('members', 'Connected members.', row => row.members),
+    family('inflight_messages', 'Jobs that members have not acknowledged yet.', row => row.inflight),
+    family('acknowledged_total', 'Jobs that members have acknowledged.', row => row.counts.acknowledged),
+    family('failed_attempts_total', 'Attempts that have failed.', row => row.counts.failedAttempts),
+    family('dead_letters_total', 'Jobs that were given up.', row => row.counts.deadLettered),
+    family('refused_total', 'Jobs that the full queue has refused.', row => row.depth?.dropped),
+  ];
+}

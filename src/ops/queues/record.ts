@@ -1,0 +1,25 @@
+import { z } from 'zod';
+import { type QueueSettings, queueKeys } from '../../config/queues.js';
+import type { Queue, QueueName } from '../../contract/queues.js';
+import type { RecordKind } from '../../records/records.js';
+
+/** EMQX allows these names. Those of the configuration file are among them. */
+export const queueName = z
+  .string()
+  .regex(/^[A-Za-z0-9][\w.-]{0,63}$/, 'must be a letter or digit, and up to 63 letters, digits, _, - and .');
+
+const stored = z.object({ ...queueKeys, tenant: z.string().min(1), name: queueName });
+
+export function queueOf({ tenant, name }: QueueName, settings: QueueSettings): Queue {
+  const deadLetterTopic = settings.deadLetterTopic ?? `$dead-letters/queue/${name}`;
+  return { ...settings, tenant, name, deadLetterTopic };
+}
+
+/** A queue that was declared by the API. Its id is `TENANT/NAME`. */
+export const QUEUE: RecordKind<Queue> = {
+  name: 'queue',
+  read(json) {
+    const { data } = stored.safeParse(json);
+    return data && queueOf(data, data);
+  },
+};

@@ -1,0 +1,138 @@
+/** Joins the nodes' reports on queues with their sessions, and finds what is wrong with them. */
+import { type Client, type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
+import { counted } from '../../clients/words.js';
+import type { Backlog } from '../../contract/bridges.js';
+import {
+  noQueueCounts,
+  QUEUE_ID_PREFIX,
+  QUEUE_STATES,
+  type Queue,
+  type QueueName,
+  type QueueStatus,
+  queueKey,
+} from '../../contract/queues.js';
+import { clean, type Finding, note, wrong } from '../../control/finding.js';
+import type { Answers } from '../../control/nodes.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+
+/** A queue as one node knows it. Only the node that runs it has its status. */
+export interface NodeQueue {
+  readonly queue: Queue;
+  readonly source: 'file' | 'api';
+  readonly status?: QueueStatus | undefined;
+}
+
+export interface QueueRow extends Queue, QueueStatus {
+  readonly source: NodeQueue['source'];
+  readonly node?: string | undefined;
+  /** Absent while the store does not answer. */
+  readonly depth?: Backlog | undefined;
+}
+
+export interface QueuesReport {
+  readonly items: readonly QueueRow[];
+  /** The sessions of queues that were removed from the configuration. */
+  readonly leftovers: readonly (QueueName & { readonly depth: Backlog })[];
+  readonly missing: readonly string[];
+}
+
+export interface ReportSources {
+  readonly clients: Clients;
+  askAll(tenant: string | undefined): Promise<Pick<Answers<readonly NodeQueue[]>, 'answers' | 'missing'>>;
+}
+
+/** Returns each queue once. Without `seeksLeftovers`, a cluster that has no queues does not read its sessions. */
+export async function reportQueues(
+  sources: ReportSources,
+  tenant: string | undefined,
+  seeksLeftovers = true,
+): Promise<QueuesReport> {
+  const { answers, missing } = await sources.askAll(tenant);
+  const rank = ({ state }: QueueRow) => QUEUE_STATES.indexOf(state);
+  const all = answers.flatMap(({ name, value }) => value.map(one => rowOf(one, name)));
+  // The best row of a queue comes last, and replaces the others.
+  const rows = new Map(all.sort((one, other) => rank(other) - rank(one)).map(row => [queueKey(row), row]));
+  const sessions =
+    rows.size > 0 || seeksLeftovers ? await readSessions(sources.clients, tenant) : NO_SESSIONS;
+  const items = [...rows.keys()].sort().map(key => ({ ...rows.get(key)!, depth: sessions.get(key)?.depth }));
+  const leftovers = missing.length > 0 ? [] : [...sessions.values()].filter(one => !rows.has(queueKey(one)));
+  return { items, leftovers, missing };
+}
+
+export function rowOf({ queue, source, status }: NodeQueue, node: string): QueueRow {
+  if (status !== undefined) return { ...queue, ...status, source, node };
+  return { ...queue, source, state: 'unassigned', members: 0, inflight: 0, counts: noQueueCounts() };
+}
+
+type Sessions = ReadonlyMap<string, QueuesReport['leftovers'][number]>;
+const NO_SESSIONS: Sessions = new Map();
+
+/** Returns the stored sessions of queues by key, as far as the stores answer. */
+export async function readSessions(clients: Clients, tenant: string | undefined): Promise<Sessions> {
+  const sessionOf = ({ tenant, clientId, queuedMessages, queuedBytes, queueDropped, connection }: Client) => {
+    const messages = queuedMessages + (connection?.inflight ?? 0);
+    const depth = { messages, bytes: queuedBytes, dropped: queueDropped };
+    return { tenant, name: clientId.slice(QUEUE_ID_PREFIX.length), depth };
+  };
+  try {
+    const { items } = await clients.list({ tenant, prefix: QUEUE_ID_PREFIX, limit: PAGE_ITEMS_MAX, skip: 0 });
+    return new Map(items.map(sessionOf).map(one => [queueKey(one), one]));
+  } catch (error) {
+    if (error instanceof ClientsError) return NO_SESSIONS;
+    throw error;
+  }
+}
+
+/** A queue counts as full from this share of its bytes on, because its next job may not fit. */
+const FULL_SHARE = 0.95;
+
+export function queueFindings({ items, leftovers }: QueuesReport): Finding[] {
+  return [
+    ...items.flatMap(row => findingsOf(row).map(one => ({ ...one, node: row.node }))),
+    ...leftovers.map(one =>
+      wrong(
+        `The ${titleOf(one)} is no longer declared, but its session holds ${counted(one.depth.messages, 'job')} and collects further ones.`,
+        `Declare the queue again, or discard the jobs with "shoalmq queues delete ${clean(one.name)} --tenant ${clean(one.tenant)}".`,
+      ),
+    ),
+  ];
+}
+
+function titleOf({ tenant, name }: QueueName): string {
+  return clean(`queue ${name}${tenant === DEFAULT_TENANT ? '' : ` of the tenant ${tenant}`}`);
+}
+
+function findingsOf(row: QueueRow): Finding[] {
+  const { state, problem, depth, oldest, counts } = row;
+  const title = titleOf(row);
+  const enlarge = "Start more workers, or raise the queue's messagesMax and bytesMax.";
+  const isFull = depth && (depth.messages >= row.messagesMax || depth.bytes >= row.bytesMax * FULL_SHARE);
+  const found = [
+    state === 'unassigned' &&
+      wrong(
+        `No node runs the ${title}.`,
+        'It needs a node that declares it, serves clients, is ready and is not drained.',
+      ),
+    problem !== undefined &&
+      wrong(
+        `The ${title} is unavailable: ${clean(problem)}.`,
+        'Check that its tenant is active, and that its store has a majority. The queue keeps trying by itself.',
+      ),
+    isFull &&
+      wrong(`The ${title} is full with ${counted(depth.messages, 'job')}, and refuses new ones.`, enlarge),
+    !isFull &&
+      depth?.dropped &&
+      note(`The ${title} was full and has refused ${counted(depth.dropped, 'job')}.`, enlarge),
+    oldest?.isUnwanted &&
+      wrong(
+        `No member of the ${title} can take its oldest job, whose topic is ${clean(oldest.topic)}.`,
+        'Connect a worker whose filter matches that topic, that may read it, and that accepts a packet of its size.',
+      ),
+    counts.deadLettered > 0 &&
+      note(
+        `The ${title} has given up ${counted(counts.deadLettered, 'job')}.`,
+        `The messages to ${clean(row.deadLetterTopic)} and the log name the reasons.`,
+      ),
+  ];
+  return found.flatMap(one => one || []);
+}

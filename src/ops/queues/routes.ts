@@ -1,0 +1,97 @@
+import { z } from 'zod';
+import { model } from '../../base/data.js';
+import { queueKeys } from '../../config/queues.js';
+import { QUEUE_COUNTS, QUEUE_STATES } from '../../contract/queues.js';
+import { ok } from '../../control/answer.js';
+import { NO_CONTENT, route } from '../../control/route.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { declareQueue, deleteQueue, getQueue, type QueueSources } from './commands.js';
+import { queueName } from './record.js';
+import { reportQueues } from './report.js';
+
+const depth = z
+  .object({ messages: z.number(), bytes: z.number(), dropped: z.number() })
+  .describe(
+    'The stored jobs, including those in flight, and the jobs that were refused because the queue was full.',
+  );
+
+const queue = model('Queue', {
+  tenant: z.string(),
+  name: z.string(),
+  source: z.enum(['file', 'api']),
+  filter: z.string(),
+  messagesMax: z.number(),
+  bytesMax: z.number(),
+  ageSecondsMax: z.number(),
+  attemptsMax: z.number(),
+  ackTimeoutSeconds: z.number(),
+  inflightMax: z.number(),
+  deadLetterTopic: z.string(),
+  node: z.string().optional().describe('The node that runs the queue.'),
+  state: z.enum(QUEUE_STATES),
+  problem: z.string().optional(),
+  members: z.number(),
+  inflight: z.number().describe('The jobs that members have been sent and have not acknowledged yet.'),
+  depth: depth.optional(),
+  oldest: z
+    .object({
+      topic: z.string(),
+      publishedAtMs: z.number(),
+      isUnwanted: z.boolean().describe('True if there are members, and none of them can take the job.'),
+    })
+    .optional(),
+  counts: z
+    .record(z.enum(QUEUE_COUNTS), z.number())
+    .describe('The events since the queue started on its present node.'),
+});
+
+export function queueRoutes(sources: QueueSources) {
+  const one = {
+    path: '/api/v1/queues/:name',
+    scope: 'tenant',
+    params: z.object({ name: queueName }),
+  } as const;
+  return [
+    route({
+      method: 'GET',
+      path: '/api/v1/queues',
+      summary: 'List the queues with their depth and their oldest job',
+      role: 'viewer',
+      scope: 'tenant',
+      response: z.object({
+        items: z.array(queue),
+        leftovers: z
+          .array(z.object({ tenant: z.string(), name: z.string(), depth }))
+          .describe('The jobs of queues that were removed from the configuration.'),
+        missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
+      }),
+      handle: async ({ tenant }) => ok(await reportQueues(sources, tenant)),
+    }),
+    route({
+      ...one,
+      method: 'GET',
+      summary: 'Show a queue',
+      role: 'viewer',
+      response: queue,
+      handle: ({ params: { name }, tenant = DEFAULT_TENANT }) => getQueue(sources, { tenant, name }),
+    }),
+    route({
+      ...one,
+      method: 'PUT',
+      summary: 'Declare a queue, or replace its settings',
+      role: 'administrator',
+      body: z.strictObject(queueKeys),
+      response: queue,
+      handle: ({ params: { name }, body, tenant = DEFAULT_TENANT }) =>
+        declareQueue(sources, { tenant, name }, () => body),
+    }),
+    route({
+      ...one,
+      method: 'DELETE',
+      summary: 'Delete a queue with its jobs',
+      role: 'administrator',
+      handle: async ({ params: { name }, tenant = DEFAULT_TENANT }) =>
+        (await deleteQueue(sources, { tenant, name })) ?? NO_CONTENT,
+    }),
+  ];
+}

@@ -1,0 +1,36 @@
+import { type AssignedQueue, QUEUE_ID_PREFIX, type Queue, type QueueStatus } from '../../contract/queues.js';
+import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import { setTaps, type Tap } from '../../mqtt/routing/taps.js';
+import type { QueueFilters } from '../../mqtt/session/queue-subscriptions.js';
+import type { ThreadQueues } from '../../queue/io/thread-queues.js';
+
+/** All queues that the node knows, each with its runner. */
+export const ASSIGNED_QUEUES = threadMessage<readonly AssignedQueue[]>('assigned-queues');
+export const QUEUE_STATUSES = threadMessage<readonly QueueStatus[]>('queue-statuses');
+
+/** The code of queues is loaded with the first one. Their filters are in effect at once. */
+export const queuesInThread: ThreadFeature = ({ main, shard, env }) => {
+  const report = (statuses: readonly QueueStatus[]) => main.report(QUEUE_STATUSES, statuses);
+  let loading: Promise<ThreadQueues> | undefined;
+  main.on(ASSIGNED_QUEUES, async assigned => {
+    const queues = assigned.map(({ queue }) => queue);
+    shard.queues = filtersOf(queues);
+    setTaps(shard.router, 'queues', queues.map(tapOf));
+    loading ??= import('../../queue/io/thread-queues.js').then(
+      loaded => new loaded.ThreadQueues(shard, env, report),
+    );
+    (await loading).assign(assigned);
+  });
+  return { close: async () => (await loading)?.assign([]) };
+};
+
+function filtersOf(queues: readonly Queue[]): QueueFilters {
+  const byTenant = new Map<string, Map<string, string>>();
+  for (const { tenant, name, filter } of queues)
+    byTenant.set(tenant, (byTenant.get(tenant) ?? new Map()).set(name, filter));
+  return byTenant;
+}
+
+function tapOf({ tenant, name, filter }: Queue): Tap {
+  return { tenant, clientId: QUEUE_ID_PREFIX + name, filters: [filter], storesQos0: true, group: name };
+}

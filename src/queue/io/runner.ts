@@ -1,0 +1,188 @@
+import type { Env } from '../../base/env.js';
+import { LimitedLog } from '../../base/limited-log.js';
+import { DROP, DROPS } from '../../base/metrics.js';
+import { DeadLetters } from '../../bridge/io/dead-letters.js';
+import { type Delivery, OwnSession } from '../../bridge/io/own-session.js';
+import type { Forecast } from '../../clients/clients.js';
+import { later } from '../../clients/forecast.js';
+import { Message } from '../../contract/message.js';
+import {
+  type MemberReport,
+  noQueueCounts,
+  QUEUE_FRAME,
+  QUEUE_ID_PREFIX,
+  type Queue,
+  type QueueFrame,
+  type QueueStatus,
+} from '../../contract/queues.js';
+import type { Shard } from '../../mqtt/shard.js';
+import { type Job, JobQueue } from '../queue.js';
+
+/** The way to a member's thread: the next thread, and the peer to which that one passes a frame on. */
+export interface Address {
+  readonly peer: number;
+  readonly relayed: number;
+}
+
+export interface RunnerOptions {
+  readonly shard: Shard;
+  readonly env: Env;
+  readonly queue: Queue;
+  /** Returns the bytes of jobs that the runner may hold in memory while it has members. */
+  bytesMax(): number;
+  send(peer: number, frame: QueueFrame): void;
+  onStateChanged(): void;
+}
+
+type StoredJob = Job & { readonly delivery: Delivery };
+
+/** A runner holds the oldest jobs in memory. Members get no later one before some of these are finished. */
+const JOBS_MAX = 10_000;
+/** Without members, it holds only enough to find the jobs that are too old. */
+const IDLE_BYTES_MAX = 256 * 1024;
+const TOPIC_LENGTH_MAX = 300;
+
+/** Runs one queue on this thread. */
+export class QueueRunner {
+  readonly queue: Queue;
+  private readonly options: RunnerOptions;
+  private readonly session: OwnSession;
+  private readonly jobs: JobQueue<StoredJob, Address>;
+  private deadLetters: DeadLetters;
+  private readonly counts = noQueueCounts();
+  private readonly log: LimitedLog;
+  private readonly message = new Message();
+  /** The size of the jobs in memory, including those whose dead letter is under way. */
+  private heldBytes = 0;
+  private state: QueueStatus['state'] = 'starting';
+  private problem: string | undefined;
+
+  constructor(options: RunnerOptions) {
+    const { shard, env, queue, send } = options;
+    const { clock, log } = env;
+    const { tenant, name } = queue;
+    this.options = options;
+    this.queue = queue;
+    this.log = new LimitedLog(
+      (fields, message) => log.warn(fields, message),
+      1,
+      () => clock.monotonicMs(),
+    );
+    this.deadLetters = this.newDeadLetters();
+    this.jobs = new JobQueue(queue, {
+      env,
+      counts: this.counts,
+      send: ({ peer, relayed }, member, token, { delivery }) => {
+        const message = delivery.publication.toMessage(this.message);
+        send(peer, { relayed, queue, member, body: { kind: QUEUE_FRAME.JOB, token, message } });
+      },
+      finish: (job, fate, reason) => {
+        if (fate === 'deadLettered') return this.publishDead(job, reason);
+        if (fate === 'expired') shard.counters.values[DROPS + DROP.EXPIRED]! += 1;
+        this.remove(job);
+      },
+    });
+    this.session = new OwnSession({
+      shard,
+      clock,
+      clientId: QUEUE_ID_PREFIX + name,
+      local: {
+        tenant,
+        queueMessagesMax: queue.messagesMax,
+        queueBytesMax: queue.bytesMax,
+        queueDropPolicy: 'newest',
+        forecast: () => this.forecast(),
+      },
+      filters: [{ filter: queue.filter, qos: 1 }],
+      inflightMax: JOBS_MAX,
+      isFull: () => this.heldBytes >= (this.jobs.memberCount === 0 ? IDLE_BYTES_MAX : options.bytesMax()),
+      onMessage: delivery => this.onMessage(delivery),
+      onReady: ([refusal]) => this.setState(refusal === undefined ? 'running' : 'unavailable', refusal),
+      onLost: why => {
+        this.forget();
+        this.setState('unavailable', `its session has no connection: ${why}`);
+      },
+    });
+  }
+
+  get status(): QueueStatus {
+    const { queue, state, problem, jobs, counts } = this;
+    const { memberCount: members, inflight, oldest } = jobs;
+    return { tenant: queue.tenant, name: queue.name, state, problem, members, inflight, oldest, counts };
+  }
+
+  onReport(address: Address, member: number, report: MemberReport): void {
+    const wasIdle = this.jobs.memberCount === 0;
+    this.jobs.onReport(address, member, report);
+    if (wasIdle) this.session.resume();
+  }
+
+  /** Call it ten times a second. */
+  tick(): void {
+    this.session.tick();
+    this.jobs.tick();
+  }
+
+  close(): void {
+    this.session.disconnect();
+    this.forget();
+  }
+
+  private onMessage(delivery: Delivery): void {
+    // A QoS 0 message arrives live, and then again from the store.
+    if (delivery.seq === 0) return;
+    const { topicBytes, publishedAtMs, expirySeconds, costBytes } = delivery.publication;
+    const expiresAtMs = expirySeconds < 0 ? Number.POSITIVE_INFINITY : publishedAtMs + expirySeconds * 1_000;
+    const job = { topic: topicBytes.toString('utf8'), publishedAtMs, expiresAtMs, delivery };
+    this.heldBytes += costBytes;
+    this.jobs.add(job);
+  }
+
+  private publishDead(job: StoredJob, reason: string): void {
+    const { tenant, name } = this.queue;
+    const fieldsOf = () => ({ tenant, queue: name, topic: job.topic.slice(0, TOPIC_LENGTH_MAX), reason });
+    this.log.write(fieldsOf, 'a queue gives up a job');
+    const { deadLetters } = this;
+    deadLetters.send(job.delivery.publication, reason, () => {
+      if (deadLetters === this.deadLetters) this.remove(job);
+    });
+  }
+
+  private remove({ delivery }: StoredJob): void {
+    this.heldBytes -= delivery.publication.costBytes;
+    delivery.acknowledge();
+  }
+
+  private forget(): void {
+    this.jobs.clear();
+    this.heldBytes = 0;
+    this.deadLetters.close();
+    this.deadLetters = this.newDeadLetters();
+  }
+
+  private newDeadLetters(): DeadLetters {
+    const { tenant, name, deadLetterTopic } = this.queue;
+    return new DeadLetters(this.options.shard, tenant, QUEUE_ID_PREFIX + name, deadLetterTopic);
+  }
+
+  private forecast(): Forecast {
+    const { name } = this.queue;
+    if (this.jobs.memberCount === 0)
+      return later('not-connected', `the queue "${name}" has no member, so it would keep the message`);
+    return {
+      verdict: 'yes',
+      reason: 'delivered',
+      summary: `Yes: the queue "${name}" would get the message.`,
+    };
+  }
+
+  private setState(state: QueueStatus['state'], problem: string | undefined): void {
+    if (state === this.state && problem === this.problem) return;
+    this.state = state;
+    this.problem = problem;
+    const { tenant, name } = this.queue;
+    const level = problem === undefined ? 'info' : 'warn';
+    this.options.env.log[level]({ tenant, queue: name, problem }, `a queue is ${state}`);
+    this.options.onStateChanged();
+  }
+}

@@ -1,0 +1,142 @@
+import { isDeepStrictEqual } from 'node:util';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { Env } from '../../base/env.js';
+import { OP } from '../../contract/contract.js';
+import { HOST_PEER, isRemote } from '../../contract/hosts.js';
+import {
+  type AssignedQueue,
+  type MemberReport,
+  QUEUE_FRAME,
+  type QueueFrame,
+  type QueueName,
+  type QueueStatus,
+  queueKey,
+  readQueueFrame,
+  writeQueueFrame,
+} from '../../contract/queues.js';
+import type { Shard } from '../../mqtt/shard.js';
+import { Members } from '../members.js';
+import { QueueRunner } from './runner.js';
+
+const TICK_MS = 100;
+const TICKS_PER_REPORT = 10;
+/** The runners of a thread share this much memory for jobs, and each may use at least the minimum. */
+const HELD_BYTES = 64 * 2 ** 20;
+const HELD_BYTES_MIN = 2 ** 20;
+
+/** The runners and the members of queues on one mqtt thread. */
+export class ThreadQueues {
+  private readonly shard: Shard;
+  private readonly env: Env;
+  private readonly report: (statuses: readonly QueueStatus[]) => void;
+  private readonly members: Members;
+  private readonly runners = new Map<string, QueueRunner>();
+  private assigned = new Map<string, AssignedQueue>();
+  /** The mesh peer of this thread. */
+  private readonly self: number;
+  /** The frames to this thread itself. They wait for a turn of their own, so that no handler is entered twice. */
+  private looped = new ByteWriter();
+  private timer: NodeJS.Timeout | undefined;
+  private ticks = 0;
+
+  /** `report` receives the status of this thread's runners once a second, and at each change of state. */
+  constructor(shard: Shard, env: Env, report: ThreadQueues['report']) {
+    this.shard = shard;
+    this.env = env;
+    this.report = report;
+    this.self = shard.links.shards[shard.links.shard]!;
+    this.members = new Members(shard, env, (queue, member, body) => this.toRunner(queue, member, body));
+    shard.queueMembers = this.members;
+    shard.onQueueFrame = (peer, reader) => {
+      this.onFrame(peer, readQueueFrame(reader));
+      shard.endTurn();
+    };
+  }
+
+  /** Replaces the list of all queues. A runner whose settings are the same as before continues. */
+  assign(queues: readonly AssignedQueue[]): void {
+    const { shard, runners } = this;
+    shard.beginTurn();
+    this.assigned = new Map(queues.map(one => [queueKey(one.queue), one]));
+    const own = new Map([...this.assigned].filter(([, one]) => this.peerOf(one) === this.self));
+    for (const [key, runner] of runners) {
+      if (isDeepStrictEqual(runner.queue, own.get(key)?.queue)) continue;
+      runner.close();
+      runners.delete(key);
+    }
+    for (const [key, one] of own) if (!runners.has(key)) runners.set(key, this.create(one));
+    this.members.onQueuesChanged();
+    clearInterval(this.timer);
+    if (queues.length > 0) this.timer = setInterval(this.tick, TICK_MS);
+    this.tick();
+    this.reportAll();
+  }
+
+  private create({ queue }: AssignedQueue): QueueRunner {
+    return new QueueRunner({
+      shard: this.shard,
+      env: this.env,
+      queue,
+      bytesMax: () => Math.max(HELD_BYTES_MIN, HELD_BYTES / this.runners.size),
+      send: (peer, frame) => this.send(peer, frame),
+      onStateChanged: this.reportAll,
+    });
+  }
+
+  private readonly tick = (): void => {
+    this.shard.beginTurn();
+    for (const runner of this.runners.values()) runner.tick();
+    this.members.tick();
+    this.shard.endTurn();
+    if (++this.ticks % TICKS_PER_REPORT === 0 && this.runners.size > 0) this.reportAll();
+  };
+
+  private readonly reportAll = (): void => {
+    this.report(Array.from(this.runners.values(), ({ status }) => status));
+  };
+
+  /** Returns the peer through which a queue's runner is reached, or undefined while no node runs it. */
+  private peerOf({ host, thread }: AssignedQueue): number | undefined {
+    if (host === undefined) return undefined;
+    return host === 0 ? this.shard.links.shards[thread] : HOST_PEER + host;
+  }
+
+  private toRunner(queue: QueueName, member: number, body: MemberReport): void {
+    const assigned = this.assigned.get(queueKey(queue));
+    const peer = assigned && this.peerOf(assigned);
+    if (peer !== undefined) this.send(peer, { relayed: 0, queue, member, body });
+  }
+
+  private send(peer: number, frame: QueueFrame): void {
+    if (peer === this.self) {
+      if (this.looped.length === 0) setImmediate(this.receiveLooped);
+      return writeQueueFrame(this.looped, frame);
+    }
+    writeQueueFrame(this.shard.caller.begin(OP.QUEUE, null), frame);
+    this.shard.caller.send(peer);
+  }
+
+  private readonly receiveLooped = (): void => {
+    const reader = new ByteReader(this.looped.view());
+    this.looped = new ByteWriter();
+    this.shard.beginTurn();
+    while (reader.remaining > 0) this.onFrame(this.self, readQueueFrame(reader));
+    this.shard.endTurn();
+  };
+
+  private onFrame(peer: number, frame: QueueFrame | undefined): void {
+    if (frame === undefined) return;
+    const { relayed, queue, member, body } = frame;
+    if (body.kind === QUEUE_FRAME.JOB) {
+      if (relayed === 0) this.members.onJob(queue, member, body);
+      else this.send(relayed, { ...frame, relayed: 0 });
+      return;
+    }
+    const key = queueKey(queue);
+    const runner = this.runners.get(key);
+    if (runner !== undefined) return runner.onReport({ peer, relayed }, member, body);
+    const assigned = this.assigned.get(key);
+    if (isRemote(peer) && assigned?.host === 0)
+      this.send(this.peerOf(assigned)!, { ...frame, relayed: peer });
+  }
+}

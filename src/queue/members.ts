@@ -1,0 +1,236 @@
+import type { Env } from '../base/env.js';
+import {
+  type JobOffer,
+  type MemberReport,
+  OUTCOME,
+  type Outcome,
+  QUEUE_FRAME,
+  type QueueName,
+} from '../contract/queues.js';
+import { mayReceive } from '../mqtt/auth/read-acl.js';
+import { sentLength } from '../mqtt/connection/sender.js';
+import { Publication } from '../mqtt/publish/publication.js';
+import { AWAITING } from '../mqtt/session/inflight-out.js';
+import { canDeliverNow, resumeSending } from '../mqtt/session/publish-out.js';
+import { isForQueue, type QueueMembers, queueFilterOf } from '../mqtt/session/queue-subscriptions.js';
+import type { Session } from '../mqtt/session/session.js';
+import { drop, subscribeFor } from '../mqtt/session/subscribe.js';
+import type { Shard } from '../mqtt/shard.js';
+import type { Subscription, Tenant } from '../mqtt/tenant.js';
+import { randomStart, STATUS_EACH_MS } from './queue.js';
+
+/** A connected session's subscription to the shared group of a queue. */
+interface Member {
+  readonly id: number;
+  readonly queue: QueueName;
+  readonly session: Session;
+  /** The filter as it was subscribed, and without its prefix. */
+  readonly text: string;
+  readonly filter: string;
+  unacknowledged: number;
+  /** True from a BUSY outcome until the connection has capacity again. */
+  isBusy: boolean;
+}
+
+/** The members and jobs of one session. */
+interface Worker {
+  readonly members: Map<string, Member>;
+  readonly sent: Map<number, { readonly member: Member; readonly token: number }>;
+}
+
+/** The length of the property Message Expiry Interval. */
+const EXPIRY_BYTES = 5;
+
+/**
+ * The members of queues on one mqtt thread. A job goes straight to a member's connection, at QoS 1 at most, also if the
+ * session is persistent. A member that has unsubscribed stays until it has acknowledged its jobs.
+ */
+export class Members implements QueueMembers {
+  private readonly shard: Shard;
+  private readonly report: (queue: QueueName, member: number, report: MemberReport) => void;
+  private readonly byId = new Map<number, Member>();
+  private readonly workers = new Map<Session, Worker>();
+  private readonly busy = new Set<Member>();
+  private lastId: number;
+  private jobsSent: number;
+  private statusDueMs = 0;
+
+  constructor(shard: Shard, env: Env, report: Members['report']) {
+    this.shard = shard;
+    this.report = report;
+    this.lastId = randomStart(env);
+    this.jobsSent = env.random.u32();
+  }
+
+  /** Follows a change of the queues, or of their runners. */
+  onQueuesChanged(): void {
+    for (const member of this.byId.values()) {
+      const { session, queue } = member;
+      if (queueFilterOf(session, queue.name) === undefined) this.remove(member);
+      // Only the member of a queue may have a shared subscription that it cannot read as a whole.
+      if (session.readAcl?.extentOf(member.text) === 'some') session.onRightsChanged();
+    }
+    for (const tenant of [...this.shard.router.allTenants])
+      if (this.shard.queues?.has(tenant.name)) this.findMembers(tenant);
+  }
+
+  private findMembers({ name: tenant, groups, routes }: Tenant): void {
+    for (const { members } of groups.values()) for (const one of members) this.onSubscribed(one);
+    if (![...routes.keys()].some(isForQueue)) return;
+    for (const session of [...this.shard.sessions.from({ tenant, clientId: '' })])
+      if (session.tenant.name === tenant) this.renewEarlySubscriptions(session);
+  }
+
+  /** A subscription to `$queue/NAME` from before the queue existed is an ordinary one, and is made again. */
+  private renewEarlySubscriptions(session: Session): void {
+    for (const { filter, qos, retainAsPublished, ids } of session.subscriptions.where(one =>
+      isForQueue(one.filter),
+    )) {
+      if (queueFilterOf(session, filter.split('/')[1]!) === undefined) continue;
+      drop(session, filter);
+      subscribeFor(session, [{ filter, qos, retainAsPublished }], ids?.[0] ?? 0, () => undefined);
+    }
+  }
+
+  onConnected(session: Session): void {
+    if (session.subscriptions.size === 0 || !this.shard.queues?.has(session.tenant.name)) return;
+    for (const one of session.subscriptions.where(({ group }) => group !== null)) this.onSubscribed(one);
+    this.renewEarlySubscriptions(session);
+  }
+
+  onSubscribed({ session, group, filter: text }: Subscription): void {
+    if (group === null || group.ordered || queueFilterOf(session, group.group) === undefined) return;
+    let worker = this.workers.get(session);
+    if (worker === undefined) this.workers.set(session, (worker = { members: new Map(), sent: new Map() }));
+    let member = worker.members.get(text);
+    if (member === undefined) {
+      const queue = { tenant: session.tenant.name, name: group.group };
+      const id = ++this.lastId;
+      member = { id, queue, session, text, filter: group.filter, unacknowledged: 0, isBusy: false };
+      worker.members.set(text, member);
+      this.byId.set(id, member);
+    }
+    this.reportStatus(member);
+  }
+
+  onUnsubscribed({ session, filter }: Subscription): void {
+    const member = this.workers.get(session)?.members.get(filter);
+    if (member !== undefined) this.reportStatus(member);
+  }
+
+  onEnded(session: Session): void {
+    const worker = this.workers.get(session);
+    if (worker === undefined) return;
+    // The jobs go to other members, so they must not count as dropped with the session.
+    for (const packetId of worker.sent.keys()) releaseId(session, packetId);
+    for (const member of worker.members.values()) this.remove(member);
+    this.workers.delete(session);
+  }
+
+  onPuback(session: Session, packetId: number, reasonCode: number): boolean {
+    const worker = this.workers.get(session);
+    const sent = worker?.sent.get(packetId);
+    if (sent === undefined) return false;
+    const { member, token } = sent;
+    worker!.sent.delete(packetId);
+    member.unacknowledged--;
+    releaseId(session, packetId);
+    resumeSending(session);
+    this.reportOutcome(member, token, reasonCode < 0x80 ? OUTCOME.ACKNOWLEDGED : OUTCOME.REFUSED, reasonCode);
+    this.resumeIfReady(member);
+    return true;
+  }
+
+  onJob(queue: QueueName, id: number, { token, message }: JobOffer): void {
+    const member = this.byId.get(id);
+    // The runner takes the job back when it hears that the member has left.
+    if (member?.queue.tenant !== queue.tenant || member.queue.name !== queue.name) return;
+    const outcome = this.send(member, token, Publication.of(message));
+    if (outcome === OUTCOME.BUSY) {
+      member.isBusy = true;
+      this.busy.add(member);
+    }
+    if (outcome !== undefined) this.reportOutcome(member, token, outcome, 0);
+  }
+
+  /** Call it ten times a second. */
+  tick(): void {
+    for (const member of this.busy) this.resumeIfReady(member);
+    if (this.shard.monotonicMs() < this.statusDueMs) return;
+    this.statusDueMs = this.shard.monotonicMs() + STATUS_EACH_MS;
+    for (const member of this.byId.values()) {
+      const { session, text, unacknowledged } = member;
+      if (unacknowledged === 0 && session.subscriptions.get(text) === undefined) this.remove(member);
+      else this.reportStatus(member);
+    }
+  }
+
+  /** Returns the outcome, or undefined if that depends on the client's PUBACK. */
+  private send(member: Member, token: number, job: Publication): Outcome | undefined {
+    const { session } = member;
+    const subscription = session.subscriptions.get(member.text);
+    if (subscription === undefined || !canDeliverNow(session, subscription.qos)) return OUTCOME.BUSY;
+    const qos = Math.min(subscription.qos, 1);
+    if (!this.fits(subscription, qos, job)) return OUTCOME.UNFIT;
+    const packetId = qos === 0 ? 0 : this.takeId(session);
+    const retain = Number(subscription.retainAsPublished && job.retain);
+    const isSent = session.write(job, qos, packetId, 0, retain, subscription.ids);
+    if (qos === 0) return isSent ? OUTCOME.ACKNOWLEDGED : OUTCOME.UNFIT;
+    if (!isSent) {
+      releaseId(session, packetId);
+      return OUTCOME.UNFIT;
+    }
+    this.workers.get(session)!.sent.set(packetId, { member, token });
+    member.unacknowledged++;
+    return undefined;
+  }
+
+  /** `Session.write` would count a job that has expired or is too large as dropped, although the queue keeps it. */
+  private fits({ session, group, qos: granted, ids }: Subscription, qos: number, job: Publication): boolean {
+    const { connection, identity } = session;
+    const { permitsAll, authorizer } = connection.access;
+    const topic = job.topicBytes.toString('utf8');
+    if (!permitsAll && !mayReceive(authorizer, identity, topic, group!.filter, granted)) return false;
+    const seconds = job.remainingSeconds(this.shard.wallMs());
+    const propertyBytes = job.propertiesEnd - job.propertiesStart + (seconds < 0 ? 0 : EXPIRY_BYTES);
+    const bytes = sentLength(connection, topic, qos, ids ?? [], job.payloadBytes);
+    return (
+      seconds !== 0 && bytes + (connection.version === 5 ? propertyBytes : 0) <= connection.packetBytesMax
+    );
+  }
+
+  private takeId(session: Session): number {
+    if (session.inboxConsumer !== null) return session.inboxConsumer.takeSpareId(this.jobsSent++);
+    return (session.lastPacketId = session.inflightOut.takeNext(session.lastPacketId, AWAITING.PUBACK));
+  }
+
+  private resumeIfReady(member: Member): void {
+    const { session, text } = member;
+    if (!member.isBusy || !canDeliverNow(session, session.subscriptions.get(text)?.qos ?? 0)) return;
+    member.isBusy = false;
+    this.busy.delete(member);
+    this.reportStatus(member);
+  }
+
+  private reportStatus(member: Member): void {
+    const { id, queue, session, text, filter, isBusy } = member;
+    const window = isBusy || session.subscriptions.get(text) === undefined ? 0 : session.inflightOutMax;
+    this.report(queue, id, { kind: QUEUE_FRAME.STATUS, filter, window });
+  }
+
+  private reportOutcome({ queue, id }: Member, token: number, outcome: Outcome, reasonCode: number): void {
+    this.report(queue, id, { kind: QUEUE_FRAME.OUTCOME, token, outcome, reasonCode });
+  }
+
+  private remove(member: Member): void {
+    this.workers.get(member.session)!.members.delete(member.text);
+    this.byId.delete(member.id);
+    this.busy.delete(member);
+    this.report(member.queue, member.id, { kind: QUEUE_FRAME.LEFT });
+  }
+}
+
+function releaseId({ inboxConsumer, inflightOut }: Session, packetId: number): void {
+  if (inboxConsumer === null) inflightOut.release(packetId);
+  else inboxConsumer.releaseId(packetId);
+}

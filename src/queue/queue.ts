@@ -1,0 +1,348 @@
+/**
+ * Component `queue` keeps messages for a shared group, and hands each to one member until one has acknowledged it. Such a
+ * message is called a job. This file is the pure core, which decides who gets which job.
+ *
+ * | file | contents |
+ * | --- | --- |
+ * | queue.ts | `JobQueue`: members, attempts, time-outs and age |
+ * | members.ts | the members on one mqtt thread: sends them jobs, and reports their acknowledgements |
+ * | io/runner.ts | joins a `JobQueue` with its session and its dead letters |
+ * | io/thread-queues.ts | the runners and members of one mqtt thread, and the frames between threads (contract/queues.ts) |
+ *
+ * ops/queues/feature.ts chooses the thread that runs a queue. mqtt/session/queue-subscriptions.ts turns `$queue/NAME` into
+ * a subscription of the shared group NAME, and a tap (mqtt/routing/taps.ts) keeps the queue's messages from that group.
+ *
+ * **A queue is a persistent session of the broker's own**, as a bridge's is. The session stores and replicates the jobs,
+ * bounds their size, and admits one runner at a time. A job is acknowledged to the session when it is finished. All else is
+ * in memory, so a new runner starts with the oldest unfinished job, and counts its attempts from 0.
+ *
+ * **Members** repeat their status every second, and are forgotten after five seconds of silence. A lost frame, thread or
+ * node therefore needs no handling of its own: the attempt fails. A job never enters a member's own stored queue.
+ *
+ * Invariants
+ * - A job is finished once: when a member acknowledges it, when its attempts or its age reach the limit, or when it expires.
+ * - At most one attempt of a job is open. An acknowledgement still counts after its attempt has timed out.
+ * - A member that gives a job back unsent, for lack of rights or capacity, uses up none of its attempts.
+ * - A job is a suspect if its member has died or hung. A member holds one suspect at a time, so a job that kills its
+ *   workers does not use up the attempts of those that were sent with it.
+ * - A member that has missed a time-out is stalled until it answers. It holds one job at a time, and gets a job that has
+ *   failed before only if no other member could take it.
+ */
+import type { Clock, Env } from '../base/env.js';
+import {
+  type MemberReport,
+  type OldestJob,
+  OUTCOME,
+  type Outcome,
+  QUEUE_FRAME,
+  type Queue,
+  type QueueCounts,
+} from '../contract/queues.js';
+import { matches } from '../topic/topic.js';
+
+/** Members repeat their status at this interval. */
+export const STATUS_EACH_MS = 1_000;
+export const SILENCE_MS_MAX = 5_000;
+/** After a failed attempt, the job is left to the other members for this long. */
+const FAILED_PAUSE_MS = 1_000;
+/** A member that was unfit for a job is offered it again after this time, because its rights may have changed. */
+const UNFIT_PAUSE_MS = 10_000;
+const SWEEP_EACH_MS = 1_000;
+
+export interface Job {
+  readonly topic: string;
+  /** These two are wall-clock times. `expiresAtMs` is infinite for a message without an expiry. */
+  readonly publishedAtMs: number;
+  readonly expiresAtMs: number;
+}
+
+export type Fate = 'acknowledged' | 'deadLettered' | 'expired';
+
+export type Rules = Pick<Queue, 'ageSecondsMax' | 'attemptsMax' | 'ackTimeoutSeconds' | 'inflightMax'>;
+
+export interface JobQueueOptions<J extends Job, Address> {
+  readonly env: Pick<Env, 'clock' | 'random'>;
+  readonly counts: QueueCounts;
+  /** The callbacks must not call the queue. */
+  send(address: Address, member: number, token: number, job: J): void;
+  /** `reason` says why the job is a dead letter, and is empty for the other fates. */
+  finish(job: J, fate: Fate, reason: string): void;
+}
+
+interface Entry<J, Address> {
+  /** The job's position in the order of arrival. */
+  readonly index: number;
+  readonly job: J;
+  failures: number;
+  isSuspect: boolean;
+  attempt: Attempt<J, Address> | undefined;
+  /** The members that do not get the job, by id, with the time until which that holds. */
+  paused: Map<number, number> | undefined;
+}
+
+interface Attempt<J, Address> {
+  readonly token: number;
+  readonly entry: Entry<J, Address>;
+  readonly member: Member<J, Address>;
+  readonly dueMs: number;
+}
+
+class Member<J, Address> {
+  readonly id: number;
+  address: Address;
+  readonly filter: string;
+  window = 0;
+  heardMs = 0;
+  readonly attempts = new Map<number, Attempt<J, Address>>();
+  /** The index of the job of each attempt that has timed out, by token. The client's packet ids bound their number. */
+  readonly overdue = new Map<number, number>();
+  isStalled = false;
+  hasSuspect = false;
+  /** No new job up to this index matches the member's filter. */
+  skippedTo = 0;
+
+  constructor(id: number, address: Address, filter: string) {
+    this.id = id;
+    this.address = address;
+    this.filter = filter;
+  }
+}
+
+/** Returns a random start for numbers that must differ from those of other threads and earlier runs. */
+export function randomStart({ random }: Pick<Env, 'random'>): number {
+  return random.u32() * 2 ** 20;
+}
+
+export class JobQueue<J extends Job, Address> {
+  private readonly rules: Rules;
+  private readonly options: JobQueueOptions<J, Address>;
+  private readonly clock: Clock;
+  /** All unfinished jobs, by index. Each is in `fresh`, is in `returned`, or has an attempt in `attempts`. */
+  private readonly entries = new Map<number, Entry<J, Address>>();
+  private readonly fresh = new Set<Entry<J, Address>>();
+  private readonly returned = new Set<Entry<J, Address>>();
+  private readonly attempts = new Set<Attempt<J, Address>>();
+  private readonly members = new Map<number, Member<J, Address>>();
+  /** The members that may have capacity, with the one that has waited longest first. */
+  private readonly idle = new Set<Member<J, Address>>();
+  private lastIndex = 0;
+  private lastToken: number;
+  private sweepDueMs = 0;
+
+  constructor(rules: Rules, options: JobQueueOptions<J, Address>) {
+    this.rules = rules;
+    this.options = options;
+    this.clock = options.env.clock;
+    this.lastToken = randomStart(options.env);
+  }
+
+  get memberCount(): number {
+    return this.members.size;
+  }
+
+  get inflight(): number {
+    return this.attempts.size;
+  }
+
+  get oldest(): OldestJob | undefined {
+    const [entry] = this.entries.values();
+    if (entry === undefined) return undefined;
+    const { topic, publishedAtMs } = entry.job;
+    const isWaiting = entry.attempt === undefined && entry.failures === 0 && this.members.size > 0;
+    const isWanted = [...this.members.values()].some(member => this.suits(member, entry));
+    return { topic, publishedAtMs, isUnwanted: isWaiting && !isWanted };
+  }
+
+  add(job: J): void {
+    const index = ++this.lastIndex;
+    const entry = { index, job, failures: 0, isSuspect: false, attempt: undefined, paused: undefined };
+    if (this.endIfOld(entry)) return;
+    this.entries.set(index, entry);
+    this.fresh.add(entry);
+    this.handOut();
+  }
+
+  /** Forgets all jobs, because the session will deliver them again. The members stay. */
+  clear(): void {
+    for (const attempt of this.attempts) this.close(attempt);
+    for (const jobs of [this.entries, this.fresh, this.returned]) jobs.clear();
+  }
+
+  onReport(address: Address, id: number, report: MemberReport): void {
+    let member = this.members.get(id);
+    if (report.kind === QUEUE_FRAME.STATUS) {
+      if (member === undefined) this.members.set(id, (member = new Member(id, address, report.filter)));
+      member.address = address;
+      member.window = report.window;
+      member.heardMs = this.clock.monotonicMs();
+      this.idle.add(member);
+      // Thousands of members may repeat their status, and each of them can change only its own share.
+      this.fill(member);
+      return;
+    }
+    if (member === undefined) return;
+    if (report.kind === QUEUE_FRAME.LEFT) this.remove(member, 'the member disconnected');
+    else this.onOutcome(member, report.token, report.outcome, report.reasonCode);
+    this.handOut();
+  }
+
+  /** Checks the time-outs. Call it ten times a second. */
+  tick(): void {
+    const nowMs = this.clock.monotonicMs();
+    const inflight = this.attempts.size;
+    for (const attempt of this.attempts) {
+      if (attempt.dueMs > nowMs) break;
+      attempt.member.overdue.set(attempt.token, attempt.entry.index);
+      attempt.member.isStalled = true;
+      this.fail(attempt, `the member did not acknowledge it within ${this.rules.ackTimeoutSeconds} s`, true);
+    }
+    if (nowMs >= this.sweepDueMs) this.sweep(nowMs);
+    else if (this.attempts.size === inflight) return;
+    this.handOut();
+  }
+
+  private sweep(nowMs: number): void {
+    this.sweepDueMs = nowMs + SWEEP_EACH_MS;
+    for (const member of this.members.values())
+      if (nowMs - member.heardMs > SILENCE_MS_MAX) this.remove(member, "the member's node did not answer");
+    const wallMs = this.clock.wallMs();
+    for (const entry of this.entries.values()) {
+      if (entry.attempt !== undefined || this.endIfOld(entry, wallMs) || entry.paused === undefined) continue;
+      for (const [id, untilMs] of entry.paused) if (untilMs <= nowMs) entry.paused.delete(id);
+    }
+  }
+
+  // -- The end of an attempt -------------------------------------------------------------------------------------
+
+  private onOutcome(member: Member<J, Address>, token: number, outcome: Outcome, reasonCode: number): void {
+    const attempt = member.attempts.get(token);
+    const entry = attempt?.entry ?? this.entries.get(member.overdue.get(token) ?? 0);
+    member.overdue.delete(token);
+    if (outcome === OUTCOME.BUSY) member.window = 0;
+    else if (outcome !== OUTCOME.UNFIT) member.isStalled = false;
+    this.idle.add(member);
+    if (entry !== undefined && outcome === OUTCOME.ACKNOWLEDGED) return this.finish(entry, 'acknowledged');
+    if (attempt === undefined) return;
+    if (outcome === OUTCOME.REFUSED)
+      this.fail(attempt, `the member refused it with reason code 0x${reasonCode.toString(16)}`, false);
+    else this.giveBack(attempt, outcome === OUTCOME.UNFIT ? UNFIT_PAUSE_MS : 0);
+  }
+
+  private remove(member: Member<J, Address>, why: string): void {
+    for (const attempt of member.attempts.values()) this.fail(attempt, why, true);
+    this.members.delete(member.id);
+    this.idle.delete(member);
+  }
+
+  private fail(attempt: Attempt<J, Address>, why: string, isSuspect: boolean): void {
+    const { entry } = attempt;
+    this.options.counts.failedAttempts++;
+    this.giveBack(attempt, FAILED_PAUSE_MS);
+    entry.isSuspect = isSuspect;
+    if (++entry.failures >= this.rules.attemptsMax)
+      this.finish(entry, 'deadLettered', `attempt ${entry.failures} was the last, and ${why}`);
+  }
+
+  private giveBack(attempt: Attempt<J, Address>, pauseMs: number): void {
+    const { entry, member } = attempt;
+    this.close(attempt);
+    if (pauseMs > 0) (entry.paused ??= new Map()).set(member.id, this.clock.monotonicMs() + pauseMs);
+    this.returned.add(entry);
+  }
+
+  private close(attempt: Attempt<J, Address>): void {
+    const { entry, member, token } = attempt;
+    entry.attempt = undefined;
+    if (entry.isSuspect) member.hasSuspect = false;
+    member.attempts.delete(token);
+    this.attempts.delete(attempt);
+    this.idle.add(member);
+  }
+
+  private endIfOld(entry: Entry<J, Address>, wallMs = this.clock.wallMs()): boolean {
+    const { ageSecondsMax } = this.rules;
+    if (wallMs >= entry.job.expiresAtMs) this.finish(entry, 'expired');
+    else if (wallMs - entry.job.publishedAtMs > ageSecondsMax * 1_000)
+      this.finish(
+        entry,
+        'deadLettered',
+        `no member acknowledged it within ${ageSecondsMax} s of its arrival`,
+      );
+    else return false;
+    return true;
+  }
+
+  private finish(entry: Entry<J, Address>, fate: Fate, reason = ''): void {
+    if (entry.attempt !== undefined) this.close(entry.attempt);
+    else if (!this.fresh.delete(entry)) this.returned.delete(entry);
+    this.entries.delete(entry.index);
+    if (fate !== 'expired') this.options.counts[fate]++;
+    this.options.finish(entry.job, fate, reason);
+  }
+
+  // -- The beginning of an attempt -------------------------------------------------------------------------------
+
+  /** Gives the idle members one job each in turn. One that gets a job moves to the end, where the loop meets it again. */
+  private handOut(): void {
+    for (const member of this.idle) {
+      if (this.fresh.size + this.returned.size === 0) return;
+      this.handOne(member);
+    }
+  }
+
+  private fill(member: Member<J, Address>): void {
+    while (this.handOne(member));
+  }
+
+  private handOne(member: Member<J, Address>): boolean {
+    const window = Math.min(member.window, member.isStalled ? 1 : this.rules.inflightMax);
+    if (member.attempts.size >= window) {
+      this.idle.delete(member);
+      return false;
+    }
+    const entry = this.takeReturned(member) ?? this.takeFresh(member);
+    if (entry === undefined) return false;
+    const dueMs = this.clock.monotonicMs() + this.rules.ackTimeoutSeconds * 1_000;
+    const attempt = { token: ++this.lastToken, entry, member, dueMs };
+    entry.attempt = attempt;
+    member.hasSuspect ||= entry.isSuspect;
+    member.attempts.set(attempt.token, attempt);
+    this.attempts.add(attempt);
+    this.idle.delete(member);
+    this.idle.add(member);
+    this.options.send(member.address, member.id, attempt.token, entry.job);
+    return true;
+  }
+
+  private takeReturned(member: Member<J, Address>): Entry<J, Address> | undefined {
+    for (const entry of this.returned) {
+      if ((entry.isSuspect && member.hasSuspect) || !this.suits(member, entry)) continue;
+      if (member.isStalled && entry.failures > 0 && this.hasResponsiveMemberFor(entry)) continue;
+      this.returned.delete(entry);
+      return entry;
+    }
+    return undefined;
+  }
+
+  private takeFresh(member: Member<J, Address>): Entry<J, Address> | undefined {
+    if (member.skippedTo === this.lastIndex) return undefined;
+    for (const entry of this.fresh) {
+      if (entry.index <= member.skippedTo || !this.suits(member, entry)) continue;
+      member.skippedTo = entry.index;
+      this.fresh.delete(entry);
+      return entry;
+    }
+    member.skippedTo = this.lastIndex;
+    return undefined;
+  }
+
+  private suits({ id, filter }: Member<J, Address>, { paused, job }: Entry<J, Address>): boolean {
+    return paused?.has(id) !== true && matches(filter, job.topic);
+  }
+
+  private hasResponsiveMemberFor(entry: Entry<J, Address>): boolean {
+    for (const member of this.members.values())
+      if (!member.isStalled && member.window > 0 && this.suits(member, entry)) return true;
+    return false;
+  }
+}

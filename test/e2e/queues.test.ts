@@ -1,0 +1,140 @@
+/** Queues on one node with two mqtt threads. test/long/queues.test.ts has a cluster and its faults. */
+import { expect, it } from 'vitest';
+import { freePort } from './broker.js';
+import { type ConnectOptions, connect, type TestClient, unique } from './client/client.js';
+import { at, FileBroker, passwordsOf } from './config-file.js';
+import { eventually } from './deadline.js';
+
+const ACL =
+  'user all\ntopic #\ntopic $queue/#\ntopic $dead-letters/#\nuser some\ntopic read jobs/open/#\ntopic read $queue/crew\n';
+
+class Site {
+  readonly broker = new FileBroker({ 'threads.mqtt': 2 });
+  private port = 0;
+  private base = {};
+  writer!: TestClient;
+
+  async start(): Promise<void> {
+    const { broker } = this;
+    this.port = await freePort();
+    const passwordFile = broker.file('passwords', passwordsOf('all', 'some', 'none'));
+    this.base = {
+      listeners: { tcp: { host: '127.0.0.1', port: this.port } },
+      auth: { passwordFile, aclFile: broker.file('acl', ACL) },
+    };
+    await broker.write(this.base).start();
+    this.writer = await this.client();
+  }
+
+  client(options: ConnectOptions = {}): Promise<TestClient> {
+    return connect(at(this.port), { version: 5, username: 'all', password: 'pw', ...options });
+  }
+
+  async worker(filter: string, options: ConnectOptions = {}, qos: 0 | 1 | 2 = 1): Promise<TestClient> {
+    const client = await this.client(options);
+    expect(await client.subscribe(filter, { qos })).toEqual([Math.min(qos, 1)]);
+    return client;
+  }
+
+  async declare(queues: object): Promise<void> {
+    expect((await this.broker.reload({ ...this.base, queues })).status).toBe(200);
+  }
+
+  sees(name: string, expected: object): Promise<void> {
+    return eventually(async () =>
+      expect((await this.broker.api.send(`GET /api/v1/queues/${name}`)).body).toMatchObject(expected),
+    );
+  }
+}
+
+/** Without queues, `$queue/…` is an ordinary topic. Such a subscription joins the queue when that is declared. */
+async function declareForEarlyWorker(site: Site): Promise<void> {
+  const early = await site.worker('$queue/crew');
+  await site.writer.publish('$queue/crew', 'ordinary', { qos: 1 });
+  await early.receive({ payload: 'ordinary' });
+  expect(site.broker.log()).toContain('names a queue that does not exist');
+  await site.declare({ crew: { filter: 'jobs/#', attemptsMax: 2 } });
+  await site.sees('crew', { state: 'running', members: 1 });
+  await site.writer.publish('jobs/a', 'first', { qos: 1 });
+  await early.receive({ topic: 'jobs/a', payload: 'first' });
+  expect(await early.subscribe(['$queue/crow', '$queue/crew/other/#'])).toEqual([0x8f, 0x8f]);
+  expect(await early.unsubscribe('$queue/crew')).toEqual([0]);
+}
+
+async function serveEveryKindOfMember(site: Site): Promise<void> {
+  const kinds = [
+    ['$share/crew/jobs/#', { version: 3 }, 1],
+    ['$queue/crew', { version: 4, clean: false, clientId: unique('kept') }, 2],
+    ['$queue/crew/jobs/#', { expiry: 60 }, 1],
+    ['$queue/crew/jobs/+', {}, 0],
+  ] as const;
+  for (const [filter, options, qos] of kinds) {
+    for (const sent of [0, 1, 2] as const) await site.writer.publish('jobs/a', `${sent}`, { qos: sent });
+    await site.sees('crew', { depth: { messages: 3 }, oldest: { topic: 'jobs/a' } });
+    const worker = await site.worker(filter, options, qos);
+    await site.writer.publish('jobs/a', 'live', { qos: 1 });
+    expect(await worker.receiveTexts(4)).toEqual(['0', '1', '2', 'live']);
+    await site.sees('crew', { depth: { messages: 0 } });
+    await worker.expectNoMore();
+    await worker.disconnect();
+  }
+}
+
+async function giveUpAfterAttempts(site: Site): Promise<void> {
+  const reader = await site.worker('$dead-letters/#');
+  const first = await site.worker('$queue/crew');
+  await site.writer.publish('jobs/bad', 'poison', { qos: 1 });
+  await first.expect('publish', { payload: 'poison' });
+  first.drop();
+  const second = await site.worker('$queue/crew');
+  const { messageId } = await second.expect('publish', { payload: 'poison' });
+  second.send({ cmd: 'puback', messageId: messageId!, reasonCode: 0x99 });
+  const letter = await reader.receive({ topic: '$dead-letters/queue/crew', payload: 'poison' });
+  expect(letter.properties?.userProperties).toMatchObject({
+    'dead-letter-reason': 'attempt 2 was the last, and the member refused it with reason code 0x99',
+    'dead-letter-topic': 'jobs/bad',
+  });
+  await second.disconnect();
+}
+
+async function checkRightsOfEachJob(site: Site): Promise<void> {
+  expect(await (await site.client({ username: 'none' })).subscribe('$queue/crew')).toEqual([0x87]);
+  const limited = await site.worker('$queue/crew', { username: 'some' });
+  await site.writer.publish('jobs/secret', 'secret', { qos: 1 });
+  await site.writer.publish('jobs/open/1', 'open', { qos: 1 });
+  await limited.receive({ payload: 'open' });
+  await site.sees('crew', { depth: { messages: 1 }, oldest: { topic: 'jobs/secret', isUnwanted: true } });
+  const explain = async (topic: string) =>
+    (await site.broker.api.send(`GET /api/v1/clients/${limited.clientId}/explain?topic=${topic}`)).body;
+  expect(await explain('jobs/secret')).toMatchObject({ verdict: 'no' });
+  expect(await explain('jobs/open/2')).toMatchObject({
+    verdict: 'maybe',
+    summary: expect.stringContaining('queue "crew"'),
+  });
+  await (await site.worker('$queue/crew')).receive({ payload: 'secret' });
+  expect(limited.unread).toEqual([]);
+}
+
+async function boundAndDelete(site: Site): Promise<void> {
+  const { api } = site.broker;
+  expect(await api.status('PUT /api/v1/queues/crew', { filter: 'jobs/#' })).toBe(409);
+  const declared = await api.send('PUT /api/v1/queues/mail', { filter: 'mail/#', messagesMax: 1 });
+  expect(declared.body).toMatchObject({ state: 'running', source: 'api' });
+  expect(await site.writer.publish('mail/1', 'kept', { qos: 1 })).toBe(0);
+  expect(await site.writer.publish('mail/2', 'refused', { qos: 1 })).toBe(0x97);
+  expect(await site.broker.metric('shoalmq_queue_depth_messages', /queue="mail"/)).toBe(1);
+  expect(await api.status('DELETE /api/v1/queues/mail')).toBe(204);
+  await site.declare({});
+  const { body } = await api.send('GET /api/v1/queues');
+  expect(body).toMatchObject({ items: [], leftovers: [{ name: 'crew' }] });
+}
+
+it('a queue keeps jobs for members of every kind, within their rights and its limits', async () => {
+  const site = new Site();
+  await site.start();
+  await declareForEarlyWorker(site);
+  await serveEveryKindOfMember(site);
+  await giveUpAfterAttempts(site);
+  await checkRightsOfEachJob(site);
+  await boundAndDelete(site);
+});

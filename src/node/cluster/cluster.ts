@@ -3,10 +3,9 @@ import type { Env } from '../../base/env.js';
 import { HybridClock } from '../../base/hlc.js';
 import { packageVersion } from '../../base/io/version.js';
 import { type Closable, Scope } from '../../base/scope.js';
-import { isWildcard, readClusterKeys, readTls } from '../../config/cluster.js';
+import { readClusterKeys, readTls } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import type {
-  ClusterContext,
   ClusterPart,
   ClusterState,
   LinkHealth,
@@ -15,20 +14,21 @@ import type {
 } from '../../control/cluster.js';
 import type { Finding } from '../../control/finding.js';
 import { Overlay } from '../../overlay/overlay.js';
-import { RpcHost } from '../../rpc/io/rpc-host.js';
+import type { RpcHost } from '../../rpc/io/rpc-host.js';
 import type { ClusterStores } from '../../store/relay/store-groups.js';
-import { parseAddress } from '../../underlay/io/address.js';
 import { UnderlayDriver } from '../../underlay/io/driver.js';
 import type { Address, HostId } from '../../underlay/message.js';
 import { DEFAULT_TIMING } from '../../underlay/timing.js';
 import { type HostEvent, Underlay, type UnderlayTiming } from '../../underlay/underlay.js';
 import type { PersistentClock } from '../process/persistent-clock.js';
 import { advertisedAddress } from './address.js';
+import { warnWhileAlone } from './alone-warning.js';
 import { BootstrapGate } from './bootstrap-gate.js';
 import { ConflictWatch } from './conflict-watch.js';
 import { watchCredentials } from './credentials.js';
 import { logHostEvent } from './host-events.js';
 import type { MembersFile } from './members-file.js';
+import { openRpcPort } from './rpc-port.js';
 import type { StoredData } from './stored-data.js';
 
 /** A leaving node waits this long for running calls, and at most a third of its time-out for leaving. */
@@ -39,10 +39,6 @@ const HAND_OVER_MS_MAX = 3_000;
 
 /** Leaving normally takes about a second. A node waits no longer than this for it. */
 const LEAVE_MS_MAX = 4_000;
-
-/** The delay of the first warning that the node is still alone, and the interval of further warnings. */
-const ALONE_FIRST_MS = 10_000;
-const ALONE_EACH_MS = 60_000;
 
 /**
  * Creates the cluster membership without binding any port. Throws SHOAL_CLUSTER_KEY, SHOAL_CLUSTER_ADDRESS or
@@ -106,7 +102,7 @@ export class Cluster implements ClusterState, Closable {
   private isStarted = false;
   private handingOver: Promise<void> | undefined;
   private leaving: Promise<void> | undefined;
-  private aloneTimer: NodeJS.Timeout | undefined;
+  private aloneWarning: Closable | undefined;
 
   constructor(config: Config, env: Env, options: Prepared) {
     const { keys, time, stores, links, modules, parts, evicted } = options;
@@ -188,7 +184,10 @@ export class Cluster implements ClusterState, Closable {
   /** Binds the ports and starts to contact the seeds. Throws SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
   async start(): Promise<void> {
     // RPC opens first, so that any host that discovers this one can call it.
-    const services = await this.openServices();
+    const { services, context } = await openRpcPort(this, this.config, this.env);
+    this.services = services;
+    for (const part of this.parts) part.join(context);
+    this.stores.join(context);
     await this.driver.start();
     this.isStarted = true;
     this.bootstrapGate.check();
@@ -198,63 +197,11 @@ export class Cluster implements ClusterState, Closable {
     };
     const { config, driver, keys, files } = this;
     await watchCredentials({ config, log: this.env.log, driver, services, keys, renewed }, files);
-    this.aloneTimer = setTimeout(() => this.warnIfAlone(), ALONE_FIRST_MS);
-    const { env, seeds } = this.config.cluster;
+    const { env, seeds } = config.cluster;
+    this.aloneWarning = warnWhileAlone(this, seeds, this.env.log);
     this.env.log.info(
       { address: this.address, rpc: services.address, env, seeds, id: this.machine.self.id },
       'the cluster port is open',
-    );
-  }
-
-  private async openServices(): Promise<RpcHost> {
-    const { config, env, machine } = this;
-    const { host, port } = config.rpc;
-    const own = parseAddress(machine.self.address)!.host;
-    const isElsewhere = config.cluster.advertise !== undefined || isWildcard(host);
-    const services = await RpcHost.open({
-      self: machine.self.id,
-      version: packageVersion(),
-      env,
-      host: host.replace(/^\[(.*)\]$/, '$1'),
-      port,
-      announcedHost: isElsewhere ? own : host,
-      tls: readTls(config, 'rpc'),
-      overlay: machine,
-      overlayUsed: () => this.driver.act(() => undefined),
-    });
-    this.services = services;
-    const context: ClusterContext = {
-      self: machine.self,
-      address: own,
-      rpc: services.rpc,
-      overlay: machine,
-      overlayUsed: () => this.driver.act(() => undefined),
-      hosts: () => machine.hosts().map(({ record }) => record),
-      lost: () => machine.lostHosts().map(({ record }) => record),
-      isFirst: () => this.isFirst(),
-      own: server => services.own(server),
-    };
-    for (const part of this.parts) part.join(context);
-    this.stores.join(context);
-    return services;
-  }
-
-  private isFirst(): boolean {
-    const { driver, machine, config } = this;
-    const isResolved = driver.seeds().filter(({ addresses }) => addresses.length > 0).length;
-    return isResolved >= config.cluster.seeds.length && machine.seedStates().length === 0;
-  }
-
-  /** Warns while no seed answers. A host with another cluster key stays silent, so this node cannot learn the cause. */
-  private warnIfAlone(): void {
-    this.aloneTimer = setTimeout(() => this.warnIfAlone(), ALONE_EACH_MS);
-    const { seeds } = this.config.cluster;
-    const asked = this.machine.seedStates().filter(({ answeredMs, tries }) => answeredMs === 0 && tries > 1);
-    if (this.standing !== 'member' || this.machine.hosts().length > 1 || asked.length === 0) return;
-    if (this.underlay.conflicts.all().length > 0) return;
-    this.env.log.warn(
-      { seeds, asked: asked.length },
-      'alone: no seed answers. The seeds are not running, are unreachable by UDP and TCP, or have another cluster.key; run "shoalmq cluster doctor"',
     );
   }
 
@@ -296,7 +243,7 @@ export class Cluster implements ClusterState, Closable {
   }
 
   async close(): Promise<void> {
-    clearTimeout(this.aloneTimer);
+    this.aloneWarning?.close();
     this.conflictWatch.close();
     this.bootstrapGate.close();
     await this.files.close();

@@ -7,13 +7,21 @@ import {
   KV_QUEUED_BYTES,
   KV_REPLICAS,
   KV_SESSIONS,
+  RETAINED,
+  RETAINED_BYTES,
+  RETAINED_SYS,
 } from '../../base/metrics.js';
 import { InboxCoprocessor } from '../../inbox/inbox.js';
 import { Tally } from '../../inbox/state/tallies.js';
-import type { RaftStore } from '../../kv/replicated/raft-store.js';
+import type { StoreRanges } from '../../store/store.js';
 
 /** Updates the metrics of what a store holds and applies. */
-export function measureStore(store: RaftStore, { values }: CounterBlock): void {
+export function measureStore({ raft: store, inbox, retain }: StoreRanges, counters: CounterBlock): void {
+  inbox.measure(counters);
+  const { values } = counters;
+  values[RETAINED] = retain.messages;
+  values[RETAINED_SYS] = retain.messages - retain.storedCount;
+  values[RETAINED_BYTES] = retain.bytes;
   const replicas = [...store.replicas];
   const held = new Tally();
   for (const { state } of replicas)

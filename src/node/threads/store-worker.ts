@@ -5,29 +5,19 @@ import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { SteadyClock } from '../../base/io/steady-clock.js';
-import {
-  COMMIT_OPERATIONS,
-  CounterBlock,
-  KV_FRAMES_DROPPED,
-  RETAIN_SCANS,
-  RETAINED,
-  RETAINED_BYTES,
-  RETAINED_SYS,
-} from '../../base/metrics.js';
+import { COMMIT_OPERATIONS, CounterBlock, KV_FRAMES_DROPPED, RETAIN_SCANS } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
 import type { Question, StoreKind } from '../../clients/questions.js';
 import { isClustered } from '../../config/cluster.js';
 import { OP, type Op } from '../../contract/contract.js';
-import { forStoreLinks, linkIdOf, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
-import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { LinkPort } from '../../deliverer/io/link-port.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
 import { hasReplicatedData, keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
-import { SERVICE, TENANT_SERVICES } from '../../kv/keys.js';
+import { SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { CLIENTS_QUESTION } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
@@ -35,8 +25,6 @@ import { USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../shard/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
 import { StoreDriver } from '../../store/io/driver.js';
-import { StoreWire } from '../../store/peer-links.js';
-import { StoreProxy } from '../../store/proxy/proxy.js';
 import { STANDALONE_STATUS } from '../../store/relay/relay.js';
 import { KvThread } from '../../store/relay/store-side.js';
 import { frameIn, Siblings } from '../../store/siblings.js';
@@ -46,12 +34,12 @@ import { TransferHandler } from '../../store/transfer/handler.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
-import type { Migration } from '../migrate/migration.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
 import { markRetired } from '../store-folders.js';
-import { listenForLinks, ThreadLinks } from './links.js';
+import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
+import { StoreAvailability } from './store-availability.js';
 import {
   envOf,
   idle,
@@ -63,6 +51,7 @@ import {
 } from './store-control.js';
 import { measureStore } from './store-figures.js';
 import { StoreMesh } from './store-mesh.js';
+import { StoreNetwork } from './store-network.js';
 
 /**
  * Runs a store thread until it is told to stop. Rejects with a coded error if its database cannot be opened or is
@@ -88,7 +77,6 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
 }
 
 const TICK_MS = 100;
-const LEADERLESS_SECONDS = 5;
 const TICKS_A_SECOND = 10;
 const POLL_FRAMES_MAX = 4096;
 /** The mesh index of the main thread. */
@@ -107,29 +95,19 @@ class StoreWorker {
   private readonly host: StoreDriver;
   private readonly ranges: StoreRanges;
   private readonly diskGuard: DiskGuard | undefined;
-  private readonly links: ThreadLinks | undefined;
-  private readonly wire: StoreWire | undefined;
+  private readonly network: StoreNetwork | undefined;
   private readonly siblings: Siblings | undefined;
-  /** The store's number within its node and group. */
-  private readonly number: number;
-  private readonly storeProxy: StoreProxy | undefined;
+  private readonly availability: StoreAvailability;
   private readonly modules: number;
   private readonly loop: TurnLoop;
   private readonly main: MainThread;
   private readonly usage = new StoredUsage(usage => this.main.report(USAGE, usage));
   private readonly kvReader = new ByteReader();
-  private readonly scope: Scope;
   private readonly dataDir: string;
-  private migration: Migration | undefined;
-  private isMigrated: boolean;
-  /** The number of migration steps that were applied a second ago. */
-  private migratedSteps = 0;
   private ticks = 0;
   /** The number of requests that were handled by the end of the last turn. */
   private requests = 0;
-  private isStored = false;
   private isLeaving = false;
-  private leaderlessSeconds = 0;
   private failed = false;
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
@@ -137,11 +115,8 @@ class StoreWorker {
   /** `scope` owns everything that the worker opens. */
   constructor(input: StoreWorkerInput, scope: Scope, engine: SnapshotEngine, linkPort?: LinkPort) {
     const { config, part } = input;
-    this.scope = scope;
     this.dataDir = config.node.dataDir;
     this.modules = modulesOf(config);
-    this.number = input.extra?.number ?? 0;
-    this.isMigrated = config.storage.kind === 'memory';
     this.port = input.port;
     this.time = new SteadyClock(input.origin);
     this.env = envOf(input.port, this.time);
@@ -157,7 +132,7 @@ class StoreWorker {
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
     this.main.on(CLIENTS_QUESTION, question => this.answer(question));
     const isBehind = () => this.ranges.isBehind;
-    const isHeld = () => this.storeProxy?.isBehind === true;
+    const isHeld = () => this.network?.proxy.isBehind === true;
     const siblings = [...(input.siblings?.values() ?? [])];
     this.mesh = scope.own(new StoreMesh(part, POLL_FRAMES_MAX, this.onFrame, isBehind, isHeld, siblings));
     this.mesh.onDrained = peer => {
@@ -165,20 +140,17 @@ class StoreWorker {
       this.turnSoon();
     };
     this.kv = scope.own(this.openKv());
-    if (linkPort !== undefined) {
-      this.links = scope.own(this.openLinks(input, linkPort));
-      this.wire = this.openWire(this.links.deliverer);
-      this.storeProxy = this.openStoreProxy(input, this.links.deliverer);
-    }
+    this.network = linkPort && scope.own(this.openNetwork(input, linkPort));
     this.siblings = this.openSiblings(input);
     this.ranges = this.openRanges(input, new MeteredEngine(engine, this.counters));
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;
-    const threads = this.storeProxy ?? this.mesh;
+    const threads = this.network?.proxy ?? this.mesh;
     if (storage.kind === 'disk') this.diskGuard = new DiskGuard(engine, node.dataDir, this.counters, threads);
     this.host = this.openHost(input);
     this.loop = scope.own(new TurnLoop(this.mesh, this.endTurn));
     scope.own(everyTick(TICK_MS, this.tick));
+    this.availability = scope.own(new StoreAvailability(input, this.ranges, this.network?.proxy));
     this.port.on('message', this.onControl);
     // Crash recovery must have been written to disk before the store serves anything.
     if (this.ranges.raft.failures > 0)
@@ -186,25 +158,9 @@ class StoreWorker {
     else post(this.port, { kind: 'ready' });
   }
 
-  /** Starts to migrate the data of an older release, if there is any. */
   async startMigration(): Promise<void> {
-    const { V2Store } = await import('../migrate/v2-store.js');
-    const v2Store = V2Store.open(this.dataDir);
-    if (v2Store === undefined) {
-      this.isMigrated = true;
-      this.reportStored();
-      return;
-    }
-    if (servicesOf(this.modules).size < TENANT_SERVICES.size)
-      throw new ShoalError(
-        'SHOAL_CONFIG_INVALID',
-        `${this.dataDir} holds sessions and retained messages of an older release, which only a node with all modules can migrate: start it once with services.inbox.enabled and services.retain.enabled`,
-      );
-    const { Migration } = await import('../migrate/migration.js');
-    const { time, env } = this;
-    const clocks = { nowMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() };
-    this.migration = this.scope.own(new Migration(v2Store, this.ranges, env.log, clocks));
-    this.turnSoon();
+    await this.availability.startMigration(this.env, this.time);
+    if (this.availability.migration !== undefined) this.turnSoon();
   }
 
   private openKv(): KvThread {
@@ -234,55 +190,32 @@ class StoreWorker {
     return (this.host as StoreDriver | undefined)?.statuses;
   }
 
-  private openWire(deliverer: Deliverer): StoreWire {
-    return new StoreWire({
-      deliverer,
-      linkIdOf: store => {
-        const host = this.statuses?.hostOf(store) ?? 0;
-        return host && linkIdOf(host, this.statuses!.threadOf(store));
-      },
+  private openNetwork(input: StoreWorkerInput, port: LinkPort): StoreNetwork {
+    const { env, counters, mesh } = this;
+    return new StoreNetwork(input, {
+      env,
+      counters,
+      mesh,
+      port,
+      ranges: () => this.ranges,
+      statuses: () => this.statuses,
       sendViaMain: this.kv.frame,
       onFrame: frame => this.storeFrame(frame),
-      writeBarrier: () => this.ranges.writeBarrier,
-      storeProxy: () => this.storeProxy!,
-      onThreadCall: (peer, op, callId, body) => this.ranges.inbox.threads.relay(peer, op, callId, body),
-      onReply: (peer, bytes, start, end) => this.ranges.handle(peer, bytes, start, end),
+      onRequest: (peer, bytes, start, end) => this.request(peer, bytes, start, end),
+      turnSoon: () => this.turnSoon(),
     });
   }
 
   private openSiblings({ siblings: peers, remote }: StoreWorkerInput): Siblings | undefined {
     if (peers === undefined) return undefined;
     const host = remote?.hosts.self.id ?? STANDALONE_STATUS.self;
-    const sendElsewhere = this.wire?.frame ?? this.kv.frame;
+    const sendElsewhere = this.network?.wire.frame ?? this.kv.frame;
     return new Siblings({ mesh: this.mesh, peers, host, statuses: () => this.statuses, sendElsewhere });
   }
 
-  private openStoreProxy(
-    { mqttPeers, matchPeer, extra }: StoreWorkerInput,
-    deliverer: Deliverer,
-  ): StoreProxy {
-    const { env, mesh } = this;
-    // No request about retained messages comes to an extra store, so it needs no proxy for them.
-    const modules = extra === undefined ? this.modules : this.modules | MODULE.RETAIN;
-    return new StoreProxy({
-      env,
-      deliverer,
-      mesh,
-      modules,
-      mqttPeers,
-      matchPeer,
-      stateOf: module => this.ranges.stateOf(servicesOf(module)),
-      joins: peer => this.ranges.inbox.keySpaceReports.join(peer),
-      leaves: peer => this.ranges.inbox.keySpaceReports.leave(peer),
-      handle: (peer, bytes, start, end) => this.request(peer, bytes, start, end),
-      lost: peer => this.ranges.peerLost(peer),
-      isBehind: () => this.ranges.isBehind,
-      isNodeLocal: (op, body) => this.ranges.retain.isNodeLocal(op, body),
-    });
-  }
-
   private openRanges(input: StoreWorkerInput, engine: SnapshotEngine): StoreRanges {
-    const { mesh, env, time, wire, kv, storeProxy, modules } = this;
+    const { mesh, env, time, network, kv, modules } = this;
+    const { wire, proxy } = network ?? {};
     const { limits, storage } = input.config;
     const { mqttPeers, matchPeer, stored } = input;
     const services = servicesOf(modules);
@@ -293,8 +226,8 @@ class StoreWorker {
       env,
       services,
       rings: mesh,
-      proxiedWrites: storeProxy,
-      mqttPeers: storeProxy?.publishers ?? mqttPeers,
+      proxiedWrites: proxy,
+      mqttPeers: proxy?.publishers ?? mqttPeers,
       matchPeer: matchPeer !== 0 ? matchPeer : undefined,
       nowMs: () => time.nowMs(),
       limits: {
@@ -303,12 +236,12 @@ class StoreWorker {
       },
       hashKeys: keys,
       stored: stored && new StoredClients(stored, keys),
-      send: storeProxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
-      congested: storeProxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
+      send: proxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
+      congested: proxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
       sendFrame: this.siblings?.frame ?? wire?.frame ?? kv.frame,
       writeBarrierWire: wire ?? NO_PEERS,
       flush: () => {
-        this.links?.deliverer.flush();
+        network?.flush();
         this.siblings?.flush();
         mesh.publish(MAIN);
       },
@@ -343,7 +276,7 @@ class StoreWorker {
       cores: 1,
       zone: config.node.zone,
       services: services.map(wholeService),
-      thread: this.number,
+      thread: extra?.number ?? 0,
       isDraining: kept.size === 0 || isRetiring,
       mayBootstrap: isClustered(config) && extra === undefined,
       onRetired: isRetiring ? () => this.retired() : undefined,
@@ -374,40 +307,12 @@ class StoreWorker {
     );
   }
 
-  private openLinks({ config, remote }: StoreWorkerInput, port: LinkPort): ThreadLinks {
-    return new ThreadLinks({
-      config,
-      env: this.env,
-      port,
-      counters: this.counters,
-      input: { ...remote!, hosts: forStoreLinks(remote!.hosts, this.number) },
-      shard: SOLE_THREAD.STORE,
-      schedule: () => this.turnSoon(),
-      report: report => post(this.port, report),
-      handler: {
-        onFrame: (peer, bytes, start, end) => {
-          this.wire!.receive(peer, bytes, start, end);
-          this.turnSoon();
-        },
-        onLost: peer => this.lost(peer),
-        onReset: peer => this.lost(peer),
-        onDrained: () => this.turnSoon(),
-      },
-    });
-  }
-
-  /** Called when the store thread of another node was restarted or is gone. */
-  private lost(peer: number): void {
-    this.wire!.lost(peer);
-    this.ranges.peerLost(peer);
-  }
-
   private readonly onFrame = (peer: number, bytes: Buffer, start: number, end: number): void => {
     const op = bytes[start] as Op;
     try {
       if (op === OP.STORE_FRAME) this.storeFrame(frameIn(bytes, start, end));
       else if (KvThread.owns(op)) this.control(bytes, start, end);
-      else if (this.storeProxy?.takes(peer, bytes, start, end) !== true)
+      else if (this.network?.proxy.takes(peer, bytes, start, end) !== true)
         this.request(peer, bytes, start, end);
     } catch (error) {
       this.fail(error);
@@ -423,7 +328,7 @@ class StoreWorker {
     this.kv.onFrame(this.kvReader.over(bytes, start, end));
     const { isLeaving } = this.host;
     // Frontends are sent away only once, because a frontend that finds no other backend comes back.
-    if (isLeaving && !this.isLeaving) this.storeProxy?.proxyServer.closeAll();
+    if (isLeaving && !this.isLeaving) this.network?.proxy.proxyServer.closeAll();
     this.isLeaving = isLeaving;
   }
 
@@ -434,17 +339,16 @@ class StoreWorker {
   }
 
   private readonly endTurn = (): void => {
-    const { ranges } = this;
+    const { ranges, availability } = this;
     try {
-      this.migration?.turn();
+      availability.migration?.turn();
       if (this.diskGuard?.isTooFullForJournal) ranges.journal.drain();
       ranges.turn();
       this.diskGuard?.check(ranges.raft.failures);
       this.host.setFull(this.diskGuard?.isFull === true);
       this.host.turnAfterPause();
       this.kv.turned();
-      this.storeProxy?.turned();
-      this.links?.deliverer.flush();
+      this.network?.turned();
       if (ranges.requests > this.requests)
         this.counters.observe(COMMIT_OPERATIONS, ranges.requests - this.requests);
       this.requests = ranges.requests;
@@ -453,22 +357,14 @@ class StoreWorker {
       this.fail(error);
       return;
     }
-    this.reportStored();
-    if (ranges.pending || this.migration?.isReady) this.loop.schedule();
+    availability.reportStored();
+    if (ranges.pending || availability.migration?.isReady) this.loop.schedule();
   };
-
-  private reportStored(): void {
-    if (this.migration?.isDone === true) this.isMigrated = true;
-    if (this.isStored || !this.isMigrated || !this.ranges.isStored) return;
-    if (this.storeProxy?.isStored === false) return;
-    this.isStored = true;
-    post(this.port, { kind: 'stored' });
-  }
 
   private readonly tick = (): void => {
     try {
       this.ranges.tick();
-      this.storeProxy?.tick();
+      this.network?.proxy.tick();
       this.usage.tick(this.ranges);
       if (++this.ticks % TICKS_A_SECOND === 0) this.everySecond();
     } catch (error) {
@@ -478,37 +374,14 @@ class StoreWorker {
     if (this.ranges.pending || this.ranges.hasPendingProposals) this.turnSoon();
   };
 
-  /** Reports a lost quorum after LEADERLESS_SECONDS without a leader, which is longer than an election takes. */
-  private checkQuorum(): void {
-    if (!this.isStored) return;
-    const hadQuorum = this.leaderlessSeconds < LEADERLESS_SECONDS;
-    const isLed = this.ranges.isLed && this.storeProxy?.isLed !== false;
-    this.leaderlessSeconds = isLed ? 0 : this.leaderlessSeconds + 1;
-    const hasQuorum = this.leaderlessSeconds < LEADERLESS_SECONDS;
-    if (hasQuorum !== hadQuorum) post(this.port, { kind: 'quorum', hasQuorum });
-  }
-
   private everySecond(): void {
-    const { ranges, counters, wire, kv } = this;
-    this.checkQuorum();
+    const { ranges, counters, network, kv, siblings } = this;
+    this.availability.second();
     ranges.second();
-    this.reportMigrationProgress();
-    ranges.inbox.measure(counters);
-    const { values } = counters;
-    values[RETAINED] = ranges.retain.messages;
-    values[RETAINED_SYS] = ranges.retain.messages - ranges.retain.storedCount;
-    values[RETAINED_BYTES] = ranges.retain.bytes;
-    measureStore(ranges.raft, counters);
-    values[KV_FRAMES_DROPPED] = kv.dropped + (wire?.dropped ?? 0) + (this.siblings?.dropped ?? 0);
+    measureStore(ranges, counters);
+    counters.values[KV_FRAMES_DROPPED] = kv.dropped + (network?.wire.dropped ?? 0) + (siblings?.dropped ?? 0);
     sampleRings(this.mesh, counters);
     this.turnSoon();
-  }
-
-  private reportMigrationProgress(): void {
-    if (this.isMigrated || this.migration === undefined) return;
-    const { done } = this.migration;
-    if (done > this.migratedSteps) post(this.port, { kind: 'migrating' });
-    this.migratedSteps = done;
   }
 
   private async answer({ kind, request, isFirst }: Question): Promise<unknown> {
@@ -525,12 +398,8 @@ class StoreWorker {
     if (control.kind === 'message') return void this.main.receive(control);
     if (control.kind === 'limits') return this.ranges.inbox.setLimits(control.limits);
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
-      this.links?.onControl(control.kind === 'hosts' ? forStoreLinks(control, this.number) : control);
-      if (control.kind === 'hosts') {
-        this.wire?.hosts(control);
-        this.storeProxy?.hosts(control);
-        this.host.setHostList(control);
-      }
+      this.network?.onControl(control);
+      if (control.kind === 'hosts') this.host.setHostList(control);
       this.turnSoon();
       return;
     }
@@ -543,7 +412,7 @@ class StoreWorker {
     }
     try {
       this.ranges.peerLost(control.peer);
-      this.storeProxy?.threadLost(control.peer);
+      this.network?.proxy.threadLost(control.peer);
     } catch (error) {
       this.fail(error);
     }

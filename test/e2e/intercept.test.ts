@@ -14,14 +14,23 @@ const REFUSED = 0x83;
 
 const far = useBroker({ set: { 'threads.mqtt': 1 } });
 
-it('refuses and moves the messages of clients and of a bridge, and follows a reload', async () => {
+it('refuses and moves the messages of clients and of a bridge, also delayed ones, and follows a reload', async () => {
   const broker = new FileBroker({ 'threads.mqtt': 2 });
-  const port = await freePort();
+  const [port, closedPort] = [await freePort(), await freePort()];
+  const closed = { kind: 'tcp', port: closedPort, auth: { aclFile: broker.file('acl', 'topic deny #\n') } };
   const configWith = (plugin: string) => ({
-    listeners: { tcp: { port } },
+    // The rules of a listener with this name must not be taken for the bridge's.
+    listeners: { tcp: { port }, bridge: closed },
     auth: { plugin, anonymous: true },
     bridges: {
-      site: { url: `mqtt://127.0.0.1:${far.ports.tcp}`, topics: [{ filter: '#', direction: 'in' }] },
+      site: {
+        url: `mqtt://127.0.0.1:${far.ports.tcp}`,
+        topics: [
+          { filter: 'a/#', direction: 'in' },
+          { filter: 'legacy/#', direction: 'in' },
+          { filter: '#', direction: 'in', remotePrefix: 'later/', localPrefix: '$delayed/0/' },
+        ],
+      },
     },
   });
   await broker.write(configWith(broker.file('validate.mjs', VALIDATING!))).start();
@@ -51,5 +60,8 @@ it('refuses and moves the messages of clients and of a bridge, and follows a rel
     await publisher.publish('legacy/a', 'x', { qos: 1, retain: true });
     await reader.receive({ topic: `devices/${clientId}/a`, payload: 'x' });
   }
+  await broker.api.send('POST /api/v1/bans?tenant=default', { kind: 'clientId', who: '$bridge/site' });
+  await remote.publish('later/legacy/b', 'y', { qos: 1 });
+  await reader.receive({ topic: 'devices/$bridge/site/b', payload: 'y' });
   await reader.expectNoMore();
 });

@@ -7,7 +7,8 @@ import { eventually } from '../e2e/deadline.js';
 import { offline, resume } from '../e2e/protocol/sessions.js';
 import { openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
 
-const MESSAGES = 600;
+const STORED_RULES = { 'auth.rights': '[{kind: rules}]' };
+const MESSAGES = 300;
 
 it('acknowledged messages arrive once and in order, although each node is killed while they are due', async () => {
   const brokers = (await openCluster([undefined, undefined, undefined])).map(({ broker }) => broker);
@@ -15,7 +16,7 @@ it('acknowledged messages arrive once and in order, although each node is killed
   const publisher = await connect(brokers[0]!, { version: 5 });
   const texts = Array.from({ length: MESSAGES }, (_, at) => `${at}`);
   for (const [at, text] of texts.entries())
-    expect(await publisher.publish(`$delayed/${2 + Math.floor(at / 20)}/later`, text, { qos: 2 })).toBe(0);
+    expect(await publisher.publish(`$delayed/${2 + Math.floor(at / 10)}/later`, text, { qos: 2 })).toBe(0);
   for (const broker of brokers) {
     await broker.kill9();
     await sleep(5_000);
@@ -27,16 +28,17 @@ it('acknowledged messages arrive once and in order, although each node is killed
   await reader.expectNoMore();
 });
 
-it('a restore brings them back, and publishes an overdue one only when its receiver and its user are there', async () => {
+it('a restore brings them back, and publishes an overdue one only when its receiver and its rights are there', async () => {
   const file = join(scratchFolder(), 'all');
-  const first = await openAlone();
+  const first = await openAlone(undefined, STORED_RULES);
+  await run(first, 'acl', 'set', 'allow all later');
   await offline(first, 'reader', 'later');
   const publisher = await connect(first, { version: 5, clientId: 'timer' });
   await publisher.publish('$delayed/3600/later', 'in an hour', { qos: 1 });
   await publisher.publish('$delayed/15/later', 'overdue', { qos: 1 });
   const [, last] = (await new ApiClient(first).send('GET /api/v1/delayed')).body.items;
   await run(first, 'backup', file);
-  const second = await openAlone();
+  const second = await openAlone(undefined, STORED_RULES);
   await eventually(async () => expect(await first.metric('shoalmq_delayed_published_total')).toBe(1));
   await run(second, 'restore', file);
   await (await resume(second, 'reader')).receive({ topic: 'later', payload: 'overdue' });

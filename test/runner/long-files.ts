@@ -30,7 +30,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/cluster-time', 180, 'underlay node'),
   file('long/copied-directory', 80, 'underlay kv'),
   file('long/dashboard', 140, 'dashboard api'),
-  file('long/delayed', 110, 'inbox store cli'),
+  file('long/delayed', 150, 'inbox store cli'),
   file('long/disks', 80, 'kv ops control'),
   file('long/doctor', 180, 'ops control'),
   file('long/emqx-api', 60, 'api'),

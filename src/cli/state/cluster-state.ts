@@ -25,6 +25,8 @@ const STALL_REMEDY =
   '"shoalmq cluster doctor" says what is wrong; then run the command again, and it resumes where it stopped.';
 const HOLE_REMEDY = 'Start the nodes that have them, or add --partial to save all other data.';
 const ENTRIES_AT_ONCE = 16;
+/** Imported users and rules are in effect on all nodes after this time. */
+const RECORDS_SETTLE_MS = 2_000;
 
 /** Waits with exponential backoff, and throws when there has been no progress for `STALL_MS_MAX`. */
 class Backoff {
@@ -189,6 +191,7 @@ export async function importRecords(
   for (const feed of feeds.values()) await feed.finish();
   await entries.finish();
   if (hasDelayed) {
+    if (counts.entries > 0) await sleep(RECORDS_SETTLE_MS);
     for await (const record of read()) if (record.kind === RECORD.DELAYED) await add(record);
     for (const feed of feeds.values()) await feed.finish();
   }

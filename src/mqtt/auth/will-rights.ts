@@ -1,4 +1,5 @@
 import { DROP, DROPS } from '../../base/metrics.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { WillOrigin } from '../../contract/will.js';
 import type { Access } from '../../plugin/access.js';
 import type { Identity } from '../../plugin/plugin.js';
@@ -18,7 +19,9 @@ export function originOf(
 ): WillOrigin {
   const { tenant, clientId, user } = identity;
   const login = saveLogin(identity, { topic: finalTopicOf(shard, tenant, topic), qos, retain });
-  return { clientId, user, address: remote.remoteAddress, listener: access.name, login };
+  // No rules apply to a bridge, not even those of a listener that has the name of its access.
+  const listener = remote.bridge === undefined ? access.name : '';
+  return { clientId, user, address: remote.remoteAddress, listener, login };
 }
 
 /**
@@ -82,7 +85,10 @@ export class WillRights {
   private admits(tenant: string, client: Omit<WillOrigin, 'listener' | 'login'> | undefined): boolean {
     const { tenants, bans } = this.shard;
     if (!tenants.isActive(tenant)) return false;
-    return client === undefined || !bans.isBanned({ ...client, tenant }, this.shard.wallMs());
+    if (client === undefined) return true;
+    // A tenant's own bans do not apply to the operator's bridges.
+    const isBridge = client.clientId.startsWith(BRIDGE_ID_PREFIX);
+    return !bans.isBanned({ ...client, tenant: isBridge ? undefined : tenant }, this.shard.wallMs());
   }
 
   private mayPublish(

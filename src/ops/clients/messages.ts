@@ -150,5 +150,8 @@ export async function deleteDelayed(context: RequestContext, query: Query<'delet
     deleted += await remove(slice.items);
     from = slice.next;
   }
+  // Without a filter a tenant is being deleted, which must also work beside nodes of 0.3.0. They never answer.
+  if (deleted === 0 && filter !== undefined && context.silent.length > 0)
+    throw context.notFound('no delayed message matches');
   return deleted;
 }

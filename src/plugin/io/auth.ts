@@ -85,7 +85,7 @@ function checkOverlap(
     throw pluginFault(
       plugin,
       'has no authenticator',
-      'Set auth.passwordFile, or say auth.anonymous: true outright.',
+      'Set auth.passwordFile, or say auth.anonymous: true outright, which admits other machines too unless the host of each listener is 127.0.0.1.',
     );
   if (authorizer && aclFile !== undefined)
     throw pluginFault(plugin, 'has an authorizer, so auth.aclFile would not be used', ONE_SOURCE);

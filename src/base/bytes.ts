@@ -5,6 +5,11 @@ import { viewOf, WordCopy } from './word-copy.js';
 /** The shared empty buffer. */
 export const NO_BYTES: Buffer = Buffer.alloc(0);
 
+/** Returns a Buffer on the same memory. */
+export function bufferOf(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+}
+
 /**
  * A growing little-endian buffer for ring frames and stored records. One writer is reused for many frames:
  * `reset()` keeps the memory. Positions are bytes.

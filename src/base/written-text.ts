@@ -1,3 +1,5 @@
+import { bufferOf } from './bytes.js';
+
 /**
  * Decodes text that a person wrote, however their editor saved it: UTF-8 or UTF-16, with or without a byte-order mark,
  * with LF, CRLF or CR. Invalid bytes become U+FFFD ({@link UNREADABLE}), so they do no harm in a comment. Parsers
@@ -15,7 +17,7 @@ export const UNREADABLE_FAULT = 'has a letter that is not UTF-8: save the file a
 
 /** The text, with every line ended by LF and without the mark. */
 export function writtenText(bytes: Uint8Array): string {
-  const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  const buffer = bufferOf(bytes);
   return decode(buffer)
     .replace(/^\ufeff/, '')
     .replace(/\r\n?/g, '\n');

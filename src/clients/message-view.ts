@@ -1,4 +1,5 @@
 /** Converts between an operator's messages and the broker's (contract/message.ts). */
+import { bufferOf } from '../base/bytes.js';
 import { Message, remainingSeconds } from '../contract/message.js';
 import type { MessageProperties, MessageView, NewMessage } from './clients.js';
 import { SLICE_BYTES_MAX } from './questions.js';
@@ -123,8 +124,4 @@ export function publishBytes(
 /** Returns the size of a Variable Byte Integer. */
 export function lengthBytes(value: number): number {
   return value < 0x80 ? 1 : 1 + lengthBytes(Math.floor(value / 0x80));
-}
-
-function bufferOf(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }

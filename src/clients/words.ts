@@ -1,4 +1,5 @@
 /** The phrases that errors, explanations and tables share. */
+import type { Subscription } from './clients.js';
 
 /** Quotes a name that a client has chosen, so that its ends are clear. */
 export function quote(text: string): string {
@@ -7,6 +8,16 @@ export function quote(text: string): string {
 
 export function counted(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}
+
+/** Names the options that a subscription has set. The text is empty if there are none. */
+export function optionsOf({ noLocal, retainAsPublished, subscriptionId }: Subscription): string {
+  const options = [
+    noLocal && 'no local',
+    retainAsPublished && 'retain as published',
+    subscriptionId && `id ${subscriptionId}`,
+  ];
+  return options.filter(Boolean).join(', ');
 }
 
 /** Says which nodes did not answer. */

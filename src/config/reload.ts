@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { ShoalError } from '../base/errors.js';
+import { isObject } from '../base/json.js';
 import type { Config } from './config.js';
 import { factsOf } from './keys.js';
 import { authOf, type ListenerSettings, listenersOf } from './listeners.js';
@@ -87,11 +88,7 @@ export function copyKey(key: string, from: Config, to: Config): void {
 function changedKeys(before: object, after: object): string[] {
   return Object.keys({ ...before, ...after }).flatMap(name => {
     const [one, other] = [(before as Section)[name], (after as Section)[name]];
-    if (isSection(one) && isSection(other)) return changedKeys(one, other).map(key => `${name}.${key}`);
+    if (isObject(one) && isObject(other)) return changedKeys(one, other).map(key => `${name}.${key}`);
     return isDeepStrictEqual(one, other) ? [] : [name];
   });
-}
-
-function isSection(value: unknown): value is Section {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

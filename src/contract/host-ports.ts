@@ -9,17 +9,19 @@ import type { StoreGroup, StorePort } from './hosts.js';
  * modules, u8 g, g × (text group, u16 store port, u8 modules), u8 s, s × (u8 thread, u16 store port).
  */
 export interface HostPorts {
-  /** The highest frame version that the node reads and writes. */
+  /** The highest frame version that the node reads and writes. A frame has the lowest among its sender and receivers. */
   readonly frameVersion: number;
   /** The host name or IP address at which the node's threads listen. */
   readonly address: string;
   /** The port of the match thread, or 0 while there is none. */
   readonly matchPort: number;
+  /** A restarted thread has a new port. */
   readonly mqttPorts: readonly number[];
   /** The port of the store thread, or 0 while there is none. */
   readonly storePort: number;
   /** The node's modules, as bits of MODULE. */
   readonly modules: number;
+  /** The store threads for groups of tenants (`storage.groups`). */
   readonly groups: readonly StoreGroup[];
   readonly extra: readonly StorePort[];
 }

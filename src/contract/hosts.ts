@@ -2,33 +2,17 @@
  * Describes the other nodes to a worker thread. Main passes the whole list in each thread's input, and sends it again
  * over the thread's control port after every change.
  */
+import type { HostPorts } from './host-ports.js';
 
 /** One incarnation of another node's process. */
-export interface RemoteHost {
+export interface RemoteHost extends Omit<HostPorts, 'extra'> {
   /** A number that this node's main thread assigns, counting from 1. It is never reused. */
   readonly number: number;
   /** The underlay's id of the remote process. */
   readonly id: number;
   readonly name: string;
-  /** The IP address at which the node's threads listen for links. */
-  readonly address: string;
-  /** The port of the node's match thread, or 0 while it has none. */
-  readonly matchPort: number;
-  /** The ports of the node's mqtt threads. A restarted thread has a new port. */
-  readonly mqttPorts: readonly number[];
-  /** The port of the node's store thread, or 0 while it has none. */
-  readonly storePort: number;
-  /** The modules that the node runs, as bits of {@link MODULE}. */
-  readonly modules: number;
-  /** The node's store threads for groups of tenants (`storage.groups`). */
-  readonly groups: readonly StoreGroup[];
   /** The extra store threads of the node's default group (`threads.apply`). Each has a host number of its own. */
   readonly extra?: readonly (StorePort & { readonly number: number })[];
-  /**
-   * The highest frame version that the node reads and writes. A frame uses the lowest version among its sender and
-   * receivers.
-   */
-  readonly frameVersion: number;
 }
 
 /** A store thread that serves only the tenants of one group. */

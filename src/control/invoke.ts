@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { isObject } from '../base/json.js';
 import { ClientsError } from '../clients/clients.js';
 import { RecordsError } from '../records/records.js';
 import { TENANT_PREFIX_LENGTH_MAX } from '../rpc/traffic.js';
@@ -89,7 +90,7 @@ function withTenantInPlace(
   const isField = Object.hasOwn(shapeOf(route.body), 'tenant');
   if (route.scope !== 'tenant' && !isField) return { query, body, tenant: caller?.tenant };
   const { tenant: inQuery, ...otherQuery } = query as Fields;
-  const { tenant: inBody, ...otherBody } = isFields(body) ? body : ({} as Fields);
+  const { tenant: inBody, ...otherBody } = isObject(body) ? body : ({} as Fields);
   if (inQuery !== undefined && inBody !== undefined && inQuery !== inBody)
     return refusal(400, 'the query and the body name different tenants');
   const named = TENANT_QUERY.safeParse({ tenant: inQuery ?? inBody });
@@ -97,7 +98,7 @@ function withTenantInPlace(
   const tenant = named.data.tenant ?? caller?.tenant;
   if (tenant !== (caller?.tenant ?? tenant)) return refusal(403, 'the key is bound to another tenant');
   const fields = isField ? { ...otherBody, tenant } : otherBody;
-  return { query: otherQuery, body: isFields(body) ? fields : body, tenant };
+  return { query: otherQuery, body: isObject(body) ? fields : body, tenant };
 }
 
 /** Returns the quoted paths of the fields of `given` that its schema has left out of `parsed`. */
@@ -123,7 +124,7 @@ function parametersOf({ scope, query, body }: Route): string {
 /** The header reaches the caller of every route, and the field also those who read only the body of a list. */
 function withWarning(reply: Reply, warning: string): Reply {
   const headers = { ...reply.headers, Warning: `299 - ${JSON.stringify(warning.replace(/[^ -~]/g, '?'))}` };
-  if (!('body' in reply) || !isFields(reply.body) || !('items' in reply.body)) return { ...reply, headers };
+  if (!('body' in reply) || !isObject(reply.body) || !('items' in reply.body)) return { ...reply, headers };
   const warnings = [
     `The list ignores a condition: ${warning}.`,
     ...((reply.body.warnings as string[] | undefined) ?? []),
@@ -133,10 +134,6 @@ function withWarning(reply: Reply, warning: string): Reply {
 
 function shapeOf(schema: z.ZodType | undefined): object {
   return schema instanceof z.ZodObject ? schema.shape : {};
-}
-
-function isFields(value: unknown): value is Fields {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
 function invalid(part: string, { issues }: z.ZodError): Refusal {

@@ -5,7 +5,7 @@
  */
 import { z } from 'zod';
 import { AssertionError, assert } from '../base/assert.js';
-import { NO_BYTES } from '../base/bytes.js';
+import { bufferOf, NO_BYTES } from '../base/bytes.js';
 import type { Log } from '../base/env.js';
 import type { Agent, AgentOutput } from '../overlay/agent.js';
 import type { CallOptions } from '../rpc/client.js';
@@ -296,7 +296,7 @@ function json<T>(schema: z.ZodType<T>): Codec<T> {
     encode: value => Buffer.from(JSON.stringify(value)),
     decode(bytes) {
       try {
-        return schema.parse(JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString()));
+        return schema.parse(JSON.parse(bufferOf(bytes).toString()));
       } catch {
         return undefined;
       }

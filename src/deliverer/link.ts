@@ -64,8 +64,6 @@ export class Link implements FrameSink {
   silentTicks = 0;
   /** Ticks in which it was congested and nothing was acknowledged. */
   stuckTicks = 0;
-  framesIn = 0;
-  framesOut = 0;
   /** The id of the last frame among all links of the thread, for `extend`. It is 0 if the last frame is an ACK. */
   lastFrame = 0;
   private readonly owner: LinkOwner;
@@ -92,7 +90,6 @@ export class Link implements FrameSink {
     if (outgoing.pendingBytes > BACKLOG_BYTES_MAX) this.isOverfull = true;
     if (this.isOverfull) return;
     outgoing.append(KIND.DATA, this.frameVersion, bytes, start, end);
-    this.framesOut++;
     this.checkCongested();
     if (!this.isDirty) this.owner.onDirty(this);
   }
@@ -172,7 +169,6 @@ export class Link implements FrameSink {
       if (!this.outgoing.acknowledge(position)) return false;
       this.checkDrained();
     } else {
-      this.framesIn++;
       this.owner.onFrame(this, bytes, start + HEADER_BYTES, end);
     }
     if (this.owed >= OWED_BYTES_MAX && !this.isDirty) this.owner.onDirty(this);

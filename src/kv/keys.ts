@@ -1,5 +1,5 @@
 import { assert } from '../base/assert.js';
-import type { ByteWriter } from '../base/bytes.js';
+import { type ByteWriter, bufferOf } from '../base/bytes.js';
 import { readUtf8, writeUtf8 } from '../base/short-text.js';
 
 /**
@@ -122,7 +122,7 @@ export function tenantOf(key: Uint8Array): string {
 
 /** Converts bytes to a string with one character per byte, for use as a Map key. */
 export function latin1(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
+  return bufferOf(bytes).toString('latin1');
 }
 
 /** Copies bytes out of a view. `Buffer.slice` would only return another view. */

@@ -1,3 +1,4 @@
+import { bufferOf } from '../base/bytes.js';
 import { VarintReader, VarintWriter } from '../base/varint.js';
 
 /**
@@ -130,7 +131,7 @@ function readMessages(reader: VarintReader): DictMessage[] {
     else {
       const key = readKey(reader);
       if (kind === MESSAGE.WILL) {
-        const will = textOf(reader.blob(), 'latin1');
+        const will = bufferOf(reader.blob()).toString('latin1');
         messages.push({ kind, key, claim, value: reader.number(), will });
       } else messages.push({ kind, key, claim, value: kind === MESSAGE.RELEASE ? 0 : reader.number() });
     }
@@ -161,11 +162,7 @@ function writeKey(writer: VarintWriter, key: string): void {
 function readKey(reader: VarintReader): string {
   const bytes = reader.blob();
   if (bytes.length > KEY_BYTES_MAX) reader.broken = true;
-  return textOf(bytes, 'utf8');
-}
-
-function textOf(bytes: Uint8Array, encoding: 'utf8' | 'latin1'): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString(encoding);
+  return bufferOf(bytes).toString();
 }
 
 const WRITER = new VarintWriter(4_096);

@@ -35,7 +35,6 @@ export class Port {
   framesOut = 0;
   bytesOut = 0;
   framesIn = 0;
-  bytesIn = 0;
   /** How often the ring was found full. */
   fullStalls = 0;
   private readonly writer: RingWriter;
@@ -59,7 +58,6 @@ export class Port {
     this.reader = new RingReader(link.incoming, () => options.ring(peer));
     this.onFrame = (bytes, start, end) => {
       this.framesIn++;
-      this.bytesIn += end - start;
       options.onFrame(bytes, start, end);
     };
   }

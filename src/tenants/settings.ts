@@ -1,3 +1,4 @@
+import { isObject } from '../base/json.js';
 import { type Domain, FEATURES, LIMITS } from '../config/limits.js';
 import { AMOUNTS, RATES, type Resource } from './tenants.js';
 
@@ -75,7 +76,7 @@ function isIn(domain: Domain, value: unknown): boolean {
  * `skipsUnknown` ignores the keys and values that only a later release knows.
  */
 export function changeSettings(base: Settings, changes: unknown, skipsUnknown = false): Settings | string {
-  if (!isRecord(changes)) return 'the settings must be an object';
+  if (!isObject(changes)) return 'the settings must be an object';
   const stray = Object.keys(changes).find(section => !Object.hasOwn(SETTINGS, section));
   if (stray !== undefined && !skipsUnknown)
     return `${JSON.stringify(stray.slice(0, 64))} is none of ${SECTIONS.join(', ')}`;
@@ -83,7 +84,7 @@ export function changeSettings(base: Settings, changes: unknown, skipsUnknown = 
   for (const section of SECTIONS) {
     const domains = SETTINGS[section];
     const changed = changes[section] ?? {};
-    if (!isRecord(changed)) return `${section} must be an object`;
+    if (!isObject(changed)) return `${section} must be an object`;
     const values: Record<string, unknown> = (result[section] = { ...base[section] });
     for (const [key, value] of Object.entries(changed)) {
       if (!Object.hasOwn(domains, key)) {
@@ -97,8 +98,4 @@ export function changeSettings(base: Settings, changes: unknown, skipsUnknown = 
     }
   }
   return result as unknown as Settings;
-}
-
-function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

@@ -11,7 +11,7 @@ import type {
   Subscription,
   Traffic,
 } from '../../clients/clients.js';
-import { counted } from '../../clients/words.js';
+import { counted, optionsOf } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { alignedTable } from './cluster.js';
@@ -134,18 +134,9 @@ function sessionText({ persistent, expirySeconds, expiresAtMs }: Client): string
   return `persistent: it expires ${duration(expirySeconds * 1_000)} after the connection`;
 }
 
-function optionsOf({ noLocal, retainAsPublished, subscriptionId }: Subscription): string {
-  const options = [
-    noLocal && 'no local',
-    retainAsPublished && 'retain as published',
-    subscriptionId && `id ${subscriptionId}`,
-  ];
-  return options.filter(Boolean).join(', ') || '-';
-}
-
 function subscriptionsText({ subscriptions, subscriptionCount }: ClientDetails): string {
   if (subscriptions.length === 0) return 'It has no subscription.';
-  const rows = subscriptions.map(one => [one.filter, String(one.qos), optionsOf(one)]);
+  const rows = subscriptions.map(one => [one.filter, String(one.qos), optionsOf(one) || '-']);
   const more = subscriptionCount - subscriptions.length;
   return (
     alignedTable([['SUBSCRIPTION', 'QOS', 'OPTIONS'], ...rows], new Set(), NAME_MAX) +
@@ -161,7 +152,7 @@ export function receiversText({ items }: Page<Subscription>): string {
     one.node ?? '-',
     one.filter,
     String(one.qos),
-    optionsOf(one),
+    optionsOf(one) || '-',
   ]);
   return alignedTable(
     [['CLIENT', 'STATE', 'NODE', 'SUBSCRIPTION', 'QOS', 'OPTIONS'], ...rows],

@@ -1,4 +1,5 @@
 import { duration } from '../../base/duration.js';
+import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { MapListed } from '../../ops/storage/map-commands.js';
@@ -37,7 +38,7 @@ export function rangesText({ ranges, holes = [] }: RangesReport): string {
   const trouble =
     unhealthy === 0 ? '' : `\n${unhealthy} cannot be read or written: "shoalmq cluster doctor" says why.`;
   const missing = holes.map(hole => `\nNo running store has ${holeWords(hole)}.`).join('');
-  return `${table}\n${count(ranges.length, 'range')}.${missing}${trouble}`;
+  return `${table}\n${counted(ranges.length, 'range')}.${missing}${trouble}`;
 }
 
 function rangeCells(row: RangeRow): string[] {
@@ -103,7 +104,7 @@ export function storesText({ stores }: StoresReport): string {
   const lost = stores.filter(({ state }) => state === 'lost').length;
   const words = lost === 0 ? '' : `, ${lost} lost`;
   const table = alignedTable([STORE_HEADER, ...rows], STORE_NUMBERS);
-  return `${table}\n${count(stores.length, 'store')}${words}; * are those of the asked node.`;
+  return `${table}\n${counted(stores.length, 'store')}${words}; * are those of the asked node.`;
 }
 
 const BALANCER_HEADER = ['BALANCER', 'STATE', 'COMMANDS', 'FAILED', 'LAST'];
@@ -177,10 +178,6 @@ export function listedText({ entries, more }: MapListed & { readonly outcome: 'l
 
 /** The longest possible key. Keys are never truncated, because an operator may have to type them again. */
 const KEY_MAX = 512;
-
-function count(amount: number, what: string): string {
-  return `${amount} ${what}${amount === 1 ? '' : 's'}`;
-}
 
 export function bytesText(bytes: number): string {
   if (bytes < 1024) return `${Math.round(bytes)} B`;

@@ -1,3 +1,4 @@
+import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { MOVES_VOTES } from '../../kv/balance/departure.js';
 import type { NodeRow, RebalanceReport } from '../../ops/maintenance/commands.js';
@@ -8,15 +9,15 @@ import type { NodeRow, RebalanceReport } from '../../ops/maintenance/commands.js
 export function drainingText(row: NodeRow): string {
   const name = clean(row.name);
   if (row.phase === 'announced')
-    return `${name}: /readyz fails from now on; its ${count(row.clients, 'client')} will go in a moment`;
-  if (row.phase === 'clients') return `${name}: ${count(row.clients, 'client')} to be sent to other nodes`;
-  const left = `${count(row.leads, 'range')} to be led by others, ${count(row.votes, 'vote')} to move`;
+    return `${name}: /readyz fails from now on; its ${counted(row.clients, 'client')} will go in a moment`;
+  if (row.phase === 'clients') return `${name}: ${counted(row.clients, 'client')} to be sent to other nodes`;
+  const left = `${counted(row.leads, 'range')} to be led by others, ${counted(row.votes, 'vote')} to move`;
   return `${name}: no clients; ${left}`;
 }
 
 /** Explains that a drain for permanent removal cannot finish because a balancer is stopped. */
 export function heldText(row: NodeRow): string {
-  return `${clean(row.name)} still has ${count(row.votesHeld, 'vote')}: an operator has stopped the balancer that moves them. Start it with "shoalmq kv balancers start ${MOVES_VOTES}", then give this command again`;
+  return `${clean(row.name)} still has ${counted(row.votesHeld, 'vote')}: an operator has stopped the balancer that moves them. Start it with "shoalmq kv balancers start ${MOVES_VOTES}", then give this command again`;
 }
 
 /** Reports that a node is drained, and warns of the consequences of stopping it. */
@@ -27,7 +28,7 @@ export function drainedText(row: NodeRow, isForGood: boolean): string {
       ? ''
       : `No other node can take ${row.votesKept === 1 ? 'a vote' : `${row.votesKept} votes`} that it has: start it again before another one goes.`,
     row.votesHeld > 0
-      ? `${count(row.votesHeld, 'vote')} stayed with it, because an operator has stopped the balancer ${MOVES_VOTES}: start the node again before another one goes.`
+      ? `${counted(row.votesHeld, 'vote')} stayed with it, because an operator has stopped the balancer ${MOVES_VOTES}: start the node again before another one goes.`
       : '',
     row.missedBy.length === 0
       ? ''
@@ -37,15 +38,11 @@ export function drainedText(row: NodeRow, isForGood: boolean): string {
 }
 
 export function givingText({ share, giving }: RebalanceReport): string {
-  if (giving.length === 0) return `no node has more than its share, which is ${count(share, 'client')}`;
+  if (giving.length === 0) return `no node has more than its share, which is ${counted(share, 'client')}`;
   const each = giving.map(({ name, clients, away }) => `${clean(name)} gives ${away} of ${clients}`);
-  return `a share is ${count(share, 'client')}: ${each.join(', ')}`;
+  return `a share is ${counted(share, 'client')}: ${each.join(', ')}`;
 }
 
 export function spreadText(nodes: readonly NodeRow[]): string {
-  return nodes.map(({ name, clients }) => `${clean(name)}: ${count(clients, 'client')}`).join('\n');
-}
-
-function count(amount: number, what: string): string {
-  return `${amount} ${what}${amount === 1 ? '' : 's'}`;
+  return nodes.map(({ name, clients }) => `${clean(name)}: ${counted(clients, 'client')}`).join('\n');
 }

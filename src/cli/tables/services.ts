@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from 'commander';
+import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import type { ServiceRow, ServiceServer, ServicesReport } from '../../ops/members/services.js';
 import type { TrafficReport } from '../../ops/members/traffic.js';
@@ -33,8 +34,8 @@ export function servicesText({ services, self, standing }: ServicesReport): stri
   const traffic =
     directives === 0
       ? ''
-      : `\n${count(directives, 'traffic directive')}; "shoalmq traffic get" shows ${directives === 1 ? 'it' : 'them'}.`;
-  const summary = `${count(services.length, 'service')}, ${count(servers, 'server')}`;
+      : `\n${counted(directives, 'traffic directive')}; "shoalmq traffic get" shows ${directives === 1 ? 'it' : 'them'}.`;
+  const summary = `${counted(services.length, 'service')}, ${counted(servers, 'server')}`;
   return `${table}\n${summary}; the calls are those of ${name}, which was asked.${traffic}`;
 }
 
@@ -59,10 +60,6 @@ function serverCells(service: string, server: ServiceServer): string[] {
     health === null ? '-' : String(health),
     loadText(load),
   ];
-}
-
-function count(amount: number, what: string): string {
-  return `${amount} ${what}${amount === 1 ? '' : 's'}`;
 }
 
 /** Formats the directives whose prefix begins with `prefix`, with the weights as an operator types them. */

@@ -1,5 +1,6 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
+import { optionsOf } from '../../clients/words.js';
 import { Badge, ClientLink, Name } from './layout.js';
 import type { Column } from './table.js';
 
@@ -7,15 +8,6 @@ export type Subscription = ItemOf<'GET /api/v1/subscriptions'>;
 
 export function ClientState({ connected }: { readonly connected: boolean }): VNode {
   return connected ? <Badge tone="good">connected</Badge> : <Badge tone="plain">offline</Badge>;
-}
-
-function optionsOf({ noLocal, retainAsPublished, subscriptionId }: Subscription): string {
-  const options = [
-    noLocal && 'no local',
-    retainAsPublished && 'retain as published',
-    subscriptionId && `id ${subscriptionId}`,
-  ];
-  return options.filter(Boolean).join(', ');
 }
 
 /** The columns from which the tables of subscriptions choose. */

@@ -1,3 +1,4 @@
+import { isObject } from '../../base/json.js';
 import { changedRules, DEFAULT_RULES, type Rules } from './rules.js';
 
 /**
@@ -44,9 +45,9 @@ export function decodeOverrides(bytes: Uint8Array): RuleOverrides | undefined {
   } catch {
     return undefined;
   }
-  if (!isRecord(found) || found.version !== VERSION) return undefined;
+  if (!isObject(found) || found.version !== VERSION) return undefined;
   const { rules: changes, stopped, atMs } = found;
-  if (!isRecord(changes) || typeof changedRules(DEFAULT_RULES, changes) === 'string') return undefined;
+  if (!isObject(changes) || typeof changedRules(DEFAULT_RULES, changes) === 'string') return undefined;
   if (!Array.isArray(stopped) || stopped.length > STOPPED_MAX) return undefined;
   if (!stopped.every(name => typeof name === 'string')) return undefined;
   if (!Number.isSafeInteger(atMs) || (atMs as number) < 0) return undefined;
@@ -57,8 +58,4 @@ export function decodeOverrides(bytes: Uint8Array): RuleOverrides | undefined {
 export function rulesOf({ changes }: RuleOverrides, base: Rules = DEFAULT_RULES): Rules {
   const rules = changedRules(base, changes);
   return typeof rules === 'string' ? base : rules;
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import { lowerBound } from '../../base/search.js';
 import { copyOf, latin1 } from '../keys.js';
 import {
   type EngineSnapshot,
@@ -215,14 +216,3 @@ function emptyChunk(): Chunk {
 }
 
 const CHUNK_MAX = 512;
-
-function lowerBound(keys: readonly string[], key: string): number {
-  let low = 0;
-  let high = keys.length;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if (keys[middle]! < key) low = middle + 1;
-    else high = middle;
-  }
-  return low;
-}

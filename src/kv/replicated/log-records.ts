@@ -3,7 +3,6 @@ import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import type { Entry, EntryKind, HardState, SnapshotMeta } from '../raft/ready.js';
-import { ENTRY_OVERHEAD_BYTES } from '../raft/settings.js';
 import { RANGE_VERSION, RECORDS_VERSION } from './records.js';
 
 /** This file encodes the records of a range's log. The engine adds the checksums. */
@@ -13,10 +12,6 @@ export interface BatchHead {
   readonly term: number;
   readonly count: number;
   readonly hasConfiguration: boolean;
-}
-
-export function entryBytes(entry: Entry): number {
-  return entry.data.length + ENTRY_OVERHEAD_BYTES;
 }
 
 export function writeBatchHead(writer: ByteWriter, head: BatchHead): void {

@@ -4,9 +4,9 @@ import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
+import { entryBytes } from '../raft/log.js';
 import { ENTRY, type Entry, type HardState, type SnapshotMeta, type StoredLog } from '../raft/ready.js';
 import {
-  entryBytes,
   type LogState,
   readBatchHead,
   readEntry,

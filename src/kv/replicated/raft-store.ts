@@ -102,8 +102,6 @@ export class RaftStore implements ReplicaHost {
   private peers: Set<number> | undefined;
   /** True while a transaction is not yet durable. No other transaction may start meanwhile. */
   isCommitting = false;
-  /** True if the last turn's transaction failed for lack of space. */
-  isOutOfSpace = false;
   private batch: TurnBatch | undefined;
   private readonly unflushed: Unflushed;
   private pausedUntilMs = Number.NEGATIVE_INFINITY;
@@ -503,7 +501,6 @@ export class RaftStore implements ReplicaHost {
 
   durable(): void {
     this.isCommitting = false;
-    this.isOutOfSpace = false;
     this.commits++;
     this.history.durable();
     this.settleBatch();
@@ -584,7 +581,6 @@ export class RaftStore implements ReplicaHost {
     const active = [...(batch?.active ?? []), ...this.unflushed.clear()];
     this.batch = undefined;
     this.isCommitting = false;
-    this.isOutOfSpace = true;
     this.toCreate = [...(batch?.toCreate ?? []), ...this.toCreate];
     this.failures++;
     this.history.failed();

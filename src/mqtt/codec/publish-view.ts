@@ -20,7 +20,6 @@ export class PublishView {
   packetEnd = 0;
   /** The offset up to which the sink may consume further packets as a burst. It then moves `packetEnd` past them. */
   burstLimit = 0;
-  headerByte = 0;
   qos = 0;
   dup = 0;
   retain = 0;
@@ -70,7 +69,6 @@ export class PublishView {
     this.version = version;
     this.packetStart = packetStart;
     this.packetEnd = packetEnd;
-    this.headerByte = headerByte;
     this.qos = qos;
     this.dup = (headerByte >> 3) & 1;
     this.retain = headerByte & 1;

@@ -19,11 +19,6 @@ export function newCounters(): ListenerCounters {
   return { accepted: 0, refusedAtLimit: 0, handshakeFailed: 0, acceptErrors: 0 };
 }
 
-/** Shows an IPv4 address inside IPv6 (`::ffff:10.0.0.1`) as the IPv4 address that it is. */
-export function plainAddress(address: string): string {
-  return address.startsWith('::ffff:') && address.includes('.') ? address.slice(7) : address;
-}
-
 /**
  * Returns whether a process accepts connections on the port. With SO_REUSEPORT the kernel lets another program of the
  * same user share the port, so a listener must check before it opens. The check connects, because a trial bind would

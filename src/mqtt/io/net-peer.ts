@@ -2,10 +2,11 @@
  * A peer on a `net.Socket` or, for TLS, a `tls.TLSSocket`: Node's public interface, hence the fallback for plain
  * TCP and for TLS. All sockets share the same listener functions, which find their peer by a symbol.
  */
+
 import type { Socket } from 'node:net';
+import { plainAddress } from '../../base/ip.js';
 import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../connection/transport.js';
 import { httpErrorFor } from './http-visitor.js';
-import { plainAddress } from './listening.js';
 import type { Origin } from './net-listener.js';
 
 const PEER = Symbol('peer');

@@ -1,5 +1,6 @@
+import { isObject } from '../../base/json.js';
 import { type AuthDecision, DEFAULT_TENANT } from '../plugin.js';
-import { isObject, readRules } from './topic-rules.js';
+import { readRules } from './topic-rules.js';
 
 /**
  * Reads the statements of a token or a login server about a client, in EMQX's forms.

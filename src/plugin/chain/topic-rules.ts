@@ -1,3 +1,4 @@
+import { isObject } from '../../base/json.js';
 import { covers, intersects } from '../acl.js';
 import { filterFault } from '../acl-file.js';
 import type { Action, Identity, TopicRule } from '../plugin.js';
@@ -33,10 +34,6 @@ const RETAIN_VALUES: ReadonlyMap<unknown, boolean | undefined> = new Map([
   ...[false, 'false', 0, '0'].map(json => [json, false] as const),
   ...['all', null, undefined].map(json => [json, undefined] as const),
 ]);
-
-export function isObject(json: unknown): json is Readonly<Record<string, unknown>> {
-  return typeof json === 'object' && json !== null && !Array.isArray(json);
-}
 
 /** Reads a list of rules, or an object with lists of topics that denies everything else. Returns a string for a fault. */
 export function readRules(json: unknown): TopicRule[] | string {

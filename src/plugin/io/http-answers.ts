@@ -1,7 +1,7 @@
+import { isObject } from '../../base/json.js';
 import type { Claims } from '../chain/claims.js';
 import type { Verdict } from '../chain/rights-chain.js';
 import type { ResponseFormat } from '../chain/settings.js';
-import { isObject } from '../chain/topic-rules.js';
 import { UnavailableError } from '../plugin.js';
 import type { HttpResponse } from './http-client.js';
 import { FORM } from './http-template.js';

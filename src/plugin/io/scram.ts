@@ -1,5 +1,6 @@
 import { createHash, createHmac, pbkdf2, randomBytes, timingSafeEqual } from 'node:crypto';
 import { promisify } from 'node:util';
+import { bufferOf } from '../../base/bytes.js';
 import type { ScramKeys } from '../credentials.js';
 import { prepared } from './prepared.js';
 
@@ -53,7 +54,7 @@ export function parseClientFirst(data: Uint8Array | undefined): ClientFirst | un
 
 function messageText(data: Uint8Array | undefined): string {
   if (!data || data.length > MESSAGE_BYTES_MAX) return '';
-  return Buffer.from(data.buffer, data.byteOffset, data.length).toString('utf8');
+  return bufferOf(data).toString('utf8');
 }
 
 /** `=2C` is a comma and `=3D` an equals sign; any other `=` is an error (RFC 5802, 5.1). */

@@ -24,8 +24,3 @@ export function parseAddress(address: Address): HostPort | undefined {
 export function formatAddress(host: string, port: number): Address {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
-
-/** An IPv4 address that a socket of both families shows as IPv6 (`::ffff:10.0.0.1`), as the IPv4 address it is. */
-export function plainIp(ip: string): string {
-  return ip.startsWith('::ffff:') && ip.includes('.') ? ip.slice(7) : ip;
-}

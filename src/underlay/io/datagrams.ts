@@ -1,7 +1,8 @@
 import { createSocket, type Socket } from 'node:dgram';
 import { isIP } from 'node:net';
+import { plainAddress } from '../../base/ip.js';
 import type { Address } from '../message.js';
-import { formatAddress, parseAddress, plainIp } from './address.js';
+import { formatAddress, parseAddress } from './address.js';
 import type { NameCache } from './name-cache.js';
 
 /** The limit on bytes that wait for the kernel. Above it, datagrams are dropped. */
@@ -41,7 +42,7 @@ export class Datagrams {
       lookup: (ip, _options, done) => done(null, ip, isIP(ip)),
     });
     this.socket.on('message', (bytes, { address, port }) => {
-      if (!this.isClosed) this.sink.datagram(bytes, formatAddress(plainIp(address), port));
+      if (!this.isClosed) this.sink.datagram(bytes, formatAddress(plainAddress(address), port));
     });
   }
 

@@ -2,8 +2,9 @@ import { lookup, Resolver } from 'node:dns/promises';
 import { isIP } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import type { Log } from '../../base/env.js';
+import { plainAddress } from '../../base/ip.js';
 import type { Address } from '../message.js';
-import { formatAddress, parseAddress, plainIp } from './address.js';
+import { formatAddress, parseAddress } from './address.js';
 
 /**
  * Seeds as an operator writes them, turned into addresses:
@@ -192,5 +193,5 @@ async function hostAddresses(address: Address): Promise<Address[]> {
   const target = parseAddress(address);
   if (target === undefined) throw Object.assign(new Error(address), { code: 'EINVAL' });
   const found = await lookup(target.host, { all: true });
-  return found.map(({ address: ip }) => formatAddress(plainIp(ip), target.port));
+  return found.map(({ address: ip }) => formatAddress(plainAddress(ip), target.port));
 }

@@ -1,5 +1,6 @@
 import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto';
 import { assert } from '../../base/assert.js';
+import { bufferOf } from '../../base/bytes.js';
 import type { Path } from '../message.js';
 import { type ClusterKey, clusterKey } from './cluster-key.js';
 import { ReplayWindow } from './replay-window.js';
@@ -115,7 +116,7 @@ export class Seal {
 
   /** Verifies and unwraps a packet. The result may share memory with `bytes`. Never throws. */
   open(bytes: Uint8Array, wallMs: number): Opened {
-    const sealed = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+    const sealed = bufferOf(bytes);
     if (sealed[0] === CLEAR) {
       return this.keys.length > 0 ? KEY : { kind: 'ok', bytes: sealed.subarray(CLEAR_OVERHEAD_BYTES) };
     }

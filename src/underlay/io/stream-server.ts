@@ -1,7 +1,8 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type Server as TlsServer } from 'node:tls';
+import { plainAddress } from '../../base/ip.js';
 import { STREAM_PACKET_BYTES_MAX } from '../transport.js';
-import { formatAddress, plainIp } from './address.js';
+import { formatAddress } from './address.js';
 import { FrameReader } from './frame-reader.js';
 import { ACK_BYTES } from './stream-link.js';
 import type { StreamSecurity } from './stream-tls.js';
@@ -133,7 +134,7 @@ export class StreamServer {
     const inbound: Inbound = {
       socket,
       reader: new FrameReader(STREAM_PACKET_BYTES_MAX),
-      from: formatAddress(plainIp(remoteAddress), remotePort!),
+      from: formatAddress(plainAddress(remoteAddress), remotePort!),
       frames: 0,
       sinceMs: performance.now(),
       hasPartial: false,

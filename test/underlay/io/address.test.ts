@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { formatAddress, parseAddress, plainIp } from '../../../src/underlay/io/address.js';
+import { plainAddress } from '../../../src/base/ip.js';
+import { formatAddress, parseAddress } from '../../../src/underlay/io/address.js';
 
 describe('addresses', () => {
   it('are names, IPv4 or IPv6 with a port', () => {
@@ -30,7 +31,7 @@ describe('addresses', () => {
       const { host, port } = parseAddress(address)!;
       expect(formatAddress(host, port)).toBe(address);
     }
-    expect([plainIp('::ffff:10.0.0.1'), plainIp('::ffff:1'), plainIp('10.0.0.1')]).toEqual([
+    expect([plainAddress('::ffff:10.0.0.1'), plainAddress('::ffff:1'), plainAddress('10.0.0.1')]).toEqual([
       '10.0.0.1',
       '::ffff:1',
       '10.0.0.1',

@@ -2,6 +2,7 @@
 
 import { getSystemErrorName } from 'node:util';
 import { NO_BYTES } from '../../../base/bytes.js';
+import { plainAddress } from '../../../base/ip.js';
 import {
   type Accept,
   type CloseCause,
@@ -13,7 +14,6 @@ import {
   type TransportName,
 } from '../../connection/transport.js';
 import { httpErrorFor } from '../http-visitor.js';
-import { plainAddress } from '../listening.js';
 import { ProxyHeaderParser } from '../proxy-protocol.js';
 import { loadTcpBinding, type PeerHandle, type SocketName, type WriteRequest } from './tcp-binding.js';
 import type { HandleListener } from './tcp-handle.js';

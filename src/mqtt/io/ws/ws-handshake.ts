@@ -1,5 +1,6 @@
+import { plainAddress } from '../../../base/ip.js';
+
 /** Decides the answer to a WebSocket upgrade request, for both WebSocket libraries. */
-import { plainAddress } from '../listening.js';
 
 /** The limit on a request's headers, in bytes. It is generous because a browser sends all of the site's cookies. */
 export const HEADER_BYTES_MAX = 64 * 1024;

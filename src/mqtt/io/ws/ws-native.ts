@@ -1,4 +1,5 @@
 /** WebSockets on uWebSockets.js; `ws.ts` says what is special about it. */
+
 import uWS, {
   type HttpRequest,
   type HttpResponse,
@@ -8,6 +9,7 @@ import uWS, {
   type WebSocket,
 } from 'uWebSockets.js';
 import { ShoalError } from '../../../base/errors.js';
+import { plainAddress } from '../../../base/ip.js';
 import { listenError } from '../../../base/listen-error.js';
 import {
   type Accept,
@@ -16,14 +18,7 @@ import {
   SLOT,
   type Slot,
 } from '../../connection/transport.js';
-import {
-  freePort,
-  isPortInUse,
-  listenFailure,
-  newCounters,
-  plainAddress,
-  resolveHost,
-} from '../listening.js';
+import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
 import { ipv6Text } from '../proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
 import type { WsListenOptions } from './ws.js';

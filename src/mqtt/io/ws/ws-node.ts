@@ -1,4 +1,5 @@
 /** WebSockets on the package `ws`, over the listener that TCP and TLS use as well. */
+
 import {
   createServer,
   type IncomingHttpHeaders,
@@ -9,6 +10,7 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type RawData, type WebSocket, WebSocketServer } from 'ws';
+import { plainAddress } from '../../../base/ip.js';
 import {
   type Accept,
   type CloseCause,
@@ -17,7 +19,6 @@ import {
   type PeerCertificate,
   SLOT,
 } from '../../connection/transport.js';
-import { plainAddress } from '../listening.js';
 import { NetListener, type Origin, type TakeSocket } from '../net-listener.js';
 import type { TlsFiles } from '../tls/tls-files.js';
 import { type TakeSecured, TlsGate } from '../tls/tls-gate.js';

@@ -3,7 +3,7 @@ import { ROWS, type Row } from './scenarios.js';
 
 export function positive(text: string): number {
   const value = Number(text);
-  if (!(value > 0 && value <= 3600)) throw new InvalidArgumentError('want a number above 0.');
+  if (!(value > 0 && Number.isFinite(value))) throw new InvalidArgumentError('want a number above 0.');
   return value;
 }
 

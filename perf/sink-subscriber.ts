@@ -1,10 +1,13 @@
 /**
  * The program that people write instead of a sink: an MQTT.js subscriber with a persistent session, which writes batches with the
- * sink's own code. MQTT.js acknowledges each message on arrival, so a crash loses those in memory. Acknowledging after the write
+ * sink's own code or, for Kafka, with the library's producer and no headers.
+ * MQTT.js acknowledges each message on arrival, so a crash loses those in memory. Acknowledging after the write
  * would allow one message for each round trip, because MQTT.js reads nothing meanwhile.
  */
 import { randomUUID } from 'node:crypto';
+import { Producer } from '@platformatic/kafka';
 import mqtt from 'mqtt';
+import { STORED, type Target } from '../src/bridge/io/target.js';
 import { openTarget } from '../src/bridge/io/targets.js';
 import type { SinkRecord } from '../src/bridge/sink-record.js';
 import { bridges } from '../src/config/bridges.js';
@@ -13,11 +16,28 @@ const BATCH_MAX = 2_000;
 
 const [port, url] = process.argv.slice(2) as [string, string];
 const { sink: settings } = bridges.parse({ sink: { url, topics: [{ filter: 'plant/#' }] } });
-const target = await openTarget({ name: 'subscriber', settings: settings!, url });
+const target = url.startsWith('kafka:')
+  ? producerOf(new URL(url))
+  : await openTarget({ name: 'subscriber', settings: settings!, url });
 const client = await mqtt.connectAsync({ port: Number(port), clientId: 'subscriber', clean: false });
 const waiting: SinkRecord[] = [];
 let isWriting = false;
 let stored = 0;
+
+function producerOf({ host, pathname }: URL): Pick<Target, 'write'> {
+  const producer = new Producer({
+    clientId: 'subscriber',
+    bootstrapBrokers: [host],
+    acks: -1,
+    autocreateTopics: true,
+  });
+  const messageOf = ({ topic, payload }: SinkRecord) => ({
+    topic: pathname.slice(1),
+    key: Buffer.from(topic),
+    value: payload,
+  });
+  return { write: records => producer.send({ messages: records.map(messageOf) }).then(() => STORED) };
+}
 
 async function writeAll(): Promise<void> {
   isWriting = true;

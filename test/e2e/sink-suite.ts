@@ -33,7 +33,7 @@ export function useSinkBrokers() {
   };
 }
 
-/** Leaves repetitions out. Kafka gets some when the partitions of a new topic become ready one after the other. */
+/** Leaves repetitions out. Kafka and HTTP may get some. */
 export function readWhenThere(target: SinkTarget, name: string, count: number): Promise<SinkRecord[]> {
   return eventually(async () => {
     const records = [...new Map((await target.read(name)).map(record => [record.id, record])).values()];

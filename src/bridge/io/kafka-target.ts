@@ -1,75 +1,150 @@
 import { isIP } from 'node:net';
-import { compatibilityPartitioner, Producer, ProtocolError } from '@platformatic/kafka';
+import { setTimeout as sleep } from 'node:timers/promises';
+import {
+  Base,
+  type Connection,
+  murmur2,
+  ProtocolError,
+  produceV7,
+  ResponseError,
+  Writer,
+} from '@platformatic/kafka';
 import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../sink-record.js';
+import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';
 import { hostOf, loginRemedy, STORED, type Target, type TargetOptions, textOf } from './target.js';
 
 const TOO_LARGE = ['MESSAGE_TOO_LARGE', 'RECORD_LIST_TOO_LARGE'];
 const REJECTIONS = [...TOO_LARGE, 'INVALID_TIMESTAMP', 'INVALID_RECORD'];
+const HEADER_FIELDS = [
+  'id',
+  'tenant',
+  'topic',
+  'clientid',
+  'username',
+  'timestamp',
+  'qos',
+  'retain',
+] as const;
 /** These user properties are W3C trace context, which tracers look for in headers of the same names. */
 const TRACE_NAMES = ['traceparent', 'tracestate'];
-/** A new topic or leader is ready within about a second, so the library repeats that often before the sink reports a failure. */
-const RETRIES = { retries: 5, retryDelay: 200 };
+/** A new topic or leader is ready within about a second, so a request is repeated that long before it counts as failed. */
+const RETRIES = 5;
+const RETRY_MS = 200;
+const ALL_REPLICAS = -1;
 
-/** Produces each record with the acknowledgement of all in-sync replicas. */
+/**
+ * Produces records with the acknowledgement of all in-sync replicas. The library finds the leaders, connects and logs in.
+ * There is no idempotence, because it would not outlast a move to another node; each record has its id instead.
+ */
 export class KafkaTarget implements Target {
   private readonly options: TargetOptions;
-  private readonly producer: Producer<string, Buffer, string, string>;
+  private readonly client: Base;
   private readonly topic: string;
 
   constructor(options: TargetOptions) {
     const { name, settings, url, password = '', tls } = options;
     const { username, saslMechanism: mechanism, serverName, timeoutMs } = settings;
     const host = hostOf(url);
-    const text = (value?: string) => Buffer.from(value!);
     this.options = options;
     this.topic = url.pathname.slice(1);
-    this.producer = new Producer({
+    this.client = new Base({
       clientId: `shoalmq.${name}`,
       bootstrapBrokers: [{ host, port: Number(url.port) || 9092 }],
       ...(url.protocol === 'kafkas:' && { tls, tlsServerName: serverName ?? isIP(host) === 0 }),
       ...(username !== undefined && { sasl: { mechanism, username, password } }),
-      ...RETRIES,
-      timeout: timeoutMs,
-      acks: -1,
-      // With idempotence, version 1.35 reuses a sequence number after a rejected record, and Kafka drops the next record.
-      idempotent: false,
-      // The library's default differs from Java's.
-      partitioner: compatibilityPartitioner,
+      retries: RETRIES,
+      retryDelay: RETRY_MS,
+      requestTimeout: timeoutMs,
       autocreateTopics: true,
-      serializers: { key: text, headerKey: text, headerValue: text },
     });
   }
 
   async write(records: readonly SinkRecord[]): Promise<Outcome> {
-    const { producer, topic } = this;
     try {
-      if (records.length === 0) await producer.metadata({ topics: [topic], forceUpdate: true });
-      else await producer.send({ messages: records.map(record => this.messageOf(record)) });
+      const leaders = await this.findLeaders(records.length === 0);
+      if (records.length === 0) await this.client.connectToBrokers([...new Set(leaders)]);
+      else await this.produce(this.batchesOf(records, leaders.length), leaders);
       return STORED;
     } catch (error) {
       const causes = causesOf(error);
       const ids = causes.map(cause => (cause instanceof ProtocolError ? String(cause.apiId) : ''));
       const why = [...new Set(causes.map(textOf))].join('; ');
-      if (records.length > 0 && ids.every(id => REJECTIONS.includes(id)))
+      if (ids.every(id => REJECTIONS.includes(id)))
         return { kind: 'rejected', why, isTooLarge: ids.some(id => TOO_LARGE.includes(id)) };
       return { kind: 'failed', why, remedy: this.remedyOf(ids.join(), why) };
     }
   }
 
   close(): void {
-    this.producer.close(true, () => undefined);
+    this.client.close(() => undefined);
   }
 
-  private messageOf({ payload, properties, ...fields }: SinkRecord) {
-    const headers = new Map<string, string>();
-    for (const [name, value] of Object.entries(fields)) if (value !== null) headers.set(name, String(value));
-    const json = JSON.stringify(properties);
-    if (json !== '{}') headers.set('properties', json);
-    for (const [name, value] of properties.userProperties ?? [])
-      if (TRACE_NAMES.includes(name)) headers.set(name, value);
-    const key = (this.options.settings.kafkaKey === 'clientid' && fields.clientid) || fields.topic;
-    return { topic: this.topic, key, value: payload, headers, timestamp: BigInt(fields.timestamp) };
+  /** Returns the id of the server that leads each partition. */
+  private async findLeaders(forceUpdate: boolean): Promise<number[]> {
+    const { topics } = await this.client.metadata({ topics: [this.topic], forceUpdate });
+    return topics.get(this.topic)!.partitions.map(({ leader }) => leader);
+  }
+
+  /** Returns a batch for each partition that has records. Java's partitioner chooses it in the same way. */
+  private batchesOf(records: readonly SinkRecord[], partitions: number): Map<number, Buffer> {
+    const lists = new Map<number, KafkaRecord[]>();
+    for (const record of records) {
+      const { topic, clientid, payload: value, timestamp } = record;
+      const key = Buffer.from((this.options.settings.kafkaKey === 'clientid' && clientid) || topic);
+      const partition = (murmur2(key) & 0x7fff_ffff) % partitions;
+      if (!lists.has(partition)) lists.set(partition, []);
+      lists.get(partition)!.push({ key, value, timestamp, headers: headersOf(record) });
+    }
+    return new Map([...lists].map(([partition, list]) => [partition, encodeRecordBatch(list)]));
+  }
+
+  /** Each partition succeeds or fails by itself, so only the batches whose leader has changed are repeated. */
+  private async produce(
+    batches: Map<number, Buffer>,
+    leaders: readonly number[],
+    retries = RETRIES,
+  ): Promise<void> {
+    const connections = await this.client.connectToBrokers([
+      ...new Set([...batches.keys()].map(one => leaders[one]!)),
+    ]);
+    const sending = [...connections].map(async ([server, connection]) => {
+      const own = [...batches].filter(([partition]) => leaders[partition] === server);
+      const error = await this.send(connection, own);
+      for (const partition of storedOf(own, error)) batches.delete(partition);
+      return error === null ? [] : causesOf(error);
+    });
+    const errors = (await Promise.all(sending)).flat();
+    if (batches.size === 0) return;
+    if (retries === 0 || !errors.every(error => error instanceof ProtocolError && error.hasStaleMetadata))
+      throw new AggregateError(errors, 'a partition has no leader');
+    await sleep(RETRY_MS);
+    return this.produce(batches, await this.findLeaders(true), retries - 1);
+  }
+
+  /** Sends a Produce request of version 7, which Kafka serves since 2.1, and returns its error. */
+  private send(connection: Connection, batches: [number, Buffer][]): Promise<Error | null> {
+    const request = Writer.create()
+      .appendString(null, false) // The request has no transaction.
+      .appendInt16(ALL_REPLICAS)
+      .appendInt32(this.options.settings.timeoutMs)
+      .appendInt32(1)
+      .appendString(this.topic, false)
+      .appendInt32(batches.length);
+    for (const [partition, bytes] of batches)
+      request.appendInt32(partition).appendInt32(bytes.length).append(bytes);
+    const { key, version } = produceV7.api;
+    return new Promise(resolve =>
+      connection.send(
+        key,
+        version,
+        () => request,
+        produceV7.parseResponse,
+        false,
+        false,
+        error => resolve(error ?? null),
+      ),
+    );
   }
 
   private remedyOf(ids: string, why: string): string {
@@ -84,6 +159,24 @@ export class KafkaTarget implements Target {
       return `Create the topic ${this.topic}. ${kept}`;
     return `Check Kafka, the addresses that it advertises, and whether its port needs TLS or a login. ${kept}`;
   }
+}
+
+function headersOf(record: SinkRecord): [string, string][] {
+  const headers: [string, string][] = [];
+  for (const name of HEADER_FIELDS) if (record[name] !== null) headers.push([name, String(record[name])]);
+  const json = JSON.stringify(record.properties);
+  if (json !== '{}') headers.push(['properties', json]);
+  for (const [name, value] of record.properties.userProperties ?? [])
+    if (TRACE_NAMES.includes(name)) headers.push([name, value]);
+  return headers;
+}
+
+/** Returns the partitions of a request that have stored their batch. */
+function storedOf(sent: readonly [number, Buffer][], error: Error | null): number[] {
+  if (error === null) return sent.map(([partition]) => partition);
+  if (!(error instanceof ResponseError)) return [];
+  const { partitionResponses } = (error.response as produceV7.ProduceResponse).responses[0]!;
+  return partitionResponses.filter(({ errorCode }) => errorCode === 0).map(({ index }) => index);
 }
 
 /** Returns the innermost errors, which the library nests in `errors` and `cause`. */

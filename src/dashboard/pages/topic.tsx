@@ -211,6 +211,7 @@ export function Publish(props: {
     const body = { topic, ...payloadIn(values), qos: Number(qos), retain: 'retain' in values };
     const { result } = await call('POST /api/v1/publish', { tenant, body });
     props.onPublished(topic);
+    if (result === 'delayed') return `Stored in the tenant ${tenant} until it is due.`;
     return `Published to ${topic} in the tenant ${tenant}${result === 'no-subscribers' ? ', where nobody subscribes to it' : ''}.`;
   };
   const warningFor = async ({ payload = '', format, retain }: Values) =>

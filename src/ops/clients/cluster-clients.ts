@@ -153,12 +153,12 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
     },
     clearRetained: async scope => deleteRetained(begin(access, scope), { ...scope, filter: EVERY_TOPIC }),
     async delayed(query) {
-      checkRetainedFilter(query.filter ?? '#', limits);
+      if (query.filter !== undefined) checkRetainedFilter(query.filter, limits);
       return listDelayed(begin(access, query), query);
     },
     getDelayed: async name => getDelayed(begin(access, name), name),
     async deleteDelayed(request) {
-      checkRetainedFilter(request.filter ?? '#', limits);
+      if (request.filter !== undefined) checkRetainedFilter(request.filter, limits);
       return deleteDelayed(begin(access, request), request);
     },
     async retainedChildren(query) {

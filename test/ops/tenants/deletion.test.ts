@@ -10,7 +10,11 @@ it('a deletion removes a key that the tenant makes before all nodes know of the 
   const records = new Records(undefined, NO_LOG);
   const keys = new ApiKeys(records);
   await keys.create({ name: 'kept', role: 'viewer', tenant: 'other' });
-  const clients = { list: async () => ({ items: [], missing: [] }), clearRetained: async () => 0 };
+  const clients = {
+    list: async () => ({ items: [], missing: [] }),
+    clearRetained: async () => 0,
+    deleteDelayed: async () => 0,
+  };
   const timers = { sleep: () => keys.create({ name: 'late', role: 'administrator', tenant: 'acme' }) };
   await deleteTenant({ records, keys, clients, timers } as unknown as DeletionSources, 'acme');
   expect(keys.stored().map(({ name }) => name)).toEqual(['kept']);

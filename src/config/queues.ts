@@ -11,7 +11,7 @@ const isTopic = (topic: string) =>
 
 export const queueKeys = {
   filter: text
-    .refine(isFilter, 'must be a topic filter that does not begin with $share, $queue or $SYS')
+    .refine(isFilter, 'must be a valid topic filter, and not begin with $share, $queue or $SYS')
     .describe('topics that the queue collects; NAME is any name in lower case'),
   messagesMax: whole(1_000_000, 1, 10_000_000, 'jobs that the queue holds; further ones are refused'),
   bytesMax: whole(2 ** 30, 1024, 2 ** 36, 'bytes that the queue holds'),

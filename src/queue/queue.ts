@@ -5,6 +5,7 @@
  * | file | contents |
  * | --- | --- |
  * | queue.ts | `JobQueue`: members, attempts, time-outs and age |
+ * | waiting-list.ts | the jobs that wait, with a place for each member |
  * | members.ts | the members on one mqtt thread: sends them jobs, and reports their acknowledgements |
  * | io/runner.ts | joins a `JobQueue` with its session and its dead letters |
  * | io/thread-queues.ts | the runners and members of one mqtt thread, and the frames between threads (contract/queues.ts) |
@@ -39,6 +40,7 @@ import {
   type QueueCounts,
 } from '../contract/queues.js';
 import { matches } from '../topic/topic.js';
+import { type Cursor, WaitingList } from './waiting-list.js';
 
 /** Members repeat their status at this interval. */
 export const STATUS_EACH_MS = 1_000;
@@ -73,6 +75,8 @@ interface Entry<J, Address> {
   /** The job's position in the order of arrival. */
   readonly index: number;
   readonly job: J;
+  /** The job's place in its waiting list. */
+  ticket: number;
   failures: number;
   isSuspect: boolean;
   attempt: Attempt<J, Address> | undefined;
@@ -98,8 +102,9 @@ class Member<J, Address> {
   readonly overdue = new Map<number, number>();
   isStalled = false;
   hasSuspect = false;
-  /** No new job up to this index matches the member's filter. */
-  skippedTo = 0;
+  readonly inFresh: Cursor = { ticket: 0 };
+  readonly inSuspects: Cursor = { ticket: 0 };
+  readonly inReturned: Cursor = { ticket: 0 };
 
   constructor(id: number, address: Address, filter: string) {
     this.id = id;
@@ -117,10 +122,11 @@ export class JobQueue<J extends Job, Address> {
   private readonly rules: Rules;
   private readonly options: JobQueueOptions<J, Address>;
   private readonly clock: Clock;
-  /** All unfinished jobs, by index. Each is in `fresh`, is in `returned`, or has an attempt in `attempts`. */
+  /** All unfinished jobs, by index. Each is in one of the three waiting lists, or has an attempt in `attempts`. */
   private readonly entries = new Map<number, Entry<J, Address>>();
-  private readonly fresh = new Set<Entry<J, Address>>();
-  private readonly returned = new Set<Entry<J, Address>>();
+  private readonly fresh = new WaitingList<Entry<J, Address>>();
+  private readonly suspects = new WaitingList<Entry<J, Address>>();
+  private readonly returned = new WaitingList<Entry<J, Address>>();
   private readonly attempts = new Set<Attempt<J, Address>>();
   private readonly members = new Map<number, Member<J, Address>>();
   /** The members that may have capacity, with the one that has waited longest first. */
@@ -155,17 +161,25 @@ export class JobQueue<J extends Job, Address> {
 
   add(job: J): void {
     const index = ++this.lastIndex;
-    const entry = { index, job, failures: 0, isSuspect: false, attempt: undefined, paused: undefined };
+    const entry = {
+      index,
+      job,
+      ticket: 0,
+      failures: 0,
+      isSuspect: false,
+      attempt: undefined,
+      paused: undefined,
+    };
     if (this.endIfOld(entry)) return;
     this.entries.set(index, entry);
-    this.fresh.add(entry);
+    this.fresh.push(entry);
     this.handOut();
   }
 
   /** Forgets all jobs, because the session will deliver them again. The members stay. */
   clear(): void {
     for (const attempt of this.attempts) this.close(attempt);
-    for (const jobs of [this.entries, this.fresh, this.returned]) jobs.clear();
+    for (const jobs of [this.entries, this.fresh, this.suspects, this.returned]) jobs.clear();
   }
 
   onReport(address: Address, id: number, report: MemberReport): void {
@@ -210,6 +224,9 @@ export class JobQueue<J extends Job, Address> {
       if (entry.attempt !== undefined || this.endIfOld(entry, wallMs) || entry.paused === undefined) continue;
       for (const [id, untilMs] of entry.paused) if (untilMs <= nowMs) entry.paused.delete(id);
     }
+    // A job that a member has passed over may suit it now.
+    this.suspects.renew();
+    this.returned.renew();
   }
 
   // -- The end of an attempt -------------------------------------------------------------------------------------
@@ -237,17 +254,17 @@ export class JobQueue<J extends Job, Address> {
   private fail(attempt: Attempt<J, Address>, why: string, isSuspect: boolean): void {
     const { entry } = attempt;
     this.options.counts.failedAttempts++;
-    this.giveBack(attempt, FAILED_PAUSE_MS);
-    entry.isSuspect = isSuspect;
+    this.giveBack(attempt, FAILED_PAUSE_MS, isSuspect);
     if (++entry.failures >= this.rules.attemptsMax)
       this.finish(entry, 'deadLettered', `attempt ${entry.failures} was the last, and ${why}`);
   }
 
-  private giveBack(attempt: Attempt<J, Address>, pauseMs: number): void {
+  private giveBack(attempt: Attempt<J, Address>, pauseMs: number, isSuspect = attempt.entry.isSuspect): void {
     const { entry, member } = attempt;
     this.close(attempt);
     if (pauseMs > 0) (entry.paused ??= new Map()).set(member.id, this.clock.monotonicMs() + pauseMs);
-    this.returned.add(entry);
+    entry.isSuspect = isSuspect;
+    (isSuspect ? this.suspects : this.returned).push(entry);
   }
 
   private close(attempt: Attempt<J, Address>): void {
@@ -274,7 +291,7 @@ export class JobQueue<J extends Job, Address> {
 
   private finish(entry: Entry<J, Address>, fate: Fate, reason = ''): void {
     if (entry.attempt !== undefined) this.close(entry.attempt);
-    else if (!this.fresh.delete(entry)) this.returned.delete(entry);
+    else for (const list of [this.fresh, this.suspects, this.returned]) list.delete(entry);
     this.entries.delete(entry.index);
     if (fate !== 'expired') this.options.counts[fate]++;
     this.options.finish(entry.job, fate, reason);
@@ -285,7 +302,7 @@ export class JobQueue<J extends Job, Address> {
   /** Gives the idle members one job each in turn. One that gets a job moves to the end, where the loop meets it again. */
   private handOut(): void {
     for (const member of this.idle) {
-      if (this.fresh.size + this.returned.size === 0) return;
+      if (this.fresh.size + this.suspects.size + this.returned.size === 0) return;
       this.handOne(member);
     }
   }
@@ -300,7 +317,7 @@ export class JobQueue<J extends Job, Address> {
       this.idle.delete(member);
       return false;
     }
-    const entry = this.takeReturned(member) ?? this.takeFresh(member);
+    const entry = this.takeFor(member);
     if (entry === undefined) return false;
     const dueMs = this.clock.monotonicMs() + this.rules.ackTimeoutSeconds * 1_000;
     const attempt = { token: ++this.lastToken, entry, member, dueMs };
@@ -314,26 +331,15 @@ export class JobQueue<J extends Job, Address> {
     return true;
   }
 
-  private takeReturned(member: Member<J, Address>): Entry<J, Address> | undefined {
-    for (const entry of this.returned) {
-      if ((entry.isSuspect && member.hasSuspect) || !this.suits(member, entry)) continue;
-      if (member.isStalled && entry.failures > 0 && this.hasResponsiveMemberFor(entry)) continue;
-      this.returned.delete(entry);
-      return entry;
-    }
-    return undefined;
-  }
-
-  private takeFresh(member: Member<J, Address>): Entry<J, Address> | undefined {
-    if (member.skippedTo === this.lastIndex) return undefined;
-    for (const entry of this.fresh) {
-      if (entry.index <= member.skippedTo || !this.suits(member, entry)) continue;
-      member.skippedTo = entry.index;
-      this.fresh.delete(entry);
-      return entry;
-    }
-    member.skippedTo = this.lastIndex;
-    return undefined;
+  private takeFor(member: Member<J, Address>): Entry<J, Address> | undefined {
+    const mayTake = (entry: Entry<J, Address>) =>
+      this.suits(member, entry) &&
+      !(member.isStalled && entry.failures > 0 && this.hasResponsiveMemberFor(entry));
+    return (
+      (member.hasSuspect ? undefined : this.suspects.take(member.inSuspects, mayTake)) ??
+      this.returned.take(member.inReturned, mayTake) ??
+      this.fresh.take(member.inFresh, mayTake)
+    );
   }
 
   private suits({ id, filter }: Member<J, Address>, { paused, job }: Entry<J, Address>): boolean {

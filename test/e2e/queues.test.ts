@@ -122,6 +122,7 @@ async function boundAndDelete(site: Site): Promise<void> {
   expect(declared.body).toMatchObject({ state: 'running', source: 'api' });
   expect(await site.writer.publish('mail/1', 'kept', { qos: 1 })).toBe(0);
   expect(await site.writer.publish('mail/2', 'refused', { qos: 1 })).toBe(0x97);
+  await eventually(() => expect(site.broker.log()).toContain("raise the queue's messagesMax"));
   expect(await site.broker.metric('shoalmq_queue_depth_messages', /queue="mail"/)).toBe(1);
   expect(await api.status('DELETE /api/v1/queues/mail')).toBe(204);
   await site.declare({});

@@ -1,6 +1,8 @@
 import type { Log } from '../../base/env.js';
 import { DROP, DROPS } from '../../base/metrics.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { FullQueue } from '../../contract/events.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import type { Publication } from '../publish/publication.js';
 import type { Policy } from '../tenants/policy.js';
 import type { Session } from './session.js';
@@ -51,13 +53,21 @@ export class DropLog {
     const { queueMessagesMax, queueBytesMax, queueDropPolicy, connectedQueuesBytesMax } = policy.limits;
     const values =
       bound === 'budget' ? { connectedQueuesBytesMax } : { queueMessagesMax, queueBytesMax, queueDropPolicy };
-    const remedy = remedyFor(bound, policy);
+    const ownRemedy = ownRemedyFor(clientId);
+    const remedy = ownRemedy ?? remedyFor(bound, policy);
     this.log.warn(
-      { tenant, clientId, ...values },
+      { tenant, clientId, ...(ownRemedy === undefined && values) },
       `a session is losing messages because its queue is full; ${remedy}`,
     );
     this.report?.({ tenant, clientId, remedy });
   }
+}
+
+/** The limits of the node and of the tenant do not apply to the sessions of queues and bridges. */
+function ownRemedyFor(clientId: string): string | undefined {
+  if (clientId.startsWith(QUEUE_ID_PREFIX)) return "raise the queue's messagesMax or bytesMax";
+  if (clientId.startsWith(BRIDGE_ID_PREFIX)) return "raise the bridge's queueMessagesMax or queueBytesMax";
+  return undefined;
 }
 
 function remedyFor(bound: QueueBound, { limits, queueLimits }: Policy): string {

@@ -1,0 +1,53 @@
+/** A reader's place in a `WaitingList`. The reader has taken or refused every item up to this ticket. */
+export interface Cursor {
+  ticket: number;
+}
+
+/**
+ * Items in the order of their arrival, of which each reader takes the first that suits it. A reader looks at an item only
+ * once, so that thousands of items which suit nobody do not slow down the others.
+ */
+export class WaitingList<Item extends { ticket: number }> {
+  private readonly items = new Map<number, Item>();
+  /** No item has a ticket up to this one. */
+  private emptyTo = 0;
+  private lastTicket = 0;
+
+  get size(): number {
+    return this.items.size;
+  }
+
+  push(item: Item): void {
+    item.ticket = ++this.lastTicket;
+    this.items.set(item.ticket, item);
+  }
+
+  /** Does nothing if the item is not in this list. */
+  delete(item: Item): void {
+    if (this.items.get(item.ticket) === item) this.items.delete(item.ticket);
+  }
+
+  take(cursor: Cursor, suits: (item: Item) => boolean): Item | undefined {
+    while (this.emptyTo < this.lastTicket && !this.items.has(this.emptyTo + 1)) this.emptyTo++;
+    for (cursor.ticket = Math.max(cursor.ticket, this.emptyTo); cursor.ticket < this.lastTicket; ) {
+      const item = this.items.get(++cursor.ticket);
+      if (item === undefined || !suits(item)) continue;
+      this.items.delete(item.ticket);
+      return item;
+    }
+    return undefined;
+  }
+
+  /** Lets all readers look at all items again. */
+  renew(): void {
+    for (const item of this.clear()) this.push(item);
+  }
+
+  /** Removes and returns all items. */
+  clear(): Item[] {
+    const all = [...this.items.values()];
+    this.items.clear();
+    this.emptyTo = this.lastTicket;
+    return all;
+  }
+}

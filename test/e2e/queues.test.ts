@@ -8,6 +8,8 @@ import { eventually } from './deadline.js';
 const ACL =
   'user all\ntopic #\ntopic $queue/#\ntopic $dead-letters/#\nuser some\ntopic read jobs/open/#\ntopic read $queue/crew\n';
 
+const CREW = { filter: 'jobs/#', attemptsMax: 2 };
+
 class Site {
   readonly broker = new FileBroker({ 'threads.mqtt': 2 });
   private port = 0;
@@ -53,7 +55,7 @@ async function declareForEarlyWorker(site: Site): Promise<void> {
   await site.writer.publish('$queue/crew', 'ordinary', { qos: 1 });
   await early.receive({ payload: 'ordinary' });
   expect(site.broker.log()).toContain('names a queue that does not exist');
-  await site.declare({ crew: { filter: 'jobs/#', attemptsMax: 2 } });
+  await site.declare({ crew: CREW });
   await site.sees('crew', { state: 'running', members: 1 });
   await site.writer.publish('jobs/a', 'first', { qos: 1 });
   await early.receive({ topic: 'jobs/a', payload: 'first' });
@@ -111,7 +113,15 @@ async function checkRightsOfEachJob(site: Site): Promise<void> {
     verdict: 'maybe',
     summary: expect.stringContaining('queue "crew"'),
   });
-  await (await site.worker('$queue/crew')).receive({ payload: 'secret' });
+  site.broker.file('acl', ACL.replace('jobs/open/#', 'jobs/other'));
+  await site.declare({ crew: CREW });
+  await site.writer.publish('jobs/open/2', 'revoked', { qos: 1 });
+  await site.writer.publish('jobs/other', 'granted', { qos: 1 });
+  await limited.receive({ payload: 'granted' });
+  expect(await (await site.worker('$queue/crew')).receiveTexts(2).then(all => all.sort())).toEqual([
+    'revoked',
+    'secret',
+  ]);
   expect(limited.unread).toEqual([]);
 }
 

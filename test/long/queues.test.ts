@@ -83,6 +83,29 @@ it('members of all kinds, on all nodes and threads, share the jobs and get each 
   expect(members.filter(({ print }) => print.length === 0)).toEqual([]);
 });
 
+it('a member gets jobs as its connection allows, after a resumed session, and none after it unsubscribes', async () => {
+  await apiOf(0).send('PUT /api/v1/queues/scan', { filter: 'scan/#', attemptsMax: 1 });
+  const session = { clientId: unique('w'), clean: false, expiry: 60 };
+  const first = await client(1, session);
+  await first.subscribe(['$queue/scan', 'own'], { qos: 1 });
+  await first.disconnect();
+  const writer = await client(0);
+  await writer.publish('own', 'own', { qos: 1 });
+  for (const text of ['x'.repeat(500), 'a', 'b']) await writer.publish('scan/1', text, { qos: 1 });
+
+  const resumed = await client(2, { ...session, properties: { receiveMaximum: 1, maximumPacketSize: 200 } });
+  const own = await resumed.expect('publish', { payload: 'own' });
+  await sees(apiOf(0), 'scan', { members: 1, inflight: 0 });
+  await resumed.acknowledge(own);
+  const job = await resumed.expect('publish', { payload: 'a' });
+  await resumed.unsubscribe('$queue/scan');
+  await resumed.acknowledge(job);
+  await sees(apiOf(0), 'scan', { members: 0, counts: { acknowledged: 1, failedAttempts: 0 } });
+  await resumed.expectNoMore();
+  await writer.subscribe('$queue/scan', { qos: 1 });
+  expect((await writer.receiveTexts(2)).sort()).toEqual(['b', 'x'.repeat(500)]);
+});
+
 it('a deleted queue loses its jobs, and a tenant sees only its own queues', async () => {
   const [first, second] = [apiOf(0), apiOf(1)];
   const body = { name: 'Mail', topic_filter: 'mail/#', data_retention_period: '2h' };

@@ -151,6 +151,39 @@ describe('a queue', () => {
     expect(bench.takersOf(secret)).toEqual([1, 3]);
   });
 
+  it('offers a job again to a member that was unfit for it, after a while', () => {
+    const bench = new Bench();
+    bench.join(1);
+    const job = bench.add();
+    bench.answer(bench.sent[0]!, OUTCOME.UNFIT);
+    bench.wait(5_000);
+    expect(bench.takersOf(job)).toEqual([1]);
+    bench.wait(7_000);
+    expect(bench.takersOf(job)).toEqual([1, 1]);
+  });
+
+  it('sends a busy member nothing until its next status', () => {
+    const bench = new Bench();
+    bench.join(1);
+    bench.add();
+    bench.answer(bench.sent[0]!, OUTCOME.BUSY);
+    bench.add();
+    expect(bench.queue.inflight).toBe(0);
+    bench.join(1);
+    expect(bench.queue.inflight).toBe(2);
+  });
+
+  it('sends a member one job at a time after a time-out, until it answers', () => {
+    const bench = new Bench({ attemptsMax: 1 });
+    bench.join(1);
+    bench.add();
+    bench.wait(11_000);
+    for (let count = 0; count < 9; count++) bench.add();
+    expect(bench.queue.inflight).toBe(1);
+    bench.answer(bench.sent[1]!);
+    expect(bench.queue.inflight).toBe(RULES.inflightMax);
+  });
+
   it('takes back the jobs of a member that has fallen silent', () => {
     const bench = new Bench();
     bench.join(1);

@@ -42,12 +42,12 @@ export class Election {
 
   /**
    * Like `assign`, but returns the winner of each task that has one, as its host number (contract/hosts.ts) or as 0 for
-   * this node.
+   * this node. With `isStarting`, this node is a candidate although it is not ready yet.
    */
-  hostsOf(names: readonly string[]): Map<string, number> {
+  hostsOf(names: readonly string[], isStarting = false): Map<string, number> {
     const { config, threads, nodes } = this.context;
     if (!isClustered(config)) return new Map(names.map(name => [name, 0]));
-    const winners = this.elect(threads.mqtt.length > 0 ? names : []);
+    const winners = this.elect(threads.mqtt.length > 0 ? names : [], isStarting);
     const numbers = new Map(this.context.hosts().hosts.map(({ id, number }) => [id, number]));
     if (nodes.context !== undefined) numbers.set(nodes.context.self.id, 0);
     return new Map(
@@ -64,10 +64,10 @@ export class Election {
   }
 
   /** Updates this node's candidacies, and returns the id of the host that has won each task. */
-  private elect(names: readonly string[]): Map<string, number> {
+  private elect(names: readonly string[], isStarting: boolean): Map<string, number> {
     const { registered } = this;
     const { context } = this.context.nodes;
-    const wanted = new Set(this.context.node.status().ready ? names : []);
+    const wanted = new Set(isStarting || this.context.node.status().ready ? names : []);
     if (context === undefined || names.length + registered.size === 0) return new Map();
     const agent = (this.agent ??= context.overlay.host(this.agentName));
     for (const name of new Set([...registered, ...wanted])) {

@@ -47,6 +47,16 @@ function collect(reader: TestClient, got: Record<string, string[]>): void {
   };
 }
 
+it('a queue of the configuration runs before the first node of a new cluster listens', () => {
+  const firstTimeOf = (message: string) => {
+    const lines = hosts.flatMap(({ broker }) => broker.log().split('\n'));
+    return Math.min(
+      ...lines.filter(line => line.includes(message)).map(line => Number(/"time":(\d+)/.exec(line)![1])),
+    );
+  };
+  expect(firstTimeOf('"a queue is running"')).toBeLessThanOrEqual(firstTimeOf('"listening"'));
+});
+
 it('members of all kinds, on all nodes and threads, share the jobs and get each once', async () => {
   expect(await apiOf(1).status('PUT /api/v1/queues/print', { filter: 'print/#' })).toBe(200);
   const members = Array.from({ length: 12 }, () => ({ print: [] as string[], news: [] as string[] }));
@@ -91,11 +101,11 @@ it('a member gets jobs as its connection allows, after a resumed session, and no
   await first.disconnect();
   const writer = await client(0);
   await writer.publish('own', 'own', { qos: 1 });
-  for (const text of ['x'.repeat(500), 'a', 'b']) await writer.publish('scan/1', text, { qos: 1 });
 
   const resumed = await client(2, { ...session, properties: { receiveMaximum: 1, maximumPacketSize: 200 } });
   const own = await resumed.expect('publish', { payload: 'own' });
-  await sees(apiOf(0), 'scan', { members: 1, inflight: 0 });
+  for (const text of ['x'.repeat(500), 'a', 'b']) await writer.publish('scan/1', text, { qos: 1 });
+  await sees(apiOf(0), 'scan', { members: 1, inflight: 0, oldest: { isUnwanted: false } });
   await resumed.acknowledge(own);
   const job = await resumed.expect('publish', { payload: 'a' });
   await resumed.unsubscribe('$queue/scan');

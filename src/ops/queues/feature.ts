@@ -1,7 +1,6 @@
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
-import { isClustered } from '../../config/cluster.js';
 import { type AssignedQueue, type Queue, type QueueStatus, queueKey } from '../../contract/queues.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
@@ -15,9 +14,9 @@ import type { NodeQueue } from './report.js';
 import { ASSIGNED_QUEUES, QUEUE_STATUSES } from './thread.js';
 
 const TICK_MS = 250;
-/** A standalone node delays its listeners at most this long for the sessions of its queues. */
+/** A node delays its listeners at most this long for the sessions of its queues. */
 const START_MS_MAX = 5_000;
-const START_POLL_MS = 10;
+const START_POLL_MS = 20;
 /** Every node knows all stored queues, so one election serves them all. No queue has this name. */
 const STORED_QUEUES = '*';
 
@@ -53,6 +52,8 @@ export class QueueControl implements Hooks, QueueSources {
   /** The latest report of each incarnation, so that a dead thread's report does not outlive it. */
   private readonly reports = new WeakMap<object, readonly QueueStatus[]>();
   private ticking: Closable | undefined;
+  /** A starting node may run queues before it is ready, but not beyond this time. */
+  private startingUntilMs = 0;
   private phase: 'starting' | 'open' | 'stopped' = 'starting';
 
   constructor(context: FeatureContext) {
@@ -96,15 +97,22 @@ export class QueueControl implements Hooks, QueueSources {
     return Array.from(this.declared, ([key, one]) => ({ ...one, status: byKey.get(key) }));
   }
 
-  /** On a standalone node it resolves when the queues have subscribed, so that they miss no client's first message. */
+  /** Resolves when all queues have subscribed, on whichever node, so that a new one misses no client's first message. */
   async open(): Promise<void> {
-    const { config, threads } = this.context;
+    const dueMs = this.clock.monotonicMs() + START_MS_MAX;
+    this.startingUntilMs = dueMs + START_MS_MAX;
     this.phase = 'open';
     this.reload();
-    if (isClustered(config) || threads.mqtt.length === 0) return;
-    const isStarting = () => this.own().some(({ status }) => (status?.state ?? 'starting') === 'starting');
-    for (let ms = 0; ms < START_MS_MAX && isStarting(); ms += START_POLL_MS)
+    if (this.declared.size === 0 || this.context.threads.mqtt.length === 0) return;
+    while (!(await this.haveAllStarted()) && this.clock.monotonicMs() < dueMs)
       await TIMERS.sleep(START_POLL_MS);
+  }
+
+  private async haveAllStarted(): Promise<boolean> {
+    const all = (await this.askAll(undefined)).answers.flatMap(({ value }) => value);
+    const started = all.filter(({ status }) => status !== undefined && status.state !== 'starting');
+    const keys = new Set(started.map(({ queue }) => queueKey(queue)));
+    return [...this.declared.keys()].every(key => keys.has(key));
   }
 
   reload(): void {
@@ -122,7 +130,9 @@ export class QueueControl implements Hooks, QueueSources {
     const { election, context } = this;
     const taskOf = ({ queue, source }: NodeQueue) => (source === 'file' ? queue.name : STORED_QUEUES);
     const declared = [...this.declared.values()];
-    const hosts = election.hostsOf([...new Set(declared.map(taskOf))]);
+    if (this.phase === 'stopped' || context.node.status().ready) this.startingUntilMs = 0;
+    const isStarting = this.clock.monotonicMs() < this.startingUntilMs;
+    const hosts = election.hostsOf([...new Set(declared.map(taskOf))], isStarting);
     for (const [task, host] of hosts) if (host === 0 && this.phase === 'stopped') hosts.delete(task);
     const winners = JSON.stringify([...hosts]);
     if (!hasChanged && winners === this.winners) return;

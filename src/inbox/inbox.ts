@@ -61,7 +61,8 @@ import { RangeTally } from './state/tallies.js';
  * | state/progress.ts | the number, members and receivers of a message that takes several entries |
  * | state/publisher-dedup.ts | QoS 2 and message order across several ranges |
  * | state/import.ts, state/rekey.ts | importing sessions, and converting the keys of older releases |
- * | service/service.ts | the requests of mqtt threads |
+ * | service/service.ts | joins the parts below, and orders their work in each turn |
+ * | service/requests.ts | the requests of mqtt threads |
  * | service/claims.ts, service/attachment-numbers.ts | ATTACH, and the numbers that identify connections |
  * | service/attachments.ts | the gateway's connections, and the replicas from which their messages come |
  * | service/restart.ts | detaching the connections of the thread's earlier incarnations |
@@ -77,7 +78,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
  * | service/key-space-reports.ts | telling match threads whose range sets they need |
  * | service/session-reader.ts, service/delayed-reader.ts | an operator's questions about sessions and delayed messages |
- * | service/backlog-budget.ts | how far the queues of connected sessions may exceed the queue limits |
+ * | service/proposal-limits.ts, service/backlog-budget.ts | the queue limits in each proposal, and how far connected sessions may exceed them |
  * | service/gauges.ts | the metrics of stored sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
  * | service/thread-calls.ts | the store's requests to mqtt threads |

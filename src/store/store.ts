@@ -188,8 +188,8 @@ export class StoreRanges {
     const sessions = new RangeProposer<InboxCoprocessor>(
       this.raft,
       SERVICE.SESSIONS,
-      this.inbox,
-      this.inbox.prelude,
+      this.inbox.requests,
+      this.inbox.limits.prelude,
       { wire: this.wire, view: () => options.clusterView?.() },
     );
     const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
@@ -338,7 +338,7 @@ export class StoreRanges {
     if (op === OP.REPLY) return this.inbox.threads.answered(peer, callId, body.u8() as Status);
     if (op === OP.ROUTES_RANGE) return this.inbox.rangeFilters.handle(body);
     this.requests++;
-    if (this.inbox.owns(op)) this.inbox.handle(peer, op, callId, body);
+    if (this.inbox.requests.owns(op)) this.inbox.requests.handle(peer, op, callId, body);
     else if (this.retain.owns(op)) this.retain.handle(peer, op, callId, body);
   }
 

@@ -161,7 +161,7 @@ describe('inbox sessions', () => {
 
   it('returns the same attachment when the first output of an ATTACH was lost', () => {
     const store = new StoreHarness();
-    const { inbox } = store.ranges;
+    const inbox = store.ranges.inbox.requests;
     const applied = inbox.applied.bind(inbox);
     let lost = 0;
     const lose = (): void => {

@@ -154,7 +154,7 @@ describe('when the store has no quorum', () => {
     persistent.subscribe('t', { qos: 2 });
     const device = { clientId: 'device', expiry: 100, clean: false };
     const first = broker.connect(device);
-    const { inbox } = broker.store;
+    const inbox = broker.store.inbox.requests;
     const handle = inbox.handle.bind(inbox);
     // As when one range has it, and another has no leader: that one holds up the answer, and the end of the connection.
     const spy = vi
@@ -184,7 +184,7 @@ describe('when the store has no quorum', () => {
     const persistent = broker.connect(KEEP);
     persistent.subscribe('t', { qos: 1 });
     const publisher = broker.connect({ expiry: 100, will: { topic: 't', payload: 'will', qos: 1 } });
-    const inbox = vi.spyOn(broker.store.inbox, 'handle').mockReturnValueOnce();
+    const inbox = vi.spyOn(broker.store.inbox.requests, 'handle').mockReturnValueOnce();
     const retain = vi.spyOn(broker.store.retain, 'handle').mockReturnValueOnce();
     publisher.sendPublish('t', 'refused', { qos: 1 });
     publisher.sendPublish('t', 'held', { qos: 2, retain: true });
@@ -192,7 +192,7 @@ describe('when the store has no quorum', () => {
     broker.pump();
     if (isGone) publisher.cut();
     for (const [spy, service, status] of [
-      [inbox, broker.store.inbox, STATUS.NO_QUORUM],
+      [inbox, broker.store.inbox.requests, STATUS.NO_QUORUM],
       [retain, broker.store.retain, STATUS.OK],
     ]) {
       const [peer, , callId] = spy.mock.calls[0];
@@ -212,13 +212,13 @@ describe('when the store has no quorum', () => {
       broker.connect().subscribe('new'); // The receivers of the two topics differ.
       const publisher = broker.connect({ expiry: 100 });
       publisher.publish('t', 'known', { qos: 1 });
-      const inbox = vi.spyOn(broker.store.inbox, 'handle').mockReturnValueOnce();
+      const inbox = vi.spyOn(broker.store.inbox.requests, 'handle').mockReturnValueOnce();
       broker.hold(broker.matchPeer);
       for (const topic of ['t', 'new', 't']) publisher.sendPublish(topic, 'x', { qos: 1 });
       broker.pump();
       if (isGone) publisher.cut();
       const [peer, , callId] = inbox.mock.calls[0];
-      broker.store.inbox.reply(peer, callId, STATUS.NO_QUORUM);
+      broker.store.inbox.requests.reply(peer, callId, STATUS.NO_QUORUM);
       broker.advance(100);
       broker.release(broker.matchPeer);
       broker.pump();

@@ -1,64 +1,48 @@
-import { BoundedWait } from '../../base/bounded-wait.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import { type CounterBlock, DROP, DROPS, type Drop } from '../../base/metrics.js';
-import { TIMINGS } from '../../base/timings.js';
 import type { StoredQueue } from '../../clients/forecast.js';
-import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
-import { WILL, writeDetach } from '../../contract/inbox.js';
-import { PullReader, writeSeqs } from '../../contract/inbox-messages.js';
+import { writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
-import { readSubscriptions } from '../../contract/subscription.js';
 import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
-import {
-  DELAYED_REFUSALS_MAX,
-  type DelayedRefusal,
-  type Placements,
-} from '../../kv/coprocessor/placements.js';
+import type { Placements } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
-import { copyOf } from '../../kv/keys.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
 import type { GatewayWire } from '../../kv/propose/gateway-wire.js';
-import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { DELAYED_VERSION } from '../../kv/replicated/records.js';
-import type { Replica } from '../../kv/replicated/replica.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
-import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../state/commands.js';
+import { INBOX_COMMAND } from '../state/commands.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { Client } from '../state/keys.js';
 import type { SessionEnd } from '../state/lifecycle.js';
-import { type Allowance, allowanceBytesOf, type InboxLimits } from '../state/queue.js';
+import { allowanceBytesOf, type InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
-import { AttachmentNumbers } from './attachment-numbers.js';
-import { Attachments, type Connection } from './attachments.js';
-import { BacklogBudget, cautiousAllowance } from './backlog-budget.js';
-import { ChunkedFanout, serveBounds } from './chunked-fanout.js';
-import { Claims } from './claims.js';
+import { Attachments } from './attachments.js';
+import { serveBounds } from './chunked-fanout.js';
 import { Dispatcher } from './dispatcher.js';
 import { DueMessages } from './due-messages.js';
-import { FullRanges } from './full-ranges.js';
 import { measureDelayed, measureSessions } from './gauges.js';
 import { serveMember } from './group-members.js';
 import { GroupReturns } from './group-returns.js';
 import { KeySpaceReports } from './key-space-reports.js';
 import { serveNote } from './note-sweep.js';
+import { ProposalLimits } from './proposal-limits.js';
 import { PullServer } from './pull-server.js';
 import { RangeFilters, type RangeFiltersOptions } from './range-filters.js';
-import { RangeRouter } from './range-router.js';
 import { READ } from './read-kinds.js';
+import { InboxRequests } from './requests.js';
 import { Restart } from './restart.js';
 import { Sweeper } from './sweeper.js';
 import { ThreadCalls } from './thread-calls.js';
-import { waitsForRanges } from './waiting-inserts.js';
 
 export interface InboxServiceOptions extends RangeFiltersOptions {
   /** True for the only store of a node without a cluster. */
@@ -92,8 +76,6 @@ export interface InboxServiceOptions extends RangeFiltersOptions {
   readonly chunkSessions?: number | undefined;
 }
 
-/** The peer number of a command that the store proposed itself, or whose caller is gone. */
-const SELF = -1;
 const EXPIRY_LINES_PER_SECOND_MAX = 20;
 
 /** The parts of the store that exist only once it is open. */
@@ -106,51 +88,37 @@ export interface OpenStore {
 }
 
 /**
- * Joins the two roles that a store has for persistent sessions.
+ * Joins the two roles that a store has for persistent sessions, and gives their parts their turns and ticks in order.
  *
- * As the *gateway* of its mqtt threads, it turns each request into commands to the ranges concerned, local or remote,
- * and replies when they are applied. `Claims` handles ATTACH, and `Attachments` gets the connections their messages.
+ * As the *gateway* of its mqtt threads, it has `InboxRequests` turn their requests into commands, and `Attachments` get
+ * the connections their messages.
  *
  * As the holder of replicas, it serves all gateways: `Dispatcher` and `PullServer` push queued messages, and `Sweeper`
  * does the background work of the ranges that it leads.
  */
-export class InboxService implements RangeProposerOwner, ApplyListener {
+export class InboxService implements ApplyListener {
   /** These parts are made by `open`, because opening the store already needs this service. */
   proposer!: RangeProposer<InboxCoprocessor>;
-  reads!: RangeReads;
   attachments!: Attachments;
   rangeFilters!: RangeFilters;
-  private claims!: Claims;
-  private numbers!: AttachmentNumbers;
   private pullServer!: PullServer;
   private restart!: Restart;
   private sweeper!: Sweeper;
   private groupReturns!: GroupReturns;
   private dueMessages!: DueMessages;
   private readBarrier!: ReadBarrier;
-  private router!: RangeRouter;
   readonly memory: Sessions;
   private readonly options: InboxServiceOptions;
   private readonly dispatcher: Dispatcher;
   readonly keySpaceReports: KeySpaceReports;
-  private readonly fanout: ChunkedFanout;
-  private readonly fullRanges = new FullRanges();
+  readonly requests: InboxRequests;
+  readonly limits: ProposalLimits;
   private readonly out = new FrameBatch();
   /** The requests to mqtt threads, and those that are relayed for the stores of nodes without any. */
   readonly threads: ThreadCalls;
   /** The queued messages that were dropped since the last `measure`, by DROP. */
   private readonly drops: number[] = Object.values(DROP).fill(0);
-  readonly prelude: Buffer;
-  private limits: InboxLimits;
-  private allowance: Allowance;
-  private readonly backlogBudget = new BacklogBudget();
-  /** The delayed refusals of INSERT requests for tenants that have moved out. */
-  private readonly refused = new BoundedWait<DelayedRefusal>(
-    ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
-    DELAYED_REFUSALS_MAX,
-  );
   private readonly expiryLog: LimitedLog;
-  private readonly pull = new PullReader();
   private hasStarted = false;
   /** The attachments that may have lost their sessions. They may belong to this node or to another. */
   private lost: number[] = [];
@@ -159,7 +127,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   private isCatchingUp = false;
 
   constructor(options: InboxServiceOptions) {
-    const { limits, send, congested } = options;
+    const { send, congested } = options;
     this.options = options;
     this.threads = new ThreadCalls(options.mqttPeers, options.seed, this.out);
     this.memory = new Sessions(options.journal, options.hashKeys, () => this.reset(), options.stored);
@@ -177,29 +145,8 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.keySpaceReports = new KeySpaceReports(send);
     const warn = (fields: object, message: string) => options.log.warn(fields, message);
     this.expiryLog = new LimitedLog(warn, EXPIRY_LINES_PER_SECOND_MAX, options.monotonicMs);
-    this.fanout = new ChunkedFanout({
-      chunkSessions: options.chunkSessions,
-      propose: (number, from, to, body) => {
-        this.proposer.begin(SELF, number).u8(INBOX_COMMAND.INSERT_CHUNK).text(from).text(to).raw(body);
-        this.proposer.end();
-      },
-      waits: body => waitsForRanges(new ByteReader(body), this.proposer, this.attachments),
-      reads: () => this.reads,
-      boundariesIn: span => this.proposer.boundariesIn(span),
-      sessions: () => this.localSessions,
-      refuseLater: (peer, callId) => this.refuseLater(peer, callId),
-      reply: (peer, callId, body) => this.replyWith(peer, callId, body),
-    });
-    this.limits = limits;
-    this.allowance = cautiousAllowance(limits);
-    this.prelude = limitsCommand(limits, this.allowance);
-  }
-
-  /** Changes the limits for later proposals. The command has a fixed size, and the proposal queues share its buffer. */
-  setLimits(limits: InboxLimits): void {
-    this.limits = limits;
-    this.allowance = cautiousAllowance(limits);
-    this.prelude.set(limitsCommand(limits, this.allowance));
+    this.requests = new InboxRequests(options, this.out);
+    this.limits = new ProposalLimits(options.limits);
   }
 
   /** Describes a session's queue with the bounds that this gateway's next proposal would give it. */
@@ -207,34 +154,21 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const { directory } = this.proposer;
     const key = this.memory.keys.client(session.tenant, session.clientId);
     const range = directory.find(key);
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session.queueLimits ?? this.limits;
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session.queueLimits ?? this.limits.queues;
     return {
       messages: session.queueMessages,
       bytes: session.queueBytes,
       limits: { queueMessagesMax, queueBytesMax, queueDropPolicy },
-      allowanceBytes: allowanceBytesOf(session, this.allowance),
-      isUnavailable: isDiskFull || this.fullRanges.isFullAt(key) || !range || directory.leaderOf(range) === 0,
+      allowanceBytes: allowanceBytesOf(session, this.limits.allowance),
+      isUnavailable:
+        isDiskFull || this.requests.fullRanges.isFullAt(key) || !range || directory.leaderOf(range) === 0,
     };
-  }
-
-  private updateAllowance(): void {
-    const local = this.backlogBudget.allowanceFor(
-      this.limits,
-      this.memory.backlogged,
-      this.options.monotonicMs(),
-    );
-    const now = this.proposer.directory.isAllLocal ? local : cautiousAllowance(this.limits);
-    const { readingBytes, stalledBytes } = this.allowance;
-    if (now.readingBytes === readingBytes && now.stalledBytes === stalledBytes) return;
-    this.allowance = now;
-    this.prelude.set(limitsCommand(this.limits, now));
   }
 
   open({ store, proposer, readBarrier, reads, wire }: OpenStore): void {
     const { options, dispatcher } = this;
     const { directory } = proposer;
     const sessions = () => this.localSessions;
-    this.reads = reads;
     this.proposer = proposer;
     this.readBarrier = readBarrier;
     const lost = (attachment: number) => this.sessionLost(attachment);
@@ -242,19 +176,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const attachments = new Attachments({ ...options, store, directory, wire, dispatcher, pullServer });
     this.pullServer = pullServer;
     this.attachments = attachments;
-    this.numbers = new AttachmentNumbers(proposer, store.env.random, options.isOnlyStore);
     this.rangeFilters = new RangeFilters(options, directory, reads, this.memory, sessions);
-    this.claims = new Claims({
-      ...options,
-      rangeFilters: this.rangeFilters,
-      proposer,
-      numbers: this.numbers,
-      reads,
-      attachments,
-      sessions,
-      reply: (peer, callId, body) => this.replyWith(peer, callId, body),
-      detachOrphan: (connection, will) => this.detachOrphan(connection, will),
-    });
     this.restart = new Restart({ ...options, proposer, reads, sessions });
     const { threads } = this;
     this.sweeper = new Sweeper({ ...options, proposer, threads });
@@ -262,16 +184,19 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
     this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
     this.memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
-    const sweeps = (replica: Replica) => this.sweeper.sweeps(replica);
-    const refuse = this.refuse.bind(this);
-    this.router = new RangeRouter(proposer, this.memory, { ...options, attachments, sweeps, reads, refuse });
+    this.requests.open({
+      store,
+      proposer,
+      reads,
+      attachments,
+      sweeper: this.sweeper,
+      rangeFilters: this.rangeFilters,
+      memory: this.memory,
+      sessions,
+    });
     reads.serve(READ.MEMBER, read => serveMember(read, this.localSessions));
     reads.serve(READ.BOUNDS, read => serveBounds(read, this.localSessions));
     reads.serve(READ.NOTE, read => serveNote(read, this.localSessions, this.options.engine));
-  }
-
-  get mustRoute(): boolean {
-    return this.router.hasLines;
   }
 
   /** True once the store can serve its threads. A store that has all ranges waits until they have caught up. */
@@ -289,17 +214,6 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   get localSessions(): Sessions {
     this.memory.refresh(this.options.engine);
     return this.memory;
-  }
-
-  route(rangeRequest: RangeRequest): void {
-    if (rangeRequest.command[0] === INBOX_COMMAND.ATTACH) this.numbers.route(rangeRequest);
-    else this.router.route(rangeRequest);
-  }
-
-  /** Proposes a command for whose result no caller waits. */
-  submit(write: (command: ByteWriter) => void, canWait = false): void {
-    write(this.proposer.begin(SELF, 0));
-    this.proposer.end(canWait);
   }
 
   /** Returns the tenant placements of the first range, or undefined while a range has no local replica. */
@@ -333,126 +247,6 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Calls `done` with true when all nodes have the filters of the ranges in `span`, and with false after a time-out. */
   announceAll(span: Boundary, done: (isDone: boolean) => void): void {
     this.rangeFilters.announceAll(span, done);
-  }
-
-  // -- Requests ------------------------------------------------------------------------------------------------
-
-  owns(op: Op): boolean {
-    return op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE;
-  }
-
-  /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
-  handle(peer: number, op: Op, callId: number, body: ByteReader): void {
-    if (op === OP.INBOX_PULL) {
-      const { attachment, fromSeq, credit } = this.pull.over(body);
-      return this.attachments.grant(peer, attachment, fromSeq, credit);
-    }
-    const kind = COMMAND_OF[op]!;
-    if (kind === INBOX_COMMAND.INSERT && this.fullRanges.refuses(body))
-      return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
-    if (kind === INBOX_COMMAND.DELAYED_DELETE && this.proposer.directory.version < DELAYED_VERSION)
-      return this.reply(peer, callId, STATUS.UNAVAILABLE);
-    // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
-    // proposed.
-    const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
-    if (isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
-    if (kind === INBOX_COMMAND.ATTACH) return this.claims.attach(peer, callId, body);
-    if (this.isOfLost(kind, body)) return this.reply(peer, callId, STATUS.GONE);
-    if (kind === INBOX_COMMAND.INSERT && this.fanout.take(peer, callId, body)) return;
-    const command = this.proposer.begin(peer, callId).u8(kind);
-    command.raw(body.bytes, body.position, body.end);
-    this.proposer.end(op === OP.INBOX_ACKED);
-  }
-
-  /** Returns true for a DETACH or ACKED of a connection that has lost its session. It would go to all ranges. */
-  private isOfLost(kind: CommandKind, body: ByteReader): boolean {
-    if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return false;
-    const { position } = body;
-    const attachment = body.u53();
-    body.position = position;
-    return this.attachments.isLost(attachment);
-  }
-
-  // -- Results -------------------------------------------------------------------------------------------------
-
-  applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
-    const kind = command.u8() as CommandKind;
-    if (kind === INBOX_COMMAND.ATTACH) return this.claims.applied(peer, callId, command, output);
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output);
-    if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(command.u53());
-    else if (kind === INBOX_COMMAND.WILL_DONE)
-      this.sweeper.willDone({ tenant: command.text(), clientId: command.text(), instance: command.u53() });
-    if (peer === SELF || callId === 0) return;
-    // Without its output, nobody knows whether the range has refused the command.
-    if (output === undefined)
-      return this.reply(peer, callId, kind === INBOX_COMMAND.DETACH ? STATUS.OK : STATUS.UNAVAILABLE);
-    const { bytes, position, end } = output;
-    // The tenant is moving, or has moved, to another store group.
-    if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
-    else if (kind === INBOX_COMMAND.SUBSCRIBE && bytes[position] === STATUS.OK)
-      this.subscribed(peer, callId, command, copyOf(bytes, position, end));
-    else this.out.reply(peer, callId, bytes, position, end);
-  }
-
-  /** Replies to a SUBSCRIBE that has been applied, once all nodes send its messages. */
-  private subscribed(peer: number, callId: number, command: ByteReader, reply: Uint8Array): void {
-    const client = this.attachments.get(command.u53());
-    if (client === undefined) return this.reply(peer, callId, STATUS.GONE);
-    this.rangeFilters.whenInEffect(peer, client, readSubscriptions(command), isInEffect =>
-      this.replyWith(peer, callId, isInEffect ? reply : Uint8Array.of(STATUS.NO_QUORUM)),
-    );
-  }
-
-  private refuseLater(peer: number, callId: number): void {
-    this.refused.push({ peer, callId, dueMs: this.options.monotonicMs() + TIMINGS.refuseAfterMs });
-  }
-
-  /** Detaches a session whose connection is gone. */
-  private detachOrphan({ attachment, expirySeconds }: Connection, will: number): void {
-    const nowMs = this.options.nowMs();
-    const detached = { attachment, expirySeconds, nowMs, will, sentSeq: Number.MAX_SAFE_INTEGER };
-    this.submit(command => writeDetach(command.u8(INBOX_COMMAND.DETACH), detached));
-  }
-
-  /**
-   * On a time-out, keeps proposing facts (ACKED, DETACH) and drops requests (ATTACH, INSERT), which the client may have
-   * retried on another node.
-   */
-  timedOut(peer: number, callId: number, command: ByteReader): boolean | 'waits' {
-    const kind = command.u8() as CommandKind;
-    const waits = this.waits(peer, callId, kind, command);
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) this.fanout.timedOut(callId);
-    if (waits) return 'waits';
-    if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
-    return !CANCELLABLE.has(kind);
-  }
-
-  /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
-  private waits(peer: number, callId: number, kind: CommandKind, body: ByteReader): boolean {
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.waits(callId);
-    return (
-      kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments)
-    );
-  }
-
-  /**
-   * Refuses a request of which nothing has been queued. If there is no room for a message that would wait, UNAVAILABLE
-   * closes its publisher's connection.
-   */
-  private refuse(peer: number, callId: number, kind: CommandKind, body: ByteReader, isFull: boolean): void {
-    const closes = isFull && this.waits(peer, callId, kind, body);
-    if (peer !== SELF) this.reply(peer, callId, closes ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
-    else if (kind !== INBOX_COMMAND.INSERT_CHUNK) return;
-    else if (this.fanout.waits(callId)) this.fanout.applied(callId, undefined);
-    else this.fanout.timedOut(callId);
-  }
-
-  private reply(peer: number, callId: number, status: Status): void {
-    if (callId !== 0) this.replyWith(peer, callId, Uint8Array.of(status));
-  }
-
-  private replyWith(peer: number, callId: number, body: Uint8Array): void {
-    this.out.reply(peer, callId, body);
   }
 
   // -- Events of the local replicas ----------------------------------------------------------------------------
@@ -489,13 +283,13 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
   /** Sends the replies, pushes and wills that a turn has produced. Call it after each turn of the store. */
   turned(): void {
     const { localSessions: sessions, options, out, attachments, pullServer } = this;
-    this.fanout.turned();
+    this.requests.fanout.turned();
     if (!this.hasStarted && this.proposer.directory.ranges.length > 0) this.begin();
     this.catchUp();
     pullServer.follow();
     attachments.follow();
     this.dispatcher.settled(sessions, options.engine);
-    this.claims.turned(sessions);
+    this.requests.claims.turned(sessions);
     this.sweeper.publish(sessions, options.engine);
     this.groupReturns.turned();
     this.dueMessages.turned();
@@ -540,7 +334,7 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
       this.dispatcher.behind ||
       this.attachments.pending ||
       this.lost.length > 0 ||
-      this.fanout.behind ||
+      this.requests.fanout.behind ||
       this.sweeper.behind ||
       this.groupReturns.behind ||
       this.dueMessages.behind ||
@@ -553,10 +347,14 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
 
   /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
-    this.fullRanges.update(this.options.clusterView?.(), this.options.store());
+    this.requests.fullRanges.update(this.options.clusterView?.(), this.options.store());
     this.attachments.tick();
     this.pullServer.tick();
-    this.updateAllowance();
+    this.limits.update(
+      this.memory.backlogged,
+      this.proposer.directory.isAllLocal,
+      this.options.monotonicMs(),
+    );
     if (!this.proposer.isBehind) this.dueMessages.tick();
   }
 
@@ -566,38 +364,19 @@ export class InboxService implements RangeProposerOwner, ApplyListener {
     const nowMs = options.nowMs();
     this.dispatcher.nowMs = nowMs;
     this.rangeFilters.tick();
-    this.refused.refuseOverdue(options.monotonicMs());
+    this.requests.second();
     if (this.hasStarted) this.restart.second();
     this.threads.tick();
     if (this.proposer.isBehind) return;
     this.sweeper.tick(this.localSessions, nowMs);
     this.groupReturns.tick();
     this.dueMessages.retry();
-    this.router.sweep();
+    this.requests.router.sweep();
   }
 
   /** Detaches the sessions and drops the pending requests of an mqtt thread that has died. */
   peerLost(peer: number): void {
-    this.proposer.forget(peer);
-    this.router.forget(peer);
     this.threads.peerLost(peer);
-    this.fanout.peerLost(peer);
-    this.claims.peerLost(peer);
-    this.refused.take(one => one.peer === peer);
-    for (const connection of this.attachments.peerLost(peer)) this.detachOrphan(connection, WILL.KEEP);
+    this.requests.peerLost(peer);
   }
-}
-
-function limitsCommand(
-  { queueMessagesMax, queueBytesMax, queueDropPolicy }: InboxLimits,
-  allowance: Allowance,
-): Buffer {
-  return new ByteWriter(64)
-    .u8(INBOX_COMMAND.LIMITS)
-    .u53(queueMessagesMax)
-    .u53(queueBytesMax)
-    .u8(queueDropPolicy === 'newest' ? 0 : 1)
-    .u53(allowance.readingBytes)
-    .u53(allowance.stalledBytes)
-    .copy();
 }

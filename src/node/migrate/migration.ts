@@ -90,14 +90,14 @@ export class Migration implements Closable {
       this.tenants.add(session.tenant);
       this.sessions++;
       if (++this.parts > partsDone) {
-        ranges.inbox.submit(command =>
+        ranges.inbox.requests.submit(command =>
           writeSessionExport(writeStep(command.u8(INBOX_COMMAND.ADD), source, this.parts), session),
         );
         yield;
       }
       for (const entries of more) {
         if (++this.parts <= partsDone) continue;
-        ranges.inbox.submit(command =>
+        ranges.inbox.requests.submit(command =>
           writeQueueExport(
             writeStep(command.u8(INBOX_COMMAND.ADD_QUEUED), source, this.parts),
             session,

@@ -138,7 +138,9 @@ export class OfflineStore {
 
   private submit(kind: number, write: (command: ByteWriter) => void): void {
     this.turnUntil(() => !this.ranges.hasBacklog);
-    this.ranges.inbox.submit(command => write(writeStep(command.u8(kind), this.source, ++this.step)));
+    this.ranges.inbox.requests.submit(command =>
+      write(writeStep(command.u8(kind), this.source, ++this.step)),
+    );
   }
 
   /** Sends a request for each item, and returns the statuses of the replies. */

@@ -396,7 +396,7 @@ class StoreWorker {
 
   private readonly onControl = (control: StoreControl | Envelope | LimitsControl): void => {
     if (control.kind === 'message') return void this.main.receive(control);
-    if (control.kind === 'limits') return this.ranges.inbox.setLimits(control.limits);
+    if (control.kind === 'limits') return this.ranges.inbox.limits.set(control.limits);
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.network?.onControl(control);
       if (control.kind === 'hosts') this.host.setHostList(control);

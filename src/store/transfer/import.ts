@@ -199,7 +199,7 @@ export class StateImport {
 
   private submit(kind: number, step: number, write: (command: ByteWriter) => void): void {
     if (step > this.done)
-      this.ranges.inbox.submit(command => write(writeStep(command.u8(kind), this.source, step)));
+      this.ranges.inbox.requests.submit(command => write(writeStep(command.u8(kind), this.source, step)));
   }
 }
 

@@ -59,7 +59,7 @@ it.each([
       cluster.pass(200);
       return reply(callId);
     };
-    gateway.ranges.inbox.setLimits({ ...LIMITS, queueBytesMax: 10_000 });
+    gateway.ranges.inbox.limits.set({ ...LIMITS, queueBytesMax: 10_000 });
     attach(gateway, { clientId: 'c' });
     for (const payload of 'abcde') insert(gateway, payload, { targets: [{ clientId: 'c' }] });
     cluster.pass(1000);

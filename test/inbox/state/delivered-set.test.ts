@@ -146,7 +146,7 @@ describe('a range', () => {
     const { inbox } = store.ranges;
     const { instance } = inbox.memory.load(TENANT, 'c', store.engine);
     const leftAfter = (number: number) => {
-      inbox.submit(command =>
+      inbox.requests.submit(command =>
         command.u8(INBOX_COMMAND.WILL_DONE).text(TENANT).text('c').u53(instance).u53(number),
       );
       store.settle();

@@ -128,7 +128,7 @@ describe('a connection whose session was taken from it', () => {
     client.subscribe('t', { qos: 1 });
     const { inbox, raft } = broker.store;
     // The range's leader does the same when this node is cut off and declared dead.
-    inbox.submit(command => command.u8(INBOX_COMMAND.DETACH_STORE).u53(raft.id).u53(0).u53(1).u8(0));
+    inbox.requests.submit(command => command.u8(INBOX_COMMAND.DETACH_STORE).u53(raft.id).u53(0).u53(1).u8(0));
     broker.advance(1000);
     expect(client.closed).toBe(true);
   });

@@ -1,0 +1,264 @@
+import { BoundedWait } from '../../base/bounded-wait.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
+import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
+import { WILL, writeDetach } from '../../contract/inbox.js';
+import { PullReader } from '../../contract/inbox-messages.js';
+import { readSubscriptions } from '../../contract/subscription.js';
+import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
+import { DELAYED_REFUSALS_MAX, type DelayedRefusal } from '../../kv/coprocessor/placements.js';
+import { copyOf } from '../../kv/keys.js';
+import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
+import type { RangeReads } from '../../kv/propose/range-reads.js';
+import type { RaftStore } from '../../kv/replicated/raft-store.js';
+import { DELAYED_VERSION } from '../../kv/replicated/records.js';
+import type { Replica } from '../../kv/replicated/replica.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../state/commands.js';
+import type { Sessions } from '../state/sessions.js';
+import { AttachmentNumbers } from './attachment-numbers.js';
+import type { Attachments, Connection } from './attachments.js';
+import { ChunkedFanout } from './chunked-fanout.js';
+import { Claims } from './claims.js';
+import { FullRanges } from './full-ranges.js';
+import type { RangeFilters } from './range-filters.js';
+import { RangeRouter } from './range-router.js';
+import type { InboxServiceOptions } from './service.js';
+import type { Sweeper } from './sweeper.js';
+import { waitsForRanges } from './waiting-inserts.js';
+
+/** The peer number of a command that the store proposed itself, or whose caller is gone. */
+const SELF = -1;
+
+/** The parts of the service that requests use. They exist only once the store is open. */
+interface OpenParts {
+  readonly store: RaftStore;
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly reads: RangeReads;
+  readonly attachments: Attachments;
+  readonly rangeFilters: RangeFilters;
+  readonly sweeper: Sweeper;
+  readonly memory: Sessions;
+  /** Returns `memory`, brought up to date. */
+  readonly sessions: () => Sessions;
+}
+
+/**
+ * Turns each request of an mqtt thread into commands to the ranges concerned, local or remote, and replies when they are
+ * applied, refused or too late. `Claims` handles ATTACH, and `ChunkedFanout` the messages for very many sessions.
+ */
+export class InboxRequests implements RangeProposerOwner {
+  readonly fanout: ChunkedFanout;
+  readonly fullRanges = new FullRanges();
+  /** These are set by `open`, because the proposer needs this object as its owner. */
+  claims!: Claims;
+  router!: RangeRouter;
+  private numbers!: AttachmentNumbers;
+  private proposer!: RangeProposer<InboxCoprocessor>;
+  private attachments!: Attachments;
+  private parts!: OpenParts;
+  private readonly options: InboxServiceOptions;
+  private readonly out: FrameBatch;
+  private readonly pull = new PullReader();
+  /** The delayed refusals of INSERT requests for tenants that have moved out. */
+  private readonly refused = new BoundedWait<DelayedRefusal>(
+    ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
+    DELAYED_REFUSALS_MAX,
+  );
+
+  /** `out` collects the replies of a turn. */
+  constructor(options: InboxServiceOptions, out: FrameBatch) {
+    this.options = options;
+    this.out = out;
+    this.fanout = new ChunkedFanout({
+      chunkSessions: options.chunkSessions,
+      propose: (number, from, to, body) => {
+        this.proposer.begin(SELF, number).u8(INBOX_COMMAND.INSERT_CHUNK).text(from).text(to).raw(body);
+        this.proposer.end();
+      },
+      waits: body => waitsForRanges(new ByteReader(body), this.proposer, this.attachments),
+      reads: () => this.parts.reads,
+      boundariesIn: span => this.proposer.boundariesIn(span),
+      sessions: () => this.parts.sessions(),
+      refuseLater: (peer, callId) => this.refuseLater(peer, callId),
+      reply: (peer, callId, body) => this.replyWith(peer, callId, body),
+    });
+  }
+
+  open(parts: OpenParts): void {
+    const { options } = this;
+    const { store, proposer, reads, attachments, rangeFilters, sweeper, memory, sessions } = parts;
+    this.parts = parts;
+    this.proposer = proposer;
+    this.attachments = attachments;
+    this.numbers = new AttachmentNumbers(proposer, store.env.random, options.isOnlyStore);
+    this.claims = new Claims({
+      ...options,
+      rangeFilters,
+      proposer,
+      numbers: this.numbers,
+      reads,
+      attachments,
+      sessions,
+      reply: (peer, callId, body) => this.replyWith(peer, callId, body),
+      detachOrphan: (connection, will) => this.detachOrphan(connection, will),
+    });
+    const sweeps = (replica: Replica) => sweeper.sweeps(replica);
+    const refuse = this.refuse.bind(this);
+    this.router = new RangeRouter(proposer, memory, { ...options, attachments, sweeps, reads, refuse });
+  }
+
+  // -- Requests ------------------------------------------------------------------------------------------------
+
+  owns(op: Op): boolean {
+    return op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE;
+  }
+
+  /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
+  handle(peer: number, op: Op, callId: number, body: ByteReader): void {
+    if (op === OP.INBOX_PULL) {
+      const { attachment, fromSeq, credit } = this.pull.over(body);
+      return this.attachments.grant(peer, attachment, fromSeq, credit);
+    }
+    const kind = COMMAND_OF[op]!;
+    if (kind === INBOX_COMMAND.INSERT && this.fullRanges.refuses(body))
+      return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
+    if (kind === INBOX_COMMAND.DELAYED_DELETE && this.proposer.directory.version < DELAYED_VERSION)
+      return this.reply(peer, callId, STATUS.UNAVAILABLE);
+    // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
+    // proposed.
+    const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
+    if (isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
+    if (kind === INBOX_COMMAND.ATTACH) return this.claims.attach(peer, callId, body);
+    if (this.isOfLost(kind, body)) return this.reply(peer, callId, STATUS.GONE);
+    if (kind === INBOX_COMMAND.INSERT && this.fanout.take(peer, callId, body)) return;
+    const command = this.proposer.begin(peer, callId).u8(kind);
+    command.raw(body.bytes, body.position, body.end);
+    this.proposer.end(op === OP.INBOX_ACKED);
+  }
+
+  /** Returns true for a DETACH or ACKED of a connection that has lost its session. It would go to all ranges. */
+  private isOfLost(kind: CommandKind, body: ByteReader): boolean {
+    if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return false;
+    const { position } = body;
+    const attachment = body.u53();
+    body.position = position;
+    return this.attachments.isLost(attachment);
+  }
+
+  route(rangeRequest: RangeRequest): void {
+    if (rangeRequest.command[0] === INBOX_COMMAND.ATTACH) this.numbers.route(rangeRequest);
+    else this.router.route(rangeRequest);
+  }
+
+  get mustRoute(): boolean {
+    return this.router.hasLines;
+  }
+
+  /** Proposes a command for whose result no caller waits. */
+  submit(write: (command: ByteWriter) => void, canWait = false): void {
+    write(this.proposer.begin(SELF, 0));
+    this.proposer.end(canWait);
+  }
+
+  // -- Results -------------------------------------------------------------------------------------------------
+
+  applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
+    const kind = command.u8() as CommandKind;
+    if (kind === INBOX_COMMAND.ATTACH) return this.claims.applied(peer, callId, command, output);
+    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output);
+    if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(command.u53());
+    else if (kind === INBOX_COMMAND.WILL_DONE)
+      this.parts.sweeper.willDone({
+        tenant: command.text(),
+        clientId: command.text(),
+        instance: command.u53(),
+      });
+    if (peer === SELF || callId === 0) return;
+    // Without its output, nobody knows whether the range has refused the command.
+    if (output === undefined)
+      return this.reply(peer, callId, kind === INBOX_COMMAND.DETACH ? STATUS.OK : STATUS.UNAVAILABLE);
+    const { bytes, position, end } = output;
+    // The tenant is moving, or has moved, to another store group.
+    if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
+    else if (kind === INBOX_COMMAND.SUBSCRIBE && bytes[position] === STATUS.OK)
+      this.subscribed(peer, callId, command, copyOf(bytes, position, end));
+    else this.out.reply(peer, callId, bytes, position, end);
+  }
+
+  /** Replies to a SUBSCRIBE that has been applied, once all nodes send its messages. */
+  private subscribed(peer: number, callId: number, command: ByteReader, reply: Uint8Array): void {
+    const client = this.attachments.get(command.u53());
+    if (client === undefined) return this.reply(peer, callId, STATUS.GONE);
+    this.parts.rangeFilters.whenInEffect(peer, client, readSubscriptions(command), isInEffect =>
+      this.replyWith(peer, callId, isInEffect ? reply : Uint8Array.of(STATUS.NO_QUORUM)),
+    );
+  }
+
+  private refuseLater(peer: number, callId: number): void {
+    this.refused.push({ peer, callId, dueMs: this.options.monotonicMs() + TIMINGS.refuseAfterMs });
+  }
+
+  /** Detaches a session whose connection is gone. */
+  private detachOrphan({ attachment, expirySeconds }: Connection, will: number): void {
+    const nowMs = this.options.nowMs();
+    const detached = { attachment, expirySeconds, nowMs, will, sentSeq: Number.MAX_SAFE_INTEGER };
+    this.submit(command => writeDetach(command.u8(INBOX_COMMAND.DETACH), detached));
+  }
+
+  /**
+   * On a time-out, keeps proposing facts (ACKED, DETACH) and drops requests (ATTACH, INSERT), which the client may have
+   * retried on another node.
+   */
+  timedOut(peer: number, callId: number, command: ByteReader): boolean | 'waits' {
+    const kind = command.u8() as CommandKind;
+    const waits = this.waits(peer, callId, kind, command);
+    if (kind === INBOX_COMMAND.INSERT_CHUNK) this.fanout.timedOut(callId);
+    if (waits) return 'waits';
+    if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
+    return !CANCELLABLE.has(kind);
+  }
+
+  /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
+  private waits(peer: number, callId: number, kind: CommandKind, body: ByteReader): boolean {
+    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.waits(callId);
+    return (
+      kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments)
+    );
+  }
+
+  /**
+   * Refuses a request of which nothing has been queued. If there is no room for a message that would wait, UNAVAILABLE
+   * closes its publisher's connection.
+   */
+  private refuse(peer: number, callId: number, kind: CommandKind, body: ByteReader, isFull: boolean): void {
+    const closes = isFull && this.waits(peer, callId, kind, body);
+    if (peer !== SELF) this.reply(peer, callId, closes ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
+    else if (kind !== INBOX_COMMAND.INSERT_CHUNK) return;
+    else if (this.fanout.waits(callId)) this.fanout.applied(callId, undefined);
+    else this.fanout.timedOut(callId);
+  }
+
+  private reply(peer: number, callId: number, status: Status): void {
+    if (callId !== 0) this.replyWith(peer, callId, Uint8Array.of(status));
+  }
+
+  private replyWith(peer: number, callId: number, body: Uint8Array): void {
+    this.out.reply(peer, callId, body);
+  }
+
+  /** Sends the delayed refusals that are due. Call it about once a second. */
+  second(): void {
+    this.refused.refuseOverdue(this.options.monotonicMs());
+  }
+
+  /** Drops the pending requests of an mqtt thread that has died, and detaches its sessions. */
+  peerLost(peer: number): void {
+    this.proposer.forget(peer);
+    this.router.forget(peer);
+    this.fanout.peerLost(peer);
+    this.claims.peerLost(peer);
+    this.refused.take(one => one.peer === peer);
+    for (const connection of this.attachments.peerLost(peer)) this.detachOrphan(connection, WILL.KEEP);
+  }
+}

@@ -165,6 +165,29 @@ it('a backup has the declared queues with their jobs', async () => {
   await worker.receive({ payload: 'kept' });
 });
 
+it('a job that no member takes does not hold up the later ones when the packet ids wrap', async () => {
+  const broker = await openAlone(undefined, {
+    'queues.many.filter': 'many/#',
+    'queues.many.inflightMax': 100,
+  });
+  const [writer, worker] = [await connect(broker, { version: 5 }), await connect(broker, { version: 5 })];
+  const got = { many: [] as string[] };
+  await worker.subscribe('$queue/many/many/wanted', { qos: 1 });
+  collect(worker, got);
+  await writer.publish('many/unwanted', 'stays', { qos: 1 });
+  const [rounds, perRound] = [140, 500];
+  for (let round = 0; round < rounds; round++) {
+    for (let at = 0; at < perRound; at++) writer.post('many/wanted', `${round} ${at}`, { qos: 1 });
+    for (let at = 0; at < perRound; at++) await writer.expect('puback');
+  }
+  await sees(new ApiClient(broker), 'many', { depth: { messages: 1 } });
+  expect([got.many.length, new Set(got.many).size]).toEqual([rounds * perRound, rounds * perRound]);
+  await broker.restart();
+  const other = await connect(broker, { version: 5 });
+  await other.subscribe('$queue/many', { qos: 1 });
+  await other.receive({ payload: 'stays' });
+});
+
 it('every job is acknowledged by a worker or dead-lettered, while workers and nodes fail', {
   timeout: RUN_MS + HUNG_MS,
 }, async () => {

@@ -63,7 +63,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/old-data-crashes', 180, 'node inbox kv'),
   file('long/partitions-netns', 180, 'underlay'),
   file('long/places', 70, 'store kv'),
-  file('long/queues', 100, 'queue bridge'),
+  file('long/queues', 130, 'queue bridge'),
   file('long/redeploy', 180, 'store node'),
   file('long/release/chart', 180, 'docs/deploy'),
   file('long/release/deploy', 180, 'docs/deploy'),

@@ -222,9 +222,9 @@ export class InboxConsumer {
       const next = waiting[this.head]!;
       const mayRead = session.readAcl === null || session.readAcl.allowsQueued(next);
       if (mayRead === undefined) break;
-      const id = idOf(next.seq);
       const state = next.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC;
-      if (!this.take(next.seq, state)) break; // The id is still used by the message 65,535 earlier.
+      const id = this.take(next.seq, state) ? idOf(next.seq) : this.takeOtherId(next);
+      if (id === 0) break;
       this.head++;
       const dup = next.seq <= this.redeliverTo ? 1 : 0;
       if (next.seq > this.sentSeq) this.sentSeq = next.seq;
@@ -267,6 +267,17 @@ export class InboxConsumer {
       this.seqBase = seq - id;
     }
     return this.inflight.take(id, state);
+  }
+
+  /**
+   * Returns 0 for a message whose id is still used by the one 65,535 earlier, because a client needs the same id at each
+   * redelivery. A receiver inside the broker does not, and may keep one message for a long time.
+   */
+  private takeOtherId({ seq, qos }: Waiting): number {
+    if (qos !== 1 || this.session.connection.remote.bridge?.receiver === undefined) return 0;
+    const id = this.takeSpareId(0);
+    (this.otherSeqs ??= new Map()).set(id, seq);
+    return id;
   }
 
   /** Returns the sequence number of a message in flight. */

@@ -11,6 +11,8 @@ const broker = useBroker({
   transports: ['tcp', 'ws'],
   set: {
     'threads.mqtt': 2,
+    // A round of $SYS topics would change the counts of retained and dropped messages.
+    'sys.intervalSeconds': 0,
     'limits.queueMessagesMax': QUEUE_MAX,
     'limits.packetBytesMax': 100_000,
     'limits.connectionBufferBytesMax': 16_384,

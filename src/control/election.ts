@@ -1,7 +1,12 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { NO_BYTES } from '../base/bytes.js';
 import { isClustered } from '../config/cluster.js';
 import type { Agent, AgentMember } from '../overlay/agent.js';
 import type { FeatureContext } from './control.js';
+
+/** A node delays its listeners at most this long for its tasks. */
+const START_MS_MAX = 5_000;
+const START_POLL_MS = 20;
 
 /**
  * Chooses the node and the mqtt thread that run each of a feature's named tasks, such as a bridge. In a cluster, every
@@ -14,6 +19,8 @@ export class Election {
   private readonly agentName: string;
   private agent: Agent | undefined;
   private readonly registered = new Set<string>();
+  /** A starting node is a candidate before it is ready, but not beyond this time. */
+  private startingUntilMs = 0;
 
   /** A node registers one member under the overlay's agent `agentName` for each task that it can run. */
   constructor(context: FeatureContext, agentName: string, hasTasks: () => boolean) {
@@ -32,6 +39,18 @@ export class Election {
     });
   }
 
+  /**
+   * Makes a starting node a candidate, and resolves when the tasks have started on whichever node. The node listens only
+   * then, so a new task misses no client's first message.
+   */
+  async awaitStart(haveStarted: () => Promise<boolean>): Promise<void> {
+    const { env, threads } = this.context;
+    const dueMs = env.clock.monotonicMs() + START_MS_MAX;
+    if (threads.mqtt.length === 0) return;
+    this.startingUntilMs = dueMs + START_MS_MAX;
+    while (!(await haveStarted()) && env.clock.monotonicMs() < dueMs) await sleep(START_POLL_MS);
+  }
+
   /** Makes this node a candidate for exactly these tasks, and returns those that it has won, for each mqtt thread. */
   assign(names: readonly string[]): string[][] {
     const hosts = this.hostsOf(names);
@@ -42,12 +61,12 @@ export class Election {
 
   /**
    * Like `assign`, but returns the winner of each task that has one, as its host number (contract/hosts.ts) or as 0 for
-   * this node. With `isStarting`, this node is a candidate although it is not ready yet.
+   * this node.
    */
-  hostsOf(names: readonly string[], isStarting = false): Map<string, number> {
+  hostsOf(names: readonly string[]): Map<string, number> {
     const { config, threads, nodes } = this.context;
     if (!isClustered(config)) return new Map(names.map(name => [name, 0]));
-    const winners = this.elect(threads.mqtt.length > 0 ? names : [], isStarting);
+    const winners = this.elect(threads.mqtt.length > 0 ? names : []);
     const numbers = new Map(this.context.hosts().hosts.map(({ id, number }) => [id, number]));
     if (nodes.context !== undefined) numbers.set(nodes.context.self.id, 0);
     return new Map(
@@ -64,10 +83,12 @@ export class Election {
   }
 
   /** Updates this node's candidacies, and returns the id of the host that has won each task. */
-  private elect(names: readonly string[], isStarting: boolean): Map<string, number> {
+  private elect(names: readonly string[]): Map<string, number> {
     const { registered } = this;
     const { context } = this.context.nodes;
-    const wanted = new Set(isStarting || this.context.node.status().ready ? names : []);
+    const { ready } = this.context.node.status();
+    if (ready) this.startingUntilMs = 0;
+    const wanted = new Set(ready || this.context.env.clock.monotonicMs() < this.startingUntilMs ? names : []);
     if (context === undefined || names.length + registered.size === 0) return new Map();
     const agent = (this.agent ??= context.overlay.host(this.agentName));
     for (const name of new Set([...registered, ...wanted])) {

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import {
@@ -26,8 +27,6 @@ import {
 import { ASSIGNED_BRIDGES, BRIDGE_STATUSES } from './thread.js';
 
 const TICK_MS = 250;
-/** A standalone node delays its listeners at most this long for the local sessions of its bridges. */
-const START_MS_MAX = 5_000;
 /** A node looks this often whether the bridges that it runs have lost messages. */
 const LOSSES_EACH_MS = 5_000;
 
@@ -67,7 +66,6 @@ export class BridgeControl implements Hooks {
   private ticking: Closable | undefined;
   private isClosed = false;
   private configuredAtMs = 0;
-  private onReported: () => void = () => undefined;
 
   constructor(context: FeatureContext) {
     const { config, nodes, threads } = context;
@@ -83,7 +81,6 @@ export class BridgeControl implements Hooks {
     threads.onReport(BRIDGE_STATUSES, (statuses, { ended }) => {
       this.reports.set(ended, statuses);
       this.watchLosses();
-      this.onReported();
     });
   }
 
@@ -132,18 +129,18 @@ export class BridgeControl implements Hooks {
     return oneForEach(this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []));
   }
 
-  /** On a standalone node it resolves when the bridges have subscribed, so that they miss no client's first message. */
+  /** A node of a cluster waits only for sinks, because a node of 0.3.0 may run another bridge without saying so. */
   async open(): Promise<void> {
-    const { config, threads } = this.context;
+    const { config } = this.context;
     this.configure(config.bridges);
-    if (this.ticking === undefined || isClustered(config) || threads.mqtt.length === 0) return;
-    await new Promise<void>(resolve => {
-      const timer = setTimeout(resolve, START_MS_MAX);
-      this.onReported = () => {
-        if (this.statuses.some(({ state }) => state === 'unassigned' || state === 'starting')) return;
-        clearTimeout(timer);
-        resolve();
-      };
+    const awaited = Object.entries(config.bridges).filter(
+      ([, { url }]) => !isClustered(config) || sinkKindOf(url[0]!),
+    );
+    if (awaited.length === 0) return;
+    await this.election.awaitStart(async () => {
+      const all = (await this.questions.list.askAll({})).answers.flatMap(({ value }) => value);
+      const started = all.filter(({ state }) => state !== 'unassigned' && state !== 'starting');
+      return awaited.every(([name]) => started.some(one => one.name === name));
     });
   }
 

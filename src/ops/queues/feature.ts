@@ -14,9 +14,6 @@ import type { NodeQueue } from './report.js';
 import { ASSIGNED_QUEUES, QUEUE_STATUSES } from './thread.js';
 
 const TICK_MS = 250;
-/** A node delays its listeners at most this long for the sessions of its queues. */
-const START_MS_MAX = 5_000;
-const START_POLL_MS = 20;
 /** Every node knows all stored queues, so one election serves them all. No queue has this name. */
 const STORED_QUEUES = '*';
 
@@ -52,8 +49,6 @@ export class QueueControl implements Hooks, QueueSources {
   /** The latest report of each incarnation, so that a dead thread's report does not outlive it. */
   private readonly reports = new WeakMap<object, readonly QueueStatus[]>();
   private ticking: Closable | undefined;
-  /** A starting node may run queues before it is ready, but not beyond this time. */
-  private startingUntilMs = 0;
   private phase: 'starting' | 'open' | 'stopped' = 'starting';
 
   constructor(context: FeatureContext) {
@@ -97,15 +92,10 @@ export class QueueControl implements Hooks, QueueSources {
     return Array.from(this.declared, ([key, one]) => ({ ...one, status: byKey.get(key) }));
   }
 
-  /** Resolves when all queues have subscribed, on whichever node, so that a new one misses no client's first message. */
   async open(): Promise<void> {
-    const dueMs = this.clock.monotonicMs() + START_MS_MAX;
-    this.startingUntilMs = dueMs + START_MS_MAX;
     this.phase = 'open';
     this.reload();
-    if (this.declared.size === 0 || this.context.threads.mqtt.length === 0) return;
-    while (!(await this.haveAllStarted()) && this.clock.monotonicMs() < dueMs)
-      await TIMERS.sleep(START_POLL_MS);
+    if (this.declared.size > 0) await this.election.awaitStart(() => this.haveAllStarted());
   }
 
   private async haveAllStarted(): Promise<boolean> {
@@ -130,9 +120,7 @@ export class QueueControl implements Hooks, QueueSources {
     const { election, context } = this;
     const taskOf = ({ queue, source }: NodeQueue) => (source === 'file' ? queue.name : STORED_QUEUES);
     const declared = [...this.declared.values()];
-    if (this.phase === 'stopped' || context.node.status().ready) this.startingUntilMs = 0;
-    const isStarting = this.clock.monotonicMs() < this.startingUntilMs;
-    const hosts = election.hostsOf([...new Set(declared.map(taskOf))], isStarting);
+    const hosts = election.hostsOf([...new Set(declared.map(taskOf))]);
     for (const [task, host] of hosts) if (host === 0 && this.phase === 'stopped') hosts.delete(task);
     const winners = JSON.stringify([...hosts]);
     if (!hasChanged && winners === this.winners) return;

@@ -24,7 +24,7 @@ const waiting: SinkRecord[] = [];
 let isWriting = false;
 let stored = 0;
 
-function producerOf({ host, pathname }: URL): Pick<Target, 'write'> {
+function producerOf({ host, pathname }: URL): Pick<Target, 'prepare'> {
   const producer = new Producer({
     clientId: 'subscriber',
     bootstrapBrokers: [host],
@@ -36,14 +36,14 @@ function producerOf({ host, pathname }: URL): Pick<Target, 'write'> {
     key: Buffer.from(topic),
     value: payload,
   });
-  return { write: records => producer.send({ messages: records.map(messageOf) }).then(() => STORED) };
+  return { prepare: records => () => producer.send({ messages: records.map(messageOf) }).then(() => STORED) };
 }
 
 async function writeAll(): Promise<void> {
   isWriting = true;
   while (waiting.length > 0) {
     const batch = waiting.splice(0, BATCH_MAX);
-    const outcome = await target.write(batch);
+    const outcome = await target.prepare(batch)();
     if (outcome.kind !== 'stored') throw new Error(outcome.why);
     stored += batch.length;
     process.send!(stored);

@@ -17,7 +17,7 @@
  * | io/own-session.ts, io/dead-letters.ts | a session of the broker's own without packets; the messages that it gives up |
  * | io/sink-thread.ts, io/targets.ts | the two sides of the thread that runs the libraries |
  * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
- * | io/kafka-batch.ts | Kafka's format of records |
+ * | io/kafka-batch.ts, io/postgres-arrays.ts | the binary formats of their batches |
  * | io/runner.ts | the bridges of one mqtt thread |
  * | io/local-stream.ts | the connection to the thread's own shard, which needs no socket |
  * | io/retained-reader.ts | reads this broker's retained messages |

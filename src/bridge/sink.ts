@@ -4,7 +4,8 @@
  * Invariants
  * - A message is acknowledged only after the target has stored it, or its dead letter is published. A reconnect, a restart
  *   and a move to another node therefore repeat messages, and lose none.
- * - One batch is under way at a time, and a failed one is repeated before any later message, so the order holds.
+ * - The target gets one batch at a time, and a failed one is repeated before any later message, so the order holds. The
+ *   next batch is encoded meanwhile.
  * - A target that rejects a batch gets smaller ones, until a single record is to blame. Only then is it given up.
  * - Memory is bounded. Stored messages stay in their queue while the sink is full, and others are dropped and counted.
  */
@@ -28,6 +29,14 @@ export type Outcome =
   /** The target or the settings are at fault, so the same records may succeed later. */
   | { readonly kind: 'failed'; readonly why: string; readonly remedy?: string | undefined };
 
+export interface Write {
+  readonly url: string;
+  /** An empty batch only checks the target. */
+  readonly batch: Uint8Array;
+  /** True if the batch before is still under way. This one is then written only if that one is stored. */
+  readonly isPipelined: boolean;
+}
+
 export interface SinkMessage {
   readonly publication: Publication;
   /** The sequence number in the session's queue, or 0 if the message is not stored. */
@@ -39,8 +48,8 @@ export interface SinkOptions {
   readonly name: string;
   readonly settings: BridgeSettings;
   readonly env: Env;
-  /** Writes a batch, and calls `done` once, in a later turn. An empty batch only checks the target. */
-  write(url: string, batch: Buffer, done: (outcome: Outcome) => void): void;
+  /** Calls `done` once, in a later turn. The outcomes come in the order of the batches. */
+  write(write: Write, done: (outcome: Outcome) => void): void;
   deadLetter(publication: Publication, reason: string, done: () => void): void;
   /** Asks for a call of `flush` at the end of the turn. */
   flushSoon(): void;
@@ -71,7 +80,8 @@ export class Sink {
   /** The messages that wait, are under way, or are being published as dead letters. */
   private readonly stored = { messages: 0, bytes: 0 };
   private readonly unstored = { messages: 0, bytes: 0 };
-  private isWriting = false;
+  /** The batches that were passed to `write` and have no outcome, at most two. */
+  private readonly underWay: Item[][] = [];
   private isFailing = false;
   /** Halves with each rejected batch, and doubles with each stored one. */
   private batchMessages: number;
@@ -189,12 +199,28 @@ export class Sink {
 
   /** Starts the next batch, a repetition or a check of an idle target, if one is due. Call it ten times a second too. */
   flush(): void {
-    if (this.isWriting || !this.backoff.isDue) return;
-    if (this.waiting.length === 0 && this.nowMs < this.checkDueMs) return;
+    while (this.isWriteDue) this.write();
+  }
+
+  /** A second batch must not be smaller than the first, because it takes a round trip too. */
+  private get isWriteDue(): boolean {
+    const { underWay, waiting } = this;
+    if (underWay.length === 0)
+      return this.backoff.isDue && (waiting.length > 0 || this.nowMs >= this.checkDueMs);
+    return (
+      underWay.length === 1 && this.lastOutcome?.kind === 'stored' && waiting.length > underWay[0]!.length
+    );
+  }
+
+  private write(): void {
+    const { underWay } = this;
     const { batch, bytes } = this.takeBatch();
-    this.isWriting = true;
-    this.options.write(this.settings.url[this.urlIndex]!, encodeBatch(batch, bytes), outcome => {
-      this.isWriting = false;
+    const isPipelined = underWay.push(batch) > 1;
+    const url = this.settings.url[this.urlIndex]!;
+    this.options.write({ url, batch: encodeBatch(batch, bytes), isPipelined }, outcome => {
+      if (underWay[0] !== batch) return;
+      underWay.shift();
+      if (outcome.kind !== 'stored') this.putBack(underWay.pop() ?? []);
       this.onOutcome(batch, bytes, outcome);
       this.flush();
     });

@@ -15,7 +15,7 @@ import { rolldown } from 'rolldown';
 const ENTRIES = {
   'src/cli': ['cli'],
   'src/embed': ['embed'],
-  workers: ['mqtt', 'match', 'apply', 'hash', 'sink'],
+  workers: ['mqtt', 'match', 'apply', 'hash'],
 };
 
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));

@@ -25,10 +25,13 @@ class World {
   readonly letters: string[] = [];
   answer: (records: readonly SinkRecord[]) => Outcome = () => ({ kind: 'stored' });
   requests = 0;
+  pipelined = 0;
   /** The most stored messages that the sink has had at once. */
   heldMax = 0;
   private readonly random: SeededRandom;
   private events: (() => void)[] = [];
+  private readonly writes: (() => void)[] = [];
+  private last: Outcome = { kind: 'stored' };
   private nowMs = 0;
   private lastSeq = 0;
   private sentSeq = 0;
@@ -44,8 +47,13 @@ class World {
         random,
         log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
       },
-      write: (_, batch, done) =>
-        this.events.push(() => done(this.write(decodeBatch(batch, 'sink', 'default', crc32)))),
+      write: ({ batch, isPipelined }, done) =>
+        this.writes.push(() => {
+          const records = decodeBatch(batch as Buffer, 'sink', 'default', crc32);
+          this.pipelined += Number(isPipelined);
+          this.last = isPipelined && this.last.kind !== 'stored' ? DOWN : this.write(records);
+          done(this.last);
+        }),
       deadLetter: (publication, _, done) =>
         this.events.push(() => {
           this.letters.push(payloadOf(publication));
@@ -86,6 +94,7 @@ class World {
       }
       this.heldMax = Math.max(this.heldMax, [...this.queue.keys()].filter(seq => seq <= this.sentSeq).length);
       this.sink.flush();
+      if (this.random.chance(0.8)) this.writes.shift()?.();
       for (const event of this.events.splice(0))
         if (this.random.chance(0.8)) event();
         else this.events.push(event);
@@ -164,6 +173,7 @@ describe('a sink', () => {
     world.run(200);
     expect([world.written.length, world.letters]).toEqual([999, ['bad']]);
     expect(world.requests).toBeLessThan(60);
+    expect(world.pipelined).toBeGreaterThan(0);
   });
 
   it('holds a bounded number of messages while its target is down, and counts those that it drops', () => {

@@ -40,9 +40,13 @@ export class HttpTarget implements Target {
     };
   }
 
-  async write(records: readonly SinkRecord[]): Promise<Outcome> {
-    if (records.length === 0) return this.reach();
-    const response = await this.post(Buffer.from(JSON.stringify(records.map(asJson))));
+  prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
+    const body = Buffer.from(JSON.stringify(records.map(asJson)));
+    return () => (records.length === 0 ? this.reach() : this.write(body));
+  }
+
+  private async write(body: Buffer): Promise<Outcome> {
+    const response = await this.post(body);
     const status = response.statusCode!;
     let text = '';
     for await (const chunk of response.setEncoding('utf8')) text = (text + chunk).slice(0, QUOTED_LENGTH_MAX);

@@ -41,6 +41,8 @@ export class KafkaTarget implements Target {
   private readonly options: TargetOptions;
   private readonly client: Base;
   private readonly topic: string;
+  /** The number of partitions at the last write, or 0. */
+  private partitions = 0;
 
   constructor(options: TargetOptions) {
     const { name, settings, url, password = '', tls } = options;
@@ -60,11 +62,24 @@ export class KafkaTarget implements Target {
     });
   }
 
-  async write(records: readonly SinkRecord[]): Promise<Outcome> {
+  prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
+    const { partitions } = this;
+    const batches = partitions === 0 ? undefined : this.batchesOf(records, partitions);
+    return () =>
+      this.write(records.length === 0, count =>
+        count === partitions ? batches! : this.batchesOf(records, count),
+      );
+  }
+
+  private async write(
+    isCheck: boolean,
+    batchesFor: (partitions: number) => Map<number, Buffer>,
+  ): Promise<Outcome> {
     try {
-      const leaders = await this.findLeaders(records.length === 0);
-      if (records.length === 0) await this.client.connectToBrokers([...new Set(leaders)]);
-      else await this.produce(this.batchesOf(records, leaders.length), leaders);
+      const leaders = await this.findLeaders(isCheck);
+      this.partitions = leaders.length;
+      if (isCheck) await this.client.connectToBrokers([...new Set(leaders)]);
+      else await this.produce(batchesFor(leaders.length), leaders);
       return STORED;
     } catch (error) {
       const causes = causesOf(error);

@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import pg from 'pg';
 import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../sink-record.js';
+import { byteaArray, textArray } from './postgres-arrays.js';
 import { hostOf, loginRemedy, STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';
 
 /** The key includes the time, because TimescaleDB and partitions by time demand that. */
@@ -23,9 +24,9 @@ const createTable = (table: string) => `create table if not exists ${table} (
 /** One array for each column makes a batch of any size one statement with few parameters. */
 const insertInto = (table: string) => `insert into ${table}
   (id, "timestamp", tenant, topic, clientid, username, qos, retain, properties, payload, payload_json)
-select id, timestamptz 'epoch' + ms * interval '1 millisecond', $1, topic, clientid, username, qos, retain, properties,
-  payload, case when is_json then convert_from(payload, 'UTF8')::jsonb end
-from unnest($2::uuid[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::jsonb[], $10::bytea[],
+select id::uuid, timestamptz 'epoch' + ms * interval '1 millisecond', $1, topic, clientid, username, qos, retain,
+  properties::jsonb, payload, case when is_json then convert_from(payload, 'UTF8')::jsonb end
+from unnest($2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
   $11::bool[]) as batch (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json)
 on conflict (id, "timestamp") do nothing`;
 
@@ -68,16 +69,21 @@ export class PostgresTarget implements Target {
     this.client.on('error', () => undefined);
   }
 
-  async write(records: readonly SinkRecord[]): Promise<Outcome> {
+  prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
+    const parameters = parametersOf(records, true);
+    return () => this.write(records, parameters);
+  }
+
+  private async write(records: readonly SinkRecord[], parameters: unknown[]): Promise<Outcome> {
     try {
       await (this.opening ??= this.open());
     } catch (error) {
       return this.failure(error);
     }
-    const outcome = await this.insert(records, true);
+    const outcome = await this.insert(parameters);
     // `jsonb` refuses some valid JSON, such as 1e999999 and half a surrogate pair. The payload alone can still be stored.
     const mayBeJson = outcome.kind === 'rejected' && records.length === 1 && isJson(records[0]!.payload);
-    return mayBeJson && outcome.isAboutValue ? this.insert(records, false) : outcome;
+    return mayBeJson && outcome.isAboutValue ? this.insert(parametersOf(records, false)) : outcome;
   }
 
   close(): void {
@@ -92,28 +98,12 @@ export class PostgresTarget implements Target {
     if (rows[0].missing) await client.query(createTable(table));
   }
 
-  private async insert(
-    records: readonly SinkRecord[],
-    withJson: boolean,
-  ): Promise<Outcome & { readonly isAboutValue?: boolean }> {
-    const column = (of: (record: SinkRecord) => unknown) => records.map(of);
+  private async insert(parameters: unknown[]): Promise<Outcome & { readonly isAboutValue?: boolean }> {
     try {
-      await this.client.query(insertInto(this.table), [
-        records[0]?.tenant ?? '',
-        column(({ id }) => id),
-        column(({ timestamp }) => timestamp),
-        column(({ topic }) => topic),
-        column(({ clientid }) => clientid),
-        column(({ username }) => username),
-        column(({ qos }) => qos),
-        column(({ retain }) => retain),
-        column(({ properties }) => JSON.stringify(properties)),
-        column(({ payload }) => payload),
-        column(({ payload }) => withJson && isJson(payload)),
-      ]);
+      await this.client.query(insertInto(this.table), parameters);
       return STORED;
     } catch (error) {
-      if (records.length === 0 || !blamesRow(error)) return this.failure(error);
+      if (!blamesRow(error)) return this.failure(error);
       return { kind: 'rejected', why: describe(error), isAboutValue: /^(22|54)/.test(error.code!) };
     }
   }
@@ -137,6 +127,24 @@ export class PostgresTarget implements Target {
 }
 
 class MissingPassword extends Error {}
+
+function parametersOf(records: readonly SinkRecord[], withJson: boolean): unknown[] {
+  const texts = (of: (record: SinkRecord) => string | null) => textArray(records.map(of));
+  const plain = (of: (record: SinkRecord) => number | boolean) => `{${records.map(of).join()}}`;
+  return [
+    records[0]?.tenant ?? '',
+    texts(({ id }) => id),
+    plain(({ timestamp }) => timestamp),
+    texts(({ topic }) => topic),
+    texts(({ clientid }) => clientid),
+    texts(({ username }) => username),
+    plain(({ qos }) => qos),
+    plain(({ retain }) => retain),
+    texts(({ properties }) => JSON.stringify(properties)),
+    byteaArray(records.map(({ payload }) => payload)),
+    plain(({ payload }) => withJson && isJson(payload)),
+  ];
+}
 
 /** A column that the bridge does not fill and a missing partition would reject every row, so they count as failures. */
 function blamesRow(error: unknown): error is pg.DatabaseError {

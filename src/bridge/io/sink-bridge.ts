@@ -62,7 +62,7 @@ export class SinkBridge {
       name,
       settings,
       env,
-      write: (url, batch, done) => void this.target.write(url, batch).then(one => this.isClosed || done(one)),
+      write: (write, done) => void this.target.write(write).then(one => this.isClosed || done(one)),
       deadLetter: (publication, reason, done) => this.deadLetters.send(publication, reason, done),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,

@@ -1,24 +1,22 @@
 import type { Piscina } from 'piscina';
 import type { Log } from '../../base/env.js';
 import type { BridgeSettings } from '../../config/bridges.js';
-import type { Outcome } from '../sink.js';
+import type { Outcome, Write } from '../sink.js';
 
 /** A task of the sink thread. One without a batch closes the target. */
 export interface SinkTask {
   readonly handle: number;
-  readonly write?: {
+  readonly write?: Write & {
     readonly name: string;
     readonly settings: BridgeSettings;
-    readonly url: string;
-    readonly batch: Uint8Array;
   };
 }
 
 export type SinkPool = Piscina<SinkTask, Outcome>;
 
 export interface TargetHandle {
-  /** Takes over the batch's memory. It never rejects. */
-  write(url: string, batch: Buffer): Promise<Outcome>;
+  /** Takes over the batch's memory. It never rejects, and the outcomes come in order. */
+  write(write: Write): Promise<Outcome>;
   close(): Promise<void>;
 }
 
@@ -47,10 +45,15 @@ export class SinkThread {
         .catch(
           (error: Error): Outcome => ({ kind: 'failed', why: `its thread has failed: ${error.message}` }),
         );
+    let last = Promise.resolve<Outcome>({ kind: 'stored' });
     this.openCount++;
     return {
-      write: (url, batch) =>
-        run({ handle, write: { name, settings, url, batch } }, [batch.buffer as ArrayBuffer]),
+      write: write => {
+        const outcome = run({ handle, write: { name, settings, ...write } }, [
+          write.batch.buffer as ArrayBuffer,
+        ]);
+        return (last = last.then(() => outcome));
+      },
       close: async () => {
         if (--this.openCount > 0) return void run({ handle }, []);
         this.pool = undefined;

@@ -7,8 +7,11 @@ import type { Secrets } from './secrets.js';
 
 /** The connection of a sink. It is closed after a failure, and the next batch gets a new one. */
 export interface Target {
-  /** Connects if necessary. Without records it only checks that records could be written. An error counts as `failed`. */
-  write(records: readonly SinkRecord[]): Promise<Outcome>;
+  /**
+   * Encodes a batch, possibly while the one before is under way, and returns a function that connects and writes it.
+   * Without records that only checks that records could be written. An error counts as `failed`.
+   */
+  prepare(records: readonly SinkRecord[]): () => Promise<Outcome>;
   /** Ends the connection, also while a write is under way. */
   close(): void;
 }

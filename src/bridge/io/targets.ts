@@ -15,42 +15,66 @@ const CLASSES: Readonly<Record<SinkKind, () => Promise<new (options: TargetOptio
   http: async () => (await import('./http-target.js')).HttpTarget,
 };
 
-const targets = new Map<number, Promise<Target>>();
+interface Connection {
+  readonly target: Promise<Target>;
+  /** The outcome of the last batch. */
+  last: Promise<Outcome>;
+}
 
-export async function runSinkTask({ handle, write }: SinkTask): Promise<Outcome> {
-  const outcome = write === undefined ? STORED : await writeInTime(handle, write);
-  if (write === undefined || outcome.kind === 'failed') {
-    targets
-      .get(handle)
-      ?.then(target => target.close())
-      .catch(() => undefined);
-    targets.delete(handle);
+const SKIPPED: Outcome = { kind: 'failed', why: 'the batch before has failed' };
+const connections = new Map<number, Connection>();
+
+export function runSinkTask({ handle, write }: SinkTask): Promise<Outcome> | Outcome {
+  if (write === undefined) {
+    close(handle);
+    return STORED;
   }
-  return outcome;
+  if (!connections.has(handle)) {
+    if (write.isPipelined) return SKIPPED;
+    connections.set(handle, { target: openTarget(write), last: Promise.resolve(STORED) });
+  }
+  const connection = connections.get(handle)!;
+  connection.last = writeInTurn(connection.target, write, write.isPipelined ? connection.last : STORED)
+    .catch((error): Outcome => ({ kind: 'failed', why: textOf(error) }))
+    .then(outcome => {
+      if (outcome.kind === 'failed' && outcome !== SKIPPED) close(handle);
+      return outcome;
+    });
+  return connection.last;
+}
+
+function close(handle: number): void {
+  connections.get(handle)?.target.then(
+    target => target.close(),
+    () => undefined,
+  );
+  connections.delete(handle);
 }
 
 /** The libraries may wait for a frozen server without a limit, so the time-out is kept here. */
-async function writeInTime(handle: number, write: Write): Promise<Outcome> {
+async function writeInTurn(
+  target: Promise<Target>,
+  write: Write,
+  before: Promise<Outcome> | Outcome,
+): Promise<Outcome> {
   const { name, settings, batch } = write;
-  if (!targets.has(handle)) targets.set(handle, openTarget(write));
+  const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
+  const send = (await target).prepare(decodeBatch(bytes, name, settings.tenant, crc32));
+  if ((await before).kind !== 'stored') return SKIPPED;
   let timer: NodeJS.Timeout | undefined;
-  try {
-    const target = await targets.get(handle)!;
-    const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
-    const overdue = new Promise<Outcome>(resolve => {
-      const why = `no answer came within ${settings.timeoutMs / 1_000} s`;
-      timer = setTimeout(resolve, settings.timeoutMs, { kind: 'failed', why });
-    });
-    return await Promise.race([target.write(decodeBatch(bytes, name, settings.tenant, crc32)), overdue]);
-  } catch (error) {
-    return { kind: 'failed', why: textOf(error) };
-  } finally {
-    clearTimeout(timer);
-  }
+  const overdue = new Promise<Outcome>(resolve => {
+    const why = `no answer came within ${settings.timeoutMs / 1_000} s`;
+    timer = setTimeout(resolve, settings.timeoutMs, { kind: 'failed', why });
+  });
+  return Promise.race([send(), overdue]).finally(() => clearTimeout(timer));
 }
 
 /** The files are read for each connection, so a renewed password or certificate needs no reload. */
-export async function openTarget({ name, settings, url }: Omit<Write, 'batch'>): Promise<Target> {
+export async function openTarget({
+  name,
+  settings,
+  url,
+}: Pick<Write, 'name' | 'settings' | 'url'>): Promise<Target> {
   const Class = await CLASSES[sinkKindOf(url)!]();
   const { password = settings.password, tls } = await readSecrets(name, settings);
   return new Class({ name, settings, url: new URL(url), password, tls });

@@ -2,8 +2,10 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { bridgesCommand, expectConnected } from '../long/bridge-rig.js';
+import { freePort } from './broker.js';
 import { makeCertificates, removeCertificates } from './certificates.js';
 import { connect } from './client/client.js';
+import { at, FileBroker } from './config-file.js';
 import { HttpServer } from './http-target.js';
 import { LONG } from './rotation.js';
 import { expectDeadLetter, expectProblem, readWhenThere, sinkSuite, useSinkBrokers } from './sink-suite.js';
@@ -40,6 +42,31 @@ describe('a bridge to HTTP', () => {
     expect((await bridgesCommand(broker)).stdout).toMatch(
       /^large +default +\S+ +\(all\) +connected +0 +60 +0 +1$/m,
     );
+  });
+
+  it('gives up on a server that hangs, and follows reloads', LONG, async () => {
+    const port = await freePort();
+    const broker = new FileBroker();
+    const config = (bridges: object) => ({ listeners: { tcp: { port }, ws: { enabled: false } }, bridges });
+    const common = { topics: [{ filter: 'x' }], timeoutMs: 200, reconnectMinMs: 50, reconnectMaxMs: 200 };
+    await broker.write(config({})).start();
+    const device = await connect(at(port), { version: 5, clientId: 'device' });
+    server.statusOf = () => new Promise(() => undefined);
+    await broker.reload(config({ hook: { ...server.settings('hanging'), ...common } }));
+    await expectConnected(broker, 1);
+    await device.publish('x', 'kept', { qos: 1 });
+    await expectProblem(broker, 'hook', /no answer came within 0.2 s/);
+    server.statusOf = (_, __, path) => (path === '/hanging' ? 503 : 200);
+    const direct = { ...server.settings('added'), ...common, timeoutMs: 30_000, durable: false };
+    await broker.reload(config({ hook: { ...direct, ...server.settings('moved'), durable: true }, direct }));
+    await expectConnected(broker, 2);
+    await device.publish('x', 'later', { qos: 1 });
+    const payloadsOf = async (name: string, count: number) =>
+      (await readWhenThere(server, name, count)).map(({ clientid, payload }) => `${clientid} ${payload}`);
+    expect(await payloadsOf('added', 1)).toEqual(['device later']);
+    expect(await payloadsOf('moved', 2)).toEqual(['device kept', 'device later']);
+    await broker.reload(config({}));
+    await expectConnected(broker, 0);
   });
 
   it(

@@ -21,7 +21,11 @@ export interface SinkTarget {
 export class HttpServer implements SinkTarget {
   port = 0;
   /** Returns another status than 200 for a request that is to be refused. */
-  statusOf: (records: readonly SinkRecord[], headers: IncomingHttpHeaders) => number = () => 200;
+  statusOf: (
+    records: readonly SinkRecord[],
+    headers: IncomingHttpHeaders,
+    path: string,
+  ) => number | Promise<number> = () => 200;
   private readonly tls: ServerOptions | undefined;
   private readonly stored = new Map<string, SinkRecord[]>();
   private server: Server | undefined;
@@ -61,7 +65,7 @@ export class HttpServer implements SinkTarget {
     const records = posted.map(({ payload, encoding, ...rest }) => {
       return { ...rest, payload: Buffer.from(payload, encoding === 'plain' ? 'utf8' : 'base64') };
     });
-    const status = body.length > 2 ** 20 ? 413 : this.statusOf(records, request.headers);
+    const status = body.length > 2 ** 20 ? 413 : await this.statusOf(records, request.headers, request.url!);
     if (!this.stored.has(request.url!)) this.stored.set(request.url!, []);
     if (status === 200) this.stored.get(request.url!)!.push(...records);
     response.writeHead(status).end();

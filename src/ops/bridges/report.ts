@@ -1,6 +1,7 @@
 /** Joins the nodes' reports on their bridges, and finds what is wrong with them. */
 
 import { type Clients, ClientsError } from '../../clients/clients.js';
+import { counted } from '../../clients/words.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import {
   type Backlog,
@@ -156,7 +157,7 @@ function stateFinding(
       `The bridge ${name} is connected, but ${clean(problem)}.`,
       "Grant the subscription to the bridge's user, or remove the topic from the bridge.",
     );
-  const waiting = backlog === undefined ? '' : ` Its queue holds ${backlog.messages} messages.`;
+  const waiting = backlog === undefined ? '' : ` Its queue holds ${counted(backlog.messages, 'message')}.`;
   return wrong(
     `The bridge ${name} to ${url} has been disconnected${since(sinceMs, atMs)}: ${clean(problem)}.${waiting}`,
     remedy ??
@@ -173,7 +174,7 @@ function lossFinding({ name, backlog, lastLossMs, ...flows }: BridgeRow, atMs: n
   if (lastLossMs === undefined || atMs - lastLossMs > LOSS_MS)
     return full === 0
       ? undefined
-      : note(`The queue of the bridge ${name} was full and has lost ${full} messages.`, enlarge);
+      : note(`The queue of the bridge ${name} was full and has lost ${counted(full, 'message')}.`, enlarge);
   const counts = LOSSES.map(why => [why, flows.in.dropped[why] + flows.out.dropped[why]] as const);
   const words = [['queue_full', full] as const, ...counts].filter(([, count]) => count > 0);
   return wrong(

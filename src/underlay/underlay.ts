@@ -458,8 +458,10 @@ export class Underlay implements UnderlayMachine {
 
   lostHosts(): readonly { readonly record: HostRecord; readonly sinceMs: number }[] {
     const alive = [this.own, ...this.view.members.list].map(({ record }) => record);
-    return this.joins.healer.withoutSuccessor(alive).filter(({ record, store, hadStatus }) => {
+    return this.joins.healer.withoutSuccessor(alive).filter(({ record, store, hadStatus, wasHeard }) => {
       if (hadStatus) return this.data!.hasStatusOn(record.id);
+      // This node may run the store of that host now, and has then replaced its status.
+      if (!wasHeard && this.data?.store) return false;
       const host = this.data?.hostOf(store) ?? 0;
       return host === 0 || host === record.id;
     });
@@ -520,11 +522,14 @@ export class Underlay implements UnderlayMachine {
     if (this.view.isHeard(member)) this.joins.accuse(member);
   }
 
-  onGone({ record, store }: Member, reason: GoneReason): void {
+  onGone({ record, store, link }: Member, reason: GoneReason): void {
     const nowMs = this.env.clock.monotonicMs();
     if (reason === 'failed') {
       const hadStatus = this.data?.hasStatusOn(record.id) === true;
-      this.joins.healer.add({ record, store, hadStatus, sinceMs: this.env.clock.wallMs() }, nowMs);
+      this.joins.healer.add(
+        { record, store, hadStatus, wasHeard: link !== null, sinceMs: this.env.clock.wallMs() },
+        nowMs,
+      );
     }
     this.joins.healer.onGone(record);
     this.joins.missingStores.onGone(record);

@@ -17,6 +17,8 @@ export interface Lost {
   readonly store: number;
   /** True if the status of some store named the host when it failed. */
   readonly hadStatus: boolean;
+  /** False if this host knew of it only through others. */
+  readonly wasHeard: boolean;
 }
 
 /**

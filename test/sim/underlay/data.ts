@@ -278,7 +278,7 @@ function copiedStore(cluster: Cluster): readonly Figure[] {
   if (admittedMs === undefined) fail('the store that has moved is not admitted');
   cluster.mustConverge(MINUTE_MS, 'after the move');
   for (const seat of cluster.seats)
-    if (cluster.isExpected(seat) && seat !== moved && seat.host!.machine.lostHosts().length > 0)
+    if (cluster.isExpected(seat) && seat.host!.machine.lostHosts().length > 0)
       fail(`${seat.name} reports the host of the moved store as lost`);
   return [...figures, { what: 'a moved store is admitted', text: seconds(admittedMs) }];
 }

@@ -24,7 +24,8 @@ export class SimStore implements DataSource {
 
   /** Records that a host with the store `other` has entered the view. */
   onJoined(host: HostId, other: DataSource): void {
-    this.#hostByStore.set(other.store, host);
+    // A store replaces the status that an earlier host has left under its id.
+    if (other.store !== this.store) this.#hostByStore.set(other.store, host);
     this.isReplicated ||= this.genesis !== 0;
   }
 

@@ -83,11 +83,13 @@ describe('a node with certificates of another authority', () => {
     await expectWhole([a, b, stranger]);
     await eventually(async () => {
       const found = await b.findings();
-      expect(found).toContainEqual({
-        severity: 'wrong',
-        what: expect.stringMatching(/^Gossip reaches stranger .* but its RPC port .* does not answer/),
-        remedy: expect.stringContaining('compare rpc.tls on both hosts'),
-      });
+      expect(found).toContainEqual(
+        expect.objectContaining({
+          severity: 'wrong',
+          what: expect.stringMatching(/^Gossip reaches stranger .* but its RPC port .* does not answer/),
+          remedy: expect.stringContaining('compare rpc.tls on both hosts'),
+        }),
+      );
     });
     expect(await healths(a)).toEqual([
       ['a', 0],

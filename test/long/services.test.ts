@@ -27,6 +27,10 @@ beforeAll(async () => {
 });
 stopAfterAll(() => all);
 
+const SERVICES = 'bridges clients health kv maintenance members messages queues session-dict stats'.split(
+  ' ',
+);
+
 const services = (host: ClusterHost) => host.ask<ServicesReport>('GET', '/services');
 
 async function directivesOf(host: ClusterHost) {
@@ -34,7 +38,7 @@ async function directivesOf(host: ClusterHost) {
   return known.find(({ name }) => name === 'members')?.directives ?? [];
 }
 
-/** Returns the servers of the service `node`, sorted by the names of their hosts. */
+/** Returns the servers of the service `members`, sorted by the names of their hosts. */
 async function servers(host: ClusterHost) {
   const found = (await services(host)).services.find(({ name }) => name === 'members');
   return found?.servers ?? [];
@@ -62,18 +66,7 @@ describe('three nodes', () => {
     expect(stdout).toMatch(/^members +c +127\.0\.0\.1:\d+ +canary +serving/m);
     expect(stdout).toContain('10 services, 30 servers; the calls are those of b, which was asked.');
     const json = JSON.parse((await b.services('--json')).stdout) as ServicesReport;
-    expect(json.services.map(({ name }) => name)).toEqual([
-      'bridges',
-      'clients',
-      'health',
-      'kv',
-      'maintenance',
-      'members',
-      'messages',
-      'queues',
-      'session-dict',
-      'stats',
-    ]);
+    expect(json.services.map(({ name }) => name)).toEqual(SERVICES);
   });
 
   it('show each other as members with health and load', async () => {
@@ -99,7 +92,7 @@ describe('traffic directives', () => {
       const prefix = `tenant-${at}`;
       expect(await host.traffic('set', prefix, 'canary=7', '=3')).toMatchObject({
         code: 0,
-        stdout: 'done for clients, kv, maintenance, messages, node, session-dict, stats\n',
+        stdout: `done for ${SERVICES.join(', ')}\n`,
       });
       await eventually(async () => {
         for (const other of [a, b, c])
@@ -107,7 +100,7 @@ describe('traffic directives', () => {
       });
     }
     expect((await c.traffic('get', 'tenant-0')).stdout).toMatch(
-      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){7}$/,
+      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){10}$/,
     );
     expect((await b.traffic('unset', 'tenant-0')).code).toBe(0);
     await eventually(async () => {
@@ -123,9 +116,7 @@ describe('traffic directives', () => {
     });
     expect(await a.traffic('set', 'x', 'canary=1', '--service', 'nobody')).toMatchObject({
       code: 1,
-      stderr: expect.stringContaining(
-        'neither serves nor calls nobody; it knows clients, kv, maintenance, messages, node, session-dict, stats',
-      ),
+      stderr: expect.stringContaining(`neither serves nor calls nobody; it knows ${SERVICES.join(', ')}`),
     });
   });
 });
@@ -140,13 +131,15 @@ describe('a host that advertises a wrong RPC address', () => {
     await expectWhole([a, b, c, deaf]);
     const finding = `Gossip reaches deaf (${deaf.address}), but its RPC port 127.0.0.1:${port} does not answer`;
     await eventually(async () => {
-      expect(await a.findings()).toContainEqual({
-        severity: 'wrong',
-        what: expect.stringMatching(
-          `^${finding.replace(/[().]/g, '\\$&')} \\([a-z-]+: .*nothing listens on that port\\.$`,
-        ),
-        remedy: expect.stringContaining('cluster.advertise'),
-      });
+      expect(await a.findings()).toContainEqual(
+        expect.objectContaining({
+          severity: 'wrong',
+          what: expect.stringMatching(
+            `^${finding.replace(/[().]/g, '\\$&')} \\([a-z-]+: .*nothing listens on that port\\.$`,
+          ),
+          remedy: expect.stringContaining('cluster.advertise'),
+        }),
+      );
     });
     const { code, stdout } = await a.command('doctor');
     expect([code, stdout.replaceAll(/\s+/g, ' ')]).toEqual([1, expect.stringContaining(finding)]);

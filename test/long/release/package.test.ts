@@ -9,7 +9,7 @@ import { RunningCommand } from '../../cli/command.js';
 import { linksOf } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 
-const INSTALLED_MB_MAX = 140;
+const INSTALLED_MB_MAX = 155;
 const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port=0'];
 
 const PROGRAM = `

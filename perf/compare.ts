@@ -16,6 +16,7 @@ interface Options {
   readonly seconds: number;
   readonly warmup: number;
   readonly secured: boolean;
+  readonly together: boolean;
 }
 
 /** Returns the generator's result. A run that loses or repeats a message has none. */
@@ -35,8 +36,13 @@ async function compareRow(row: Row, options: Options): Promise<string[][]> {
   }));
   for (let round = 0; round < options.rounds; round++) {
     process.stderr.write(`${row.name}, pair ${round + 1} of ${options.rounds}\n`);
-    for (const { variant, results } of round % 2 === 0 ? sides : sides.toReversed())
-      results.push(await resultOf(row, variant, options));
+    const runs = (round % 2 === 0 ? sides : sides.toReversed()).map(
+      ({ variant, results }) =>
+        async () =>
+          results.push(await resultOf(row, variant, options)),
+    );
+    if (options.together) await Promise.all(runs.map(run => run()));
+    else for (const run of runs) await run();
   }
   return Array.from(new Map(row.goals.map(goal => [goal.metric, goal.label])), ([name, label]) => {
     const figuresOf = (side: number) =>
@@ -54,6 +60,7 @@ export async function compareBuilds(args: readonly string[]): Promise<void> {
     .requiredOption('--only <names>', 'rows whose names begin so, comma-separated', rowsNamed)
     .option('--with <directory>', 'the other checkout, built; by default this one', ROOT)
     .option('--secured', 'this side checks a JWT, cached HTTP rights and all quotas', false)
+    .option('--together', 'both sides run at once, so that a noisy machine slows them alike', false)
     .option('--rounds <n>', 'pairs of runs of each row', positive, 5)
     .option('--seconds <s>', 'measured seconds of a run', positive, 2)
     .option('--warmup <s>', 'seconds before them', positive, 1)

@@ -21,15 +21,20 @@ export const BURST_BYTES_MAX = 16 * 1024;
 const PLAIN_PUBLISH = 0x30;
 
 /**
- * Returns whether a topic's receivers can take bursts. Shared groups cannot, because they choose a member per message.
- * At QoS 1 this node may have one subscriber at most, on this shard, because the burst will carry its packet ids.
+ * Returns whether a topic's receivers can take bursts. At QoS 1 this node may have one subscriber at most, on this shard,
+ * because the burst will carry its packet ids. A shared group chooses a member for each message, so it takes a burst
+ * apart. It must be the only receiver, at QoS 0, and no offer may keep a message.
  */
 export function allowsBursts(
-  { shards, spans, groups }: Receivers,
+  { shards, hosts, spans, groups }: Receivers,
   subscribers: readonly Subscription[],
   qos: number,
 ): boolean {
-  if (groups.length > 0 || qos === 2) return false;
+  if (qos === 2) return false;
+  if (groups.length > 0) {
+    const receivers = groups.length + subscribers.length + shards.length + hosts.length;
+    return qos === 0 && receivers === 1 && !groups[0]!.isOnOtherShard;
+  }
   return qos === 0 || (subscribers.length <= 1 && shards.length === 0 && spans === null);
 }
 

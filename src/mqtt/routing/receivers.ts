@@ -29,7 +29,7 @@ export function receiversOf(
   const shards: number[] = [];
   for (const route of routes) {
     const peer = links.shards[route.shard]!;
-    if (route.group !== '') groupOf(route).add(peer, route.members);
+    if (route.group !== '') groupOf(route).add(peer, route.members, route.shard === links.shard);
     else if (route.shard !== links.shard && !shards.includes(peer)) shards.push(peer);
   }
   const targets: HostTarget[] = [];

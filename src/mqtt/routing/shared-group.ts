@@ -188,6 +188,8 @@ export class TopicGroup {
   readonly ordered: boolean;
   /** The keys of the group's persistent members, online or not, or null if it has none. */
   spans: EncodedSpans | null = null;
+  /** True if another thread of this node has live members. An offer to it keeps the message until the reply. */
+  isOnOtherShard = false;
   private readonly offers: Offer[] = [];
   private readonly destinations: Destination[] = [];
   /** Names of the other nodes, by peer. */
@@ -236,7 +238,8 @@ export class TopicGroup {
   }
 
   /** Adds a thread of this node that has live members. */
-  add(peer: number, members: number): void {
+  add(peer: number, members: number, isOwnShard: boolean): void {
+    if (!isOwnShard) this.isOnOtherShard = true;
     this.addDestination(peer, false, members);
   }
 

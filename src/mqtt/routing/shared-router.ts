@@ -9,6 +9,7 @@ import { OfferReader, writeOffer } from '../../contract/shard.js';
 import { countDenied } from '../auth/read-acl.js';
 import type { Call } from '../peers/caller.js';
 import type { FrameCall } from '../peers/egress.js';
+import { BurstParts } from '../publish/burst.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { failureOf, statusOf } from '../publish/store-calls.js';
@@ -42,6 +43,7 @@ import type { LocalGroup, Offer, TopicGroup } from './shared-group.js';
 export class SharedRouter {
   readonly router: Router;
   private readonly message = new Message();
+  private readonly parts = new BurstParts();
   private readonly offered = new OfferReader();
   /** The other nodes whose reply to an offer is overdue. */
   readonly overduePeers = new Set<number>();
@@ -53,9 +55,16 @@ export class SharedRouter {
   }
 
   deliver(publication: Publication, group: TopicGroup, publisher: Source): void {
+    const { parts } = this;
+    publication.receivers++;
+    if (publication.count === 1) return this.choose(publication, group, publisher);
+    for (let part = parts.first(publication); part !== null; part = parts.next())
+      this.choose(part, group, publisher);
+  }
+
+  private choose(publication: Publication, group: TopicGroup, publisher: Source): void {
     const { isRemote } = publication;
     const take = publication.take % ASKS_NAME;
-    publication.receivers++;
     if (group.ordered) {
       const source = sourceOf(publication, group, publisher);
       const peer = group.pickForSource(source, this.router.links.node, isRemote);

@@ -3,15 +3,18 @@
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
-import { READ_PAUSES } from '../../../src/base/metrics.js';
+import { DROP, DROPS, READ_PAUSES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { B, openPair, setReceivers } from '../two-nodes.js';
 
-/** All have subscribers on node b. On a, `far/a` has none, `job/a` a shared group, and `one/N` and `own` a single one. */
-const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'x', 'own', 'one/0', 'one/1', 'one/2', 'one/3'];
+/**
+ * All but `crew/a` have subscribers on node b. On a, `far/a` has none, `job/a` and `crew/a` a shared group, and `one/N`
+ * and `own` a single one.
+ */
+const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'crew/a', 'x', 'own', 'one/0', 'one/1', 'one/2', 'one/3'];
 const KINDS = [
   { version: 4 },
   { version: 5 },
@@ -31,14 +34,14 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}) {
         const client = broker.connect({ shard, ...kind });
         client.subscribe(broker === a ? ['all/+', 'x'] : '#', { qos: 1 });
         if (kind.version === 5) client.subscribe('all/b', { id: 7 });
-        if (broker === a && shard === 0) client.subscribe('$share/g/job/a');
+        if (broker === a && shard === 0) client.subscribe(['$share/g/job/a', '$share/g/crew/a']);
         if (broker === a && shard === 0) client.subscribe(`one/${at}`, { qos: 1 });
         clients.push(client);
       }
   const { router } = a.shards[0]!;
   for (const name of TOPICS) {
     publisher.publish(name, 'known here');
-    setReceivers(a, name, { hosts: [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)] });
+    if (name !== 'crew/a') setReceivers(a, name, { hosts: [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)] });
     publisher.publish(name, 'known there');
   }
   carry();
@@ -108,6 +111,28 @@ it('clients and counters cannot tell a burst from single packets', () => {
 it('a client with two copies of each message gets them in the order of the messages', () => {
   const packets = packetsOf(5, 'all/b', 0, [3, 3, 3]);
   expect(effectsOf(5, [Buffer.concat(packets)], {})).toEqual(effectsOf(5, packets, {}));
+});
+
+it.each([
+  { where: 'on its thread', shards: [0, 0], dispatches: 1 },
+  { where: 'on two threads', shards: [0, 1], dispatches: 4 },
+])('a group $where shares the messages of a burst', ({ shards, dispatches }) => {
+  const broker = new Broker({ shards: 2 });
+  const members = shards.map((shard, at) => broker.connect({ shard, version: at === 0 ? 4 : 5 }));
+  for (const member of members) member.subscribe('$share/g/job/+');
+  const publisher = broker.connect({ version: 4 });
+  for (const _ of members) publisher.publish('job/a', 'known');
+  for (const member of members) member.messages();
+  const dispatch = vi.spyOn(broker.shards[0]!.router, 'dispatch');
+  publisher.peer.send(Buffer.concat(packetsOf(4, 'job/a', 0, [1, 2, 130, 200])));
+  broker.pump();
+  expect(dispatch).toHaveBeenCalledTimes(dispatches);
+  const sizes = members.map(member => member.messages().map(({ payload }) => payload.length));
+  expect(sizes.toSorted()).toEqual([
+    [1, 130],
+    [2, 200],
+  ]);
+  expect(broker.shards[0]!.counters.values[DROPS + DROP.NO_RECEIVER]).toBe(0);
 });
 
 it.each([0, 1] as const)('a burst of QoS %i for another node is routed once, and arrives whole', qos => {

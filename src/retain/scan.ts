@@ -119,7 +119,10 @@ export class Scan {
         state = MORE;
         return false;
       }
-      if (walk.matches(key, at, key.length)) this.take(value);
+      if (walk.matches(key, at, key.length)) {
+        this.take(value);
+        return true;
+      }
       if (walk.seekLength < 0) return false;
       next.reset().raw(prefix).raw(walk.seek, 0, walk.seekLength);
       return true;

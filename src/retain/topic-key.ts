@@ -31,14 +31,12 @@ const DOLLAR = 0x24;
 const EVERY_TOPIC_BYTES = Buffer.from(EVERY_TOPIC);
 
 /**
- * Matches a filter against topic keys in key order. For each key it reports whether the key matches, and the lowest key
- * that can match next. Positions are relative to the topic's first byte.
+ * Matches a filter against topic keys in key order. For a key that does not match, it reports the lowest key that can
+ * match next. Positions are relative to the topic's first byte.
  */
 export class FilterWalk {
   private readonly levels: Uint8Array[] = [];
   private readonly kinds: number[] = [];
-  /** True if the filter ends in `#`. */
-  private readonly open: boolean;
   /** The offset of each level of the current topic, followed by one more offset for its end. */
   private starts = new Int32Array(64);
   /** The lowest topic that can match next, as set by `matches`. `seekLength` is -1 if no further match is possible. */
@@ -58,7 +56,6 @@ export class FilterWalk {
       this.kinds.push(level.length === 1 && (level[0] === PLUS || level[0] === POUND) ? level[0]! : LITERAL);
       at = i + 1;
     }
-    this.open = this.kinds[this.kinds.length - 1] === POUND;
   }
 
   /** Returns the filter's leading literal levels, with which all matching topics begin. A walk starts there. */
@@ -71,10 +68,7 @@ export class FilterWalk {
     return Uint8Array.from(parts);
   }
 
-  /**
-   * Returns true if the topic at `key[at, end)` matches. In either case `seek` then holds the lowest later topic that
-   * can match.
-   */
+  /** Returns true if the topic at `key[at, end)` matches. Otherwise `seek` holds the lowest later topic that can match. */
   matches(key: Uint8Array, at: number, end: number): boolean {
     if (key[at] === DOLLAR && end > at && this.kinds[0] !== LITERAL && !this.matchesDollar) {
       // Skip all topics whose first level begins with $ [MQTT-4.7.2-1].
@@ -85,8 +79,11 @@ export class FilterWalk {
     const count = this.split(key, at, end);
     for (let i = 0; i < this.levels.length; i++) {
       const kind = this.kinds[i]!;
-      if (kind === POUND) return this.found(key, at, end, END_SUCCESSOR);
-      if (i >= count) return this.shorter(key, at, end, i);
+      if (kind === POUND) return true;
+      if (i >= count) {
+        this.seekBelow(key, at, end, i);
+        return false;
+      }
       if (kind === PLUS) continue;
       const order = this.compareLevel(key, i);
       if (order === 0) continue;
@@ -94,27 +91,16 @@ export class FilterWalk {
       else this.seekLevel(key, at, i);
       return false;
     }
-    if (count === this.levels.length) {
-      this.skipParent(key, at, this.levels.length - 1);
-      return true;
-    }
+    if (count === this.levels.length) return true;
     this.skipParent(key, at, this.levels.length - 1);
     return false;
   }
 
-  /** Handles a topic with fewer levels than the filter. It may still be the parent level that `#` includes. */
-  private shorter(key: Uint8Array, at: number, end: number, level: number): boolean {
-    if (this.open && level === this.levels.length - 1) return this.found(key, at, end, END_SUCCESSOR);
+  /** Seeks to the first topic below one that has fewer levels than the filter. */
+  private seekBelow(key: Uint8Array, at: number, end: number, level: number): void {
     this.setSeek(key, at, end);
     this.append(0);
     if (this.kinds[level] === LITERAL) this.appendAll(this.levels[level]!);
-    return false;
-  }
-
-  private found(key: Uint8Array, at: number, end: number, successor: number): boolean {
-    this.setSeek(key, at, end);
-    this.append(successor);
-    return true;
   }
 
   private split(key: Uint8Array, at: number, end: number): number {
@@ -189,5 +175,3 @@ export class FilterWalk {
 
 const LITERAL = 0;
 const SEEK_SLACK = 8;
-/** Appending this byte to a key gives the lowest key above it. */
-const END_SUCCESSOR = 0;

@@ -63,7 +63,7 @@ const TXN_NO_FLUSH = 0x10000;
 export class LmdbEngine implements SnapshotEngine, KvWriter {
   private readonly path: string;
   private readonly flags: number;
-  private readonly db: RootDatabase<Uint8Array, Uint8Array>;
+  private readonly db: Database;
   private readonly longKeys: LongKeys;
   private readonly scratch = new ByteWriter(4096);
   private readonly commitRecord = new ByteWriter(8);
@@ -332,7 +332,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
         ? this.db.getBinaryFast(key)
         : (this.db as unknown as TransactionalGet).getBinaryFast(key, { transaction });
     if (stored === undefined) return undefined;
-    return this.verified(key, stored, stored.length);
+    const { length } = stored;
+    return this.verified(key, checksumOf(stored, length), stored.subarray(CRC_BYTES, length));
   }
 
   physicalPut(key: Uint8Array, value: Uint8Array): void {
@@ -364,21 +365,36 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
         ? { start: end, end: start, reverse, exclusiveStart: true, inclusiveEnd: true }
         : { start, end };
       const range = transaction === undefined ? bounds : { ...bounds, transaction };
-      for (const { key, value } of this.db.getRange(range))
-        if (!visit(key, this.verified(key, value, value.length))) return;
+      for (const entry of this.db.getRange(range)) {
+        const { checksum, value } = entry.value as ScannedRecord;
+        if (!visit(entry.key, this.verified(entry.key, checksum, value))) return;
+      }
     } finally {
       this.scanning--;
     }
   }
 
-  private verified(key: Uint8Array, stored: Uint8Array, length: number): Uint8Array {
-    if (length < CRC_BYTES) throw this.corrupt('a record is cut short');
-    const expected = (stored[0]! | (stored[1]! << 8) | (stored[2]! << 16) | (stored[3]! << 24)) >>> 0;
-    if (crc32c(stored, CRC_BYTES, length, crc32c(key, 0, key.length)) !== expected)
+  private verified(key: Uint8Array, checksum: number, value: Uint8Array): Uint8Array {
+    if (checksum === NO_CHECKSUM) throw this.corrupt('a record is cut short');
+    if (crc32c(value, 0, value.length, crc32c(key, 0, key.length)) !== checksum)
       throw this.corrupt('a record fails its checksum');
-    return stored.subarray(CRC_BYTES, length);
+    return value;
   }
 }
+
+/** Returns the checksum that a stored record of `length` bytes begins with, or NO_CHECKSUM if it is too short. */
+function checksumOf(stored: Uint8Array, length: number): number {
+  if (length < CRC_BYTES) return NO_CHECKSUM;
+  return (stored[0]! | (stored[1]! << 8) | (stored[2]! << 16) | (stored[3]! << 24)) >>> 0;
+}
+
+interface ScannedRecord {
+  readonly checksum: number;
+  readonly value: Uint8Array;
+}
+
+/** A database that is given bytes, and whose scans yield records. */
+type Database = RootDatabase<Uint8Array | ScannedRecord, Uint8Array>;
 
 /** A thenable that the lmdb package treats as the promise of a transaction's end. */
 class OpenTransaction {
@@ -431,6 +447,7 @@ interface TransactionalGet {
 }
 
 export const CRC_BYTES = 4;
+const NO_CHECKSUM = -1;
 const META_PAGES = 2;
 const EIO = 5;
 const ENOSPC = 28;
@@ -450,16 +467,17 @@ const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
  */
 const VALUE_CODEC = {
   encode: (value: Uint8Array): Uint8Array => value,
-  decode: (bytes: Uint8Array, length: number): Uint8Array => {
-    const copy = Buffer.allocUnsafe(length);
-    copy.set(new Uint8Array(bytes.buffer, bytes.byteOffset, length));
-    return copy;
+  decode: (bytes: Uint8Array, length: number): ScannedRecord => {
+    const value = Buffer.allocUnsafe(Math.max(0, length - CRC_BYTES));
+    if (length > CRC_BYTES)
+      value.set(new Uint8Array(bytes.buffer, bytes.byteOffset + CRC_BYTES, value.length));
+    return { checksum: checksumOf(bytes, length), value };
   },
 };
 
-function openDatabase(path: string): RootDatabase<Uint8Array, Uint8Array> {
+function openDatabase(path: string): Database {
   try {
-    return open<Uint8Array, Uint8Array>({
+    return open<Uint8Array | ScannedRecord, Uint8Array>({
       path,
       noSubdir: false,
       encoder: VALUE_CODEC,

@@ -1,6 +1,8 @@
-/** The range of lengths that is copied by words. Shorter extents are copied by bytes, and longer ones by `set`. */
+/** The range of lengths that is copied by words. Shorter extents are copied by bytes, and longer ones by `copyAll`. */
 const WORDS_MIN = 24;
 const WORDS_MAX = 512;
+/** From this length on, `copyAll` calls `fill`. */
+const FILL_MIN = 2048;
 
 /**
  * Copies short extents between buffers, a word at a time. `TypedArray.set` needs a view of the extent first, which
@@ -12,14 +14,7 @@ export class WordCopy {
   private source: Uint8Array = NOTHING;
   private words = NO_WORDS;
 
-  copy(
-    source: Uint8Array,
-    start: number,
-    end: number,
-    target: Uint8Array,
-    words: DataView,
-    at: number,
-  ): void {
+  copy(source: Uint8Array, start: number, end: number, target: Buffer, words: DataView, at: number): void {
     const length = end - start;
     if (length < WORDS_MIN) {
       for (let i = 0; i < length; i++) target[at + i] = source[start + i]!;
@@ -27,7 +22,7 @@ export class WordCopy {
     }
     const isWhole = length === source.length;
     if (isWhole || length > WORDS_MAX) {
-      target.set(isWhole ? source : source.subarray(start, end), at);
+      copyAll(isWhole ? source : source.subarray(start, end), target, at);
       return;
     }
     if (this.source !== source) {
@@ -40,6 +35,22 @@ export class WordCopy {
     for (let i = 0; i < last; i += 4) words.setInt32(at + i, from.getInt32(start + i, true), true);
     words.setInt32(at + last, from.getInt32(start + last, true), true);
   }
+}
+
+/**
+ * Copies `source` to offset `at` of `target`, which it must not overlap. If either lies in shared memory, `set` copies
+ * with atomic loads, and byte by byte unless both are aligned alike. `fill` uses memcpy, but its call costs more.
+ */
+export function copyAll(source: Uint8Array, target: Buffer, at: number): void {
+  if (source.length >= FILL_MIN) target.fill(source, at, at + source.length);
+  else target.set(source, at);
+}
+
+/** Returns a copy like `Buffer.from`, and is faster for bytes that lie in a ring. */
+export function duplicate(source: Uint8Array): Buffer {
+  const copy = Buffer.allocUnsafe(source.length);
+  copyAll(source, copy, 0);
+  return copy;
 }
 
 const NOTHING = new Uint8Array(0);

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
+import { duplicate } from '../base/word-copy.js';
 
 /**
  * Defines the frames between a node's main thread, which has the cluster membership and the RPC calls, and its store
@@ -95,7 +96,7 @@ export function readEntries(reader: ByteReader): MapEntry[] {
   for (let left = reader.u32(); left > 0; left--) {
     const key = reader.text();
     const isThere = reader.u8() === 1;
-    const bytes = Buffer.from(reader.blob());
+    const bytes = duplicate(reader.blob());
     entries.push({ key, bytes: isThere ? bytes : undefined });
   }
   return entries;
@@ -134,5 +135,5 @@ export function readCallerSignal(reader: ByteReader): number {
 
 /** Copies the rest of a frame. The ring will be overwritten, and some APIs do not accept shared memory. */
 export function rest(reader: ByteReader): Buffer {
-  return Buffer.from(reader.raw(reader.remaining));
+  return duplicate(reader.raw(reader.remaining));
 }

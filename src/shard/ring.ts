@@ -1,4 +1,5 @@
 import { assert } from '../base/assert.js';
+import { copyAll } from '../base/word-copy.js';
 import { FRAME_BYTES_MAX, type FrameHandler, RING_BYTES, type RingMemory } from './shard.js';
 
 /**
@@ -194,7 +195,7 @@ export class RingWriter {
   private copy(bytes: Uint8Array, start: number, end: number, to: number): void {
     const { view } = this;
     if (end - start > LOOP_BYTES_MAX) {
-      view.set(end - start === bytes.length ? bytes : bytes.subarray(start, end), to);
+      copyAll(end - start === bytes.length ? bytes : bytes.subarray(start, end), view, to);
       return;
     }
     const { words } = this;
@@ -343,7 +344,7 @@ export class RingReader {
     const assembly = this.assembly;
     assert(assembly !== undefined, 'a fragment without its beginning');
     assert(this.assembled + end - from <= assembly.length, 'fragments exceed their frame');
-    assembly.set(this.view.subarray(from, end), this.assembled);
+    copyAll(this.view.subarray(from, end), assembly, this.assembled);
     this.assembled += end - from;
     this.tail = (this.tail + (((word & LENGTH_MASK) + RECORD_HEADER_BYTES + 7) & ~7)) | 0;
     if ((word & MORE) !== 0) return 0;

@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { duplicate } from '../base/word-copy.js';
 import { OP, type Op } from '../contract/contract.js';
 import { forStoreLinks, HOST_PEER, type HostList } from '../contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../contract/stores.js';
@@ -91,7 +92,7 @@ export class StoreWire implements WriteBarrierWire {
     else if (op >= OP.INBOX_WILL && op <= OP.INBOX_DELAYED_DUE)
       this.options.onThreadCall(peer, op, callId, reader);
     else if (op === OP.REPLY) this.options.onReply(peer, bytes, start, end);
-    else if (op === OP.STORE_FRAME) this.options.onFrame(Buffer.from(reader.raw(reader.remaining)));
+    else if (op === OP.STORE_FRAME) this.options.onFrame(duplicate(reader.raw(reader.remaining)));
     else if (op === OP.STORE_BARRIER) this.options.writeBarrier().asked(peer, reader.u32());
     else if (op === OP.STORE_BARRIER_DONE) this.barrierAnswered(peer, reader.u32(), readMarks(reader));
   }

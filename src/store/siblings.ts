@@ -1,4 +1,5 @@
 import { ByteWriter } from '../base/bytes.js';
+import { duplicate } from '../base/word-copy.js';
 import { OP } from '../contract/contract.js';
 import { beginStoreFrame } from '../contract/stores.js';
 import type { StoreStatuses } from '../kv/balance/store-statuses.js';
@@ -56,5 +57,5 @@ const HEAD_BYTES = 5;
 
 /** Returns a copy of the store's frame inside a STORE_FRAME. */
 export function frameIn(bytes: Uint8Array, start: number, end: number): Uint8Array {
-  return Buffer.from(bytes.subarray(start + HEAD_BYTES, end));
+  return duplicate(bytes.subarray(start + HEAD_BYTES, end));
 }

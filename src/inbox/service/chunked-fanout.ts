@@ -1,6 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
+import { duplicate } from '../../base/word-copy.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { readInsertSpans, type Span } from '../../contract/spans.js';
@@ -164,7 +165,7 @@ export class ChunkedFanout {
       if (bounds.length === 0) return false;
       shares = [{ ...EVERYBODY, keys: undefined, bounds }];
     }
-    const kept = Buffer.from(body.bytes.subarray(body.position, body.end));
+    const kept = duplicate(body.bytes.subarray(body.position, body.end));
     const state = { total: new InsertTotal(), open: shares.length, status: STATUS.OK, isTimedOut: false };
     this.add({ peer, callId, body: kept, tenant, topic, isMarked: packetId !== 0, ...state }, shares);
     return true;

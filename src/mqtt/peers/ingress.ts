@@ -1,4 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
+import { duplicate } from '../../base/word-copy.js';
 import { STATUS } from '../../contract/contract.js';
 import { writeTarget } from '../../contract/inbox-messages.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
@@ -225,7 +226,7 @@ export class Ingress {
   private copy(bytes: Buffer, start: number, end: number): number {
     const length = end - start;
     if (length === 0) this.copied = NO_BYTES;
-    else if (length > TAKEN_BYTES_MAX) this.copied = Buffer.from(bytes.subarray(start, end));
+    else if (length > TAKEN_BYTES_MAX) this.copied = duplicate(bytes.subarray(start, end));
     else {
       const { received } = this.outbox;
       const at = received.takePart(bytes, start, end);

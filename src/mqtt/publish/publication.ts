@@ -1,4 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
+import { copyAll } from '../../base/word-copy.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';
 import type { FrameStatuses } from '../../contract/remote.js';
@@ -260,7 +261,7 @@ export class Publication {
     publication.payloadEnd = publication.payloadStart + payload.length;
     bytes.set(topic, at);
     bytes.set(properties, publication.propertiesStart);
-    bytes.set(payload, publication.payloadStart);
+    copyAll(payload, bytes, publication.payloadStart);
     publication.topicBytes = bytes.subarray(at, publication.propertiesStart);
     publication.copyAttributes(message);
     if (message.origin !== null) publication.origin = Buffer.from(message.origin);

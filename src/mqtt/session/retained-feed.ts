@@ -1,4 +1,5 @@
 import { ByteReader, NO_BYTES } from '../../base/bytes.js';
+import { duplicate } from '../../base/word-copy.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { MessageHead } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
@@ -259,7 +260,7 @@ export class RetainedFeed implements Source {
     let next: Buffer | undefined;
     if (status === STATUS.OK) {
       // The messages share one copy of the reply, which lies in a ring.
-      const bytes = Buffer.from(reply.raw(reply.remaining));
+      const bytes = duplicate(reply.raw(reply.remaining));
       const body = new ByteReader(bytes);
       done = readPageCount(body);
       for (const start of current.slice(0, done)) {

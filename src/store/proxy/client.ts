@@ -2,6 +2,7 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock, Log } from '../../base/env.js';
 import { TIMINGS } from '../../base/timings.js';
+import { duplicate } from '../../base/word-copy.js';
 import { OP, type Op, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
 import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
@@ -194,7 +195,7 @@ export class StoreProxyClient implements PendingWrites {
   take(peer: number, bytes: Uint8Array, start: number, end: number): void {
     if (this.muted.has(peer)) return;
     if (this.waiting.length === 0 && this.mayPass) return this.pass(peer, bytes, start, end);
-    const frame = Buffer.from(bytes.subarray(start, end));
+    const frame = duplicate(bytes.subarray(start, end));
     if (this.heldBytes > HELD_BYTES_MAX && this.refuse(peer, frame)) return;
     this.hold({ peer, frame, dueMs: this.dueMs });
   }

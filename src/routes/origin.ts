@@ -159,6 +159,8 @@ export class Origin {
     this.isForced = false;
     for (const group of this.changedGroups) {
       emit(group.tenant, this.weighed(want, group));
+      // The announcement has the current weight. A later one for a withdrawn group would withdraw its successor.
+      this.shiftedGroups.delete(group);
       if (group.wants === 0) this.groups.delete(keyOf(group.tenant, group));
     }
     this.changedGroups.clear();

@@ -222,14 +222,15 @@ const options: Content = {
     await reader.expectNoMore();
     await reader.unsubscribe(at('+'));
     await reader.publish(at('own'), 'mine', { qos: 2 });
+    // Messages of different topics may overtake each other, so each is received before the next is published.
     await withClient(place, async client => {
       await client.publish(at('own'), 'yours', { qos: 2, retain: true });
+      const { properties } = await reader.receive({ payload: 'yours', qos: 1, retain: false });
+      expect(properties?.subscriptionIdentifier).toBe(2);
       await client.publish(at('plain'), 'plain', { qos: 2 });
+      await reader.receive({ payload: 'plain', qos: 0, properties: { subscriptionIdentifier: 1 } });
       await client.publish(at('own'), '', { qos: 0, retain: true });
     });
-    const { properties } = await reader.receive({ payload: 'yours', qos: 1, retain: false });
-    expect(properties?.subscriptionIdentifier).toBe(2);
-    await reader.receive({ payload: 'plain', qos: 0, properties: { subscriptionIdentifier: 1 } });
     await reader.disconnect();
   },
 };

@@ -48,6 +48,14 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     return response;
   }
 
+  /** A queue that stayed would hold a session, and the broker would seem to leak it. */
+  async function deleteQueues(): Promise<void> {
+    for (const { tenant, name } of (await api.send('GET /api/v1/queues')).body.items) {
+      const path = `/api/v1/queues/${encodeURIComponent(name)}?tenant=${encodeURIComponent(tenant)}`;
+      expect(await api.status(`DELETE ${path}`), path).toBe(204);
+    }
+  }
+
   it('no route grants more than its kind may', () => {
     const where = (holds: (route: Route) => boolean) => ROUTES.filter(holds).map(nameOf).sort();
     const isFile = ({ method, path, response }: Route) =>
@@ -162,5 +170,6 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
         // Later tests need the default tenant, so it is neither limited nor deleted.
         await send(api, route, [line.replace('/tenants/default', '/tenants/other'), body]);
       }
+    await deleteQueues();
   });
 }

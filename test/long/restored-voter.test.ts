@@ -1,6 +1,7 @@
 /** The only voter of two nodes is put back to an older copy of its data directory. */
 import { cpSync, renameSync, rmSync } from 'node:fs';
 import { expect, it } from 'vitest';
+import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { get } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, stopAfterAll } from '../e2e/cluster-host.js';
@@ -19,6 +20,12 @@ it('the node stops being ready, and the commands that the doctor prints keep the
   const retain = async (payload: string) =>
     (await connect(b.broker, { version: 5 })).publish('state', payload, { qos: 1, retain: true });
   await retain('old');
+  // The newer data survives only on b's learners, which the balancer must add before it is stopped.
+  await eventually(async () => {
+    const { ranges } = await a.ask<RangesReport>('GET', '/kv/ranges');
+    const learners = ranges.flatMap(({ members }) => members.filter(({ role }) => role === 'learner'));
+    expect(learners).toHaveLength(2);
+  });
   await a.ask('POST', '/kv/balancers', { name: 'placement', running: false });
   await a.broker.stop();
   cpSync(a.dataDir, `${a.dataDir}.copy`, { recursive: true });

@@ -11,6 +11,7 @@ import { stateSpans } from '../../src/kv/replicated/spans.js';
 import { heldRanges } from '../../src/store/transfer/held-ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import { useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
 import {
   ClusterHost,
   expectReplicated,
@@ -24,6 +25,8 @@ import { randomFor } from '../seed.js';
 import { commandOf, lacksCommit, SECOND_RELEASE } from './old-releases.js';
 import { rangesOf } from './spread.js';
 
+/** Four subscribers, two members of a group, two publishers, and the two receivers of the last message. */
+const SESSIONS = 10;
 const brokers = useBrokers();
 
 /** Returns the applied index and the entries of each range in the directory of a stopped node. */
@@ -41,6 +44,29 @@ async function replicasOf({ broker }: ClusterHost) {
     }));
   await engine.close();
   return replicas;
+}
+
+/**
+ * Waits until all nodes have applied the whole logs of both ranges, whose clients must have left. The last entry of each
+ * range is a message that is larger than everything else in its queues.
+ */
+async function expectLogsApplied(): Promise<void> {
+  const lastMessage = 'x'.repeat(200_000);
+  for (const clientId of ['a-last', 'z-last']) {
+    const client = await connect(brokers[0], { version: 5, clientId, clean: false, expiry: 600 });
+    await client.subscribe('last', { qos: 1 });
+    client.drop();
+  }
+  await eventually(async () => {
+    let offline = 0;
+    for (const broker of brokers) offline += await broker.metric('shoalmq_sessions', /persistent_stored/);
+    expect(offline).toBe(SESSIONS);
+  });
+  await (await connect(brokers[0], { version: 5 })).publish('last', lastMessage, { qos: 1 });
+  for (const broker of brokers)
+    await eventually(async () =>
+      expect(await broker.metric('shoalmq_queued_bytes')).toBeGreaterThanOrEqual(2 * lastMessage.length),
+    );
 }
 
 describe.skipIf(lacksCommit(SECOND_RELEASE))(`a cluster of release ${SECOND_RELEASE}`, () => {
@@ -83,6 +109,8 @@ describe.skipIf(lacksCommit(SECOND_RELEASE))(`a cluster of release ${SECOND_RELE
     expect(await clients.settle()).toEqual([]);
     await eventually(async () => expect(await rangesOf(a)).toMatchObject([{ level: RANGE_VERSION }]));
     await expectReplicated(hosts);
+    clients.move(anywhere);
+    await expectLogsApplied();
     await Promise.all(brokers.map(broker => broker.kill9()));
     const [first, ...others] = await Promise.all(hosts.map(replicasOf));
     for (const replicas of others) expect(replicas).toEqual(first);

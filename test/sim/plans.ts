@@ -171,6 +171,12 @@ const SESSIONS: Plan = {
       fault: 'a node that had seen only empty ranges restarted behind a cut, and bootstrapped a second one',
       isLong: true,
     },
+    {
+      scenario: 'gateway-outages',
+      seed: 190647345,
+      fault: 'the checker did not let an abandoned CONNECT at another node take the session',
+      isLong: true,
+    },
   ],
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };

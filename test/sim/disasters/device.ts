@@ -17,6 +17,7 @@ export class Device {
   readonly id: string;
   /** The device's connection, once the broker has accepted it. */
   link: Link | undefined;
+  readonly abandoned = new Set<Link>();
   /** True if the broker had a session at the last connect. */
   hadSession = false;
   readonly received = new Set<string>();

@@ -56,6 +56,7 @@ export class Client {
   readonly group: SharedGroup | undefined;
   /** The client's connection, once the broker has accepted it. */
   link: Link | undefined;
+  readonly abandoned = new Set<Link>();
   incarnation: Incarnation | undefined;
   /** True while the client stays disconnected until the faults have ended. */
   isAway = false;

@@ -152,15 +152,17 @@ export class Front {
     else socket.sendPacket(toMqtt(link.client.id, packet));
   }
 
+  /** Nodes do not share client ids here, so an abandoned CONNECT that still waits at another node may take a session. */
+  #mustKeep(link: Link): boolean {
+    const { client } = link;
+    const isContested = [...client.abandoned].some(({ at }) => at !== link.at);
+    return this.#at.world.settings.keepsClients && client.link === link && !link.isBroken && !isContested;
+  }
+
   #pass(link: Link, socket: FakePeer): void {
     socket.writes.length = 0;
     for (const packet of socket.packets.splice(0)) {
-      if (
-        packet.cmd === 'disconnect' &&
-        this.#at.world.settings.keepsClients &&
-        link.client.link === link &&
-        !link.isBroken
-      )
+      if (packet.cmd === 'disconnect' && this.#mustKeep(link))
         fail(
           `${link.client.id} is disconnected although its node is well: ${packet.properties?.reasonString}`,
         );

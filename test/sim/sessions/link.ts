@@ -48,6 +48,8 @@ export interface LinkClient {
   readonly id: string;
   /** The connection that the broker has accepted last. */
   readonly link: Link | undefined;
+  /** The connections that broke before their CONNACK, and whose nodes have not noticed that yet. */
+  readonly abandoned: Set<Link>;
   packet(link: Link, packet: Packet): void;
 }
 
@@ -65,6 +67,7 @@ export class Link {
   #upMs = 0;
   #downMs = 0;
   isBroken = false;
+  #isAnswered = false;
   /** The will of the connection's CONNECT. */
   #will: Will | undefined;
 
@@ -94,6 +97,7 @@ export class Link {
   /** Sends a packet to the client. */
   down(packet: Packet): void {
     const { time } = this.at.world;
+    if (packet.kind === 'connack') this.#isAnswered = true;
     this.#downMs = Math.max(this.#downMs, time.nowMs + this.#random.between(0.1, DELAY_MS_MAX));
     time.after(this.#downMs - time.nowMs, () => {
       if (!this.isBroken) this.client.packet(this, packet);
@@ -109,10 +113,12 @@ export class Link {
   break(): void {
     if (this.isBroken) return;
     this.isBroken = true;
+    if (!this.#isAnswered) this.client.abandoned.add(this);
     const { time } = this.at.world;
     time.after(this.#random.between(0, 5), () => this.client.packet(this, { kind: 'closed' }));
     const lateMs = this.#random.chance(0.2) ? KEEP_ALIVE_MS : 1;
     time.after(lateMs, () => {
+      this.client.abandoned.delete(this);
       const { node } = this.at;
       if (node.incarnation === this.#incarnation && node.isUp)
         node.arrive({ kind: 'packet', link: this, packet: { kind: 'closed' } }, 0, node.address, 'stream');

@@ -96,7 +96,7 @@ describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
 });
 
 describe.skipIf(lacksKafka())('a bridge to Kafka', () => {
-  const kafka = new Kafka(certificates);
+  const kafka = new Kafka({ certificates });
   beforeAll(() => kafka.start());
   afterAll(() => kafka.remove());
 

@@ -44,6 +44,7 @@ export const LONG_FILES: Readonly<Record<string, LongFile>> = Object.fromEntries
   file('long/identity', 130, 'node underlay'),
   file('long/import', 50, 'store node'),
   file('long/journal-crashes', 50, 'inbox'),
+  file('long/kafka-cluster', 90, 'bridge'),
   file('long/kv-netns', 120, 'kv'),
   file('long/kv-nodes', 170, 'kv'),
   file('long/listeners', 20, 'config node'),

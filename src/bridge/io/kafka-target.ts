@@ -2,6 +2,7 @@ import { isIP } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
   Base,
+  type Broker,
   type Connection,
   murmur2,
   ProtocolError,
@@ -33,6 +34,15 @@ const RETRIES = 5;
 const RETRY_MS = 200;
 const ALL_REPLICAS = -1;
 
+/** The servers that a cluster has last reported, and the number of connections that were opened to it. */
+interface KnownCluster {
+  servers: readonly Broker[];
+  connects: number;
+}
+
+/** The cluster of each bridge and URL. It outlasts a connection, so that a sink does not depend on the server of its URL. */
+const knownClusters = new Map<string, KnownCluster>();
+
 /**
  * Produces records with the acknowledgement of all in-sync replicas. The library finds the leaders, connects and logs in.
  * There is no idempotence, because it would not outlast a move to another node; each record has its id instead.
@@ -41,6 +51,7 @@ export class KafkaTarget implements Target {
   private readonly options: TargetOptions;
   private readonly client: Base;
   private readonly topic: string;
+  private readonly cluster: KnownCluster;
   /** The number of partitions at the last write, or 0. */
   private partitions = 0;
 
@@ -48,11 +59,17 @@ export class KafkaTarget implements Target {
     const { name, settings, url, password = '', tls } = options;
     const { username, saslMechanism: mechanism, serverName, timeoutMs } = settings;
     const host = hostOf(url);
+    const port = Number(url.port) || 9092;
     this.options = options;
     this.topic = url.pathname.slice(1);
+    const key = `${name} ${url.host}`;
+    this.cluster = knownClusters.get(key) ?? { servers: [], connects: 0 };
+    knownClusters.set(key, this.cluster);
+    const others = this.cluster.servers.filter(server => server.host !== host || server.port !== port);
     this.client = new Base({
       clientId: `shoalmq.${name}`,
-      bootstrapBrokers: [{ host, port: Number(url.port) || 9092 }],
+      // The library asks the first server that accepts a connection. That one may be frozen, so the servers take turns.
+      bootstrapBrokers: rotated([{ host, port }, ...others], this.cluster.connects++),
       ...(url.protocol === 'kafkas:' && { tls, tlsServerName: serverName ?? isIP(host) === 0 }),
       ...(username !== undefined && { sasl: { mechanism, username, password } }),
       retries: RETRIES,
@@ -97,7 +114,8 @@ export class KafkaTarget implements Target {
 
   /** Returns the id of the server that leads each partition. */
   private async findLeaders(forceUpdate: boolean): Promise<number[]> {
-    const { topics } = await this.client.metadata({ topics: [this.topic], forceUpdate });
+    const { topics, brokers } = await this.client.metadata({ topics: [this.topic], forceUpdate });
+    this.cluster.servers = [...brokers.values()];
     return topics.get(this.topic)!.partitions.map(({ leader }) => leader);
   }
 
@@ -174,6 +192,10 @@ export class KafkaTarget implements Target {
       return `Create the topic ${this.topic}. ${kept}`;
     return `Check Kafka, the addresses that it advertises, and whether its port needs TLS or a login. ${kept}`;
   }
+}
+
+function rotated<T>(list: readonly T[], by: number): T[] {
+  return list.map((_, at) => list[(at + by) % list.length]!);
 }
 
 function headersOf(record: SinkRecord): [string, string][] {

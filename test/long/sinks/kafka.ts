@@ -25,17 +25,30 @@ const JAVA = [
 ];
 const SCRAM = ['SCRAM-SHA-256', 'SCRAM-SHA-512'];
 
-/** One Kafka server. With certificates it has a second port, which needs TLS and the login `test` with `secret`. */
+interface KafkaOptions {
+  /** With these the server has a second port, which needs TLS and the login `test` with `secret`. */
+  readonly certificates?: Certificates;
+  /** The running server whose cluster this one joins. Without it, this server is the controller of a new cluster. */
+  readonly controller?: Kafka;
+  /** The number of replicas of a new topic. */
+  readonly replicas?: number;
+}
+
+let lastId = 0;
+
+/** One Kafka server. */
 export class Kafka implements SinkTarget {
   port = 0;
   securePort = 0;
-  private readonly certificates: Certificates | undefined;
+  private readonly id = ++lastId;
+  private readonly options: KafkaOptions;
+  private controllerAddress = '';
   private folder = '';
   private java: string[] = [];
   private process: ChildProcess | undefined;
 
-  constructor(certificates?: Certificates) {
-    this.certificates = certificates;
+  constructor(options: KafkaOptions = {}) {
+    this.options = options;
   }
 
   async start(): Promise<void> {
@@ -50,6 +63,10 @@ export class Kafka implements SinkTarget {
       });
     await until('Kafka has started', () => isStarted || child.exitCode !== null);
     if (!isStarted) throw new Error(`Kafka has ended: ${log}`);
+  }
+
+  signal(signal: 'SIGSTOP' | 'SIGCONT'): void {
+    this.process!.kill(signal);
   }
 
   async kill(): Promise<void> {
@@ -92,7 +109,7 @@ export class Kafka implements SinkTarget {
     const consumer = new Consumer({ clientId: 'test', groupId: 'test', bootstrapBrokers, retries: 0 });
     const found = [];
     try {
-      const topicId = (await consumer.metadata({ topics: [topic] })).topics.get(topic)!.id;
+      const { id: topicId, partitions } = (await consumer.metadata({ topics: [topic] })).topics.get(topic)!;
       for (let partition = 0; partition < PARTITIONS; partition++)
         for (let fetchOffset = 0n, end = 1n; fetchOffset < end; ) {
           const wanted = {
@@ -103,7 +120,7 @@ export class Kafka implements SinkTarget {
             lastFetchedEpoch: -1,
           };
           const answer = await consumer.fetch({
-            node: 1,
+            node: partitions[partition]!.leader,
             maxWaitTime: 0,
             topics: [{ topicId, partitions: [wanted] }],
           });
@@ -126,23 +143,26 @@ export class Kafka implements SinkTarget {
   private async create(): Promise<void> {
     const jars = (await run('sh', ['test/long/sinks/install-kafka.sh'])).stdout.trim();
     const cwd = (this.folder = mkdtempSync(join(tmpdir(), 'shoalmq-kafka-data-')));
-    const controller = `127.0.0.1:${await freePort()}`;
+    const { certificates, controller = this, replicas = 1 } = this.options;
+    const isController = controller === this;
+    this.controllerAddress = `127.0.0.1:${await freePort()}`;
     this.java = [...JAVA, '-cp', join(jars, '*')];
     this.port = await freePort();
     this.securePort = await freePort();
-    const secure = this.certificates === undefined ? '' : `,SASL_SSL://127.0.0.1:${this.securePort}`;
+    const secure = certificates === undefined ? '' : `,SASL_SSL://127.0.0.1:${this.securePort}`;
     const listeners = `PLAINTEXT://127.0.0.1:${this.port}${secure}`;
     const login = 'org.apache.kafka.common.security';
     const settings = [
-      'process.roles=broker,controller',
-      'node.id=1',
-      `listeners=${listeners},CONTROLLER://${controller}`,
+      `process.roles=${isController ? 'broker,controller' : 'broker'}`,
+      `node.id=${this.id}`,
+      `listeners=${listeners}${isController ? `,CONTROLLER://${this.controllerAddress}` : ''}`,
       `advertised.listeners=${listeners}`,
       'listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL',
       'controller.listener.names=CONTROLLER',
-      `controller.quorum.voters=1@${controller}`,
+      `controller.quorum.voters=${controller.id}@${controller.controllerAddress}`,
       'log.dirs=data',
       `num.partitions=${PARTITIONS}`,
+      `default.replication.factor=${replicas}`,
       'log.cleaner.dedupe.buffer.size=2000000',
       `sasl.enabled.mechanisms=PLAIN,${SCRAM}`,
       `listener.name.sasl_ssl.plain.sasl.jaas.config=${login}.plain.PlainLoginModule required user_test="secret";`,
@@ -154,12 +174,12 @@ export class Kafka implements SinkTarget {
       'ssl.keystore.location=server.pem',
     ];
     writeFileSync(join(cwd, 'server.properties'), settings.join('\n'));
-    if (this.certificates !== undefined) {
-      const key = createPrivateKey(readFileSync(this.certificates.keyFile)).export({
+    if (certificates !== undefined) {
+      const key = createPrivateKey(readFileSync(certificates.keyFile)).export({
         type: 'pkcs8',
         format: 'pem',
       });
-      writeFileSync(join(cwd, 'server.pem'), `${key}${readFileSync(this.certificates.certFile)}`);
+      writeFileSync(join(cwd, 'server.pem'), `${key}${readFileSync(certificates.certFile)}`);
     }
     const users = SCRAM.flatMap(one => ['--add-scram', `${one}=[name=test,password=secret]`]);
     const format = [

@@ -1,4 +1,5 @@
 /** Bridges to a real PostgreSQL and a real Kafka. test/e2e/http-sink.test.ts has those to HTTP. */
+import { createHash } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -52,6 +53,38 @@ describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
     await postgres.query('alter table checked add check (length(payload) < 5)');
     const broker = await start({ checked: postgres.settings('checked') });
     await expectDeadLetter(broker, postgres, 'checked', Buffer.from('too long'), /check constraint/);
+  });
+
+  it('publishes a row that is too large for an index as a dead letter', async () => {
+    await create('indexed', '; create index on indexed (payload)');
+    const broker = await start({ indexed: postgres.settings('indexed') });
+    const incompressible = createHash('shake128', { outputLength: 20_000 }).digest();
+    await expectDeadLetter(broker, postgres, 'indexed', incompressible, /index row.*54000/);
+  });
+
+  it('keeps its messages while a sequence of the table is used up', async () => {
+    await create('counted', '; alter table counted add number smallserial');
+    await postgres.query("select setval('counted_number_seq', 32767)");
+    const broker = await start({ counted: postgres.settings('counted') });
+    await (await connect(broker)).publish('counted/x', 'kept', { qos: 1 });
+    await expectProblem(broker, 'counted', /maximum value of sequence/, /bigint/);
+    await postgres.query(
+      'alter table counted alter number type bigint; alter sequence counted_number_seq as bigint',
+    );
+    await readWhenThere(postgres, 'counted', 1);
+  });
+
+  it('keeps its messages while the server has no transaction ids left', async ({ onTestFinished }) => {
+    const server = new Postgres();
+    onTestFinished(() => server.remove());
+    await server.start();
+    const broker = await start({ wrapped: server.settings('wrapped') });
+    await expectConnected(broker, 1);
+    await server.useUpTransactionIds();
+    await (await connect(broker)).publish('wrapped/x', 'kept', { qos: 1 });
+    await expectProblem(broker, 'wrapped', /wraparound/, /vacuum/i);
+    await server.query("rollback prepared 'forgotten'");
+    await readWhenThere(server, 'wrapped', 1);
   });
 
   it('keeps its messages through each fault of the setup, and names the remedy', async () => {

@@ -34,6 +34,13 @@ on conflict (id, "timestamp") do nothing`;
 const REJECTION = /^(22|23|54|P0001)/;
 const NOT_NULL_VIOLATION = '23502';
 const CHECK_VIOLATION = '23514';
+const SEQUENCE_EXHAUSTED = '2200H';
+const LIMIT_EXCEEDED = '54000';
+/**
+ * These source files of PostgreSQL report that the server has no transaction ids left, or that a table has its maximum size.
+ * A row that is too large for an index gets the same SQLSTATE, and the message may be translated.
+ */
+const SERVER_LIMIT_FILES = ['varsup.c', 'multixact.c', 'md.c', 'bufmgr.c'];
 const JSON_START = /^\s*[[{"\d\-tfn]/;
 
 /** Inserts each record once, by its id. */
@@ -112,16 +119,17 @@ export class PostgresTarget implements Target {
     if (error instanceof MissingPassword)
       return { kind: 'failed', why: error.message, remedy: loginRemedy(this.name) };
     if (!(error instanceof pg.DatabaseError)) throw error;
-    return { kind: 'failed', why: describe(error), remedy: this.remedyOf(error.code ?? '') };
+    return { kind: 'failed', why: describe(error), remedy: this.remedyOf(error) };
   }
 
-  private remedyOf(code: string): string | undefined {
+  private remedyOf({ code = '', hint }: pg.DatabaseError): string | undefined {
     const { name, table } = this;
     const kept = 'The messages are kept meanwhile.';
     if (code.startsWith('28')) return loginRemedy(name);
     if (code === '3D000') return `Create the database, or correct bridges.${name}.url. ${kept}`;
     if (code === '25006') return `List the primary server in bridges.${name}.url. ${kept}`;
-    if (!/^(42|23|3F)/.test(code)) return undefined;
+    if (code === SEQUENCE_EXHAUSTED) return `Change the sequence and its column to bigint. ${kept}`;
+    if (!/^(42|23|3F)/.test(code)) return hint && `${hint.replaceAll('\n', ' ')} ${kept}`;
     return `Create the table ${table} as docs/sinks.md shows, and grant INSERT and SELECT on it to the bridge's user. ${kept}`;
   }
 }
@@ -146,12 +154,17 @@ function parametersOf(records: readonly SinkRecord[], withJson: boolean): unknow
   ];
 }
 
-/** A column that the bridge does not fill and a missing partition would reject every row, so they count as failures. */
+/**
+ * Some errors would reject every row, so they count as failures: a column that the bridge does not fill, a missing partition,
+ * an exhausted sequence, and a limit of the server.
+ */
 function blamesRow(error: unknown): error is pg.DatabaseError {
   if (!(error instanceof pg.DatabaseError) || !REJECTION.test(error.code ?? '')) return false;
   if (error.code === NOT_NULL_VIOLATION)
     return ['clientid', 'username', 'payload_json'].includes(error.column ?? '');
-  return error.code !== CHECK_VIOLATION || error.constraint !== undefined;
+  if (error.code === CHECK_VIOLATION) return error.constraint !== undefined;
+  if (error.code === LIMIT_EXCEEDED) return !SERVER_LIMIT_FILES.includes(error.file ?? '');
+  return error.code !== SEQUENCE_EXHAUSTED;
 }
 
 function describe({ message, code }: pg.DatabaseError): string {

@@ -7,11 +7,12 @@ import {
   existsSync,
   mkdtempSync,
   readdirSync,
+  realpathSync,
   rmSync,
   writeFileSync,
 } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import pg from 'pg';
 import type { SinkRecord } from '../../../src/bridge/sink-record.js';
@@ -63,6 +64,18 @@ export class Postgres implements SinkTarget {
     rmSync(this.folder, { recursive: true, force: true });
   }
 
+  /** Brings the server to its stop before a wraparound. The prepared transaction `forgotten` keeps autovacuum from ending that. */
+  async useUpTransactionIds(): Promise<void> {
+    await this.query("begin; select txid_current(); prepare transaction 'forgotten'");
+    await this.control('stop');
+    // A file of pg_xact has the states of 2 ** 20 transactions, with two bits for each.
+    const states = join(this.folder, 'pg_xact', '07FF');
+    writeFileSync(states, Buffer.alloc(2 ** 18));
+    chmodSync(states, 0o666);
+    await this.run('pg_resetwal', '-x', String(0x7ff * 2 ** 20));
+    await this.start();
+  }
+
   settings(name: string): object {
     return { url: `postgres://shoal@127.0.0.1:${this.port}/iot`, table: name };
   }
@@ -85,7 +98,7 @@ export class Postgres implements SinkTarget {
     this.port = await freePort();
     if (ids) chownSync(folder, ids.uid, ids.gid);
     await this.control('init', '-o', '-U shoal -A trust -E UTF8 --locale=C --no-sync');
-    const settings = `port = ${this.port}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\nssl = ${certificates !== undefined}\n`;
+    const settings = `port = ${this.port}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\nmax_prepared_transactions = 1\nautovacuum_naptime = 1\nssl = ${certificates !== undefined}\n`;
     appendFileSync(join(folder, 'postgresql.conf'), settings);
     writeFileSync(
       join(folder, 'pg_hba.conf'),
@@ -103,6 +116,13 @@ export class Postgres implements SinkTarget {
   }
 
   private control(...args: string[]) {
-    return promisify(execFile)(PG_CTL!, ['-D', this.folder, ...args], { ...owner(), cwd: tmpdir() });
+    return this.run('pg_ctl', ...args);
+  }
+
+  private run(program: string, ...args: string[]) {
+    return promisify(execFile)(join(dirname(realpathSync(PG_CTL!)), program), ['-D', this.folder, ...args], {
+      ...owner(),
+      cwd: tmpdir(),
+    });
   }
 }

@@ -45,6 +45,7 @@ export class Replication {
   private readonly changed = new Set<string>();
   /** The keys of the standalone node's records that the map still lacks. They are added while nothing is stale. */
   private local: string[] = [];
+  private lastAddition: Promise<void> = Promise.resolve();
   private readonly lease: Lease;
   private probedMs = Number.NEGATIVE_INFINITY;
   private isAllStale = false;
@@ -95,8 +96,13 @@ export class Replication {
     return text;
   }
 
-  /** Updates a record by compare-and-set, and resolves to its previous text. @throws RecordsError. */
+  /** Updates a record atomically, and resolves to its previous text. @throws RecordsError. */
   async commit(key: string, update: TextUpdate): Promise<string | undefined> {
+    if (this.localText(key) !== undefined) await this.addLocalRecord(key);
+    return this.compareAndSet(key, update);
+  }
+
+  private async compareAndSet(key: string, update: TextUpdate): Promise<string | undefined> {
     const { map, announce } = this.options;
     for (let attempt = 0; attempt < UPDATE_ATTEMPTS_MAX; attempt++) {
       const { epoch } = this.lease;
@@ -132,7 +138,7 @@ export class Replication {
     while (!this.isClosed && (this.isAllStale || this.stale.size > 0 || this.local.length > 0)) {
       const isAdding = !this.isAllStale && this.stale.size === 0;
       try {
-        if (isAdding) await this.addLocalRecord(this.local.pop()!);
+        if (isAdding) await this.addNextLocalRecord();
         else if (this.isAllStale || this.stale.size > STALE_KEYS_MAX) await this.readAll();
         else await this.readOne(this.stale.values().next().value!);
       } catch (error) {
@@ -182,9 +188,21 @@ export class Replication {
     this.options.records.cache(key, text);
   }
 
-  /** Adds a record that this node wrote while it was standalone. A record that the cluster already has wins. */
-  private async addLocalRecord(key: string): Promise<void> {
-    await this.commit(key, present => present ?? this.localText(key));
+  /**
+   * Adds a record that this node wrote while it was standalone. A record that the cluster already has wins. Additions run
+   * one at a time, because a second one of the same record could undo a deletion that follows the first.
+   */
+  private addLocalRecord(key: string): Promise<void> {
+    const addition = this.lastAddition.then(async () => {
+      const text = this.localText(key);
+      if (text !== undefined) await this.compareAndSet(key, present => present ?? text);
+    });
+    this.lastAddition = addition.catch(() => undefined);
+    return addition;
+  }
+
+  private async addNextLocalRecord(): Promise<void> {
+    await this.addLocalRecord(this.local.pop()!);
     if (this.local.length === 0)
       this.options.log.info({}, 'the records of this formerly standalone node were added to the cluster');
   }

@@ -169,6 +169,28 @@ describe('the records of a cluster', () => {
     expect([world.entries.size, newcomer.stored.size]).toEqual([keys.length, keys.length]);
   });
 
+  it('apply updates to those of a standalone node that have not been added yet', async () => {
+    const world = new World();
+    const member = world.join();
+    for (let round = 0; round < cases(50); round++) {
+      const newcomer = new Records(undefined, SILENT);
+      const [changed, deleted] = [`changed-${round}`, `deleted-${round}`];
+      for (const id of [changed, deleted]) await newcomer.update(COUNT, id, () => 7);
+      world.join(newcomer);
+      // The updates start before, during or after the writes that add their records.
+      while (world.random.chance(0.98)) await Promise.resolve();
+      const previous = await Promise.all([
+        newcomer.update(COUNT, changed, increment),
+        newcomer.update(COUNT, deleted, () => undefined),
+      ]);
+      await world.settled();
+      expect(previous).toEqual([7, 7]);
+      for (const records of [member, newcomer])
+        expect([records.get(COUNT, changed), records.get(COUNT, deleted)]).toEqual([8, undefined]);
+      world.replications.pop().close();
+    }
+  });
+
   it('take over those of a standalone node, but not the stale copy of a returning node', async () => {
     const world = new World();
     const member = world.join();

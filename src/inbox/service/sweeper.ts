@@ -37,8 +37,8 @@ const DEADLINE_COMMANDS = [
 /** A will that could not be published is retried after this many ticks. */
 const RETRY_TICKS = 1;
 /**
- * A store without a status counts as gone after this many ticks. Statuses are kept only in memory, so after a stop of
- * all nodes a store that does not return has none. The wait lets the status of a running store arrive.
+ * A store that has not been seen alive counts as gone after this many ticks. It may have been lost before this one
+ * started, or in a stop of all nodes. The wait lets the status and the host of a running store become known.
  */
 const UNKNOWN_TICKS_MAX = 10;
 const VISITS_PER_TURN = 512;

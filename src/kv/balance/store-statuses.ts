@@ -33,6 +33,8 @@ interface Known {
   sinceMs: number;
   /** The time at which the store was last lost. */
   lostMs: number;
+  /** The host on which the store was last seen alive, or 0. */
+  seenHost: number;
   /** The statuses of the store's replicas, keyed by range id. */
   readonly replicas: Map<number, ReplicaStatus>;
   /** The cached status, or undefined if one of the other fields has changed since it was built. */
@@ -154,10 +156,13 @@ export class StoreStatuses {
     return this.latest.atMs > this.publishedOverridesAtMs;
   }
 
-  /** Returns whether the store is known but its host is no longer in the cluster. */
+  /**
+   * Returns whether the store's host was seen in the cluster and is no longer there. A status may arrive before the
+   * underlay lists its host, so a host that was never seen does not count.
+   */
   isGone(store: number): boolean {
     const known = this.known.get(store);
-    return known?.store !== undefined && !known.alive;
+    return known?.store !== undefined && !known.alive && known.seenHost === known.store.host;
   }
 
   /** Returns the host that last ran the store, or 0 if it is unknown. */
@@ -191,6 +196,7 @@ export class StoreStatuses {
 
   private updateLiveness(known: Known, nowMs: number): void {
     const alive = known.store !== undefined && this.hosts.has(known.store.host);
+    if (alive) known.seenHost = known.store!.host;
     if (alive === known.alive) return;
     const wasBack = known.alive && nowMs - known.sinceMs >= RETURN_MS;
     if (!alive && (wasBack || known.lostMs === NEVER)) known.lostMs = nowMs;
@@ -343,7 +349,15 @@ const NEVER = Number.NEGATIVE_INFINITY;
 const NO_PUBLICATIONS: readonly Publication[] = [];
 
 function newKnown(nowMs: number, alive: boolean): Known {
-  return { store: undefined, alive, sinceMs: nowMs, lostMs: NEVER, replicas: new Map(), status: undefined };
+  return {
+    store: undefined,
+    alive,
+    sinceMs: nowMs,
+    lostMs: NEVER,
+    seenHost: 0,
+    replicas: new Map(),
+    status: undefined,
+  };
 }
 
 function byId(one: StoreStatus, other: StoreStatus): number {

@@ -63,6 +63,18 @@ describe('StoreStatuses', () => {
     expect(here.publish(statuses)).toEqual([]);
   });
 
+  it('does not report a store as gone whose status arrives before its host, also after a restart', () => {
+    const statuses = new StoreStatuses(new Fixture().clock, { id: 1, status: STORE });
+    for (const host of [79, 80]) {
+      statuses.applyEntry(storeKey(9), encodeStore({ ...STORE, host }));
+      expect(statuses.isGone(9)).toBe(false);
+      statuses.setHosts(new Set([host]));
+      expect(statuses.isGone(9)).toBe(false);
+      statuses.setHosts(new Set());
+      expect(statuses.isGone(9)).toBe(true);
+    }
+  });
+
   it('publishes a status to other stores, which convert its times to their own clock', () => {
     const here = new Fixture();
     const writer = new StoreStatuses(here.clock, { id: 1, status: STORE });

@@ -12,8 +12,10 @@ import { RECORD, type StateRecord } from '../../src/contract/state.js';
 import { COPIES, expectEntries, expectStored } from '../cluster/stored/contents.js';
 import { unpack } from '../cluster/stored/data.js';
 import { addMany } from '../cluster/stored/many.js';
+import { ApiClient } from '../e2e/api-client.js';
 import type { Broker } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
+import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
 
@@ -108,6 +110,28 @@ describe('a backup', () => {
     await expired.expectNoMore();
     back.drop();
     await expired.receive({ payload: 'gone' });
+  });
+
+  it('declares a queue only when its jobs are restored', async () => {
+    const file = join(folder, 'all');
+    const first = await openAlone();
+    await run(first, 'queues', 'set', 'crew', 'jobs/#');
+    await (await connect(first, { version: 5 })).publish('jobs/1', 'kept', { qos: 1 });
+    await run(first, 'backup', file);
+    const second = await openAlone();
+    const queues = async () => (await new ApiClient(second).send('GET /api/v1/queues')).body.items;
+    async function* observed(): AsyncGenerator<StateRecord> {
+      for await (const record of readBackup(file)) {
+        yield record;
+        for (const queue of await queues()) expect(queue).toMatchObject({ depth: { messages: 1 } });
+      }
+    }
+    const { head } = await checkBackup(file);
+    const counts = { retained: 0, sessions: 0, entries: 0 };
+    await importRecords(portOf(second), head.source, observed, counts, expect.unreachable);
+    await eventually(async () =>
+      expect(await queues()).toMatchObject([{ name: 'crew', depth: { messages: 1 } }]),
+    );
   });
 
   it(`has ${SESSIONS} sessions as they were, also when it is restored in two parts`, {

@@ -4,10 +4,11 @@ import { type AdminPort, call } from '../../api/io/client.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';
+import { QUEUE } from '../../ops/queues/record.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
 import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../ops/storage/state-commands.js';
-import { RECORD_PREFIX } from '../../records/records.js';
+import { prefixOf, RECORD_PREFIX } from '../../records/records.js';
 import { ofGroup } from '../asking.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
@@ -154,6 +155,9 @@ export type Remark = (remark: string) => void;
 /**
  * Imports records into the cluster, and adds them to `counts`. Retained messages must come first, then sessions, then
  * the rest. Delayed messages are imported in a second pass, because one that is due needs its receivers and its user.
+ *
+ * Queues are declared after their sessions have been imported. A queue would otherwise open a new session, and the import
+ * drops the messages of a session that exists but has not subscribed yet.
  */
 export async function importRecords(
   port: AdminPort,
@@ -210,6 +214,8 @@ class Entries {
   private readonly port: AdminPort;
   private readonly remark: Remark;
   private readonly underWay: Promise<void>[] = [];
+  /** The records of queues, which wait for `finish`. A cluster has at most a thousand. */
+  private readonly queues: { readonly key: string; readonly value: string }[] = [];
   /** True once the node has refused an entry, as it does without a cluster. Further entries are skipped. */
   private isRefused = false;
 
@@ -222,8 +228,9 @@ class Entries {
     const reader = new ByteReader(body);
     const key = reader.text();
     const value = Buffer.from(reader.blob()).toString('base64');
-    if (this.underWay.length >= ENTRIES_AT_ONCE) await this.finish();
-    if (key.startsWith(RECORD_PREFIX))
+    if (this.underWay.length >= ENTRIES_AT_ONCE) await Promise.all(this.underWay.splice(0));
+    if (key.startsWith(prefixOf(QUEUE))) this.queues.push({ key, value });
+    else if (key.startsWith(RECORD_PREFIX))
       await call(this.port, 'POST /api/v1/records/import', { body: { key, value } });
     else if (!this.isRefused) this.underWay.push(this.putOne(key, value));
   }
@@ -248,7 +255,8 @@ class Entries {
   }
 
   async finish(): Promise<void> {
-    await Promise.all(this.underWay.splice(0));
+    await Promise.all(this.underWay);
+    for (const body of this.queues) await call(this.port, 'POST /api/v1/records/import', { body });
   }
 }
 

@@ -216,5 +216,19 @@ export function clientsSuite(deployment: () => Deployment): void {
         remedy: expect.stringContaining('upper and lower case'),
       });
     });
+
+    it('learns that the copy of a shared group may overtake one that waits', async () => {
+      const topic = unique('slow');
+      const slow = await client(1, { clientId: topic, properties: { receiveMaximum: 1 } });
+      const rival = await client(2);
+      await slow.subscribe(topic, { qos: 1 });
+      await rival.publish(topic, 'unacknowledged', { qos: 1 });
+      await slow.expect('publish');
+      const explain = () => deployment().operator.explain(topic, topic);
+      const fact = [expect.stringContaining('another copy at once')];
+      expect(await explain()).toMatchObject({ verdict: 'later', facts: expect.not.arrayContaining(fact) });
+      for (const member of [slow, rival]) await member.subscribe(`$share/workers/${topic}`, { qos: 0 });
+      expect(await explain()).toMatchObject({ verdict: 'later', facts: expect.arrayContaining(fact) });
+    });
   });
 }

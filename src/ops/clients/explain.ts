@@ -146,7 +146,12 @@ async function explainDelivery(
           ),
     ),
   );
-  return forecasts.sort((one, other) => VERDICTS.indexOf(one.verdict) - VERDICTS.indexOf(other.verdict))[0]!;
+  forecasts.sort((one, other) => VERDICTS.indexOf(one.verdict) - VERDICTS.indexOf(other.verdict));
+  const best = forecasts[0]!;
+  // A copy that could be sent now has not decided the verdict, so it depends on the choice of its group.
+  if (best.verdict === 'later' && inspection.copies.some(({ forecast }) => forecast.verdict === 'yes'))
+    facts.push('It would get another copy at once if its shared group chose it.');
+  return best;
 }
 
 /** A member gets a job only if the queue's own session has room for it. */

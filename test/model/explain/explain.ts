@@ -3,6 +3,7 @@
  *
  * After `yes` the message must arrive while nothing else changes. After `later` it must arrive only when the client
  * connects or acknowledges, the bridge connects, or the quota is lifted. After `no` it must not arrive even then.
+ * A shared group's copy at QoS 0 may overtake a `later` one, if the answer says so.
  */
 import { resolve } from 'node:path';
 import { afterAll, beforeAll, expect } from 'vitest';

@@ -55,17 +55,20 @@ abstract class Runner<S extends Situation> {
     }
   }
 
-  private async contradiction({ verdict, summary }: Explanation): Promise<string | undefined> {
+  private async contradiction({ verdict, summary, facts }: Explanation): Promise<string | undefined> {
     const { arrived } = this;
+    // Only a copy at QoS 1 or 2 can wait for a client.
+    const qosMin = verdict === 'later' && this.situation.receiver === 'client' ? 1 : 0;
     const arrives = () =>
-      until('it arrives', () => arrived.length > 0).then(
+      until('it arrives', () => arrived.some(qos => qos >= qosMin)).then(
         () => true,
         () => false,
       );
     const isInTime = verdict !== 'yes' || (await arrives());
     // Nobody acknowledges a message at QoS 0, but this request follows it through the receiver's thread.
     if (verdict !== 'yes') await this.explain(this.situation.message);
-    const isEarly = verdict === 'later' && arrived.length > 0;
+    const mayBeChosen = facts.some(fact => fact.includes('another copy at once'));
+    const isEarly = verdict === 'later' && arrived.some(qos => qos > 0 || !mayBeChosen);
     await this.release();
     await until('the queue is empty', async () => {
       const { queuedMessages = 0, connection } = await this.api(

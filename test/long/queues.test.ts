@@ -126,7 +126,7 @@ it('a deleted queue loses its jobs, and a tenant sees only its own queues', asyn
   const acme = await first.newKey('acme', 'administrator', 'acme');
   expect(await acme.status('PUT /api/v1/queues/Mail', { filter: 'mail/#' })).toBe(200);
   await (await client(2)).publish('mail/1', 'old', { qos: 1 });
-  await sees(second, 'Mail', { depth: { messages: 1 } });
+  await sees(second, 'Mail', { depth: { messages: 1 }, oldest: { topic: 'mail/1' } });
   expect((await acme.send('GET /api/v1/queues')).body.items).toMatchObject([
     { tenant: 'acme', depth: { messages: 0 } },
   ]);

@@ -177,6 +177,13 @@ const SESSIONS: Plan = {
       fault: 'the checker did not let an abandoned CONNECT at another node take the session',
       isLong: true,
     },
+    {
+      scenario: 'session-outages',
+      seed: 2,
+      forMs: 15_000,
+      fault: 'a store that had just started detached the clients of a peer whose host it had not seen yet',
+      isLong: true,
+    },
   ],
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };

@@ -30,6 +30,18 @@ export const CASES: Readonly<Record<string, Program>> = {
       { client: 'a', do: 'subscribe', filter: 'a/+', qos: 1, afterMs: 3 },
     ],
   ],
+  'a new identifier at QoS 0 does not cost an overlapping filter its copy': [
+    [
+      { client: 'a', do: 'connect', session: 'persistent' },
+      { client: 'a', do: 'subscribe', filter: 'a/+', qos: 1 },
+      { client: 'a', do: 'subscribe', filter: 'a/#', qos: 1 },
+      { client: 'b', do: 'connect' },
+    ],
+    [
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 1, count: 16, pace: 'stream' },
+      { client: 'a', do: 'subscribe', filter: 'a/#', id: 9, afterMs: 3 },
+    ],
+  ],
   'a change of QoS does not cost a shared group its copy': [
     [
       { client: 'a', do: 'connect', session: 'persistent' },

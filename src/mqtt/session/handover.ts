@@ -1,4 +1,5 @@
 import { matches, overlaps } from '../../topic/topic.js';
+import { subscriptionsTo } from '../auth/read-acl.js';
 import type { Publication } from '../publish/publication.js';
 import { merge, type Subscription } from '../tenant.js';
 import { CopyBalance } from './copy-balance.js';
@@ -19,8 +20,8 @@ const PAIRS_MAX = 4096;
 interface Held {
   readonly publication: Publication;
   readonly subscription: Subscription;
-  /** The subscription identifiers with which the inbox may deliver the same message. */
-  readonly storedIds: readonly number[] | null;
+  /** The subscription whose copy from the inbox this one replaces, or undefined if it replaces none. */
+  readonly counterpart: Subscription | undefined;
 }
 
 /**
@@ -122,12 +123,15 @@ export class Handover {
    * change its path, so that the caller handles it as usual.
    */
   take(publication: Publication, subscription: Subscription): boolean {
-    const old = this.formerOf(subscription, publication.topic!.name);
+    const topic = publication.topic!.name;
+    const old = this.formerOf(subscription, topic);
     if (old === undefined || (old.qos === 0) === (subscription.qos === 0)) return false;
-    if (old.qos === 0) this.send({ publication, subscription: old, storedIds: subscription.ids });
+    const stored = old.qos === 0 ? subscription : old;
+    const counterpart = this.hasEqualCopy(subscription, topic, stored.ids) ? undefined : stored;
+    if (old.qos === 0) this.send({ publication, subscription: old, counterpart });
     else if (this.held !== null) {
       const { queueMessagesMax, queueBytesMax } = this.session.connection.policy.limits;
-      this.held.push({ publication: publication.compactCopy(), subscription, storedIds: old.ids });
+      this.held.push({ publication: publication.compactCopy(), subscription, counterpart });
       this.heldBytes += publication.costBytes;
       if (this.held.length >= queueMessagesMax || this.heldBytes >= queueBytesMax) this.sendHeld();
     }
@@ -144,13 +148,25 @@ export class Handover {
     return all.length === 0 ? undefined : merge(all);
   }
 
+  /**
+   * Returns whether the inbox keeps delivering a copy with these identifiers for another subscription than `moving`.
+   * `CopyBalance` cannot tell such copies apart, and would drop that one.
+   */
+  private hasEqualCopy(moving: Subscription, topic: string, ids: Subscription['ids']): boolean {
+    return subscriptionsTo(this.session, topic).some(other => {
+      const isOtherCopy = other !== moving && (other.hasOwnCopy || moving.hasOwnCopy);
+      const staysStored = other.qos > 0 && this.replaced.get(other.filter)?.qos !== 0;
+      return isOtherCopy && staysStored && other.group === null && other.ids?.[0] === ids?.[0];
+    });
+  }
+
   private sendHeld(): void {
     for (const held of this.held!.splice(0)) this.send(held);
     this.heldBytes = 0;
   }
 
-  private send({ publication, subscription, storedIds }: Held): void {
-    if (!this.balance.admitsLive(publication, storedIds)) return;
+  private send({ publication, subscription, counterpart }: Held): void {
+    if (counterpart !== undefined && !this.balance.admitsLive(publication, counterpart.ids)) return;
     if (publication.retain) this.session.retainedFeed?.noteLive(publication, subscription.ids);
     deliverQos0(this.session, publication, subscription);
   }

@@ -150,7 +150,7 @@ describe.each([
     });
     const setting = 'raise limits.connectedQueuesBytesMax';
     expect(broker.log()).toMatch(new RegExp(`"clientId":"stalled-\\d+".*${setting}`));
-    expect(await operator.explain('stalled-500', 'load/500')).toMatchObject({
+    expect(await operator.explain('stalled-500', 'load/500', { payloadBytes })).toMatchObject({
       reason: 'queue-full',
       remedy: expect.stringContaining(setting),
     });

@@ -95,12 +95,16 @@ export class Forecaster {
     );
   }
 
-  /** Returns undefined unless the copy would be a job of a queue. */
+  /** Returns the name of the queue of which the copy would be a job, if there is one. */
+  private queueOf({ shared }: Copy): string | undefined {
+    if (!shared?.filter.startsWith('$share/')) return undefined;
+    const collected = this.shard.queues?.get(this.account.name)?.get(shared.group);
+    return collected !== undefined && matches(collected, this.probe.topic) ? shared.group : undefined;
+  }
+
   private asJob(copy: Copy): CopyForecast | undefined {
-    const { filter = '', group: queue = '' } = copy.shared ?? {};
-    const collected = this.shard.queues?.get(this.account.name)?.get(queue);
-    if (collected === undefined || !filter.startsWith('$share/') || !matches(collected, this.probe.topic))
-      return undefined;
+    const queue = this.queueOf(copy);
+    if (queue === undefined) return undefined;
     const cause = `the queue "${queue}" would keep the message, and hand it to one of its connected members`;
     const tooLarge = this.tooLarge(copy);
     return { forecast: tooLarge ? { ...tooLarge, drop: undefined } : maybe('shared-group', cause), queue };
@@ -122,7 +126,7 @@ export class Forecaster {
   private storedMatches(): Match[] {
     const { topic, subscriptions } = this.probe;
     const { login } = this.recipient;
-    return subscriptions.map(({ filter: text, group, qos, subscriptionId }) => {
+    const all = subscriptions.map(({ filter: text, group, qos, subscriptionId }): Match => {
       const { filter } = parseFilter(text, PROTOCOL_TOPIC_LIMITS) as Filter;
       const ids = subscriptionId === undefined ? [] : [subscriptionId];
       return {
@@ -136,6 +140,18 @@ export class Forecaster {
           login === undefined || mayReceive(login.access.authorizer, login.identity, topic, filter, qos),
       };
     });
+    if (login === undefined) return all;
+    const allows = (filter: string, qos: number) =>
+      login.access.authorizer.maySubscribe(login.identity, filter, qos);
+    // A shared subscription that is not allowed as a whole will be removed. `ReadAcl.allowsQueued` then judges its copy by the
+    // remaining subscriptions, and by the topic.
+    const kept = all.filter(
+      one => one.shared === undefined || this.queueOf(one) !== undefined || allows(one.filter, one.qos),
+    );
+    const isCovered = kept.some(({ isReadable }) => isReadable);
+    return all.map(one =>
+      kept.includes(one) ? one : { ...one, isReadable: isCovered || allows(topic, this.qosOf(one)) },
+    );
   }
 
   // -- The way in ----------------------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ import { afterAll, beforeAll, expect } from 'vitest';
 import { bridgeSettings } from '../../bridge/settings.js';
 import { type Broker, freePort, type Settings } from '../../e2e/broker.js';
 import { randomFor } from '../../seed.js';
+import { CASES } from './cases.js';
 import { FarBroker } from './far-broker.js';
 import { BridgeRunner, ClientRunner } from './runner.js';
 import { generateBridge, generateSituation } from './situation.js';
@@ -19,7 +20,7 @@ const BRIDGES = Array.from({ length: 16 }, (_, at) => `b${at}`);
 
 export interface Comparison {
   readonly settings: Settings;
-  /** Plays `count` situations, and returns how often Explain has given each verdict with each reason. */
+  /** Plays `CASES` and `count` generated situations, and returns how often Explain has given each verdict with each reason. */
   expectAgreement(nodes: readonly Broker[], count: number): Promise<Record<string, number>>;
 }
 
@@ -50,9 +51,10 @@ export async function useComparison(
 }
 
 async function expectAgreement(nodes: readonly Broker[], far: FarBroker, name: string, count: number) {
-  const waiting = Array.from({ length: count }, (_, at) =>
+  const generated = Array.from({ length: count }, (_, at) =>
     generateSituation(randomFor(`explain ${name} ${at}`)),
-  ).values();
+  );
+  const waiting = [...CASES, ...generated].values();
   const faults: string[] = [];
   const answers: Record<string, number> = {};
   const play = async (bridge: string) => {
@@ -69,6 +71,6 @@ async function expectAgreement(nodes: readonly Broker[], far: FarBroker, name: s
     }
   };
   await Promise.all(BRIDGES.map(play));
-  expect(faults.join('\n'), `${faults.length} of ${count} answers are wrong`).toBe('');
+  expect(faults.join('\n'), `${faults.length} answers are wrong`).toBe('');
   return answers;
 }

@@ -129,6 +129,12 @@ const RANGES: Plan = {
   regressions: [
     {
       scenario: 'range-chaos',
+      seed: 121775481,
+      fault: 'the checker counted a line that a sole voter had applied in a transaction which then failed',
+      isLong: true,
+    },
+    {
+      scenario: 'range-chaos',
       seed: 3,
       fault: 'entries that replaced others were committed by the message that carried them',
       isLong: true,

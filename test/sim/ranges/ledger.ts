@@ -2,7 +2,7 @@ import { type ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Clock } from '../../../src/base/env.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
-import { type Coprocessor, wholeService } from '../../../src/kv/kv.js';
+import { type Boundary, type Coprocessor, wholeService } from '../../../src/kv/kv.js';
 import { ProposalQueue, type ProposalQueueOwner } from '../../../src/kv/propose/proposal-queue.js';
 import { randomU53 } from '../../../src/kv/replicated/identity.js';
 import type { RaftStore } from '../../../src/kv/replicated/raft-store.js';
@@ -25,19 +25,42 @@ const OPEN_MAX = 200;
 /**
  * Records, for each proposal queue, the numbers of its lines in the order of application. All replicas must apply the
  * same lines, so the first replica to apply one sets the expectation for the others.
+ *
+ * A sole voter applies an entry in the transaction that commits it, and a crash or a full disk may undo both. Its lines are
+ * therefore tentative until their writer has heard of them, or another replica has applied them.
  */
 export class LedgerTruth {
   /** True if forced recoveries may lose applied lines. Only the order of the lines is checked then. */
   mayLose = false;
   readonly #lines = new Map<number, number[]>();
+  /** The number of each queue's lines that are no longer tentative. */
+  readonly #confirmed = new Map<number, number>();
+  /** The store that has applied the tentative lines of each queue. */
+  readonly #authors = new Map<number, string>();
 
-  does(queue: number, count: number, number: number): void {
+  /** `soleVoter` names the applying store if it is the only voter. */
+  does(queue: number, count: number, number: number, soleVoter: string | undefined): void {
     if (this.mayLose) return;
     const lines = this.linesOf(queue);
     if (count > lines.length + 1) fail(`ledger: line ${count} of a queue comes behind line ${lines.length}`);
     if (count === lines.length + 1) lines.push(number);
     else if (lines[count - 1] !== number)
       fail(`ledger: line ${count} is ${number} here and ${lines[count - 1]} elsewhere`);
+    if (soleVoter === undefined) this.confirm(queue, count);
+    else this.#authors.set(queue, soleVoter);
+  }
+
+  confirm(queue: number, count: number): void {
+    this.#confirmed.set(queue, Math.max(count, this.#confirmed.get(queue) ?? 0));
+  }
+
+  /** Forgets the tentative lines of a store that its disk does not have. */
+  rollBack(store: string, disk: KvReader): void {
+    for (const [queue, author] of this.#authors)
+      if (author === store)
+        this.linesOf(queue).splice(
+          Math.max(lineAt(disk, keyOf(queue)).count, this.#confirmed.get(queue) ?? 0),
+        );
   }
 
   linesOf(queue: number): number[] {
@@ -51,10 +74,14 @@ export class LedgerTruth {
 export class LedgerRange implements Coprocessor {
   readonly #truth: LedgerTruth;
   readonly #value = new ByteWriter(16);
+  readonly #store: string;
+  readonly #isSoleVoter: () => boolean;
   #queue = 0;
 
-  constructor(truth: LedgerTruth) {
+  constructor(truth: LedgerTruth, store: string, isSoleVoter: () => boolean) {
     this.#truth = truth;
+    this.#store = store;
+    this.#isSoleVoter = isSoleVoter;
   }
 
   query(): void {}
@@ -65,10 +92,10 @@ export class LedgerRange implements Coprocessor {
       return;
     }
     const number = input.u32();
-    const key = this.#value.reset().u8(LEDGER).u53(this.#queue).copy();
+    const key = keyOf(this.#queue);
     const { last, count } = lineAt(writer, key);
     if (number <= last) fail(`ledger: ${number} is done behind ${last}`);
-    this.#truth.does(this.#queue, count + 1, number);
+    this.#truth.does(this.#queue, count + 1, number, this.#isSoleVoter() ? this.#store : undefined);
     writer.put(
       key,
       this.#value
@@ -82,7 +109,13 @@ export class LedgerRange implements Coprocessor {
 
   finish(): void {}
 
-  reset(): void {}
+  reset(_boundary: Boundary, reader: KvReader): void {
+    this.#truth.rollBack(this.#store, reader);
+  }
+}
+
+function keyOf(queue: number): Uint8Array {
+  return new ByteWriter(16).u8(LEDGER).u53(queue).copy();
 }
 
 function lineAt(reader: KvReader, key: Uint8Array): { readonly last: number; readonly count: number } {
@@ -189,6 +222,7 @@ export class LedgerWriter implements ProposalQueueOwner {
     if (this.#truth.mayLose) return;
     const done = this.#truth.linesOf(this.queue.session)[this.#heard - 1];
     if (done !== number) this.#fail(`${number} is told as line ${this.#heard}, which is ${done}`);
+    this.#truth.confirm(this.queue.session, this.#heard);
     if (output !== undefined && output.u32() !== this.#heard) this.#fail(`${number} has another's answer`);
   }
 

@@ -227,7 +227,8 @@ export class RangeStoreNode implements Process {
   };
 
   #coprocessorOf(service: number, range: number): Coprocessor {
-    if (service === LEDGER) return new LedgerRange(this.world.ledger);
+    const isSoleVoter = () => this.replicas.some(one => one.rangeId === range && one.raft.isSoleVoter);
+    if (service === LEDGER) return new LedgerRange(this.world.ledger, this.node.label, isSoleVoter);
     const registers = new Registers(this);
     this.#registers.set(range, registers);
     return registers;

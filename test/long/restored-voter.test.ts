@@ -1,11 +1,14 @@
 /** The only voter of two nodes is put back to an older copy of its data directory. */
 import { cpSync, renameSync, rmSync } from 'node:fs';
 import { expect, it } from 'vitest';
-import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import type { StoresReport } from '../../src/ops/storage/ranges.js';
 import { get } from '../e2e/broker.js';
-import { connect } from '../e2e/client/client.js';
+import { connect, sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+
+/** The restored node is alone for so long that it stops waiting for others, and runs its balancers. */
+const ALONE_MS = 6_000;
 
 const hosts: ClusterHost[] = [];
 stopAfterAll(() => hosts);
@@ -22,10 +25,10 @@ it('the node stops being ready, and the commands that the doctor prints keep the
   await retain('old');
   // The newer data survives only on b's learners, which the balancer must add before it is stopped.
   await eventually(async () => {
-    const { ranges } = await a.ask<RangesReport>('GET', '/kv/ranges');
-    const learners = ranges.flatMap(({ members }) => members.filter(({ role }) => role === 'learner'));
-    expect(learners).toHaveLength(2);
+    const { stores } = await a.ask<StoresReport>('GET', '/kv/stores');
+    expect(stores.map(({ replicas }) => replicas)).toEqual([3, 2]);
   });
+  await expectReplicated(hosts, 1);
   await a.ask('POST', '/kv/balancers', { name: 'placement', running: false });
   await a.broker.stop();
   cpSync(a.dataDir, `${a.dataDir}.copy`, { recursive: true });
@@ -38,6 +41,7 @@ it('the node stops being ready, and the commands that the doctor prints keep the
   // While b is frozen, nothing can tell a of its restore.
   b.signal('SIGSTOP');
   await a.broker.launch();
+  await sleep(ALONE_MS);
   b.signal('SIGCONT');
 
   const readiness = () => get(a.broker.metricsPort, '/readyz');

@@ -63,6 +63,8 @@ export interface BalancerInput {
   readonly services: readonly Boundary[];
   /** False while a node, with a store or without, may run a release that is too old. */
   readonly areHostsCurrent: boolean;
+  /** True until the store has seen a status from another node. Until then, an unknown store may well be running. */
+  readonly isIsolated: boolean;
   /** A random number in [0, 1), fixed for this store and process, that staggers the delays of different stores. */
   readonly jitter: number;
 }

@@ -28,6 +28,10 @@ import { domainsOf, SAME_NODE } from './failure-domains.js';
  *
  * A membership change in progress is left alone unless one of its stores is lost. Otherwise the range would wait
  * forever for a new member that never arrives.
+ *
+ * A member without a status was forgotten by an operator, and is replaced at once. A store that has heard of no other
+ * node since its start cannot know that, and waits for `replaceAfterMs`. It may run on an older copy of its data, and
+ * learners that it removed would delete the newer data.
  */
 export const replicaCount: Balancer = {
   name: 'replica-count',
@@ -35,8 +39,15 @@ export const replicaCount: Balancer = {
     const { self, view, rules, nowMs } = input;
     const byService = new Map<number, readonly number[]>();
     let decision: Decision = NO_ACTION;
-    for (const replica of statusOf(view, self)?.replicas ?? []) {
+    const own = statusOf(view, self);
+    if (own === undefined) return decision;
+    const waitsUntilMs = input.isIsolated ? own.sinceMs + rules.replaceAfterMs : nowMs;
+    for (const replica of own.replicas) {
       if (!replica.leads || (replica.changing && !isStranded(input, replica))) continue;
+      if (nowMs < waitsUntilMs && replica.members.some(({ store }) => statusOf(view, store) === undefined)) {
+        decision = sooner(decision, { kind: 'later', atMs: waitsUntilMs });
+        continue;
+      }
       const service = serviceOf(replica);
       const candidates = byService.get(service) ?? byCost(input, service);
       byService.set(service, candidates);

@@ -70,6 +70,7 @@ export class StoreManager {
   private status: PublishedStore;
   private emptySinceMs: number | undefined;
   private mayAccept = false;
+  private isIsolated = true;
   private unready: { readonly of: PublishedStore; readonly shown: PublishedStore } | undefined;
   private lastSequence = 0;
   private rangeRequest: RangeRequest | undefined;
@@ -117,7 +118,9 @@ export class StoreManager {
     this.settleRangeRequest(nowMs);
     this.applyOverrides();
     if (!this.isSettled) return;
-    const { jitter, areHostsCurrent } = this;
+    const { node } = statusOf(view, store.id)!;
+    this.isIsolated &&= view.stores.every(status => status.node === node);
+    const { jitter, areHostsCurrent, isIsolated } = this;
     const rules = this.rulesInEffect();
     const { services } = this.options;
     const command = this.balancerLoop.decide({
@@ -127,6 +130,7 @@ export class StoreManager {
       nowMs,
       services,
       areHostsCurrent,
+      isIsolated,
       jitter,
     });
     if (command !== undefined) this.begin(command, nowMs);

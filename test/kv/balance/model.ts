@@ -194,6 +194,7 @@ export class Model {
       nowMs: this.nowMs,
       services: this.services,
       areHostsCurrent: this.areHostsCurrent,
+      isIsolated: false,
       jitter: (self * 0.37) % 1,
     };
   }

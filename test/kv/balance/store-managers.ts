@@ -78,6 +78,12 @@ export class StoreManagers {
     this.cluster.cut(index);
   }
 
+  /** Restarts a store with a manager that knows none of the statuses which were published before. */
+  restart(index: number): void {
+    this.cluster.restart(index);
+    this.managers[index] = this.managerOf(this.cluster.hosts[index]!, index);
+  }
+
   idOf(index: number): number {
     return this.cluster.hosts[index]!.store.id;
   }

@@ -201,7 +201,14 @@ const DISASTERS: Plan = {
     { scenario: 'disasters', seeds: 15, isLong: true },
   ],
   runsPerRound: 1,
-  regressions: [],
+  regressions: [
+    {
+      scenario: 'disaster',
+      seed: 241050981,
+      fault: 'nodes returned with their sessions after a restarted survivor had recreated all of them',
+      isLong: true,
+    },
+  ],
   repeated: { scenario: 'disaster', isLong: true },
 };
 

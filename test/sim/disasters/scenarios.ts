@@ -1,3 +1,6 @@
+import { keySpacesOf } from '../../../src/kv/balance/key-spaces.js';
+import { isOtherData } from '../../../src/underlay/admission/data-identity.js';
+import type { KeySpace } from '../../../src/underlay/message.js';
 import { type Outcome, played } from '../played.js';
 import type { StoreNode } from '../sessions/node.js';
 import type { Figure } from '../underlay/story.js';
@@ -47,12 +50,24 @@ function lossOfNodes(world: DisasterWorld): void {
     live(world, 2 + random.below(5));
   }
   world.endanger(victims);
+  const lostData = victims.map(dataOf);
   for (const victim of victims) victim.crash();
   if (!laggard!.node.isUp) laggard!.start();
   if (random.chance(0.3)) forgetAll(world);
   if (random.chance(0.7)) return;
   repair(world);
-  for (const victim of victims) if (!victim.node.isUp) victim.start();
+  const keptData = world.running.flatMap(dataOf);
+  for (const [at, victim] of victims.entries()) {
+    if (victim.node.isUp) continue;
+    // The underlay keeps nodes with different data apart, and the simulated gossip would not.
+    if (isOtherData(lostData[at]!, keptData, false)) startEmpty(world, victim);
+    else victim.start();
+  }
+}
+
+function dataOf({ replicas }: StoreNode): KeySpace[] {
+  const held = keySpacesOf([...replicas].map(({ descriptor }) => descriptor));
+  return held.map(({ service, ...rest }) => ({ name: service, ...rest }));
 }
 
 /** The first range of sessions keeps only a voter that was down while the other nodes restarted and took new clients. */

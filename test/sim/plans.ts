@@ -237,6 +237,13 @@ const INTEREST: Plan = {
       fault: 'the checker did not add a slow link to a pause when it judged the five seconds of silence',
       isLong: true,
     },
+    {
+      scenario: 'interest-range-chaos',
+      seed: 241051258,
+      forMs: 12_000,
+      fault: "at the end of a pause, the simulator let the notice of a store's death overtake its frames",
+      isLong: true,
+    },
   ],
   repeated: { scenario: 'interest-chaos', forMs: 12_000, isLong: true },
 };

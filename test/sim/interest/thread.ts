@@ -33,10 +33,11 @@ export class SimThread {
 
   run(source: SourceName, work: () => void): void {
     if (this.isDead) return;
-    if (!this.isPaused) return work();
+    // Work may still wait at the moment at which a pause ends, and later work must not overtake it.
     const waiting = this.waiting.get(source);
-    if (waiting === undefined) this.waiting.set(source, [work]);
-    else waiting.push(work);
+    if (waiting !== undefined) waiting.push(work);
+    else if (this.isPaused) this.waiting.set(source, [work]);
+    else work();
   }
 
   every(intervalMs: number, work: () => void): void {

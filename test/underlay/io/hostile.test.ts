@@ -94,7 +94,9 @@ describe('a host is not disturbed by', () => {
     const socket = dial(a.port);
     socket.write(Buffer.concat(Array.from({ length: 100 }, () => framed(seededBytes(50)))));
     await until(() => socket.destroyed);
-    expect(a.driver.counters.refusedMalformed + a.driver.counters.undecodable).toBe(1);
+    // The first byte decides whether the garbage passes for a clear packet, a sealed one, or neither.
+    const { undecodable, refusedKey, refusedMalformed } = a.driver.counters;
+    expect(undecodable + refusedKey + refusedMalformed).toBe(1);
     await isWell();
   });
 

@@ -97,6 +97,8 @@ export class RaftStore implements ReplicaHost {
   /** The replicas that are not quiescent and therefore receive ticks. */
   private readonly awake = new Set<Replica>();
   private readonly driven = new Set<Replica>();
+  /** The children of splits that have campaigned here, each with the time until which it repeats that. */
+  private readonly firstCampaigns = new Map<Replica, number>();
   private toCreate: Creation[] = [];
   private toDestroy: Destruction[] = [];
   private peers: Set<number> | undefined;
@@ -388,6 +390,7 @@ export class RaftStore implements ReplicaHost {
     this.history.retain(this.peers);
     for (const store of this.liveness.tick(this.peers, nowMs, this.sendRuns))
       this.notifyReplicas(store, false);
+    this.repeatFirstCampaigns(nowMs);
     for (const replica of this.awake) {
       replica.tick(nowMs);
       this.dirty.add(replica);
@@ -561,7 +564,17 @@ export class RaftStore implements ReplicaHost {
     }
     for (const { replica, campaigns } of splitOff) {
       this.start(replica);
-      if (campaigns) replica.raft.campaign();
+      if (campaigns && replica.raft.campaign())
+        this.firstCampaigns.set(replica, this.env.clock.monotonicMs() + this.timing.electionTimeoutMinMs);
+    }
+  }
+
+  /** A store drops a child's pre-vote until it has applied the split, and the child must not wait for a time-out then. */
+  private repeatFirstCampaigns(nowMs: number): void {
+    for (const [replica, untilMs] of this.firstCampaigns) {
+      if (replica.isDestroyed || replica.raft.term > 0 || nowMs >= untilMs)
+        this.firstCampaigns.delete(replica);
+      else replica.raft.campaign();
     }
   }
 

@@ -55,6 +55,20 @@ describe('a split', () => {
     expect(cluster.put(RANGE, 'b1', 'x')).toBe('1');
   });
 
+  it('needs no election time-out if the followers apply it after the new half has campaigned', () => {
+    const cluster = new Cluster();
+    cluster.found(RANGE, 'a', 'z');
+    fill(cluster, RANGE, 'n', 1);
+    const { store } = cluster.leaderOf(RANGE)!;
+    const child = store.split(RANGE, cluster.epochOf(RANGE), 1, ++cluster.sequence, registerKey('m'));
+    cluster.filter = () => store.replica(child) === undefined;
+    cluster.settle();
+    expect([store.replica(child)?.isLeader, cluster.leaderOf(child)]).toEqual([false, undefined]);
+    cluster.filter = () => true;
+    cluster.run(store.timing.electionTimeoutMinMs / 2);
+    expect(cluster.leaderOf(child)?.store.id).toBe(store.id);
+  });
+
   it('applies a proposal once if it is repeated after the split', () => {
     const cluster = new Cluster();
     cluster.found(RANGE, 'a', 'z');

@@ -190,6 +190,12 @@ const SESSIONS: Plan = {
       fault: 'a store that had just started detached the clients of a peer whose host it had not seen yet',
       isLong: true,
     },
+    {
+      scenario: 'session-outages',
+      seed: 241050978,
+      fault: 'a client waited for the first elections of splits, for failing merges and for tiny chunks',
+      isLong: true,
+    },
   ],
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };

@@ -183,6 +183,7 @@ export function reshape(world: SessionWorld): void {
   const { ranges } = directory;
   const caller = 1 + random.u32();
   if (random.chance((ranges.length - 1) / (world.settings.isSpread ? 4 : 2.5))) {
+    if (!mayMerge(world)) return;
     const at = random.below(ranges.length - 1);
     const [lower, upper] = [ranges[at]!, ranges[at + 1]!];
     if (!world.settings.isSpread) raft.merge(upper.range, lower.range, caller, 1);
@@ -196,6 +197,21 @@ export function reshape(world: SessionWorld): void {
   const range = directory.find(key);
   if (range === undefined) return;
   (world.settings.isSpread ? leaderOf(world, range) : raft)?.split(range.range, range.epoch, caller, 1, key);
+}
+
+/** The balancer's shortest pause after a command that has failed. */
+const BACKOFF_MS = 5_000;
+
+/**
+ * A merge with a store that is down freezes its source for a second, and fails. Where the clients' waits are bounded, such
+ * merges are therefore repeated no faster than the balancer would.
+ */
+function mayMerge(world: SessionWorld): boolean {
+  const { settings, stores, time } = world;
+  if (!Number.isFinite(settings.waitMsMax) || stores.every(({ node }) => node.isUp)) return true;
+  if (time.nowMs < world.nextMergeMs) return false;
+  world.nextMergeMs = time.nowMs + BACKOFF_MS;
+  return true;
 }
 
 function leaderOf({ stores }: SessionWorld, { leader }: RangeLocation): RaftStore | undefined {

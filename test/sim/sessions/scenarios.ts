@@ -187,7 +187,8 @@ function settingsOf(
     tuning: {
       limits: isForgetful === true ? { logBytesMax: 3000, tailBytesMax: 500 } : limits,
       snapshots: { chunkBytesMax: random.pick([5000, 100_000]) },
-      chunkSessions: random.pick([1, 2, 1000]),
+      // A commit for each session can overload the stores, and no wait is bounded then.
+      chunkSessions: random.pick(Number.isFinite(waitMsMax) ? [1000] : [1, 2, 1000]),
     },
   };
 }

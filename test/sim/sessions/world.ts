@@ -53,6 +53,8 @@ export class SessionWorld {
   isCalm = false;
   /** The time by which the cluster has recovered from the last outage. */
   wholeMs = 0;
+  /** The time before which no further merge is tried while a node is down. */
+  nextMergeMs = 0;
   deliveries = 0;
   leaderChanges = 0;
   readonly #leaders = new Map<string, string>();

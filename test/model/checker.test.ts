@@ -130,6 +130,11 @@ describe('the checker', () => {
     expect(shared().receive('m').receive('m', {}, 'c').broken).toEqual(['shared']);
   });
 
+  it('pairs a copy of MQTT 3 with what the copies of MQTT 5 leave', () => {
+    const twice = subscribed({ id: 1 }).subscribe({ filter: '#', id: 2 }).publish('m');
+    expect(twice.receive('m', { ids: undefined }).receive('m', { ids: [1] }).broken).toEqual([]);
+  });
+
   it("demands that a group's QoS 1 message outlives the session of one member", () => {
     const ended = (qos: 1 | 2) =>
       subscribed({ group: 'g', qos })

@@ -462,7 +462,11 @@ function sharedOf({ client, states }: Timeline, state: number, message: Sent): S
 }
 
 /** Returns whether each copy can be paired with one of `due`, so that only optional ones are left. */
-function fits([copy, ...rest]: readonly Received[], due: readonly Due[]): boolean {
+function fits(copies: readonly Received[], due: readonly Due[]): boolean {
+  // A copy of MQTT 3 fits any identifiers, so it must not take the place of one that shows them.
+  const [copy, ...rest] = copies.toSorted(
+    (a, b) => Number(a.ids === undefined) - Number(b.ids === undefined),
+  );
   if (copy === undefined) return due.every(({ isOptional }) => isOptional);
   const isSame = ({ qos, retain, ids }: Due) =>
     qos === copy.qos && retain === copy.retain && (copy.ids === undefined || copy.ids.join() === ids.join());

@@ -57,6 +57,12 @@ const UNDERLAY: Plan = {
       fault: 'the hosts with the data yielded to their empty seed, and never found each other',
     },
     { scenario: 'chaos', hosts: 10, seed: 2, fault: 'the estimated size of a datagram was too small' },
+    {
+      scenario: 'chaos',
+      hosts: 8,
+      seed: 241051010,
+      fault: 'the checker declared convergence while a host map still had the record of a dead host',
+    },
   ],
   repeated: { scenario: 'chaos', hosts: 5 },
 };

@@ -94,8 +94,11 @@ export class HostMap {
 
   entries(): Record<string, number> {
     const { replicator, contacts } = this;
+    const current = new Set(this.ids.ids.map(recordKey));
+    const stale = [...replicator.map.keys()].filter(key => key.startsWith('h:') && !current.has(key));
     return {
       mapKeys: replicator.map.size,
+      mapStaleRecords: stale.length,
       mapOrigins: replicator.map.originCount,
       mapNews: replicator.newsHeld,
       contacts: contacts.size,

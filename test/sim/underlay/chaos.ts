@@ -66,6 +66,7 @@ function chaos(cluster: Cluster): readonly Figure[] {
   cluster.world.run(calmMs + 1);
   calm(cluster, seeds);
   const tookMs = cluster.mustConverge(CALM_MS, 'after the chaos');
+  cluster.mustDropStaleRecords(CALM_MS - tookMs, 'after the chaos');
   cluster.mustStayConverged(2 * MINUTE_MS, 'after the chaos');
   cluster.mustHaveNoFalseEvictions('after the chaos');
   return [{ what: 'one cluster', text: seconds(tookMs) }];

@@ -298,6 +298,19 @@ export class Cluster implements HostSink {
     return tookMs;
   }
 
+  /**
+   * Waits until the views have converged and no host map has a record of a host that is gone. Until then, a host that
+   * has just started can learn such a record from a map that lags, and add the host to its view for a moment.
+   */
+  mustDropStaleRecords(withinMs: number, what: string): void {
+    const lagging = () =>
+      this.seats.filter(seat => this.isExpected(seat) && seat.host!.machine.entries().mapStaleRecords! > 0);
+    if (this.world.runUntil(() => this.isConverged() && lagging().length === 0, withinMs, 100) !== undefined)
+      return;
+    const labels = lagging().map(({ node }) => node.label);
+    fail(`${what}: the maps of [${labels.join(' ')}] have records of gone hosts: ${this.#differences()}`);
+  }
+
   /** Checks that no view changes for `forMs`, and that no host is suspected. */
   mustStayConverged(forMs: number, what: string): void {
     const before = this.tally.joined + this.tally.gone;

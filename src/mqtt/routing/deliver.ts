@@ -19,6 +19,7 @@ export function deliver(
     let subscription = localSubscribers[i]!;
     const session = subscription.session;
     if ((session as unknown) === publisher) {
+      if (retain) session.retainedFeed?.noteOwn(publication);
       if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
       if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
     } else if (qos > 0 && session.handover?.take(publication, subscription)) continue;

@@ -23,7 +23,7 @@ const QUEUE_DIVISOR = 4;
 /** One lookup holds at most this many filters, and ends once they exceed this many characters. */
 const FILTERS_MAX = 1024;
 const FILTER_LENGTH_MAX = 64 * 1024;
-/** The most topics for which the feed remembers a newer live message. */
+/** The most topics for which the feed remembers a newer live message, and the most own messages that it remembers. */
 const SEEN_MAX = 4096;
 /** The most copies of one live message that the feed remembers. */
 const COPIES_MAX = 32;
@@ -78,6 +78,7 @@ interface Found {
  * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
  * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
  * the live copy passes through the inbox and the retained one does not, the page also waits for the inbox's queue.
+ * With No Local, the feed also skips a message that the session itself has published in the meantime [MQTT-3.8.3-3].
  */
 export class RetainedFeed implements Source {
   readonly sourceKey = 0;
@@ -109,6 +110,8 @@ export class RetainedFeed implements Source {
   private starts: WeakMap<Subscription, Start> | null = null;
   /** The latest live message with RETAIN that the session received, by topic. */
   private readonly seen = new Map<string, LiveMessage>();
+  /** The keys of the messages with RETAIN that the session has published to its own subscriptions, oldest first. */
+  private own: Set<string> | null = null;
   /** A placeholder for every retained topic, whose receivers are not needed. */
   private readonly topic: Topic;
 
@@ -152,6 +155,12 @@ export class RetainedFeed implements Source {
     seen.delete(topic);
     seen.set(topic, { atMs, copies });
     if (seen.size > SEEN_MAX) for (const oldest of seen.keys()) return void seen.delete(oldest);
+  }
+
+  /** Notes that the session published a message with RETAIN that matches one of its subscriptions. */
+  noteOwn(publication: Publication): void {
+    const own = (this.own ??= new Set()).add(keyOf(publication));
+    if (own.size > SEEN_MAX) for (const oldest of own) return void own.delete(oldest);
   }
 
   /** Returns whether the session has received a newer message on the same topic, or this one through `subscription`. */
@@ -327,6 +336,7 @@ export class RetainedFeed implements Source {
 
   private deliver(publication: Publication, subscription: Subscription): void {
     const { session } = this;
+    if (subscription.noLocal && this.own?.has(keyOf(publication))) return;
     const qos = Math.min(publication.qos, subscription.qos);
     publication.retain = false;
     if (session.readAcl?.allows(subscription, publication.topicBytes.toString('utf8')) === false)
@@ -362,6 +372,11 @@ export class RetainedFeed implements Source {
 function canShareLookup(one: Subscription, other: Subscription): boolean {
   const isOfNode = ({ filter }: Subscription) => filter.startsWith('$SYS/');
   return (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
+}
+
+/** Identifies a message by what its live form and its retained form have in common. */
+function keyOf(publication: Publication): string {
+  return `${publication.publishedAtMs} ${hashOfPayload(publication)} ${publication.topicBytes.toString('utf8')}`;
 }
 
 const NO_IDS: readonly number[] = [];

@@ -201,6 +201,26 @@ describe('retained messages', () => {
     },
   );
 
+  for (const expiry of [undefined, 100])
+    for (const overlap of ['none', 'local', 'no local'])
+      it.each([0, 1, 2] as const)(
+        `do not return to a publisher with No Local whose lookup waits, at QoS %i (expiry ${expiry}, overlap: ${overlap}) [MQTT-3.8.3-3]`,
+        qos => {
+          const other = open().connect();
+          other.publish('r/other', 'theirs', { qos: 1, retain: true });
+          const client = broker.connect({ expiry, properties: { receiveMaximum: 1 } });
+          client.subscribe('busy', { qos: 1 });
+          if (overlap !== 'none') client.subscribe('+/own', { qos: 2, nl: overlap === 'no local' });
+          other.publish('busy', 'takes the only in-flight slot, so the lookup waits', { qos: 1 });
+          const busy = client.take('publish');
+          client.subscribe('r/#', { qos: 2, nl: true, id: 7 });
+          client.publish('r/own', 'mine', { qos, retain: true });
+          client.send({ cmd: 'puback', messageId: busy.messageId });
+          broker.pump();
+          expect(client.receive().sort()).toEqual(overlap === 'local' ? ['mine', 'theirs'] : ['theirs']);
+        },
+      );
+
   it.each([undefined, 100])('come once if they are published during the SUBSCRIBE (expiry %s)', expiry => {
     open({ shards: 2, pollFramesMax: 1 });
     const publishers = [undefined, 100].map(own => broker.connect({ shard: 1, expiry: own }));

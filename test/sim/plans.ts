@@ -202,6 +202,12 @@ const SESSIONS: Plan = {
       fault: 'a client waited for the first elections of splits, for failing merges and for tiny chunks',
       isLong: true,
     },
+    {
+      scenario: 'gateway-squall',
+      seed: 241051115,
+      fault: 'the new half of a split never got a leader, because two of its voters had skipped the split',
+      isLong: true,
+    },
   ],
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };

@@ -41,6 +41,8 @@ export interface MessageDispatchHost {
   touched(replica: Replica): void;
   /** Destroys the replica in the next turn. `target` is the range that absorbed its range, or 0. */
   destroy(replica: Replica, target: number): void;
+  /** Returns whether the store has ever been put back to an older copy. */
+  wasRestored(): boolean;
   /** Handles the body of a RUNS item. */
   runs(from: number, body: Uint8Array): void;
   /** Calls `propose` now or after a pause (commit-pacer.ts). */
@@ -128,7 +130,7 @@ export class MessageDispatch {
     if (replica === undefined) {
       const successor = this.table.successorOf(range);
       if (successor !== undefined) this.sendGone(from, range, message.from, successor);
-      else if (isFromLeader(message)) replica = this.table.createEmpty(range, message.to);
+      else if (this.createsReplica(message)) replica = this.table.createEmpty(range, message.to);
     }
     if (replica === undefined || replica.id !== message.to) return;
     if (this.isGone(replica, message.from)) return this.sendGone(from, range, message.from, 0);
@@ -136,6 +138,15 @@ export class MessageDispatch {
     replica.silentTicks = 0;
     replica.raft.step(message);
     this.host.touched(replica);
+  }
+
+  /**
+   * Returns whether a message creates the replica that it addresses. A pre-vote must, because a majority of a new
+   * range's voters may have skipped its split. A restored store may have lost the replica with entries that it had
+   * acknowledged, so it waits for a leader.
+   */
+  private createsReplica(message: Message): boolean {
+    return isFromLeader(message) || (message.kind === MESSAGE.PRE_VOTE && !this.host.wasRestored());
   }
 
   /**
@@ -286,7 +297,7 @@ export class MessageDispatch {
   }
 }
 
-/** Returns whether only a leader sends this kind of message. No other message may create a replica. */
+/** Returns whether only a leader sends this kind of message. */
 function isFromLeader({ kind }: Message): boolean {
   return kind === MESSAGE.APPEND || kind === MESSAGE.HEARTBEAT;
 }

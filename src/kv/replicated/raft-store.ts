@@ -142,6 +142,7 @@ export class RaftStore implements ReplicaHost {
     this.messageDispatch = new MessageDispatch(this.id, this.table, this.frames, this.sender, {
       touched: replica => this.touch(replica),
       destroy: (replica, target) => this.toDestroy.push({ replica, target }),
+      wasRestored: () => this.history.wasRestored,
       runs: (from, body) => {
         if (this.history.receive(from, body)) this.restored(from);
       },
@@ -569,7 +570,7 @@ export class RaftStore implements ReplicaHost {
     }
   }
 
-  /** A store drops a child's pre-vote until it has applied the split, and the child must not wait for a time-out then. */
+  /** A store may drop a child's pre-vote until it has applied the split, and the child must not wait for a time-out then. */
   private repeatFirstCampaigns(nowMs: number): void {
     for (const [replica, untilMs] of this.firstCampaigns) {
       if (replica.isDestroyed || replica.raft.term > 0 || nowMs >= untilMs)

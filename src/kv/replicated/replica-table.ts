@@ -64,9 +64,10 @@ interface Removed {
 /**
  * Holds the replicas of a store, and creates and destroys them.
  *
- * A replica is created by `bootstrap`, by a split (`createChild`), or by a leader's first message to a replica id above
- * the tombstone's floor (`createEmpty`). An empty replica gets a snapshot from the leader. A replica is destroyed when
- * it is no longer a member, when its range is merged into another, or when a received snapshot shows such a merge.
+ * A replica is created by `bootstrap`, by a split (`createChild`), or by a leader's or a candidate's first message to a
+ * replica id above the tombstone's floor (`createEmpty`). An empty replica votes, and gets a snapshot from the leader.
+ * A replica is destroyed when it is no longer a member, when its range is merged into another, or when a received
+ * snapshot shows such a merge.
  *
  * No key belongs to two replicas. A received snapshot stays in the staging area until no other replica, installation or
  * garbage on this store holds a key of its boundary. Splits and merges pass keys directly from one replica to another.
@@ -211,7 +212,7 @@ export class ReplicaTable implements TransitionHost {
     return RangeLog.create(rangeId, this.engine, state, this.host.limits);
   }
 
-  /** Creates an empty replica that a leader has addressed, or returns undefined if it must not be created. */
+  /** Creates an empty replica that another replica has addressed, or returns undefined if it must not be created. */
   createEmpty(rangeId: number, id: ReplicaId): Replica | undefined {
     if (this.byRange.has(rangeId) || this.garbage.has(rangeId)) return undefined;
     if (id <= this.tombstone(rangeId).floor) return undefined;

@@ -31,6 +31,8 @@ export class RunHistory {
   readonly run: number;
   /** The ranges whose local replicas have not caught up since a restore. They are stored with the runs. */
   readonly restoredRanges = new Set<number>();
+  /** True if the store has ever been restored. It may then lack replicas that have voted and acknowledged entries. */
+  wasRestored = false;
   /** True if the record must be written even if the store has nothing else to write. */
   isDue = false;
   private readonly clock: Clock;
@@ -52,6 +54,7 @@ export class RunHistory {
       readVersion(record);
       for (let left = record.u16(); left > 0; left--) this.own.set(record.u53(), record.u53());
       for (let left = record.u32(); left > 0; left--) this.restoredRanges.add(record.u53());
+      this.wasRestored = record.remaining > 0 && record.u8() === 1;
     }
     this.run = Math.max(Math.floor(clock.wallMs()), Math.max(0, ...this.own.keys()) + 1);
   }
@@ -78,7 +81,7 @@ export class RunHistory {
     for (const [id, checkpoint] of own) record.u53(id).u53(checkpoint);
     record.u32(restoredRanges.size);
     for (const range of restoredRanges) record.u53(range);
-    writer.put(KEY, record.view());
+    writer.put(KEY, record.u8(this.wasRestored ? 1 : 0).view());
   }
 
   /** Reports that all transactions so far are durable. */
@@ -118,7 +121,7 @@ export class RunHistory {
     const lost = ours.filter(([run, checkpoint]) => this.isLost(run, checkpoint));
     // Peers keep reporting these checkpoints. They are stored as known, together with the restored ranges.
     for (const [run, checkpoint] of lost) this.own.set(run, checkpoint);
-    this.isDue ||= lost.length > 0;
+    if (lost.length > 0) this.isDue = this.wasRestored = true;
     return lost.length > 0;
   }
 

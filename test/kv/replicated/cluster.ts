@@ -1,11 +1,13 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
+import { VarintReader } from '../../../src/base/varint.js';
 import type { KvReader, KvWriter, SnapshotEngine } from '../../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { localKey } from '../../../src/kv/keys.js';
 import type { Boundary, Coprocessor } from '../../../src/kv/kv.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
+import { ITEM, readFrameHead } from '../../../src/kv/replicated/frames.js';
 import { RaftStore } from '../../../src/kv/replicated/raft-store.js';
 import { RANGE_VERSION_MIN } from '../../../src/kv/replicated/records.js';
 import type { RaftStoreOptions } from '../../../src/kv/replicated/store-options.js';
@@ -150,6 +152,20 @@ export class CutEngine extends MemoryEngine {
   }
 }
 
+/** Returns the frame without the Raft messages of `range`. */
+function withoutMessages(frame: Uint8Array, range: number): Uint8Array {
+  const reader = new VarintReader(frame);
+  const offset = () => frame.length - reader.remaining;
+  readFrameHead(reader);
+  const parts = [frame.subarray(0, offset())];
+  while (reader.remaining > 0) {
+    const start = offset();
+    const [kind, of] = [reader.byte(), reader.number(), reader.blob()];
+    if (kind !== ITEM.RAFT || of !== range) parts.push(frame.subarray(start, offset()));
+  }
+  return Buffer.concat(parts);
+}
+
 export interface ClusterOptions {
   readonly stores?: number;
   readonly engines?: (index: number) => SnapshotEngine;
@@ -173,6 +189,8 @@ export class Cluster {
   readonly cuts = new Set<string>();
   /** Called with each frame; false drops it. */
   filter: (from: number, to: number, frame: Uint8Array) => boolean = () => true;
+  /** The Raft messages of this range are dropped, and the rest of their frames arrives. */
+  silentRange: number | undefined;
   private queue: { from: number; to: number; frame: Uint8Array }[] = [];
   private seed = 1;
   sequence = 0;
@@ -194,7 +212,11 @@ export class Cluster {
   sent(from: number, toStore: number, frame: Uint8Array): void {
     const to = this.hosts.findIndex(({ store }) => store.id === toStore);
     if (to >= 0 && !this.cuts.has(`${from}>${to}`) && this.filter(from, to, frame))
-      this.queue.push({ from, to, frame });
+      this.queue.push({
+        from,
+        to,
+        frame: this.silentRange === undefined ? frame : withoutMessages(frame, this.silentRange),
+      });
   }
 
   cut(index: number): void {

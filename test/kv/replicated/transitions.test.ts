@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest';
+import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { ABSORBED_MAX, ROLE } from '../../../src/kv/replicated/descriptor.js';
+import { copyInto } from '../../sim/ranges/disk.js';
 import { Cluster, type Host, put, registerKey } from './cluster.js';
 
 const RANGE = 5;
@@ -37,6 +39,34 @@ function boundaryOf(host: Host, range: number): string {
   return `${Buffer.from(start.subarray(1))}..${Buffer.from(end.subarray(1))}`;
 }
 
+/**
+ * Splits the range so that the new half has no leader. The store `skipper` has no replica of it, because it has passed
+ * the split through a snapshot of the old half. It is cut off on return.
+ */
+function skippedSplit() {
+  const cluster = new Cluster({ store: SMALL });
+  cluster.found(RANGE, 'a', 'z');
+  fill(cluster, RANGE, 'n', 1);
+  const { store } = cluster.leaderOf(RANGE)!;
+  const founder = cluster.hosts.indexOf(cluster.leaderOf(RANGE)!);
+  const [skipper, other] = [(founder + 1) % 3, (founder + 2) % 3];
+  cluster.cut(skipper);
+  const child = store.split(RANGE, cluster.epochOf(RANGE), 1, ++cluster.sequence, registerKey('m'));
+  cluster.silentRange = child;
+  cluster.run(5_000);
+  fill(cluster, RANGE, 'b', 40);
+  cluster.cuts.clear();
+  cluster.until(() => cluster.held(cluster.hosts[skipper]!).join().includes('b39='));
+  cluster.run(1_000);
+  expect([cluster.hosts[skipper]!.store.replica(child), cluster.leaderOf(child)]).toEqual([
+    undefined,
+    undefined,
+  ]);
+  cluster.cut(skipper);
+  cluster.silentRange = undefined;
+  return { cluster, child, founder, skipper, other };
+}
+
 describe('a split', () => {
   it('gives each half its keys, on every store, and a later epoch', () => {
     const cluster = new Cluster();
@@ -67,6 +97,40 @@ describe('a split', () => {
     cluster.filter = () => true;
     cluster.run(store.timing.electionTimeoutMinMs / 2);
     expect(cluster.leaderOf(child)?.store.id).toBe(store.id);
+  });
+
+  it('gives the new half a leader if a majority of its voters has skipped the split', () => {
+    const { cluster, child, founder, other } = skippedSplit();
+    cluster.cuts.clear();
+    cluster.cut(other);
+    cluster.until(() => cluster.leaderOf(child) === cluster.hosts[founder]);
+    expect(cluster.put(child, 'n0', 'x')).toBe('0');
+  });
+
+  it('takes no vote from a store that lacks the new half because of a restore', () => {
+    const { cluster, child, founder, skipper, other } = skippedSplit();
+    const copy = copyInto(new MemoryEngine(), cluster.hosts[skipper]!.engine);
+    // The other store gets the new half, and then misses a write that only the founder and the skipper have.
+    cluster.cuts.clear();
+    cluster.until(() => cluster.hosts.every(({ store }) => store.replica(child)?.state !== undefined));
+    cluster.run(5_000);
+    cluster.cut(other);
+    cluster.run(5_000);
+    cluster.put(child, 'n0', 'acknowledged');
+    cluster.run(1_000);
+    // The restored store catches up with the old half, and hears nothing about the new one before it restarts.
+    cluster.cuts.clear();
+    cluster.silentRange = child;
+    cluster.restart(skipper, copy);
+    cluster.run(10_000);
+    expect(cluster.hosts[skipper]!.store.restoredRanges.size).toBe(0);
+    cluster.restart(skipper);
+    cluster.cut(founder);
+    cluster.silentRange = undefined;
+    cluster.run(10_000);
+    cluster.cuts.clear();
+    cluster.run(10_000);
+    expect(cluster.put(child, 'n0', 'x')).toBe('acknowledged');
   });
 
   it('applies a proposal once if it is repeated after the split', () => {

@@ -1,6 +1,7 @@
 import {
   type ClusterView,
   canVote,
+  electorsOf,
   eligible,
   isChangeUnderWay,
   leadersOf,
@@ -26,6 +27,8 @@ export interface Departure {
   readonly held: number;
   /** The number of voters that no other store can take. They stay until their stores return. */
   readonly kept: number;
+  /** The number of ranges that have a majority and no known leader, as in a transfer. The counts above omit them. */
+  readonly electing: number;
   /** The services with ranges that can be neither read nor written while the stores are down. */
   readonly stranded: ReadonlySet<number>;
 }
@@ -44,7 +47,7 @@ export function departure(
   leaving: readonly number[],
   isForGood: boolean,
 ): Departure {
-  const sum = { leads: 0, votes: 0, held: 0, kept: 0 };
+  const sum = { leads: 0, votes: 0, held: 0, kept: 0, electing: 0 };
   const areMoved = !stopped.includes(MOVES_VOTES);
   const stranded = new Set<number>();
   for (const replica of rangesOf(view, leaving)) {
@@ -60,7 +63,11 @@ export function departure(
     const isServed = isForGood && areMoved ? candidates.length > 0 : (living + moving) * 2 > voters.length;
     const leader = leadersOf(view).of(replica.range)?.status.store;
     if (votes > 0 && (leader === undefined || !isServed)) stranded.add(service);
-    if (leader === undefined) continue;
+    if (leader === undefined) {
+      if (votes > 0 && electorsOf(view, replica.range, replica.members).length * 2 > voters.length)
+        sum.electing++;
+      continue;
+    }
     if (leaving.includes(leader) && living + moving > 0) sum.leads++;
     // The members show a change from its start, but the old voters are needed until its end.
     sum.votes += votes === 0 && isChangeUnderWay(view, replica) ? 1 : moving;
@@ -113,6 +120,7 @@ export function sumDepartures(all: readonly Departure[]): Departure {
     votes: sum(({ votes }) => votes),
     held: sum(({ held }) => held),
     kept: sum(({ kept }) => kept),
+    electing: sum(({ electing }) => electing),
     stranded: new Set(all.flatMap(({ stranded }) => [...stranded])),
   };
 }

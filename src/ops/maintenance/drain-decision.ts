@@ -27,7 +27,7 @@ interface Polled extends NodeName {
 
 const LOOK = { kind: 'look' } as const;
 const POLL_MS = 50;
-/** A drain is refused after it has waited this long for other decisions. */
+/** A drain is refused after it has waited this long for other decisions, or for elections. */
 const WAIT_MS_MAX = 5_000;
 
 /**
@@ -67,14 +67,30 @@ export class DrainDecider {
     }
     this.isBusy = true;
     try {
-      const nodes = await this.acquire(endMs);
-      const why = nodes === undefined ? STILL_DECIDING : whyNot(cluster, nodes, host, target.value, order);
+      const why = await this.decide(host, target.value, order, endMs);
       if (why !== undefined) return refused(why);
       const answer = await cluster.ask(host, order);
       return answer.kind === 'ok' ? { kind: 'ok', value: { report: answer.value } } : answer;
     } finally {
       this.isBusy = this.isDeciding = false;
     }
+  }
+
+  /** Returns why the drain is refused, or undefined. A refusal waits for the elections that are under way. */
+  private async decide(
+    host: HostId,
+    report: MaintenanceReport,
+    order: Drain,
+    endMs: number,
+  ): Promise<string | undefined> {
+    const { cluster } = this;
+    let why: string | undefined = STILL_DECIDING;
+    for (let nodes = await this.acquire(endMs); nodes !== undefined; nodes = await this.acquire(endMs)) {
+      why = whyNot(cluster, nodes, host, report, order);
+      if (why === undefined || cluster.departure(report.stores, order.isForGood).electing === 0) break;
+      await this.sleep(POLL_MS);
+    }
+    return why;
   }
 
   /** Waits until only this node is deciding, and returns the answers that show it, or undefined at `endMs`. */

@@ -150,8 +150,8 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
 
   private get isEmpty(): boolean {
     const { isForGood } = this.machine;
-    const { leads, votes, held } = this.departure(this.ownStores, isForGood);
-    return leads + votes + (isForGood ? held : 0) === 0;
+    const { leads, votes, held, electing } = this.departure(this.ownStores, isForGood);
+    return leads + votes + electing + (isForGood ? held : 0) === 0;
   }
 
   private async sendToStores(wanted: DrainMode, nowMs: number): Promise<void> {

@@ -65,9 +65,10 @@ export function drainedMajority(view: ClusterView, stopped: readonly string[]): 
   const drained = view.stores.filter(({ alive, draining }) => alive && draining);
   if (drained.length === 0) return [];
   const stores = drained.map(({ store }) => store);
-  const { stranded, votes } = departure(view, stopped, stores, false);
+  const { stranded, votes, electing } = departure(view, stopped, stores, false);
   // A store that leaves for good accepts no service, and its votes move even if no further store can take them.
-  if (stranded.size === 0 || votes > 0 || drained.some(({ services }) => services.length === 0)) return [];
+  if (stranded.size === 0 || votes + electing > 0 || drained.some(({ services }) => services.length === 0))
+    return [];
   return [
     wrong(
       `Without the drained ${list(drained.map(({ name }) => name).sort())} there is no majority for ranges of ${list([...stranded].map(serviceWords))}.`,

@@ -12,7 +12,11 @@ function of(
   isForGood = false,
   stopped: readonly string[] = [],
 ) {
-  const { stranded, ...counts } = departure(pictureOf(stores, [range], more), stopped, [1], isForGood);
+  const {
+    stranded,
+    electing: _,
+    ...counts
+  } = departure(pictureOf(stores, [range], more), stopped, [1], isForGood);
   return { ...counts, stranded: [...stranded] };
 }
 
@@ -60,6 +64,14 @@ describe('a departure beside other changes', () => {
     const range = { id: 1, stores: [2, 3, 4] };
     expect(of(4, range, { 3: { draining: true }, 4: { draining: true } }).stranded).toEqual([SERVICE.MAP]);
     expect(of(4, range, { 4: { draining: true } }).stranded).toEqual([]);
+  });
+
+  it('counts a range without a leader as electing only if it has a majority', () => {
+    const electing = (range: RangeSpec, more = {}) =>
+      departure(pictureOf(3, [range], more), [], [1], false).electing;
+    expect(electing(RANGE)).toBe(0);
+    expect(electing({ ...RANGE, leader: 0 })).toBe(1);
+    expect(electing({ ...RANGE, leader: 0 }, { 2: { alive: false }, 3: { alive: false } })).toBe(0);
   });
 
   it('is not over until the successor has the vote', () => {

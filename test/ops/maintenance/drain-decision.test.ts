@@ -55,6 +55,17 @@ describe('a drain', () => {
     expect(await drain(nodes, 3)).toContain('(b does not answer)');
   });
 
+  it('waits for a change of leader, and is refused if the range gets none', async () => {
+    const nodes = new Nodes(3);
+    nodes.leader = 0;
+    expect(await drain(nodes, 3)).toMatch(/^c is needed: /);
+    let delays = 0;
+    nodes.delay = async () => {
+      if (++delays === 100) nodes.leader = 2;
+    };
+    expect(await drain(nodes, 3)).toBe('begun');
+  });
+
   it('waits for another decision only for a while, and not at all once that node has died', async () => {
     const nodes = new Nodes(5);
     nodes.at(4).decider.isDeciding = true;

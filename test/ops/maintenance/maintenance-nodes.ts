@@ -22,6 +22,8 @@ export class Nodes {
   readonly mute = new Set<number>();
   readonly unready = new Set<number>();
   lost = 0;
+  /** The store that leads the range, or 0 during an election. */
+  leader = 1;
   /** Balancers that an operator has stopped. */
   stopped: string[] = [];
   /** The node that runs only the storage modules. */
@@ -63,8 +65,8 @@ class Node implements MaintenanceSource {
   }
 
   departure(stores: readonly number[], isForGood: boolean, absent: readonly number[] = []): Departure {
-    const { all, lost, stopped } = this.cluster;
-    const view = pictureOf(all.length, [{ id: 1, stores: [1, 2, 3] }], { [lost]: { alive: false } });
+    const { all, lost, stopped, leader } = this.cluster;
+    const view = pictureOf(all.length, [{ id: 1, stores: [1, 2, 3], leader }], { [lost]: { alive: false } });
     return departure(
       withDraining(view, store => absent.includes(store)),
       stopped,

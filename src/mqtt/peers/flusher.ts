@@ -92,6 +92,15 @@ export class Flusher {
   }
 
   private flushThread(done: Done): void {
+    // A retained will is stored first and dispatched later. Each delays only one round, because its store may not answer.
+    const { undispatchedWills } = this.router;
+    const all = new WaitGroup(() => this.flushDispatched(done));
+    for (const will of undispatchedWills) will.onDispatched = all.add();
+    undispatchedWills.clear();
+    all.close();
+  }
+
+  private flushDispatched(done: Done): void {
     // The stores are flushed a second time for the inserts that had to wait for a reply (`Publication.deferredInsert`).
     const all = new WaitGroup(() => this.flushStores(done));
     this.askNodes(this.router.egress?.takeUsedLinks() ?? [], FLUSH.LINK, all);

@@ -28,8 +28,8 @@ export class BrokerPublisher extends Publisher {
     const bytes = publication.topicBytes;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
     if (publication.willNumber !== 0 && publication.retain && publication.onlyGroup === null)
-      this.submitStep(new RetainWillStep(publication, this));
-    this.submit(publication);
+      new RetainWillStep(publication, this).submit();
+    else this.submit(publication);
   }
 
   /** Publishes a message again, only to the remaining members of the shared group `key`. */

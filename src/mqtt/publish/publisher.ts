@@ -31,10 +31,15 @@ export interface Source {
 /**
  * An operation that is ordered among the messages of a source, such as a SUBSCRIBE or UNSUBSCRIBE. It begins when all
  * earlier messages are dispatched, and later messages are dispatched when it has ended. Steps do not wait for each
- * other.
+ * other, unless `followsSteps` says so.
  */
 export abstract class Step extends Publication {
   hasStarted = false;
+
+  /** True if the step begins only when all earlier steps have ended. */
+  get followsSteps(): boolean {
+    return false;
+  }
 
   /** Starts the operation, which must call `Publisher.end` when it is done, possibly at once. */
   abstract begin(): void;
@@ -141,7 +146,7 @@ export abstract class Publisher implements Source {
     return true;
   }
 
-  protected submitStep(step: Step): void {
+  submitStep(step: Step): void {
     step.waits = 1;
     this.keep(step);
     this.advance();
@@ -187,7 +192,7 @@ export abstract class Publisher implements Source {
       const publication = this.queue[this.next]!;
       const { topic } = publication;
       if (topic === null) {
-        if (this.deferredCount > 0 && publication instanceof Step) break;
+        if (publication instanceof Step && this.mustWait(publication)) break;
         this.next++; // The entry is a refused message or a step.
         if (publication instanceof Step) this.begin(publication);
         continue;
@@ -206,6 +211,10 @@ export abstract class Publisher implements Source {
     }
     this.advancing = false;
     this.finish();
+  }
+
+  private mustWait(step: Step): boolean {
+    return this.deferredCount > 0 || (this.stepsUnderWay > 0 && step.followsSteps && !step.hasStarted);
   }
 
   /** Waits for the receivers of the next message, and asks for those of all later ones meanwhile. */

@@ -28,7 +28,7 @@ import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { AckCall, DelayedCall, InsertCall, Qos0RetainCall, RetainCall } from '../publish/store-calls.js';
 import type { DropLog } from '../session/drop-log.js';
-import type { WillNumbers } from '../session/will.js';
+import type { RetainWillStep, WillNumbers } from '../session/will.js';
 import { type InboxTarget, Tenant, type Topic } from '../tenant.js';
 import { CacheLease } from './cache-lease.js';
 import { deliver, deliverBurst } from './deliver.js';
@@ -72,6 +72,8 @@ export class Router {
   egress: Egress | null = null;
   /** The number of messages that were sent to a store. */
   storeCalls = 0;
+  /** The wills that were sent to the retained store and are not dispatched yet. The next flush takes them. */
+  readonly undispatchedWills = new Set<RetainWillStep>();
 
   constructor(
     links: Links,

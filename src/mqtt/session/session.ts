@@ -110,8 +110,8 @@ export class Session extends Publisher {
     will.topic = this.router.topicOf(this.tenant, topicBytes, 0, topicBytes.length);
     will.packetId = 1; // A packet id makes `acknowledge` handle the will at any QoS.
     this.finalMessage = { publication: will, done };
-    if (will.willNumber !== 0 && will.retain) this.submitStep(new RetainWillStep(will, this));
-    this.submit(will);
+    if (will.willNumber !== 0 && will.retain) new RetainWillStep(will, this).submit();
+    else this.submit(will);
   }
 
   /**

@@ -46,10 +46,14 @@ export class WillNumbers {
 /**
  * Stores a numbered will as a retained message before it is delivered. Repeated deliveries are dropped, so a client
  * that subscribes between two attempts can receive the will only as a retained message.
+ *
+ * A lookup can find the will before it is delivered, so the next flush waits for its dispatch (peers/flusher.ts).
  */
 export class RetainWillStep extends Step {
   private readonly publication: Publication;
   private readonly publisher: Publisher;
+  /** Continues the flush that waits for the will's dispatch, if there is one. */
+  onDispatched: (() => void) | null = null;
 
   constructor(publication: Publication, publisher: Publisher) {
     super();
@@ -57,7 +61,24 @@ export class RetainWillStep extends Step {
     this.publisher = publisher;
   }
 
+  /** An earlier step may wait for a flush, which must not wait for this will in turn. */
+  override get followsSteps(): boolean {
+    return true;
+  }
+
+  /** Submits this step and its will. */
+  submit(): void {
+    const { publisher } = this;
+    publisher.submitStep(this);
+    publisher.submit(this.publication);
+    publisher.whenDispatched(() => {
+      publisher.router.undispatchedWills.delete(this);
+      this.onDispatched?.();
+    });
+  }
+
   begin(): void {
+    this.publisher.router.undispatchedWills.add(this);
     this.publisher.router.sendRetained(this.publication, this);
   }
 

@@ -247,6 +247,37 @@ describe('retained messages', () => {
     }
   });
 
+  it.each([undefined, 100])(
+    'come once if they are wills that become due during the SUBSCRIBE (expiry %s)',
+    expiry => {
+      open({ shards: 2, pollFramesMax: 1 });
+      for (let seed = SEED; seed < SEED + cases(60); seed++) {
+        const random = new SeededRandom(seed);
+        const topic = `r/${seed}`;
+        const will = { topic, payload: 'once', qos: random.below(3), retain: true };
+        const device = broker.connect({
+          shard: random.below(2),
+          expiry: random.pick([undefined, 100]),
+          will,
+        });
+        const client = broker.connect({ expiry });
+        const slow = random.pick([broker.matchPeer, random.pick(broker.peers)]);
+        const others = broker.peers.filter(peer => peer !== slow);
+        const someTurns = () => {
+          for (let left = random.below(30); left > 0; left--)
+            broker.turn(random.pick(left % 4 ? others : broker.peers));
+        };
+        client.sendSubscribe(topic, { qos: random.below(3) });
+        someTurns();
+        device.peer.cut();
+        someTurns();
+        broker.pump();
+        expect(client.payloads(), `seed ${seed}`).toEqual(['once']);
+        client.cut();
+      }
+    },
+  );
+
   /** Returns a client whose lookup for `r` waits for the socket, and whose queue waits for an in-flight slot. */
   function congested(expiry: number | undefined, overlapQos: number, qos: number) {
     const publisher = open({ limits: { connectionBufferBytesMax: 16 * 1024 } }).connect();

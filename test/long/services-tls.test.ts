@@ -91,10 +91,9 @@ describe('a node with certificates of another authority', () => {
         }),
       );
     });
-    // One late probe raises a score for a moment, so only the presence of a score is compared.
     expect(await healths(a)).toEqual([
-      ['a', expect.any(Number)],
-      ['b', expect.any(Number)],
+      ['a', 0],
+      ['b', 0],
       ['stranger', null],
     ]);
     // The node cannot call the others either.

@@ -114,7 +114,7 @@ export class ProgramClient {
 
   async connect(step: Connect): Promise<void> {
     const { name, run } = this;
-    const { version = 5, node = CLIENTS.indexOf(name), session } = step;
+    const { version = 5, node = CLIENTS.indexOf(name), session, receiveMaximum } = step;
     const cleanStart = session === undefined || (version === 5 && session === 'restarted');
     const isPersistent = session !== undefined && !(version === 5 && session === 'final');
     const socket = await open(run.nodes[node % run.nodes.length]!, { version });
@@ -138,7 +138,7 @@ export class ProgramClient {
         topic: this.onWire(will.topic),
         properties: { willDelayInterval: isDelayed ? SESSION_EXPIRY_SECONDS : 0 },
       },
-      properties: step.receiveMaximum === undefined ? {} : { receiveMaximum: step.receiveMaximum },
+      properties: receiveMaximum === undefined || run.profile.overtakesQueue ? {} : { receiveMaximum },
     });
     await this.until('CONNACK', () => connection.held!.length > 0);
     if (old !== undefined)

@@ -33,6 +33,7 @@ export const MOSQUITTO: Profile = {
   keepsOptions: true,
   sendsRetainedToGroups: true,
   dropsWillOnTakeover: true,
+  overtakesQueue: true,
 };
 
 const PROGRAMS_AT_ONCE = 3;

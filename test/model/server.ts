@@ -14,6 +14,8 @@ export interface Profile {
   readonly sendsRetainedToGroups?: boolean;
   /** A persistent session's will may be dropped if it has not been published when the next connection comes. */
   readonly dropsWillOnTakeover?: boolean;
+  /** A new message may overtake those that wait because of Receive Maximum, against [MQTT-4.6.0-5]. Clients then set none. */
+  readonly overtakesQueue?: boolean;
   /** A shared group's QoS 1 messages go to another member if the chosen one leaves, as section 4.8.2 recommends. */
   readonly returnsToGroups?: boolean;
 }

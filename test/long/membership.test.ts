@@ -191,11 +191,11 @@ describe('a cluster key that changes', () => {
 });
 
 describe('foreign nodes', () => {
-  let stranger: ClusterHost;
+  const otherKey = { 'cluster.key': 'a pass phrase of some length' };
 
   it('of another cluster.env or with another key stay out, and the doctor says why', async () => {
     const other = await addHost('other', a, { ...sealed, 'cluster.env': 'staging' });
-    stranger = await addHost('stranger', a, { 'cluster.key': 'a pass phrase of some length' });
+    const stranger = await addHost('stranger', a, otherKey);
     await startAll([other, stranger]);
     await eventually(async () => {
       const lines = (await a.findings()).map(({ what }) => what).join('\n');
@@ -223,6 +223,9 @@ describe('foreign nodes', () => {
   });
 
   it('serve clean sessions, refuse persistent ones, and stop in order', async () => {
+    // The test needs a node that has just started, because a node begins its own cluster after a minute of silent seeds.
+    const stranger = await addHost('newcomer', a, otherKey);
+    await stranger.broker.start();
     for (const version of [3, 4, 5] as const) {
       const client = await connect(stranger.broker, { version });
       await client.subscribe('lone/#');

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest';
 import { connect } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { spreadSessions } from './spread.js';
+import { rangesOf, spreadSessions } from './spread.js';
 
 const LOST = 'the sessions of the tenant default from m on, and of all tenants after default';
 
@@ -13,6 +13,14 @@ const hosts = useCluster({}, {}, 5);
 it('a backup saves the rest, and one command makes the lost keys usable again', async () => {
   const [d, e] = hosts.slice(3);
   await spreadSessions(d, { '': ['a', 'd', 'e'], m: ['a', 'b', 'c'] });
+  // The other ranges need a replica on a node that survives, or they would be lost too.
+  for (const service of ['retained', 'map'])
+    await eventually(async () => {
+      const [{ id, state, members }] = await rangesOf(d, service);
+      const survives = members.some(({ name }) => /@[de]$/.test(name));
+      if (!survives) await d.ask('POST', '/kv/move', { range: id, from: 'apply-0@c', to: 'apply-0@d' });
+      expect([state, survives]).toEqual(['well', true]);
+    });
   const session = (clientId: string) => ({ version: 5, clientId, clean: false, expiry: 600 }) as const;
   for (const clientId of ['ann', 'zoe']) {
     const client = await connect(d.broker, session(clientId));

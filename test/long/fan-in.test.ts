@@ -142,17 +142,26 @@ describe.each([
     await operator.sees('reader', { queueDropped: 0 });
     backend.handler = undefined;
     await backend.unsubscribe('load/#');
-    // The queues stop growing: every message of a further round is dropped.
+    // The queues stop growing. Stored queues drop one message for each new one. Queues in memory also take room from
+    // each other, for many messages at once, so their drops in one round vary around the number of its messages.
     await eventually(async () => {
       const before = await queueDrops(broker);
       await publishRound(0);
-      expect((await queueDrops(broker)) - before).toBe(STALLED);
+      const dropped = (await queueDrops(broker)) - before;
+      if (options === PERSISTENT) expect(dropped).toBe(STALLED);
+      else expect(dropped).toBeGreaterThanOrEqual(STALLED);
     });
+    expect(await broker.metric('shoalmq_queue_budget_bytes')).toBeLessThan(BUDGET_BYTES * 1.5);
     const setting = 'raise limits.connectedQueuesBytesMax';
     expect(broker.log()).toMatch(new RegExp(`"clientId":"stalled-\\d+".*${setting}`));
-    expect(await operator.explain('stalled-500', 'load/500', { payloadBytes })).toMatchObject({
-      reason: 'queue-full',
-      remedy: expect.stringContaining(setting),
+    // A queue that has lost all its messages takes new ones. A queue that holds some refuses them once it has stalled.
+    await eventually(async () => {
+      const [{ clientId }] = (await operator.ask('GET /largest-queues', { limit: 1 })).items;
+      const topic = clientId.replace('stalled-', 'load/');
+      expect(await operator.explain(clientId, topic, { payloadBytes })).toMatchObject({
+        reason: 'queue-full',
+        remedy: expect.stringContaining(setting),
+      });
     });
     await eventually(async () => {
       const alarms = JSON.stringify(await operator.ask('GET /alarms'));

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import type { Message } from '../../../src/underlay/message.js';
 import { encodePacket } from '../../../src/underlay/wire/codec.js';
 import { messageBytes, PACKET_BYTES } from '../../../src/underlay/wire/message-size.js';
 import { cases } from '../../seed.js';
@@ -9,6 +10,14 @@ const keySpaces = [1, 2, 3].map(name => ({ name, genesis: 2 ** 52, isWritten: tr
 const claim = { store: 2 ** 52, keySpaces, hasYielded: false };
 const header = { environment: 1e9, from: 2 ** 52, incarnation: 3, hlc: 2 ** 52, wallMs: 1.7e12, claim };
 const SEAL_BYTES = 34;
+/** The estimate counts 56 bytes for an entry of a CRDT. One with an empty key and an empty value takes only 28. */
+const ENTRY_ERROR_BYTES = 28;
+const entry = { key: '', replica: 1, counter: 1, value: new Uint8Array(0) };
+const withEmptyEntries: Message[] = [1, 5].map(count => ({
+  kind: 'crdt',
+  map: '',
+  message: { kind: 'repair', entries: Array(count).fill(entry), dropped: [], wanted: [] },
+}));
 
 describe('the size of a message, estimated', () => {
   it('is near the truth for a packet of one', () => {
@@ -17,9 +26,10 @@ describe('the size of a message, estimated', () => {
         const bytes = encodePacket({ ...header, messages: [sent] }).length + SEAL_BYTES;
         const over = PACKET_BYTES + messageBytes(sent) - bytes;
         expect(over).toBeGreaterThan(-50);
-        expect(over).toBeLessThan(90);
+        const entries = sent.kind === 'crdt' && 'entries' in sent.message ? sent.message.entries.length : 0;
+        expect(over).toBeLessThan(90 + entries * ENTRY_ERROR_BYTES);
       }),
-      { numRuns: cases(100) },
+      { numRuns: cases(100), examples: withEmptyEntries.map((sent): [Message] => [sent]) },
     );
   });
 

@@ -92,14 +92,23 @@ const MESSAGE_ENTRIES_MAX = 4_096;
 export const BUCKETS_MIN = 16;
 export const BUCKETS_MAX = 1_024;
 
-/** The encoded size of an entry apart from its key and value, as a table with two vectors. */
-const ENTRY_OVERHEAD_BYTES = 56;
+/** The encoded size of an entry without its key and value: its offset, its table, and up to 4 bytes of padding. */
+const ENTRY_OVERHEAD_BYTES = 28;
+/** The offset and the length of a key or a value. */
+const VECTOR_OVERHEAD_BYTES = 8;
 const MESSAGE_OVERHEAD_BYTES = 32;
 const NUMBER_BYTES = 8;
 const HASH_BYTES = 4;
 
-export function entryBytes(entry: Entry): number {
-  return ENTRY_OVERHEAD_BYTES + entry.key.length + entry.value.length;
+/** Returns an entry's encoded size in bytes, which is at most 4 too high. */
+export function entryBytes({ key, value }: Entry): number {
+  const terminatedKeyBytes = key === '' ? 0 : Buffer.byteLength(key) + 1;
+  return ENTRY_OVERHEAD_BYTES + vectorBytes(terminatedKeyBytes) + vectorBytes(value.length);
+}
+
+/** The codec omits an empty vector, and pads any other to a multiple of 4 bytes. */
+function vectorBytes(length: number): number {
+  return length === 0 ? 0 : VECTOR_OVERHEAD_BYTES + 4 * Math.ceil(length / 4);
 }
 
 /** Estimates a message's encoded size in bytes. The estimate is close but not exact. */

@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import type { CrdtMessage } from '../../../src/crdt/message.js';
+import type { CrdtMessage, Entry } from '../../../src/crdt/message.js';
 import type { GoneReason, HostRecord, Message, Packet } from '../../../src/underlay/message.js';
 
 /** Any packet that a host may send, for the tests of all that carries packets. */
@@ -36,10 +36,13 @@ const dots = fc
 const dropped = fc
   .array(fc.tuple(hostId, fc.integer({ min: 1, max: 2 ** 40 }), fc.nat({ max: 1_000 })), { maxLength: 10 })
   .map(triples => triples.flatMap(([replica, from, more]) => [replica, from, from + more]));
-const entries = fc.array(
-  fc.record({ key: text, replica: hostId, counter: fc.integer({ min: 1, max: 2 ** 40 }), value: bytes }),
-  { maxLength: 5 },
-);
+export const entry: fc.Arbitrary<Entry> = fc.record({
+  key: text,
+  replica: hostId,
+  counter: fc.integer({ min: 1, max: 2 ** 40 }),
+  value: bytes,
+});
+const entries = fc.array(entry, { maxLength: 5 });
 const hashRanges = fc.uniqueArray(u32, { maxLength: 10 }).map(bounds => {
   const ascending = bounds.sort((a, b) => a - b);
   return ascending.length % 2 === 0 ? ascending : ascending.slice(1);

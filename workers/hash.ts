@@ -1,7 +1,7 @@
 import { workerData } from 'piscina';
 import type { HashTask } from '../src/node/threads/hash-pool.js';
 import { isPasswordOfSync } from '../src/plugin/io/password-hash.js';
-import { unpinThread } from '../src/shard/io/pin.js';
+import { unpinThread } from '../src/rings/io/pin.js';
 
 // A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.
 if (workerData.isPinned) await unpinThread();

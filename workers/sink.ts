@@ -1,6 +1,6 @@
 import { workerData } from 'piscina';
 import { runSinkTask } from '../src/bridge/io/targets.js';
-import { unpinThread } from '../src/shard/io/pin.js';
+import { unpinThread } from '../src/rings/io/pin.js';
 
 // A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.
 if (workerData.isPinned) await unpinThread();

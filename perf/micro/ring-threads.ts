@@ -8,10 +8,10 @@
  */
 import { once } from 'node:events';
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
-import { AsyncBell } from '../../src/shard/io/async-bell.js';
-import { TurnLoop } from '../../src/shard/io/loop.js';
-import { createMesh, Mesh } from '../../src/shard/mesh.js';
-import type { MeshPart } from '../../src/shard/shard.js';
+import { AsyncBell } from '../../src/rings/io/async-bell.js';
+import { TurnLoop } from '../../src/rings/io/loop.js';
+import { createMesh, Mesh } from '../../src/rings/mesh.js';
+import type { MeshPart } from '../../src/rings/rings.js';
 
 interface Job {
   readonly frames: number;

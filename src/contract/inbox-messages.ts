@@ -135,7 +135,7 @@ export class InsertReader {
   messageAt = 0;
   messageEnd = 0;
   addressees: readonly Addressee[] = NONE;
-  /** The will number (contract/will.ts), or 0 if the message is not a will. */
+  /** The deduplication id (contract/will.ts), or 0 if the message is not a will. */
   will = 0;
   private reader!: ByteReader;
   private tenantAt = 0;

@@ -46,7 +46,7 @@
  * INBOX_INSERT
  *   request: tenant, u53 source attachment (0 none), u16 source packet id (0 none), text publisher, u8 isForAll,
  *            Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
- *            [u53 will number (contract/will.ts) or 0, n × text key of the Target's shared group,
+ *            [u53 deduplication id (contract/will.ts) or 0, n × text key of the Target's shared group,
  *            [spans (contract/spans.ts)]]
  *   reply:   u8 STATUS, then `Inserted`
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and

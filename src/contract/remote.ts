@@ -6,7 +6,7 @@ import { originEnd } from './origin.js';
  * HOST_PUBLISH carries a message from an mqtt thread to the subscribers on another node. Only this file writes and
  * reads it.
  *
- * Layout after `u8 op, u32 callId`: u8 flags, u32 source, u32 ageMs, [u32 expirySeconds], [u53 will number], u16 tenant
+ * Layout after `u8 op, u32 callId`: u8 flags, u32 source, u32 ageMs, [u32 expirySeconds], [u53 deduplication id], u16 tenant
  * length, tenant, [u8 TAKE, u16 length, key of a shared group], u16 topic length, topic, u32 property length,
  * properties, and the payload up to the end of the frame.
  *

@@ -2,13 +2,13 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
 import type { Status } from './contract.js';
 import { type Message, writeMessage } from './message.js';
-import { readWillNumber, writeWillNumber } from './will.js';
+import { readDeduplicationId, writeDeduplicationId } from './will.js';
 
 /**
  * Defines the requests for retained messages, of which there is one per tenant and topic.
  *
  * RETAIN_SET
- *   request: text tenant, Message (contract/message.ts), [u53 will number (contract/will.ts),
+ *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
  *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant]]
  *   reply:   u8 STATUS, [u8 the exceeded quota]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A will with a number is set only once.
@@ -49,7 +49,7 @@ export function writeRetain(
 ): void {
   writeMessage(writer.text(tenant), message);
   if (quotas?.retainedMessagesMax === undefined && quotas?.retainedBytesMax === undefined)
-    return writeWillNumber(writer, will);
+    return writeDeduplicationId(writer, will);
   const { retainedMessagesMax = Number.MAX_SAFE_INTEGER, retainedBytesMax = Number.MAX_SAFE_INTEGER } =
     quotas;
   writer.u53(will).u53(retainedMessagesMax).u53(retainedBytesMax);
@@ -57,7 +57,7 @@ export function writeRetain(
 
 /** Reads the rest of a RETAIN_SET after its Message. */
 export function readRetainQuotas(reader: ByteReader): Required<RetainQuotas> | undefined {
-  readWillNumber(reader);
+  readDeduplicationId(reader);
   if (reader.remaining === 0) return undefined;
   return { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
 }

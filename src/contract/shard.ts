@@ -1,13 +1,13 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type Message, writeMessage } from './message.js';
-import { writeWillNumber } from './will.js';
+import { writeDeduplicationId } from './will.js';
 
 /**
  * Defines the frames that carry messages to an mqtt thread, from another mqtt thread of the same node or from main.
  *
  * | op | body |
  * | --- | --- |
- * | SHARD_PUBLISH, SHARD_ANNOUNCE | tenant, Message, [u53 will number] |
+ * | SHARD_PUBLISH, SHARD_ANNOUNCE | tenant, Message, [u53 deduplication id] |
  * | SHARD_SHARED | tenant, text key of the shared group, u8 TAKE (contract/remote.ts), u32 source, Message |
  * | SHARD_FLUSH | u8 FLUSH; it may also come from an mqtt thread of another node |
  *
@@ -15,7 +15,7 @@ import { writeWillNumber } from './will.js';
  */
 export function writePublish(writer: ByteWriter, tenant: string, message: Message, will = 0): void {
   writeMessage(writer.text(tenant), message);
-  writeWillNumber(writer, will);
+  writeDeduplicationId(writer, will);
 }
 
 /** Says which messages must have arrived before a SHARD_FLUSH is answered (mqtt/peers/flusher.ts). */

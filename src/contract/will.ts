@@ -20,14 +20,14 @@ export function isReturnedNumber(number: number): boolean {
 }
 
 /**
- * Appends a will number at the end of a request, where older releases ignore it. Other messages pass 0, which is
+ * Appends a deduplication id at the end of a request, where older releases ignore it. Other messages pass 0, which is
  * omitted.
  */
-export function writeWillNumber(writer: ByteWriter, will: number): void {
+export function writeDeduplicationId(writer: ByteWriter, will: number): void {
   if (will !== 0) writer.u53(will);
 }
 
-export function readWillNumber(reader: ByteReader): number {
+export function readDeduplicationId(reader: ByteReader): number {
   return reader.remaining > 0 ? reader.u53() : 0;
 }
 

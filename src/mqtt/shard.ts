@@ -42,7 +42,7 @@ import { InboxConsumers } from './session/inbox-consumers.js';
 import { QueueBudget } from './session/queue-budget.js';
 import type { QueueFilters, QueueMembers } from './session/queue-subscriptions.js';
 import type { Session } from './session/session.js';
-import { WillNumbers } from './session/will.js';
+import { DeduplicationIds } from './session/will.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 
 /** `ByteWriter.text` writes the length in this many bytes. */
@@ -149,7 +149,7 @@ export class Shard {
       this.caller,
       counters,
       this.keys,
-      new WillNumbers(env.random),
+      new DeduplicationIds(env.random),
       wallMs,
       limits,
     );

@@ -54,7 +54,7 @@ import { forgetStoredClients, storedClientsMemory } from '../contract/stored-cli
 import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { openAuth } from '../plugin/io/auth.js';
-import { createMesh, type MeshMemory } from '../shard/mesh.js';
+import { createMesh, type MeshMemory } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import type { AdminListener } from './admin-port.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';

@@ -6,7 +6,7 @@ import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
 import { beginPage, endPage, readLookup } from '../contract/retain.js';
-import { readWillNumber } from '../contract/will.js';
+import { readDeduplicationId } from '../contract/will.js';
 import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
 import { Placements } from '../kv/coprocessor/placements.js';
@@ -154,7 +154,7 @@ export class RetainCoprocessor implements Coprocessor {
     const messageAt = input.position;
     readMessage(input, message);
     const messageEnd = input.position;
-    if (this.isRepeated(readWillNumber(input), message, writer)) return STATUS.OK;
+    if (this.isRepeated(readDeduplicationId(input), message, writer)) return STATUS.OK;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
     const previous = writer.get(key);
     if (
@@ -193,7 +193,7 @@ export class RetainCoprocessor implements Coprocessor {
    * client.
    */
   private isRepeated(will: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
-    if (will === 0 || this.replay?.ignoresWillNumbers) return false;
+    if (will === 0 || this.replay?.ignoresDeduplicationIds) return false;
     if (this.wills.get(will, writer) !== undefined) return true;
     this.wills.put(will, publishedAtMs, NO_BYTES, writer);
     return false;

@@ -3,9 +3,9 @@ import { duplicate } from '../base/word-copy.js';
 import { OP, type Op } from '../contract/contract.js';
 import { forStoreLinks, HOST_PEER, type HostList } from '../contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../contract/stores.js';
-import type { Deliverer } from '../deliverer/deliverer.js';
 import type { WriteBarrier, WriteBarrierWire } from '../kv/propose/write-barrier.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
+import type { Deliverer } from '../links/links.js';
 import { StoreProxy } from './proxy/proxy.js';
 
 export interface StoreWireOptions {

@@ -4,7 +4,7 @@ import { OP } from '../contract/contract.js';
 import { beginStoreFrame } from '../contract/stores.js';
 import type { StoreStatuses } from '../kv/balance/store-statuses.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
-import type { Mesh } from '../shard/mesh.js';
+import type { Mesh } from '../rings/mesh.js';
 
 /** While more bytes than this are in transit to a store, its frames are dropped. It exceeds a store's send window. */
 const DEPTH_BYTES_MAX = 8 * 1024 * 1024;

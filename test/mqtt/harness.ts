@@ -46,7 +46,7 @@ import { StoreRanges } from '../../src/store/store.js';
 import { StoredUsage } from '../../src/store/stored-usage.js';
 import { UsageExchange } from '../../src/tenants/exchange.js';
 import { type HashKeys, hashKeys } from '../../src/topic/hash.js';
-import { InlineMesh } from '../shard/inline-mesh.js';
+import { InlineMesh } from '../rings/inline-mesh.js';
 import { FakePeer } from './fake-peer.js';
 import { type ConnectOptions, TestClient } from './test-client.js';
 

@@ -17,7 +17,7 @@ import { StoreDriver } from '../../src/store/io/driver.js';
 import { KvThread } from '../../src/store/relay/store-side.js';
 import { StoreRanges } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
-import { InlineMesh } from '../shard/inline-mesh.js';
+import { InlineMesh } from '../rings/inline-mesh.js';
 
 const MAIN = 0;
 const STORE = 1;

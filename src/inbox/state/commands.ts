@@ -20,7 +20,7 @@ export const INBOX_COMMAND = {
   /** EXPIRE and WILLS_DUE have the layout u53 nowMs, u32 n, n × (tenant, blob key). */
   EXPIRE: 9,
   WILLS_DUE: 10,
-  /** Removes a will that has been published. Layout: tenant, client id, u53 instance, optional u53 will number. */
+  /** Removes a will that has been published. Layout: tenant, client id, u53 instance, optional u53 deduplication id. */
   WILL_DONE: 11,
   /** Deletes more entries of ended sessions. Layout: u32 n, n × (tenant, blob key). */
   COLLECT: 12,
@@ -78,7 +78,7 @@ export const INBOX_COMMAND = {
   BEGIN: 26,
   /**
    * Records a will's members of shared groups in the first range of its tenant, unless an earlier attempt has. Layout:
-   * tenant, u53 will number, u53 nowMs, Members [u8 STATUS, Progress].
+   * tenant, u53 deduplication id, u53 nowMs, Members [u8 STATUS, Progress].
    */
   BEGIN_WILL: 27,
 

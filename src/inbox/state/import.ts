@@ -177,7 +177,7 @@ export class SessionImporter {
       this.lifecycle.importWill(session, will.delaySeconds, dueMs, will.value, writer);
     }
     for (const subscription of subscriptions) this.subscribe(session, subscription, writer);
-    if (!this.meta.replay?.ignoresWillNumbers)
+    if (!this.meta.replay?.ignoresDeduplicationIds)
       for (const [packetId, delivered] of partlyDelivered ?? [])
         writer.put(keys.received(session, packetId), bytesOf(delivered));
     for (const packetId of received) writer.put(keys.received(session, packetId), NO_BYTES);

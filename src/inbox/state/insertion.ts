@@ -48,7 +48,7 @@ export class Insertion {
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
     const { source, tenant, packetId, will } = this.request
       .over(input)
-      .readRest(!this.meta.replay?.ignoresWillNumbers);
+      .readRest(!this.meta.replay?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.meta, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
@@ -145,7 +145,7 @@ export class Insertion {
     const chunk = { from: input.text(), to: input.text() };
     const { tenant, packetId, isForAll, will, addressees } = this.request
       .over(input)
-      .readRest(!meta.replay?.ignoresWillNumbers);
+      .readRest(!meta.replay?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
     if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);

@@ -14,7 +14,7 @@ import {
 } from '../../contract/inbox.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { PHASE, readPlacement } from '../../contract/placement.js';
-import { readWillNumber } from '../../contract/will.js';
+import { readDeduplicationId } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
 import { Garbage } from './garbage.js';
@@ -373,8 +373,8 @@ export class SessionLifecycle {
     const will = this.sessions.firedWills.get(nameOf(input.text(), input.text()))?.get(input.u53());
     if (will === undefined) return;
     const key = this.willKey(KIND.FIRED_WILL, will);
-    // A previous leader may report an earlier will of the same session, so compare the will numbers.
-    const number = !this.meta.replay?.ignoresWillNumbers ? readWillNumber(input) : 0;
+    // A previous leader may report an earlier will of the same session, so compare the deduplication ids.
+    const number = !this.meta.replay?.ignoresDeduplicationIds ? readDeduplicationId(input) : 0;
     if (number !== 0 && number !== numberOfWill(writer.get(key)!)) return;
     writer.remove(key);
     this.sessions.dropFiredWill(will);
@@ -448,7 +448,7 @@ export class SessionLifecycle {
   }
 }
 
-/** Returns the will number (contract/will.ts) in the value of a `w` or `l` entry. */
+/** Returns the deduplication id (contract/will.ts) in the value of a `w` or `l` entry. */
 export function numberOfWill(stored: Uint8Array): number {
   const reader = new ByteReader(stored);
   reader.text();

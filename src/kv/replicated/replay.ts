@@ -13,7 +13,7 @@ export interface Replay {
   /** Below version 5, a proposer's recency is the index of its last entry, even if that lies in another range's log. */
   readonly ranksByIndex: boolean;
   /** Below version 6, the number of a will is ignored, and so are the groups of a message's addressees. */
-  readonly ignoresWillNumbers: boolean;
+  readonly ignoresDeduplicationIds: boolean;
   /** The number of proposers that the range remembers. */
   readonly proposersMax: number;
 }
@@ -27,7 +27,7 @@ export function replayOf(version: number): Replay | undefined {
   return {
     keysByInstance: version < 5,
     ranksByIndex: version < 5,
-    ignoresWillNumbers: version < 6,
+    ignoresDeduplicationIds: version < 6,
     proposersMax: 1024,
   };
 }

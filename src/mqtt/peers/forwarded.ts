@@ -2,7 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { readPackets, readPublishTenant } from '../../contract/shard.js';
-import { readWillNumber } from '../../contract/will.js';
+import { readDeduplicationId } from '../../contract/will.js';
 import type { ReceiveMemory } from '../connection/receive-memory.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
@@ -58,7 +58,7 @@ export class Forwarded {
     const { router } = this;
     const tenant = router.tenant(readPublishTenant(reader));
     const publication = Publication.of(readMessage(reader, this.message));
-    publication.willNumber = readWillNumber(reader);
+    publication.deduplicationId = readDeduplicationId(reader);
     const { topicBytes } = publication;
     publication.topic = router.topicOf(tenant, topicBytes, 0, topicBytes.length);
     router.deliverLocals(publication, publication.topic, null);

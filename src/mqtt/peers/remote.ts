@@ -2,7 +2,7 @@ import { isRemote } from '../../contract/hosts.js';
 import type { Wire } from './caller.js';
 
 /**
- * The links to other nodes, each of which is a peer (contract/hosts.ts). `deliverer/deliverer.ts` implements this
+ * The links to other nodes, each of which is a peer (contract/hosts.ts). `links/links.ts` implements this
  * interface and states its guarantees. A node outside a cluster has no `Remote`.
  */
 export interface Remote {

@@ -27,7 +27,7 @@ export class BrokerPublisher extends Publisher {
   publish(tenant: Tenant, publication: Publication): void {
     const bytes = publication.topicBytes;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
-    if (publication.willNumber !== 0 && publication.retain && publication.onlyGroup === null)
+    if (publication.deduplicationId !== 0 && publication.retain && publication.onlyGroup === null)
       new RetainWillStep(publication, this).submit();
     else this.submit(publication);
   }
@@ -41,8 +41,8 @@ export class BrokerPublisher extends Publisher {
 
   protected acknowledge(publication: Publication): void {
     // A shared group ends with its last member, and so do the messages that the member has left.
-    const { onlyGroup, qos, receivers, willNumber, failure } = publication;
-    const isRepeated = willNumber !== 0 && failure === STATUS.UNAVAILABLE;
+    const { onlyGroup, qos, receivers, deduplicationId, failure } = publication;
+    const isRepeated = deduplicationId !== 0 && failure === STATUS.UNAVAILABLE;
     if (onlyGroup !== null && qos > 0 && receivers === 0 && !isRepeated)
       this.router.counters.values[DROPS + DROP.SESSION_GONE]! += 1;
     if (publication.replyPeer < 0) return;
@@ -106,7 +106,7 @@ export function publishStoredWill(shard: Shard, peer: number, callId: number, re
         decision === null ? STATUS.UNAVAILABLE : STATUS.OK,
       );
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
-    if (peer !== router.links.main) publication.willNumber = router.wills.ofStored(publication);
+    if (peer !== router.links.main) publication.deduplicationId = router.wills.ofStored(publication);
     publication.publishedAtMs = router.wallMs();
     if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
     publication.replyPeer = peer;

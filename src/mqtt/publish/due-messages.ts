@@ -62,7 +62,7 @@ function publishJudged(
       willRights.countDropped(tenant, origin?.clientId, publication.topicBytes, 'delayed message');
       continue;
     }
-    publication.willNumber = number;
+    publication.deduplicationId = number;
     publication.publishedAtMs = router.wallMs();
     if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.monitor?.published(tenant, origin?.clientId, publication, 'delayed');

@@ -107,7 +107,7 @@ export class Publication {
    */
   isWill = false;
   /** The number of a will that is stored (contract/will.ts); 0 for all other messages. */
-  willNumber = 0;
+  deduplicationId = 0;
   /** For a message from another node, the publisher's `Source.sourceKey`. */
   source = 0;
   /** True if the message came from another node, and so goes only to this node's sessions. */

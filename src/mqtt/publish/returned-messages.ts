@@ -29,7 +29,7 @@ export function publishReturned(router: Router, peer: number, callId: number, re
   while (reader.remaining > 0) {
     const number = reader.u53();
     const publication = Publication.of(readMessage(reader, message));
-    publication.willNumber = number;
+    publication.deduplicationId = number;
     publication.onlyGroup = group;
     // Ranges remember a number for ten minutes from the message's time.
     publication.expirySeconds = publication.remainingSeconds(nowMs);

@@ -75,7 +75,7 @@ export abstract class AckCall implements Call {
     // A publisher that cannot be told of a refusal waits while the call is retried.
     if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.send();
     if (status !== STATUS.OK)
-      this.refuse(this.publication.willNumber === 0 ? status : failureOfWill(status, body));
+      this.refuse(this.publication.deduplicationId === 0 ? status : failureOfWill(status, body));
     this.publisher.settle(this.publication);
   }
 
@@ -93,12 +93,13 @@ export abstract class AckCall implements Call {
     this.countRefusal(status);
     const { publication } = this;
     // The thread that sent a will or an offer retries after NO_QUORUM, and must not mistake it for a full queue.
-    const isPassedOn = status === STATUS.NO_QUORUM && (publication.willNumber !== 0 || publication.take >= 0);
+    const isPassedOn =
+      status === STATUS.NO_QUORUM && (publication.deduplicationId !== 0 || publication.take >= 0);
     publication.refuse(isPassedOn ? status : failureOf(status));
   }
 
   onLost(): void {
-    this.refuse(this.publication.willNumber === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
+    this.refuse(this.publication.deduplicationId === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
     this.publisher.onStoreLost();
     this.publisher.settle(this.publication);
   }
@@ -195,7 +196,7 @@ export class InsertCall extends AckCall {
 
   /** True if the message would be sent again after NO_QUORUM, and nothing would stop ranges from storing it twice. */
   get waits(): boolean {
-    return !this.publisher.supportsReasonCodes && this.mark === 0 && this.publication.willNumber === 0;
+    return !this.publisher.supportsReasonCodes && this.mark === 0 && this.publication.deduplicationId === 0;
   }
 
   /** Returns the publisher's client id, which the store needs for No Local. */
@@ -206,7 +207,7 @@ export class InsertCall extends AckCall {
   send(): void {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
     // A message that a member has returned to its group already counts against the quota.
-    const isReturned = isReturnedNumber(this.publication.willNumber);
+    const isReturned = isReturnedNumber(this.publication.deduplicationId);
     if (hasReceivers && !isReturned && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
     this.router.sendInsert(this.publication, this);

@@ -28,7 +28,7 @@ import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { AckCall, DelayedCall, InsertCall, Qos0RetainCall, RetainCall } from '../publish/store-calls.js';
 import type { DropLog } from '../session/drop-log.js';
-import type { RetainWillStep, WillNumbers } from '../session/will.js';
+import type { DeduplicationIds, RetainWillStep } from '../session/will.js';
 import { type InboxTarget, Tenant, type Topic } from '../tenant.js';
 import { CacheLease } from './cache-lease.js';
 import { deliver, deliverBurst } from './deliver.js';
@@ -55,7 +55,7 @@ export class Router {
   readonly cache: RouteCache;
   readonly cacheLease: CacheLease;
   private readonly recent: RecentTopics;
-  readonly wills: WillNumbers;
+  readonly wills: DeduplicationIds;
   private readonly parts = new BurstParts();
   readonly wallMs: () => number;
   private readonly keys: HashKeys;
@@ -80,7 +80,7 @@ export class Router {
     caller: Caller,
     counters: CounterBlock,
     keys: HashKeys,
-    wills: WillNumbers,
+    wills: DeduplicationIds,
     wallMs: () => number,
     { topicCacheEntriesMax, topicCacheBytesMax }: Pick<Limits, 'topicCacheEntriesMax' | 'topicCacheBytesMax'>,
   ) {
@@ -205,7 +205,7 @@ export class Router {
       if (group !== undefined) this.shared.deliver(publication, group, publisher);
       else if (publication.isRemote) publication.refuse(STATUS.LIMIT);
       // A store keeps its returned message until this node knows whether the group has ended.
-      else if (publication.willNumber !== 0 && !topic.receivers.hasAllGroups)
+      else if (publication.deduplicationId !== 0 && !topic.receivers.hasAllGroups)
         publication.refuse(STATUS.UNAVAILABLE);
       return;
     }
@@ -229,7 +229,7 @@ export class Router {
     for (const group of this.taps === null ? groups : this.taps.servedGroups(topic, publisher))
       this.shared.deliver(publication, group, publisher);
     publication.dispatched = true;
-    if (publication.retain && publication.willNumber === 0) this.setRetained(publication, publisher);
+    if (publication.retain && publication.deduplicationId === 0) this.setRetained(publication, publisher);
     // A marked message is never published again, so its insert waits until it is retained and transient receivers have
     // it.
     const isDeferred = publication.isBehind || (publication.markAttachment !== 0 && publication.waits > 0);
@@ -244,7 +244,7 @@ export class Router {
   deliverLocals(publication: Publication, topic: Topic, publisher: Source | null): void {
     const { subscriptions, deniedReaders, deniedLiveReaders } = this.subscribers.of(topic);
     publication.receivers += subscriptions.length + deniedReaders;
-    if (publication.willNumber !== 0 && this.wills.isRepeated(publication.willNumber)) return;
+    if (publication.deduplicationId !== 0 && this.wills.isRepeated(publication.deduplicationId)) return;
     if (deniedReaders > 0)
       this.counters.values[DROPS + DROP.READ_DENIED]! +=
         publication.count * (publication.qos === 0 ? deniedReaders : deniedLiveReaders);
@@ -256,7 +256,7 @@ export class Router {
     const { caller } = this;
     const { tenant } = topic;
     const { shards } = topic.receivers;
-    const { qos, passStart, passEnd, willNumber } = publication;
+    const { qos, passStart, passEnd, deduplicationId } = publication;
     const call = awaitsOtherShards(publication, publisher) ? new ForwardCall(publication, publisher) : null;
     if (call !== null) publication.waits += shards.length;
     if (
@@ -271,7 +271,7 @@ export class Router {
         caller.begin(OP.SHARD_PUBLISH, call),
         tenant.name,
         publication.toMessage(this.message),
-        willNumber,
+        deduplicationId,
       );
     for (let i = 0; i < shards.length; i++) {
       if (i > 0) caller.repeat(call);
@@ -342,7 +342,7 @@ export class Router {
     );
     const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
     if (!call.waits || hasSpans || targets.length > 0)
-      writeAddressees(writer, targets, publication.willNumber, hasSpans);
+      writeAddressees(writer, targets, publication.deduplicationId, hasSpans);
     if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
     if (call.waits) writer.u8(WAITS);
     this.storeCalls++;
@@ -364,7 +364,7 @@ export class Router {
       this.caller.begin(OP.RETAIN_SET, call),
       name,
       message,
-      publication.willNumber,
+      publication.deduplicationId,
       account?.policy.quotas,
     );
     // The store must get this before this turn's other frames: a confirmed change of routes may trigger a retained lookup.

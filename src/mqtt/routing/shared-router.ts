@@ -263,8 +263,8 @@ const ACKNOWLEDGED_SOURCE: Source = {
   onStoreLost: () => undefined,
 };
 
-function asksName({ isRemote, take, qos, willNumber }: Publication, { isStored }: TopicGroup): boolean {
-  return isRemote ? take >= ASKS_NAME : isStored && (qos === 2 || (qos === 1 && willNumber !== 0));
+function asksName({ isRemote, take, qos, deduplicationId }: Publication, { isStored }: TopicGroup): boolean {
+  return isRemote ? take >= ASKS_NAME : isStored && (qos === 2 || (qos === 1 && deduplicationId !== 0));
 }
 
 function inboxOf(

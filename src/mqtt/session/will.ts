@@ -13,11 +13,11 @@ export interface Will extends WillMessage {
   readonly number?: number;
 }
 
-/** A thread remembers at least this many delivered will numbers, and at most twice as many. */
+/** A thread remembers at least this many delivered deduplication ids, and at most twice as many. */
 const KNOWN_MIN = 65_536;
 
 /** Assigns numbers to wills, and remembers the numbers of the wills that this thread has already delivered. */
-export class WillNumbers {
+export class DeduplicationIds {
   private last: number;
   private known = new Set<number>();
   private older = new Set<number>();
@@ -98,7 +98,7 @@ export class RetainWillStep extends Step {
 export function willToPublication(will: Will, nowMs: number): Publication {
   const publication = new Publication();
   publication.isWill = true;
-  publication.willNumber = will.number ?? 0;
+  publication.deduplicationId = will.number ?? 0;
   publication.topicBytes = Buffer.from(will.topic, 'utf8');
   publication.qos = will.qos;
   publication.retain = will.retain;

@@ -19,7 +19,7 @@ import {
   type StoreGroup,
 } from '../../contract/hosts.js';
 import type { BrokenLink, ClusterContext, ClusterPart, LateHost } from '../../control/cluster.js';
-import type { LinkState } from '../../deliverer/deliverer.js';
+import type { LinkState } from '../../links/links.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import type { Laggard } from '../../routes/host-stream.js';
 import type { HostId, HostRecord } from '../../underlay/message.js';

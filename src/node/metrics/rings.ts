@@ -7,7 +7,7 @@ import {
   RING_FRAMES_SENT,
   RING_STALLS,
 } from '../../base/metrics.js';
-import type { Mesh } from '../../shard/mesh.js';
+import type { Mesh } from '../../rings/mesh.js';
 
 /** Copies the counters of a thread's mesh ports into its counter block. Called about once a second. */
 export function sampleRings(mesh: Mesh, { values }: CounterBlock): void {

@@ -9,7 +9,7 @@ import {
   LOOP_UTILIZATION,
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
-import { kernelThreadId } from '../../shard/io/pin.js';
+import { kernelThreadId } from '../../rings/io/pin.js';
 
 const BEAT_MS = 100;
 const BEATS_PER_SAMPLE = 10;

@@ -3,7 +3,7 @@ import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { forGroup, type HostList } from '../../contract/hosts.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
-import type { MeshMemory } from '../../shard/mesh.js';
+import type { MeshMemory } from '../../rings/mesh.js';
 import { configOfExtraStore, type ExtraStore, type Gateways } from '../extra-stores.js';
 import { groupsOf } from '../modules.js';
 import { type LinksControl, type LinksInput, NODE_LINK_BYTES_MAX } from './links.js';

@@ -5,8 +5,8 @@ import { readClusterKeys, readTls } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { isLoopback } from '../../config/security.js';
 import type { HostList } from '../../contract/hosts.js';
-import { Deliverer, type DelivererHandler, type LinkState } from '../../deliverer/deliverer.js';
-import { LinkPort, type LinkSecurity } from '../../deliverer/io/link-port.js';
+import { LinkPort, type LinkSecurity } from '../../links/io/link-port.js';
+import { Deliverer, type DelivererHandler, type LinkState } from '../../links/links.js';
 import type { Laggard } from '../../routes/host-stream.js';
 
 /** The input that a worker thread needs for links to other nodes. A standalone node has none. */

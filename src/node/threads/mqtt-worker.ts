@@ -15,7 +15,7 @@ import {
   type ThreadContext,
   type ThreadHooks,
 } from '../../control/worker.js';
-import type { LinkPort } from '../../deliverer/io/link-port.js';
+import type { LinkPort } from '../../links/io/link-port.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
@@ -23,11 +23,11 @@ import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
 import { THREAD_FEATURES } from '../../ops/thread-features.js';
 import { type Auth, openAuth } from '../../plugin/io/auth.js';
-import { AsyncBell } from '../../shard/io/async-bell.js';
-import { TurnLoop } from '../../shard/io/loop.js';
-import { pinThread } from '../../shard/io/pin.js';
-import { Mesh } from '../../shard/mesh.js';
-import type { LinkMemory, MeshPart } from '../../shard/shard.js';
+import { AsyncBell } from '../../rings/io/async-bell.js';
+import { TurnLoop } from '../../rings/io/loop.js';
+import { pinThread } from '../../rings/io/pin.js';
+import { Mesh } from '../../rings/mesh.js';
+import type { LinkMemory, MeshPart } from '../../rings/rings.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';

@@ -1,13 +1,13 @@
 import type { Rings } from '../../kv/propose/write-barrier.js';
-import { AsyncBell } from '../../shard/io/async-bell.js';
-import { Mesh } from '../../shard/mesh.js';
+import { AsyncBell } from '../../rings/io/async-bell.js';
+import { Mesh } from '../../rings/mesh.js';
 import {
   type MeshPart,
   type PeerFrameHandler,
   POLL_BYTES_MAX,
   POLL_FRAMES_MAX,
   RING_BYTES,
-} from '../../shard/shard.js';
+} from '../../rings/rings.js';
 
 /** A mesh that reads frames only while the store keeps up with them. */
 export class StoreMesh extends Mesh implements Rings {

@@ -6,7 +6,7 @@ import { Message, readMessage } from '../../contract/message.js';
 import { JOURNAL_LIMITS } from '../../inbox/state/journal.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { reserveBytesOf } from '../../kv/io/disk.js';
-import type { Mesh } from '../../shard/mesh.js';
+import type { Mesh } from '../../rings/mesh.js';
 
 const CHECK_INTERVAL_MS = 1000;
 /**

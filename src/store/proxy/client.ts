@@ -7,8 +7,8 @@ import { OP, type Op, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
 import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
 import { beginStoreFrame, type Marks } from '../../contract/stores.js';
-import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { PendingWrites } from '../../kv/propose/write-barrier.js';
+import type { Deliverer } from '../../links/links.js';
 import { ProxyCredit } from './credit.js';
 
 export interface StoreProxyClientOptions {

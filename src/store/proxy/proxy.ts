@@ -4,9 +4,9 @@ import { OP, type Op } from '../../contract/contract.js';
 import { FRONTEND_PEER, HOST_PEER, type HostList, MODULE } from '../../contract/hosts.js';
 import { isOf } from '../../contract/store-proxy.js';
 import type { Marks } from '../../contract/stores.js';
-import type { Deliverer } from '../../deliverer/deliverer.js';
 import type { PendingWrites } from '../../kv/propose/write-barrier.js';
-import type { Mesh } from '../../shard/mesh.js';
+import type { Deliverer } from '../../links/links.js';
+import type { Mesh } from '../../rings/mesh.js';
 import { StoreProxyClient } from './client.js';
 import { StoreProxyServer, type StoreProxyServerOptions } from './server.js';
 

@@ -2,7 +2,7 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import { OP, type Op } from '../../contract/contract.js';
 import { FRONTEND_PEER } from '../../contract/hosts.js';
 import { beginProxyFrame, readThreads } from '../../contract/store-proxy.js';
-import type { Deliverer } from '../../deliverer/deliverer.js';
+import type { Deliverer } from '../../links/links.js';
 import { ProxyCredit } from './credit.js';
 
 export interface StoreProxyServerOptions {

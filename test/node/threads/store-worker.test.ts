@@ -23,9 +23,9 @@ import { encodePut } from '../../../src/kv/map/map-codec.js';
 import { runMatchWorker } from '../../../src/node/threads/match-worker.js';
 import type { StoreReport, StoreWorkerInput } from '../../../src/node/threads/store-control.js';
 import { runStoreWorker } from '../../../src/node/threads/store-worker.js';
-import { AsyncBell } from '../../../src/shard/io/async-bell.js';
-import { TurnLoop } from '../../../src/shard/io/loop.js';
-import { createMesh, Mesh } from '../../../src/shard/mesh.js';
+import { AsyncBell } from '../../../src/rings/io/async-bell.js';
+import { TurnLoop } from '../../../src/rings/io/loop.js';
+import { createMesh, Mesh } from '../../../src/rings/mesh.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { Cluster } from '../../kv/replicated/cluster.js';
 

@@ -3,7 +3,7 @@ import { Worker } from 'node:worker_threads';
 import { describe, expect, it } from 'vitest';
 import { CounterBlock, KERNEL_THREAD } from '../../../src/base/metrics.js';
 import { readSchedulerState, type SchedulerState, Watchdog } from '../../../src/node/threads/watchdog.js';
-import { kernelThreadId } from '../../../src/shard/io/pin.js';
+import { kernelThreadId } from '../../../src/rings/io/pin.js';
 import { eventually } from '../../e2e/deadline.js';
 
 const CHECKS = 5;

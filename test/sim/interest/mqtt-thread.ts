@@ -8,7 +8,7 @@ import type { Links } from '../../../src/mqtt/peers/thread-peers.js';
 import { Publication } from '../../../src/mqtt/publish/publication.js';
 import { Publisher, type Source } from '../../../src/mqtt/publish/publisher.js';
 import { Router } from '../../../src/mqtt/routing/router.js';
-import { WillNumbers } from '../../../src/mqtt/session/will.js';
+import { DeduplicationIds } from '../../../src/mqtt/session/will.js';
 import type { Receivers, Tenant } from '../../../src/mqtt/tenant.js';
 import type { SimMatch } from './match-thread.js';
 import type { SimNode } from './node.js';
@@ -99,7 +99,7 @@ export class SimMqtt {
       store: -1,
       places: new Map(),
     };
-    const wills = new WillNumbers(node.random.fork('wills'));
+    const wills = new DeduplicationIds(node.random.fork('wills'));
     this.router = new SimRouter(links, this.caller, COUNTERS, node.keys, wills, thread.nowMs, LIMITS);
     this.router.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');

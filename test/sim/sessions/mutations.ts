@@ -119,7 +119,11 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'receivers cannot recognize a second attempt to publish a delayed message',
     scenario: 'session-delays',
     edits: [
-      edit('src/mqtt/publish/due-messages', 'publication.willNumber = number', 'publication.willNumber = 0'),
+      edit(
+        'src/mqtt/publish/due-messages',
+        'publication.deduplicationId = number',
+        'publication.deduplicationId = 0',
+      ),
     ],
   },
 ];

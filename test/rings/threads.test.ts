@@ -1,10 +1,10 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { afterEach, describe, expect, it } from 'vitest';
-import { AsyncBell } from '../../src/shard/io/async-bell.js';
-import { TurnLoop } from '../../src/shard/io/loop.js';
-import { pinThread } from '../../src/shard/io/pin.js';
-import { createMesh, Mesh, type MeshMemory } from '../../src/shard/mesh.js';
+import { AsyncBell } from '../../src/rings/io/async-bell.js';
+import { TurnLoop } from '../../src/rings/io/loop.js';
+import { pinThread } from '../../src/rings/io/pin.js';
+import { createMesh, Mesh, type MeshMemory } from '../../src/rings/mesh.js';
 import { cases } from '../seed.js';
 
 const WORKER = new URL('./mesh-worker.mjs', import.meta.url);

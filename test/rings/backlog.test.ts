@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
-import { Backlog } from '../../src/shard/backlog.js';
+import { Backlog } from '../../src/rings/backlog.js';
 import { cases } from '../seed.js';
 
 describe('backlog', () => {

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
-import { createRing, RingReader, RingWriter } from '../../src/shard/ring.js';
-import type { RingMemory } from '../../src/shard/shard.js';
+import { createRing, RingReader, RingWriter } from '../../src/rings/ring.js';
+import type { RingMemory } from '../../src/rings/rings.js';
 import { cases } from '../seed.js';
 
 const NOTHING = () => {};

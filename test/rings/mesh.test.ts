@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
-import { createMesh, Mesh } from '../../src/shard/mesh.js';
-import type { Bell, MeshPart } from '../../src/shard/shard.js';
+import { createMesh, Mesh } from '../../src/rings/mesh.js';
+import type { Bell, MeshPart } from '../../src/rings/rings.js';
 import { cases } from '../seed.js';
 import { InlineMesh } from './inline-mesh.js';
 

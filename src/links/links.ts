@@ -24,11 +24,11 @@ import { type Connection, Link, type LinkOwner } from './link.js';
 import { SlabPool } from './outgoing.js';
 
 /**
- * Component `deliverer` carries frames directly between worker threads of different nodes, bypassing the main threads.
+ * Component `links` carries frames directly between worker threads of different nodes, bypassing the main threads.
  *
  * | file | purpose |
  * | --- | --- |
- * | deliverer.ts | `Deliverer`: all links of one thread, and the connections that it opens |
+ * | links.ts | `Deliverer`: all links of one thread, and the connections that it opens |
  * | callers.ts | the links that other nodes open to this thread |
  * | link.ts | `Link`: one end of two numbered, acknowledged streams of frames |
  * | outgoing.ts, incoming.ts | a stream at its sender and at its receiver |

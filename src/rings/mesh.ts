@@ -18,7 +18,7 @@ import {
   type RingMemory,
   RUNG,
   SLEEPING,
-} from './shard.js';
+} from './rings.js';
 
 /**
  * All ports of one thread, and its bell. A turn of the thread is `poll`, its own work, `flush`; a thread that has

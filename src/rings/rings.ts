@@ -1,5 +1,5 @@
 /**
- * Component `shard`: how the threads of one process pass bytes to each other.
+ * Component `rings`: how the threads of one process pass bytes to each other.
  *
  * Threads share no objects. Each ordered pair of threads has one ring: a SharedArrayBuffer with one writer and
  * one reader, which carries frames (opaque bytes, 0 to `frameBytesMax`). From the inside out:

@@ -1,4 +1,4 @@
-import { BELL_STRIDE, type Bell, type MeshPart, SLEEPING } from '../shard.js';
+import { BELL_STRIDE, type Bell, type MeshPart, SLEEPING } from '../rings.js';
 
 /**
  * The bell between real threads: `Atomics.waitAsync` on the sleeper's own word, `Atomics.notify` by the ringer.

@@ -5,10 +5,10 @@
  */
 import { CounterBlock } from '../../src/base/metrics.js';
 import { HOST_PEER, type HostList, type RemoteHost } from '../../src/contract/hosts.js';
-import { Deliverer, type DelivererHandler } from '../../src/deliverer/deliverer.js';
-import { NONCE_BYTES, PROOF_BYTES } from '../../src/deliverer/frames.js';
-import type { ConnectionHandler, Opener, Prover } from '../../src/deliverer/greeting.js';
-import type { Connection } from '../../src/deliverer/link.js';
+import { NONCE_BYTES, PROOF_BYTES } from '../../src/links/frames.js';
+import type { ConnectionHandler, Opener, Prover } from '../../src/links/greeting.js';
+import type { Connection } from '../../src/links/link.js';
+import { Deliverer, type DelivererHandler } from '../../src/links/links.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import type { SeededRandom } from '../sim/random.js';
 

@@ -1,6 +1,6 @@
 import { assert } from '../base/assert.js';
 import { copyAll } from '../base/word-copy.js';
-import { FRAME_BYTES_MAX, type FrameHandler, RING_BYTES, type RingMemory } from './shard.js';
+import { FRAME_BYTES_MAX, type FrameHandler, RING_BYTES, type RingMemory } from './rings.js';
 
 /**
  * One writer, one reader, bounded, over a SharedArrayBuffer.

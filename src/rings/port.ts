@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import { Backlog } from './backlog.js';
 import { RingReader, RingWriter } from './ring.js';
-import { BACKLOG_BYTES_MAX, type FrameHandler, type LinkMemory } from './shard.js';
+import { BACKLOG_BYTES_MAX, type FrameHandler, type LinkMemory } from './rings.js';
 
 export interface PortOptions {
   /** Bound of the backlog in bytes; a send that finds it exceeded asserts. */
@@ -24,7 +24,7 @@ export interface Discarded {
   readonly incoming: number;
 }
 
-/** The duplex link of this thread to one peer. See the head of shard.ts for what it promises. */
+/** The duplex link of this thread to one peer. See the head of rings.ts for what it promises. */
 export class Port {
   readonly peer: number;
   /** Called when the backlog has become empty again; it may send. */

@@ -10,9 +10,9 @@ import { connect as connectTls, createServer as createTlsServer, type Server as 
 import { type ErrorCode, ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 import { type StreamSecurity, type StreamTls, streamSecurity } from '../../underlay/io/stream-tls.js';
-import type { Deliverer, Dialer } from '../deliverer.js';
 import type { Opener } from '../greeting.js';
 import type { Connection } from '../link.js';
+import type { Deliverer, Dialer } from '../links.js';
 import { KeyProver } from './key-prover.js';
 import { SocketConnection } from './socket-connection.js';
 

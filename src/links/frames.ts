@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../base/bytes.js';
-import { FRAME_BYTES_MAX as RING_FRAME_BYTES_MAX } from '../shard/shard.js';
+import { FRAME_BYTES_MAX as RING_FRAME_BYTES_MAX } from '../rings/rings.js';
 
 /**
  * The wire format of a connection between two threads. All numbers are little-endian.

@@ -1,6 +1,6 @@
 import { assert } from '../../src/base/assert.js';
-import { createMesh, Mesh, type MeshOptions } from '../../src/shard/mesh.js';
-import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler } from '../../src/shard/shard.js';
+import { createMesh, Mesh, type MeshOptions } from '../../src/rings/mesh.js';
+import { type Bell, FRAME_BYTES_MAX, type PeerFrameHandler } from '../../src/rings/rings.js';
 
 /** Smaller than the product's rings, whose allocation would take half the time of a typical test. */
 const RING_BYTES = 128 * 1024;

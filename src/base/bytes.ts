@@ -10,9 +10,12 @@ export function bufferOf(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
+/** A writer that has grown beyond this size gives its memory back when it is reset. */
+const KEPT_BYTES_MAX = 512 * 1024;
+
 /**
- * A growing little-endian buffer for ring frames and stored records. One writer is reused for many frames:
- * `reset()` keeps the memory. Positions are bytes.
+ * A growing little-endian buffer for ring frames and stored records. Positions are bytes. One writer is reused for many
+ * frames. If it may stay unused after a large one, call `reset` as soon as that frame is sent.
  */
 export class ByteWriter {
   bytes: Buffer;
@@ -23,14 +26,24 @@ export class ByteWriter {
    */
   private viewed = NO_BYTES;
   private readonly copier = new WordCopy();
+  /** The buffer to which `reset` returns, while a large one is in use. */
+  private small: Buffer | null = null;
+  /** The last large buffer. A series of large frames reuses it, and the garbage collector frees it afterwards. */
+  private large: WeakRef<Buffer> | null = null;
 
   constructor(capacityBytes = 1024) {
     this.bytes = Buffer.allocUnsafeSlow(capacityBytes);
     this.words = viewOf(this.bytes);
   }
 
+  /** Empties the writer, and may replace `bytes`. Earlier views stay valid until the next write. */
   reset(): this {
     this.length = 0;
+    if (this.small !== null) {
+      this.large = new WeakRef(this.bytes);
+      this.use(this.small);
+      this.small = null;
+    }
     return this;
   }
 
@@ -40,11 +53,21 @@ export class ByteWriter {
   }
 
   private grow(need: number): void {
-    const grown = Buffer.allocUnsafeSlow(Math.max(need, this.bytes.length * 2));
+    const size = Math.max(need, this.bytes.length * 2);
+    let grown: Buffer | undefined;
+    if (size > KEPT_BYTES_MAX) {
+      this.small ??= this.bytes;
+      grown = this.large?.deref();
+    }
+    if (grown === undefined || grown.length < need) grown = Buffer.allocUnsafeSlow(size);
     this.bytes.copy(grown, 0, 0, this.length);
-    this.bytes = grown;
+    this.use(grown);
+  }
+
+  private use(bytes: Buffer): void {
+    this.bytes = bytes;
     this.viewed = NO_BYTES;
-    this.words = viewOf(grown);
+    this.words = viewOf(bytes);
   }
 
   u8(value: number): this {

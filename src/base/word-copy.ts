@@ -3,6 +3,8 @@ const WORDS_MIN = 24;
 const WORDS_MAX = 512;
 /** From this length on, `copyAll` calls `fill`. */
 const FILL_MIN = 2048;
+/** A longer source is not cached, because the cache would keep it alive. A ring is shorter. */
+const CACHED_MAX = 2 * 1024 * 1024;
 
 /**
  * Copies short extents between buffers, a word at a time. `TypedArray.set` needs a view of the extent first, which
@@ -21,7 +23,7 @@ export class WordCopy {
       return;
     }
     const isWhole = length === source.length;
-    if (isWhole || length > WORDS_MAX) {
+    if (isWhole || length > WORDS_MAX || source.length > CACHED_MAX) {
       copyAll(isWhole ? source : source.subarray(start, end), target, at);
       return;
     }

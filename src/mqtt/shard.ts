@@ -62,6 +62,8 @@ export class Shard {
   readonly serverReference: string | undefined;
   /** The reason code that redirects new clients to another node, or 0 while this node accepts them. */
   redirectReason = 0;
+  /** False while the node is short of memory. A session then fetches only the stored messages that it can send at once. */
+  mayReadAhead = true;
   /** Null on a standalone node, whose records are always current. */
   recordsGate: RecordsGate | null = null;
   readonly links: Links;

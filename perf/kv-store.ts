@@ -113,7 +113,7 @@ export class Bench {
       id,
       genesis: 1,
       service: SERVICE.RETAINED,
-      level: 2,
+      version: 2,
       epoch: 1,
       boundary: { start, end },
       members: [{ replica: 1, store: this.store.id, role: 0 }],

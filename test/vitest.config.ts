@@ -35,7 +35,7 @@ const ISOLATED = [
 /** These unit tests replace modules, or test files that are not in dist, so vitest must load the source for them. */
 const WITH_MOCKS = [
   'test/dashboard/values.test.ts',
-  'test/kv/replicated/levels.test.ts',
+  'test/kv/replicated/versions.test.ts',
   'test/mqtt/io/tcp/tcp-choice.test.ts',
   'test/node/process/garbage.test.ts',
 ];

@@ -16,7 +16,7 @@
  *
  * | type | layout |
  * | --- | --- |
- * | DelayedId | u53 dueMs, u53 number (contract/will.ts) |
+ * | DelayedId | u53 dueMs, u53 deduplication id (contract/will.ts) |
  * | DelayedMessage | DelayedId, Message, [WillOrigin, unless the API has published it] |
  * | Envelope | u53 most messages of the tenant, u53 most bytes, DelayedMessage |
  */
@@ -27,10 +27,10 @@ import { readWillOrigin, type WillOrigin, writeWillOrigin } from './will.js';
 /** No client has this id, because MQTT forbids U+0000. */
 export const DELAYED_ADDRESS = '\0';
 
-/** Identifies and orders a tenant's delayed messages. Receivers drop a second attempt by the number, as for a will. */
+/** Identifies and orders a tenant's delayed messages. */
 export interface DelayedId {
   readonly dueMs: number;
-  readonly number: number;
+  readonly deduplicationId: number;
 }
 
 export interface DelayedMessage extends DelayedId {
@@ -44,12 +44,12 @@ export interface DelayedLimits {
   readonly delayedBytesMax: number;
 }
 
-export function writeDelayedId(writer: ByteWriter, { dueMs, number }: DelayedId): ByteWriter {
-  return writer.u53(dueMs).u53(number);
+export function writeDelayedId(writer: ByteWriter, { dueMs, deduplicationId }: DelayedId): ByteWriter {
+  return writer.u53(dueMs).u53(deduplicationId);
 }
 
 export function readDelayedId(reader: ByteReader): DelayedId {
-  return { dueMs: reader.u53(), number: reader.u53() };
+  return { dueMs: reader.u53(), deduplicationId: reader.u53() };
 }
 
 export function writeEnvelope(
@@ -82,13 +82,15 @@ export function readDelayed(bytes: Uint8Array): DelayedMessage {
 const HALF_DIGITS = 16;
 
 /** Returns the id as the API shows it. The texts sort as the messages do. */
-export function idText({ dueMs, number }: DelayedId): string {
-  return [dueMs, number].map(half => half.toString(16).toUpperCase().padStart(HALF_DIGITS, '0')).join('');
+export function idText({ dueMs, deduplicationId }: DelayedId): string {
+  return [dueMs, deduplicationId]
+    .map(half => half.toString(16).toUpperCase().padStart(HALF_DIGITS, '0'))
+    .join('');
 }
 
 /** Returns undefined for a text that {@link idText} cannot have made. */
 export function idOfText(text: string): DelayedId | undefined {
   if (!/^(00[01][\dA-F]{13}){2}$/i.test(text)) return undefined;
-  const [dueMs, number] = [text.slice(0, HALF_DIGITS), text.slice(HALF_DIGITS)];
-  return { dueMs: Number.parseInt(dueMs, 16), number: Number.parseInt(number, 16) };
+  const [dueMs, deduplicationId] = [text.slice(0, HALF_DIGITS), text.slice(HALF_DIGITS)];
+  return { dueMs: Number.parseInt(dueMs, 16), deduplicationId: Number.parseInt(deduplicationId, 16) };
 }

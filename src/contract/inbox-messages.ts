@@ -4,6 +4,7 @@ import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
 import { INSERT_RESULT, type InsertResult } from './inbox.js';
 import { Message, MessageHead, readMessage, writeMessage } from './message.js';
+import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
 
 /**
  * Encodes the frames of inbox.ts that carry messages and their acknowledgements: INBOX_INSERT, INBOX_PULL,
@@ -70,16 +71,16 @@ export function isToBeDrawn({ clientId, qos }: Addressee): boolean {
 export function writeAddressees(
   writer: ByteWriter,
   all: readonly Addressee[],
-  will = 0,
+  deduplicationId = 0,
   isFollowed = false,
 ): void {
-  if (all.length === 0 && will === 0 && !isFollowed) return void writer.u32(0).u32(0);
+  if (all.length === 0 && deduplicationId === 0 && !isFollowed) return void writer.u32(0).u32(0);
   const targets = all.filter(one => !isToBeDrawn(one));
   writer.u32(targets.length);
   for (const target of targets) writeTarget(writer, target);
   writer.u32(all.length - targets.length);
   for (const one of all) if (isToBeDrawn(one)) writer.text(one.group).u32(one.draw);
-  writer.u53(will);
+  writer.u53(deduplicationId);
   for (const { group } of targets) writer.text(group);
 }
 
@@ -135,8 +136,12 @@ export class InsertReader {
   messageAt = 0;
   messageEnd = 0;
   addressees: readonly Addressee[] = NONE;
-  /** The deduplication id (contract/will.ts), or 0 if the message is not a will. */
-  will = 0;
+  /** The deduplication id (contract/will.ts), or 0 if the message has none. */
+  deduplicationId = 0;
+  /** The keys of the spans are views of the request's bytes. */
+  spans: InsertSpans = NO_SPANS;
+  /** True if the request ends with WAITS (inbox.ts). */
+  waits = false;
   private reader!: ByteReader;
   private tenantAt = 0;
   private publisherAt = 0;
@@ -173,14 +178,24 @@ export class InsertReader {
     return readUtf8(this.bytes, this.message.topicStart, this.message.topicEnd);
   }
 
+  /** Reads all optional fields of a request, which follow its Message. */
+  readRest(): this {
+    const { reader } = this;
+    const hasOnlyWaits = reader.remaining === 1;
+    this.readAddressees();
+    this.spans = readInsertSpans(reader);
+    this.waits = hasOnlyWaits || reader.remaining === 1;
+    return this;
+  }
+
   /**
-   * Reads `addressees` and `will`. Requests from older releases end earlier; if `isNew` is false, the newer fields are
-   * ignored.
+   * Reads only `addressees` and `deduplicationId`, for a command in a range's log, which may continue with fields of its
+   * own. Commands from older releases end earlier; if `isNew` is false, the newer fields are ignored.
    */
-  readRest(isNew = true): this {
+  readAddressees(isNew = true): this {
     const { reader } = this;
     this.addressees = NONE;
-    this.will = 0;
+    this.deduplicationId = 0;
     if (reader.remaining <= EMPTY_COUNTS_BYTES) {
       reader.position = reader.end;
       return this;
@@ -193,7 +208,7 @@ export class InsertReader {
     this.addressees = all;
     if (!isNew) reader.position = reader.end;
     if (reader.remaining === 0) return this;
-    this.will = reader.u53();
+    this.deduplicationId = reader.u53();
     for (const target of targets) target.group = reader.text();
     return this;
   }

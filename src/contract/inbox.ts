@@ -89,7 +89,7 @@
  * - The mqtt thread replies once it has published the will, or has dropped it because its client has lost the right.
  *
  * INBOX_RETURNED
- *   push: tenant, text key of a shared group, any number of (u53 number as in contract/will.ts, Message)
+ *   push: tenant, text key of a shared group, any number of (u53 deduplication id as in contract/will.ts, Message)
  * - The mqtt thread replies OK once each message has reached a member of the group, or has been counted as dropped.
  *
  * INBOX_HAS_MEMBER

@@ -117,7 +117,7 @@ const FLAG_PACKETS = 32;
 const FLAG_V5 = 64;
 /** In a frame without FLAG_PACKETS, that bit announces an origin before the properties (origin.ts). */
 const FLAG_ORIGIN = FLAG_V5;
-const FLAG_WILL = 128;
+const FLAG_DEDUPLICATION_ID = 128;
 /** The packet type of PUBLISH, which is the high four bits of the packet's first byte. */
 const PUBLISH = 3;
 /** The size of a frame header, which consists of the op code and the call id. */
@@ -133,7 +133,7 @@ export function writeHostPublish(
   nowMs: number,
   message: OutgoingMessage,
   group: GroupOffer | null,
-  will: number,
+  deduplicationId: number,
   isStamped = false,
 ): void {
   const { expirySeconds, topicBytes, propertiesStart, propertiesEnd, origin } = message;
@@ -143,12 +143,14 @@ export function writeHostPublish(
     ? FLAG_PACKETS | (message.passIsV5 ? FLAG_V5 : 0)
     : message.qos | (origin === null ? 0 : FLAG_ORIGIN);
   const flags = (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0);
-  writer.u8(form | flags | (group !== null ? FLAG_GROUP : 0) | (will !== 0 ? FLAG_WILL : 0));
+  writer.u8(
+    form | flags | (group !== null ? FLAG_GROUP : 0) | (deduplicationId !== 0 ? FLAG_DEDUPLICATION_ID : 0),
+  );
   writer.u32(source);
   if (isStamped) writer.u32(STAMP_MARK).u53(message.publishedAtMs);
   writer.u32(Math.max(0, Math.min(STAMP_MARK - 1, nowMs - message.publishedAtMs)));
   if (expires) writer.u32(expirySeconds);
-  if (will !== 0) writer.u53(will);
+  if (deduplicationId !== 0) writer.u53(deduplicationId);
   writer.u16(tenant.length).raw(tenant);
   if (group !== null) writer.u8(group.take).u16(group.keyBytes.length).raw(group.keyBytes);
   if (passes) {
@@ -182,7 +184,7 @@ export class HostPublish {
   /** The time at which the message reached its broker, by that broker's clock, or 0 if the frame does not say. */
   stampMs = 0;
   expirySeconds = -1;
-  will = 0;
+  deduplicationId = 0;
   tenantStart = 0;
   tenantEnd = 0;
   topicStart = 0;
@@ -226,10 +228,10 @@ export class HostPublish {
       this.expirySeconds = u32(bytes, at);
       at += 4;
     }
-    this.will = 0;
-    if ((flags & FLAG_WILL) !== 0) {
+    this.deduplicationId = 0;
+    if ((flags & FLAG_DEDUPLICATION_ID) !== 0) {
       if (end - at < 8) return false;
-      this.will = u53(bytes, at);
+      this.deduplicationId = u53(bytes, at);
       at += 8;
     }
     if (end - at < 2) return false;

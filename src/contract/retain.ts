@@ -11,7 +11,7 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
  *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant]]
  *   reply:   u8 STATUS, [u8 the exceeded quota]
- * - An empty payload clears the topic [MQTT-3.3.1-6]. A will with a number is set only once.
+ * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
  * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
  *   or a quota. Older releases ignore the quotas.
  *
@@ -44,15 +44,15 @@ export function writeRetain(
   writer: ByteWriter,
   tenant: string,
   message: Message,
-  will = 0,
+  deduplicationId = 0,
   quotas?: RetainQuotas,
 ): void {
   writeMessage(writer.text(tenant), message);
   if (quotas?.retainedMessagesMax === undefined && quotas?.retainedBytesMax === undefined)
-    return writeDeduplicationId(writer, will);
+    return writeDeduplicationId(writer, deduplicationId);
   const { retainedMessagesMax = Number.MAX_SAFE_INTEGER, retainedBytesMax = Number.MAX_SAFE_INTEGER } =
     quotas;
-  writer.u53(will).u53(retainedMessagesMax).u53(retainedBytesMax);
+  writer.u53(deduplicationId).u53(retainedMessagesMax).u53(retainedBytesMax);
 }
 
 /** Reads the rest of a RETAIN_SET after its Message. */

@@ -13,9 +13,14 @@ import { writeDeduplicationId } from './will.js';
  *
  * The readers in this file stop before the Message.
  */
-export function writePublish(writer: ByteWriter, tenant: string, message: Message, will = 0): void {
+export function writePublish(
+  writer: ByteWriter,
+  tenant: string,
+  message: Message,
+  deduplicationId = 0,
+): void {
   writeMessage(writer.text(tenant), message);
-  writeDeduplicationId(writer, will);
+  writeDeduplicationId(writer, deduplicationId);
 }
 
 /** Says which messages must have arrived before a SHARD_FLUSH is answered (mqtt/peers/flusher.ts). */

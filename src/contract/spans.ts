@@ -61,7 +61,7 @@ export interface InsertSpans {
 }
 
 const NONE: readonly never[] = [];
-const NO_SPANS: InsertSpans = { subscribers: NONE, groups: new Map() };
+export const NO_SPANS: InsertSpans = { subscribers: NONE, groups: new Map() };
 
 /** An addressee of an INBOX_INSERT. It has `spans` if it stands for a stored member of `group` that is to be drawn. */
 interface GroupSpans {
@@ -89,7 +89,7 @@ export function writeInsertSpans(
 }
 
 /**
- * Reads the spans of an INBOX_INSERT, after `InsertReader.readRest` on the same reader. The keys are views of the
+ * Reads the spans of an INBOX_INSERT, which follow its addressees. The keys are views of the
  * reader's bytes. A request without spans costs no allocation. Ranges ignore the spans of an INSERT command.
  */
 export function readInsertSpans(reader: ByteReader): InsertSpans {

@@ -3,28 +3,28 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
 /**
  * The will of a persistent session stays stored until its publication is confirmed, so it may be published several
  * times: by the thread of its connection, and by successive leaders. Receivers still get it once, because it has a
- * random number that is chosen at CONNECT. The mqtt threads, the session ranges and the retained ranges each drop a
- * will whose number they have seen.
+ * random *deduplication id* that is chosen at CONNECT. The mqtt threads, the session ranges and the retained ranges each
+ * drop a message whose id they have seen. Delayed and returned messages have such ids too.
  *
- * A stored will keeps its number in the `publishedAtMs` of its Message, so the number follows it into backups and to
- * other store groups. Numbers lie above all timestamps, because older releases stored the time of the CONNECT in that
+ * A stored will keeps its id in the `publishedAtMs` of its Message, so the id follows it into backups and to
+ * other store groups. Ids lie above all timestamps, because older releases stored the time of the CONNECT in that
  * field.
  */
-export const WILL_NUMBER_MIN = 2 ** 52;
+export const WILL_ID_MIN = 2 ** 52;
 
-/** A message that a member has returned to its shared group travels with a number like a will's, from a lower interval. */
-export const RETURNED_NUMBER_MIN = WILL_NUMBER_MIN / 2;
+/** The ids of messages that members have returned to their shared groups lie between this and {@link WILL_ID_MIN}. */
+export const RETURNED_ID_MIN = WILL_ID_MIN / 2;
 
-export function isReturnedNumber(number: number): boolean {
-  return number >= RETURNED_NUMBER_MIN && number < WILL_NUMBER_MIN;
+export function isReturnedId(id: number): boolean {
+  return id >= RETURNED_ID_MIN && id < WILL_ID_MIN;
 }
 
 /**
  * Appends a deduplication id at the end of a request, where older releases ignore it. Other messages pass 0, which is
  * omitted.
  */
-export function writeDeduplicationId(writer: ByteWriter, will: number): void {
-  if (will !== 0) writer.u53(will);
+export function writeDeduplicationId(writer: ByteWriter, id: number): void {
+  if (id !== 0) writer.u53(id);
 }
 
 export function readDeduplicationId(reader: ByteReader): number {

@@ -291,7 +291,7 @@ export class InboxCoprocessor implements Coprocessor {
     return Array.from(this.tally.byTenant, ([tenant, { sessions }]) => [tenant, sessions]);
   }
 
-  setLevel(version: number): void {
+  setVersion(version: number): void {
     this.meta.version = version;
     this.meta.replay = replayOf(version);
   }

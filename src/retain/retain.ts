@@ -10,7 +10,7 @@ import { readDeduplicationId } from '../contract/will.js';
 import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
 import { Placements } from '../kv/coprocessor/placements.js';
-import { WillDedup } from '../kv/coprocessor/will-dedup.js';
+import { SeenIds } from '../kv/coprocessor/seen-ids.js';
 import type { KvReader, KvWriter } from '../kv/engine/engine.js';
 import {
   compareKeys,
@@ -103,7 +103,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly clock: Pick<Clock, 'monotonicMs'>;
   readonly importProgress: ImportProgress;
   readonly placements: Placements;
-  private readonly wills: WillDedup;
+  private readonly seenIds: SeenIds;
   messages = 0;
   bytes = 0;
   readonly tenants = new TenantTotals();
@@ -122,7 +122,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.rangeId = rangeId;
     this.importProgress = new ImportProgress(SERVICE.RETAINED, rangeId);
     this.placements = new Placements(SERVICE.RETAINED, rangeId);
-    this.wills = new WillDedup(SERVICE.RETAINED, rangeId);
+    this.seenIds = new SeenIds(SERVICE.RETAINED, rangeId);
     this.clock = clock;
   }
 
@@ -192,10 +192,10 @@ export class RetainCoprocessor implements Coprocessor {
    * Returns true for a will that was retained before. Retaining it again could overwrite a message from the returned
    * client.
    */
-  private isRepeated(will: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
-    if (will === 0 || this.replay?.ignoresDeduplicationIds) return false;
-    if (this.wills.get(will, writer) !== undefined) return true;
-    this.wills.put(will, publishedAtMs, NO_BYTES, writer);
+  private isRepeated(deduplicationId: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
+    if (deduplicationId === 0 || this.replay?.ignoresDeduplicationIds) return false;
+    if (this.seenIds.get(deduplicationId, writer) !== undefined) return true;
+    this.seenIds.put(deduplicationId, publishedAtMs, NO_BYTES, writer);
     return false;
   }
 
@@ -336,7 +336,7 @@ export class RetainCoprocessor implements Coprocessor {
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {
     const { messages, bytes } = this.readCounts(absorbed, writer);
     this.count(messages, bytes);
-    this.wills.absorb(absorbed, writer);
+    this.seenIds.absorb(absorbed, writer);
     this.finish(writer);
   }
 

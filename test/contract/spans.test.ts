@@ -1,14 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import { WAITS } from '../../src/contract/inbox.js';
 import { addressee, InsertReader, writeAddressees, writeInsert } from '../../src/contract/inbox-messages.js';
 import { Message } from '../../src/contract/message.js';
-import {
-  hasInsertSpans,
-  readInsertSpans,
-  WHOLE_TENANT,
-  writeInsertSpans,
-  writeSpans,
-} from '../../src/contract/spans.js';
+import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
 
 const span = (start, end, weight) => ({ start: Buffer.from(start), end: Buffer.from(end), weight });
 const encode = spans => writeSpans(new ByteWriter(64), spans).copy();
@@ -21,7 +16,7 @@ function sendAndRead(subscribers, addressees) {
   if (hasSpans) writeInsertSpans(writer, subscribers, addressees);
   const reader = new ByteReader(writer.copy());
   const request = new InsertReader().over(reader).readRest();
-  return { groupKeys: request.addressees.map(({ group }) => group), ...readInsertSpans(reader) };
+  return { groupKeys: request.addressees.map(({ group }) => group), ...request.spans };
 }
 
 describe('the spans of an INBOX_INSERT', () => {
@@ -46,5 +41,30 @@ describe('the spans of an INBOX_INSERT', () => {
       subscribers: [],
       groups: new Map([['drawn', members]]),
     });
+  });
+});
+
+describe('the WAITS of an INBOX_INSERT', () => {
+  const spans = encode([span('a', 'b', 1)]);
+  const member = { ...addressee({ group: 'g' }), spans };
+
+  it.each([
+    ['the message', () => {}],
+    ['the addressees', writer => writeAddressees(writer, [member])],
+    [
+      'the spans',
+      writer => {
+        writeAddressees(writer, [member], 0, true);
+        writeInsertSpans(writer, spans, [member]);
+      },
+    ],
+  ])('is read behind %s', (_field, writeRest) => {
+    const writer = new ByteWriter(64);
+    writeInsert(writer, 't', 0, 0, '', true, new Message());
+    writeRest(writer);
+    const [plain, waiting] = [writer.copy(), writer.u8(WAITS).copy()];
+    const insert = new InsertReader();
+    expect(insert.over(new ByteReader(waiting)).readRest().waits).toBe(true);
+    expect(insert.over(new ByteReader(plain)).readRest().waits).toBe(false);
   });
 });

@@ -149,7 +149,7 @@ describe('a delayed message', () => {
 
   it('is refused by a range of release 0.3.0, which stores nothing', () => {
     const broker = new Broker();
-    for (const range of broker.store.inbox.proposer.coprocessors) range.setLevel(7);
+    for (const range of broker.store.inbox.proposer.coprocessors) range.setVersion(7);
     expect(broker.connect().publish('$delayed/1/t', 'x', { qos: 1 })).toMatchObject({
       reasonCode: 0x97,
       properties: { reasonString: expect.stringContaining('upgraded from 0.3.0') },

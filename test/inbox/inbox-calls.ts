@@ -185,9 +185,9 @@ export function payloads(store: StoreHarness): string[] {
 }
 
 /** Stores a delayed message, and returns the STATUS. */
-export function delay(store: StoreHarness, dueMs: number, number: number, tenant = TENANT): number {
+export function delay(store: StoreHarness, dueMs: number, deduplicationId: number, tenant = TENANT): number {
   const limits = { delayedMessagesMax: 1000, delayedBytesMax: 2 ** 20 };
-  const delayed = { dueMs, number, message: message('t', `${number}`), origin: undefined };
+  const delayed = { dueMs, deduplicationId, message: message('t', `${deduplicationId}`), origin: undefined };
   const payload = writeEnvelope(new ByteWriter(), limits, delayed).view();
   const envelope = Object.assign(message('t', ''), { payload });
   return insert(store, envelope, { tenant, targets: [{ clientId: DELAYED_ADDRESS }] }).status;

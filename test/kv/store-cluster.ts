@@ -35,21 +35,21 @@ export class StoreCluster {
   private readonly commitDelayMs: number;
 
   /**
-   * These stores are the voters of the sessions and retained messages. Until their restart, they serve an old `level` as
+   * These stores are the voters of the sessions and retained messages. Until their restart, they serve an old `version` as
    * the gateways of an older release did.
    */
-  constructor(voters: number, level = RANGE_VERSION, commitDelayMs = 0) {
+  constructor(voters: number, version = RANGE_VERSION, commitDelayMs = 0) {
     this.commitDelayMs = commitDelayMs;
     for (let index = 0; index < voters; index++) this.add();
     for (const service of TENANT_SERVICES) {
-      if (level < RANGE_VERSION_MIN) for (const store of this.stores) serveUnconverted(store, service);
+      if (version < RANGE_VERSION_MIN) for (const store of this.stores) serveUnconverted(store, service);
       const first = firstRange(wholeService(service), 0, { u32: () => service });
       const members = this.stores.map(({ ranges }, at) => ({
         replica: at + 1,
         store: ranges.raft.id,
         role: ROLE.VOTER,
       }));
-      const descriptor: Descriptor = { ...first, level, members, nextReplica: voters + 1 };
+      const descriptor: Descriptor = { ...first, version, members, nextReplica: voters + 1 };
       for (const { ranges } of this.stores) ranges.raft.bootstrap(descriptor);
     }
     this.until(() => this.stores.every(({ ranges }) => ranges.isStored && ranges.isLed));

@@ -306,10 +306,10 @@ describe('a store that is opened', () => {
       ...oldCluster.descriptor(5, '', '', oldCluster.hosts),
       boundary: wholeService(SERVICE.RETAINED),
     };
-    oldCluster.hosts[0].store.bootstrap({ ...range, level: 2 });
+    oldCluster.hosts[0].store.bootstrap({ ...range, version: 2 });
     oldCluster.run(1000);
     const store = new StoreHarness({ engine: oldCluster.hosts[0].engine });
-    expect([...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.level)).toEqual([
+    expect([...store.ranges.raft.replicas].map(({ descriptor }) => descriptor.version)).toEqual([
       RANGE_VERSION,
       RANGE_VERSION,
     ]);

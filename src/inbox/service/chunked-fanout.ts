@@ -4,7 +4,7 @@ import { Fifo } from '../../base/fifo.js';
 import { duplicate } from '../../base/word-copy.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
-import { readInsertSpans, type Span } from '../../contract/spans.js';
+import type { Span } from '../../contract/spans.js';
 import { type Boundary, intersection, overlap } from '../../kv/kv.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import { InboxKeys } from '../state/keys.js';
@@ -148,7 +148,7 @@ export class ChunkedFanout {
     const { tenant, isForAll, packetId } = insert
       .over(reader.over(body.bytes, body.position, body.end))
       .readRest();
-    const spans = readInsertSpans(reader).subscribers;
+    const spans = insert.spans.subscribers;
     // These cheap checks spare most messages a second match against the subscriptions.
     const mayBeWide =
       spans.length > 0

@@ -15,7 +15,7 @@ const KEYS = new InboxKeys();
 /** Reads one slice of a tenant's delayed messages for an operator. */
 export function readDelayedSlice(engine: KvReader, scan: DelayedScan): Slice<DelayedView> {
   const { tenant, filter, limit, payloadBytesMax } = scan;
-  const start = copyOf(KEYS.delayed(tenant, idOfText(scan.from) ?? { dueMs: 0, number: 0 }));
+  const start = copyOf(KEYS.delayed(tenant, idOfText(scan.from) ?? { dueMs: 0, deduplicationId: 0 }));
   const items: DelayedView[] = [];
   let next: string | undefined;
   let read = 0;

@@ -71,7 +71,7 @@ export class Delivery extends LineCommand {
   private readonly insert: RoutedInsert;
   /** The packet id that is to be marked as received, or 0. */
   private readonly packetId: number;
-  private readonly will: number;
+  private readonly deduplicationId: number;
   private readonly publishedAtMs: number;
   private readonly messageAt: number;
   private readonly messageEnd: number;
@@ -94,7 +94,7 @@ export class Delivery extends LineCommand {
     this.line = line;
     this.insert = insert;
     this.packetId = body.source === 0 ? 0 : body.packetId;
-    this.will = body.will;
+    this.deduplicationId = body.deduplicationId;
     this.publishedAtMs = body.message.publishedAtMs;
     this.messageAt = body.messageAt;
     this.messageEnd = body.messageEnd;
@@ -136,14 +136,14 @@ export class Delivery extends LineCommand {
   }
 
   private begin(): void {
-    const { packetId, will, addressees } = this;
-    if (packetId === 0 && (will === 0 || addressees.length === 0)) return this.ready();
+    const { packetId, deduplicationId, addressees } = this;
+    if (packetId === 0 && (deduplicationId === 0 || addressees.length === 0)) return this.ready();
     const members = addressees.filter(({ clientId, group }) => clientId !== '' && group !== '');
     const { tenant, tenantSpan, chunk } = this.insert;
     if (packetId === 0) {
       const write: CommandEncoder = writer =>
         writeMembers(
-          writer.u8(INBOX_COMMAND.BEGIN_WILL).text(tenant).u53(will).u53(this.publishedAtMs),
+          writer.u8(INBOX_COMMAND.BEGIN_WILL).text(tenant).u53(deduplicationId).u53(this.publishedAtMs),
           members,
         );
       return this.step(onlyKey(tenantSpan.start), write, output => this.begun(output));
@@ -204,7 +204,8 @@ export class Delivery extends LineCommand {
   send(): void {
     const { addressees, spans, total } = this;
     const { chunk, stamp } = this.insert;
-    const isPlain = stamp === undefined && this.will === 0 && addressees.length === 0 && chunk === EVERYBODY;
+    const isPlain =
+      stamp === undefined && this.deduplicationId === 0 && addressees.length === 0 && chunk === EVERYBODY;
     if (isPlain && spans.length === 1) return this.sendPlain(spans[0]!);
     for (const { clientId } of addressees) if (clientId === '') total.addDropped('', INSERT_RESULT.GONE);
     const spanCount = this.spansIn(chunk).length;
@@ -243,7 +244,7 @@ export class Delivery extends LineCommand {
     writer.text(chunk.from).text(chunk.to);
     writer.raw(request.command, bodyAt, messageAt - 1).u8(Number(isForAll));
     writer.raw(request.command, messageAt, messageEnd);
-    writeAddressees(writer, this.addressees.filter(isInScope), this.will, packetId !== 0);
+    writeAddressees(writer, this.addressees.filter(isInScope), this.deduplicationId, packetId !== 0);
     if (packetId !== 0) writer.raw(progressBytes({ ...this.progress, members: NONE }));
   }
 

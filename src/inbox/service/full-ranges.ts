@@ -1,6 +1,6 @@
 import { ByteReader } from '../../base/bytes.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
-import { readInsertSpans, type Span } from '../../contract/spans.js';
+import type { Span } from '../../contract/spans.js';
 import { type ClusterView, MEMBER, serviceOf, storesOf } from '../../kv/balance/cluster-view.js';
 import { SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, overlap } from '../../kv/kv.js';
@@ -40,8 +40,8 @@ export class FullRanges {
     const { boundaries } = this;
     if (boundaries.length === 0) return false;
     const reader = new ByteReader(body.bytes, body.position, body.end);
-    const { tenant, isForAll, addressees } = new InsertReader().over(reader).readRest();
-    const { subscribers, groups } = readInsertSpans(reader);
+    const { tenant, isForAll, addressees, spans: named } = new InsertReader().over(reader).readRest();
+    const { subscribers, groups } = named;
     const isFullIn = (spans: readonly Span[] = []) =>
       (spans.length > 0 ? spans : [KEYS.ofTenant(tenant)]).some(span =>
         boundaries.some(boundary => overlap(boundary, span)),

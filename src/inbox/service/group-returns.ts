@@ -4,7 +4,7 @@ import { TIMINGS } from '../../base/timings.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { groupOfEntry, skipTarget, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
-import { RETURNED_NUMBER_MIN } from '../../contract/will.js';
+import { RETURNED_ID_MIN } from '../../contract/will.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
@@ -231,5 +231,5 @@ type PartDone = (isProgress: boolean) => void;
 function publicationNumber({ tenant, clientId }: Client, number: number): number {
   const name = nameOf(tenant, clientId);
   const offset = (hashText(name, 1) >>> 12) * 2 ** 32 + (hashText(name, 2) >>> 0);
-  return RETURNED_NUMBER_MIN + ((offset + (number % RETURNED_NUMBER_MIN)) % RETURNED_NUMBER_MIN);
+  return RETURNED_ID_MIN + ((offset + (number % RETURNED_ID_MIN)) % RETURNED_ID_MIN);
 }

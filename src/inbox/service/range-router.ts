@@ -2,7 +2,6 @@ import { ByteReader } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
-import { readInsertSpans } from '../../contract/spans.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, SERVICE } from '../../kv/keys.js';
@@ -198,10 +197,9 @@ export class RangeRouter {
     const name = nameOf(tenant, session?.clientId ?? body.publisher);
     if (isInOneRange && !lines.find(name)?.hasWaiting) return proposer.forward(request, tenantSpan.start);
     const insert = { request, bodyAt, chunk, tenant, tenantSpan, stamp: session && this.stampOf(session) };
-    body.readRest();
-    const spans = readInsertSpans(this.reader);
+    const { spans, deduplicationId } = body.readRest();
     // The wills that sweepers publish name no publisher, and need no order among themselves.
-    const line = lines.open(body.will !== 0 && body.publisher === '' ? `${body.will}` : name);
+    const line = lines.open(deduplicationId !== 0 && body.publisher === '' ? `${deduplicationId}` : name);
     new Delivery(this.deliveryContext, line, insert, body, spans).start(body, spans, lines.isFull);
   }
 

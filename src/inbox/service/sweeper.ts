@@ -9,7 +9,7 @@ import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
 import { type Client, InboxKeys, type KeyKind, KIND, nameOf } from '../state/keys.js';
-import { numberOfWill } from '../state/lifecycle.js';
+import { deduplicationIdOfWill } from '../state/lifecycle.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import type { Session } from '../state/session.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
@@ -233,7 +233,7 @@ export class Sweeper {
     this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
     const value = this.reader.over(stored);
     value.text();
-    const number = numberOfWill(stored);
+    const number = deduplicationIdOfWill(stored);
     this.context.threads.ask(
       OP.INBOX_WILL,
       body => body.text(will.tenant).raw(value.bytes, value.position, value.end),

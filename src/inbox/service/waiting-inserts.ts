@@ -1,6 +1,5 @@
 import { ByteReader } from '../../base/bytes.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
-import { readInsertSpans } from '../../contract/spans.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import { InboxKeys } from '../state/keys.js';
 import type { Attachments } from './attachments.js';
@@ -14,12 +13,7 @@ const KEYS = new InboxKeys();
  */
 export function waitsForRanges(body: ByteReader, proposer: RangeProposer, attachments: Attachments): boolean {
   const reader = new ByteReader(body.bytes, body.position, body.end);
-  const insert = new InsertReader().over(reader);
-  if (reader.remaining > 1) {
-    insert.readRest();
-    readInsertSpans(reader);
-  }
-  if (reader.remaining !== 1 || (insert.source !== 0 && !attachments.isConnected(insert.source)))
-    return false;
+  const insert = new InsertReader().over(reader).readRest();
+  if (!insert.waits || (insert.source !== 0 && !attachments.isConnected(insert.source))) return false;
   return proposer.countIn(KEYS.ofTenant(insert.tenant)) > 1;
 }

@@ -46,19 +46,19 @@ export class Insertion {
    * neither addressees nor chunks.
    */
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
-    const { source, tenant, packetId, will } = this.request
+    const { source, tenant, packetId, deduplicationId } = this.request
       .over(input)
-      .readRest(!this.meta.replay?.ignoresDeduplicationIds);
+      .readAddressees(!this.meta.replay?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.meta, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
     if (this.meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     if (session !== undefined && packetId !== 0) this.insertAndMark(session, chunk, writer);
-    else if (will === 0) this.deliver(tenant, chunk, NO_RECEIVERS, writer);
+    else if (deduplicationId === 0) this.deliver(tenant, chunk, NO_RECEIVERS, writer);
     else {
-      const before = readProgress(this.meta.wills.get(will, writer));
+      const before = readProgress(this.meta.seenIds.get(deduplicationId, writer));
       const served = this.deliver(tenant, chunk, before.delivered, writer);
-      this.noteWill(before, this.deliveredOf(chunk, served), writer);
+      this.noteSeen(before, this.deliveredOf(chunk, served), writer);
     }
     outcome.end(STATUS.OK);
   }
@@ -98,14 +98,14 @@ export class Insertion {
 
   /** Applies BEGIN_WILL, which makes all attempts to publish a will address the same members. */
   beginWill(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { wills, placements } = this.meta;
+    const { seenIds, placements } = this.meta;
     const isMovedOut = placements.isMovedOut(input.text());
     output.u8(isMovedOut ? STATUS.NO_QUORUM : STATUS.OK);
     if (isMovedOut) return;
-    const [will, nowMs] = [input.u53(), input.u53()];
-    const before = readProgress(wills.get(will, writer));
+    const [deduplicationId, nowMs] = [input.u53(), input.u53()];
+    const before = readProgress(seenIds.get(deduplicationId, writer));
     const value = progressBytes({ ...before, members: addMembers(before.members, readMembers(input)) });
-    wills.put(will, nowMs, value, writer);
+    seenIds.put(deduplicationId, nowMs, value, writer);
     output.raw(value);
   }
 
@@ -143,15 +143,19 @@ export class Insertion {
     const scope = { start: input.blob(), end: input.blob() };
     const stamp = readStamp(input);
     const chunk = { from: input.text(), to: input.text() };
-    const { tenant, packetId, isForAll, will, addressees } = this.request
+    const { tenant, packetId, isForAll, deduplicationId, addressees } = this.request
       .over(input)
-      .readRest(!meta.replay?.ignoresDeduplicationIds);
+      .readAddressees(!meta.replay?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
     if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     const isMarked = stamp !== undefined && packetId !== 0;
     const before = readProgress(
-      isMarked ? input.raw(input.remaining) : will === 0 ? undefined : meta.wills.get(will, writer),
+      isMarked
+        ? input.raw(input.remaining)
+        : deduplicationId === 0
+          ? undefined
+          : meta.seenIds.get(deduplicationId, writer),
     );
     const { number } = before;
     // A gateway of 0.3.0 that has not learned of the conversion would leave a note that no PUBREL removes.
@@ -171,7 +175,7 @@ export class Insertion {
         { number, delivered: this.deliveredOf(chunk, served, scope) },
         writer,
       );
-    else if (will !== 0) this.noteWill(before, this.deliveredOf(chunk, served, scope), writer);
+    else if (deduplicationId !== 0) this.noteSeen(before, this.deliveredOf(chunk, served, scope), writer);
     outcome.end(STATUS.OK);
   }
 
@@ -221,10 +225,10 @@ export class Insertion {
     return { spans, named: served.map(memberName) };
   }
 
-  private noteWill(before: Progress, now: DeliveredSet, writer: KvWriter): void {
-    const { will, message } = this.request;
+  private noteSeen(before: Progress, now: DeliveredSet, writer: KvWriter): void {
+    const { deduplicationId, message } = this.request;
     const value = progressBytes({ ...before, delivered: join(before.delivered, now) });
-    this.meta.wills.put(will, message.publishedAtMs, value, writer);
+    this.meta.seenIds.put(deduplicationId, message.publishedAtMs, value, writer);
   }
 }
 

@@ -35,7 +35,7 @@ import type { Boundary } from '../../kv/kv.js';
  *
  * | rest of the key | value | meaning |
  * | --- | --- | --- |
- * | t due number | DelayedMessage (contract/delayed.ts) | a delayed message |
+ * | t due id | DelayedMessage (contract/delayed.ts) | a delayed message |
  * | u | u53 messages, u53 bytes, u53 first due time | their totals |
  *
  * Sessions that were created below range version 5 are keyed by instance until rekey.ts converts them. Their keys have
@@ -159,8 +159,8 @@ export class InboxKeys {
     return this.begin({ tenant, clientId, isByClient: true }, KIND.RETURNED);
   }
 
-  delayed(tenant: string, { dueMs, number }: DelayedId): Uint8Array {
-    return ordered53(ordered53(this.beginDelayed(tenant, KIND.DELAYED), dueMs), number).view();
+  delayed(tenant: string, { dueMs, deduplicationId }: DelayedId): Uint8Array {
+    return ordered53(ordered53(this.beginDelayed(tenant, KIND.DELAYED), dueMs), deduplicationId).view();
   }
 
   allDelayed(tenant: string): Boundary {

@@ -374,8 +374,8 @@ export class SessionLifecycle {
     if (will === undefined) return;
     const key = this.willKey(KIND.FIRED_WILL, will);
     // A previous leader may report an earlier will of the same session, so compare the deduplication ids.
-    const number = !this.meta.replay?.ignoresDeduplicationIds ? readDeduplicationId(input) : 0;
-    if (number !== 0 && number !== numberOfWill(writer.get(key)!)) return;
+    const id = !this.meta.replay?.ignoresDeduplicationIds ? readDeduplicationId(input) : 0;
+    if (id !== 0 && id !== deduplicationIdOfWill(writer.get(key)!)) return;
     writer.remove(key);
     this.sessions.dropFiredWill(will);
   }
@@ -449,7 +449,7 @@ export class SessionLifecycle {
 }
 
 /** Returns the deduplication id (contract/will.ts) in the value of a `w` or `l` entry. */
-export function numberOfWill(stored: Uint8Array): number {
+export function deduplicationIdOfWill(stored: Uint8Array): number {
   const reader = new ByteReader(stored);
   reader.text();
   return readMessage(reader, new Message()).publishedAtMs;

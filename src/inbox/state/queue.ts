@@ -11,7 +11,7 @@ import {
   readSeqCount,
   writeTargetPart,
 } from '../../contract/inbox-messages.js';
-import { isReturnedNumber } from '../../contract/will.js';
+import { isReturnedId } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { BACKLOG_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
@@ -131,7 +131,7 @@ export class Queue {
     if (session !== undefined) {
       if (isReturnable) this.markGroupMessages(session);
       // A returned message was accepted before and takes no new space, so the queue limits do not drop it.
-      if (!isReturnable || !isReturnedNumber(request.will))
+      if (!isReturnable || !isReturnedId(request.deduplicationId))
         return this.appendValue(session, writer, targetBytes);
       this.store(session, writer, targetBytes);
       return INSERT_RESULT.QUEUED;

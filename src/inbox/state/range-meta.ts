@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Placements } from '../../kv/coprocessor/placements.js';
-import { WillDedup } from '../../kv/coprocessor/will-dedup.js';
+import { SeenIds } from '../../kv/coprocessor/seen-ids.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
@@ -20,8 +20,8 @@ const ALL = wholeService(SERVICE.SESSIONS);
 export class RangeMeta {
   readonly rangeId: number;
   readonly placements: Placements;
-  /** The wills that the range has received recently, each with its Progress. */
-  readonly wills: WillDedup;
+  /** The deduplication ids that the range has seen recently, each with its Progress. */
+  readonly seenIds: SeenIds;
   boundary = ALL;
   version = 0;
   /** Set only until the range is converted. */
@@ -37,7 +37,7 @@ export class RangeMeta {
   constructor(rangeId: number) {
     this.rangeId = rangeId;
     this.placements = new Placements(SERVICE.SESSIONS, rangeId);
-    this.wills = new WillDedup(SERVICE.SESSIONS, rangeId);
+    this.seenIds = new SeenIds(SERVICE.SESSIONS, rangeId);
   }
 
   get isFirst(): boolean {
@@ -83,7 +83,7 @@ export class RangeMeta {
   absorb(absorbed: number, writer: KvWriter): void {
     this.advanceTo(this.newestOf(absorbed, writer));
     this.finish(writer);
-    this.wills.absorb(absorbed, writer, (own, other) =>
+    this.seenIds.absorb(absorbed, writer, (own, other) =>
       progressBytes(joinProgress(readProgress(own), readProgress(other))),
     );
   }

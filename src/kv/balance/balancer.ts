@@ -146,7 +146,7 @@ export interface Discard {
 export interface Raise {
   readonly kind: 'raise';
   readonly range: number;
-  readonly level: number;
+  readonly version: number;
 }
 
 /** Returns whichever of two decisions asks for the earlier recheck. */

@@ -34,7 +34,7 @@ export interface StoreStatus {
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports (RANGE_VERSION in replicated/records.ts). */
-  readonly level: number;
+  readonly version: number;
   /** The store's replicas, sorted by range id. */
   readonly replicas: readonly ReplicaStatus[];
 }
@@ -52,7 +52,7 @@ export interface ReplicaStatus {
   /** The index of the entry that last changed `members`. A higher index means newer members. */
   readonly membersAt: number;
   /** The range's version, which all its replicas support. */
-  readonly level: number;
+  readonly version: number;
   /** Identifies the bootstrap that the range descends from. All ranges of a key space should have the same genesis. */
   readonly genesis: number;
   /** True if the range was never written to. */

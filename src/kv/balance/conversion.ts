@@ -28,10 +28,10 @@ export const conversion: Balancer = {
     const mustMerge = [...old, ...leaders.sessions.map(({ replica }) => replica)].some(cutsOldTenant);
     for (const replica of old) {
       // The balancer of a leader with release 0.3.0 may be stopped, so its followers propose the entry.
-      const leaderLevel = leaders.of(replica.range)?.status.level ?? RANGE_VERSION;
+      const leaderVersion = leaders.of(replica.range)?.status.version ?? RANGE_VERSION;
       const isHeld = mustMerge && serviceOf(replica) === SERVICE.SESSIONS;
-      if (!isHeld && (replica.leads || leaderLevel < RANGE_VERSION))
-        return { kind: 'raise', range: replica.range, level: RANGE_VERSION_MIN };
+      if (!isHeld && (replica.leads || leaderVersion < RANGE_VERSION))
+        return { kind: 'raise', range: replica.range, version: RANGE_VERSION_MIN };
     }
     return mergeStep(input, (_, upper) => (beginsInOldTenant(upper) ? 0 : undefined));
   },
@@ -52,15 +52,15 @@ export function convertAlone(store: RaftStore, session: number, next: () => numb
       store.merge(upper.id, lower.id, session, next());
     return;
   }
-  for (const { id, epoch, level } of led) {
-    if (level >= RANGE_VERSION) continue;
+  for (const { id, epoch, version } of led) {
+    if (version >= RANGE_VERSION) continue;
     const replica = store.replica(id)!;
     replica.proposeCommand(session, next(), raiseCommand(epoch, RANGE_VERSION));
     store.touch(replica);
   }
 }
 
-type Range = Pick<ReplicaStatus, 'boundary' | 'level'>;
+type Range = Pick<ReplicaStatus, 'boundary' | 'version'>;
 
 /** Returns whether a range of sessions must be merged with the one below it before it can be converted. */
 export function beginsInOldTenant(range: Range): boolean {

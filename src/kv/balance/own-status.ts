@@ -71,7 +71,17 @@ export class OwnStatus {
   }
 
   private begin(replica: Replica, descriptor: Descriptor, previous: Known | undefined, nowMs: number): Known {
-    const { id: range, epoch, boundary, genesis, level, pristine, membersAt, changing, merging } = descriptor;
+    const {
+      id: range,
+      epoch,
+      boundary,
+      genesis,
+      version,
+      pristine,
+      membersAt,
+      changing,
+      merging,
+    } = descriptor;
     const isSameEpoch = previous?.descriptor.epoch === epoch;
     const epochSinceMs = isSameEpoch ? previous.epochSinceMs : nowMs;
     const leads = replica.isLeader;
@@ -87,7 +97,7 @@ export class OwnStatus {
         epoch,
         boundary,
         genesis,
-        level,
+        version,
         pristine,
         membersAt,
         leads,

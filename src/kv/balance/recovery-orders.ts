@@ -7,7 +7,7 @@ import { RECOVERY_STEP } from '../replicated/transitions.js';
 import { type ClusterView, eligible, statusOf } from './cluster-view.js';
 import { holesIn, knownReplicas } from './holes.js';
 import { type OrderAnswer, refused, TENANTS_MAX } from './order-codec.js';
-import { levelOfNewRange } from './upgrade.js';
+import { versionOfNewRange } from './upgrade.js';
 
 /**
  * Creates an empty range on this store in place of a hole. The keys must be a hole in the store's own view too, so that
@@ -33,7 +33,7 @@ export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): O
     ...first,
     genesis: model?.genesis ?? first.genesis,
     epoch: Math.max(counterAfterLoss(store.nowMs()), ...lostEpochs.map(epoch => epoch + RECOVERY_STEP)),
-    level: model === undefined ? levelOfNewRange(view) : Math.max(...known.map(({ level }) => level)),
+    version: model === undefined ? versionOfNewRange(view) : Math.max(...known.map(({ version }) => version)),
     pristine: false,
   };
   // All ranges of a group record which tenants have moved in or out.

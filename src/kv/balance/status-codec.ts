@@ -30,7 +30,7 @@ export interface PublishedStore {
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports. */
-  readonly level: number;
+  readonly version: number;
 }
 
 /** A node publishes this as the host of a store whose thread has died, until the restarted thread overwrites it. */
@@ -78,7 +78,7 @@ const replicas = table<PublishedReplica>({
       changing: found.changing(),
       catchingUp: found.catchingUp(),
       restored: found.restored(),
-      level: found.level(),
+      version: found.version(),
       load: {
         bytes: found.bytes(),
         sessions: found.sessions(),
@@ -123,7 +123,7 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
   ReplicaRecord.addFanOut(builder, load.fanOut);
   ReplicaRecord.addSplitKey(builder, parts.splitKey);
   ReplicaRecord.addEpochSinceMs(builder, load.epochSinceMs);
-  ReplicaRecord.addLevel(builder, status.level);
+  ReplicaRecord.addVersion(builder, status.version);
   ReplicaRecord.addCatchingUp(builder, status.catchingUp);
   ReplicaRecord.addRestored(builder, status.restored);
   ReplicaRecord.addSessions(builder, load.sessions);
@@ -132,7 +132,7 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
 }
 
 const stores = table<PublishedStore>({
-  write(builder, { host, node, thread, zone, name, cores, draining, isFull, services, level }) {
+  write(builder, { host, node, thread, zone, name, cores, draining, isFull, services, version }) {
     const words = builder.createString(name);
     const place = builder.createString(zone);
     const taken = StoreRecord.createServicesVector(builder, services as number[]);
@@ -143,7 +143,7 @@ const stores = table<PublishedStore>({
       cores,
       draining,
       taken,
-      level,
+      version,
       node,
       thread,
       place,
@@ -162,7 +162,7 @@ const stores = table<PublishedStore>({
       draining: found.draining(),
       isFull: found.full(),
       services: [...bytesOf(found.servicesArray())],
-      level: found.level(),
+      version: found.version(),
     };
     return isStore(store) ? store : undefined;
   },

@@ -24,7 +24,7 @@ import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_OVERRIDES, type RuleOverrides, rulesOf } from './rules-entry.js';
 import type { PublishedStore } from './status-codec.js';
 import { type Publication, StoreStatuses } from './store-statuses.js';
-import { levelOfNewRange } from './upgrade.js';
+import { versionOfNewRange } from './upgrade.js';
 
 export interface StoreManagerOptions {
   readonly store: RaftStore;
@@ -281,9 +281,9 @@ export class StoreManager {
     const { session } = this;
     switch (command.kind) {
       case 'bootstrap': {
-        const level = levelOfNewRange(this.statuses.view());
+        const version = versionOfNewRange(this.statuses.view());
         for (const boundary of command.boundaries)
-          store.bootstrap({ ...firstRange(boundary, store.id, this.options.env.random), level });
+          store.bootstrap({ ...firstRange(boundary, store.id, this.options.env.random), version });
         return true;
       }
       case 'change': {
@@ -301,7 +301,7 @@ export class StoreManager {
           store.transfer(command.range, command.to)
         );
       case 'split':
-        if (!isConverted(store.replica(command.range)?.descriptor ?? { level: 0 })) return false;
+        if (!isConverted(store.replica(command.range)?.descriptor ?? { version: 0 })) return false;
         return store.split(command.range, command.epoch, session, sequence, command.key) !== 0;
       case 'merge':
         if (store.replica(command.range)?.descriptor?.epoch !== command.epoch) return false;
@@ -312,7 +312,7 @@ export class StoreManager {
         const replica = store.replica(command.range);
         if (replica?.descriptor === undefined) return false;
         const { epoch } = replica.descriptor;
-        replica.proposeCommand(session, sequence, raiseCommand(epoch, command.level));
+        replica.proposeCommand(session, sequence, raiseCommand(epoch, command.version));
         store.touch(replica);
         return true;
       }
@@ -388,6 +388,6 @@ function hasTakenEffect(command: Command, store: RaftStore): boolean {
     case 'merge':
       return store.replica(command.upper) === undefined;
     case 'raise':
-      return descriptor === undefined || descriptor.level >= command.level;
+      return descriptor === undefined || descriptor.version >= command.version;
   }
 }

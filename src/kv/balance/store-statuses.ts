@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/env.js';
-import { assertLevelSupported } from '../replicated/log-records.js';
+import { assertVersionSupported } from '../replicated/log-records.js';
 import {
   type ClusterView,
   isSameLoad,
@@ -212,7 +212,7 @@ export class StoreStatuses {
 
   private replicaOf(range: number, entry: PublishedReplica, nowMs: number): ReplicaStatus {
     // Fail if the range's version is too high for this release, or the store would wait for its data forever.
-    if (this.self !== 0) assertLevelSupported(entry.level);
+    if (this.self !== 0) assertVersionSupported(entry.version);
     const ageMs = Math.max(0, this.clock.wallMs() - entry.load.epochSinceMs);
     return { ...entry, range, load: { ...entry.load, epochSinceMs: nowMs - ageMs }, silent: [] };
   }
@@ -251,7 +251,7 @@ export class StoreStatuses {
       node: store?.node || id,
       zone: store?.zone ?? '',
       services: store?.services ?? [],
-      level: store?.level ?? 0,
+      version: store?.version ?? 0,
       replicas: isSelf
         ? this.own.map(this.asPublished)
         : [...known.replicas.values()].sort((a, b) => a.range - b.range),

@@ -14,7 +14,7 @@ import {
 /**
  * Raises a range's version (RANGE_VERSION in replicated/records.ts) to the highest one that its members and all stores
  * that accept its service support. Lost stores count until they are forgotten or their
- * nodes have new ones, because they may return with their old release. A level never falls, so raising it rules out a
+ * nodes have new ones, because they may return with their old release. A version never falls, so raising it rules out a
  * downgrade. An operator can keep that option by stopping this balancer before the upgrade.
  */
 export const upgrade: Balancer = {
@@ -22,21 +22,21 @@ export const upgrade: Balancer = {
   decide({ self, view, areHostsCurrent }): Decision {
     if (!areHostsCurrent) return NO_ACTION;
     for (const replica of ledBy(view, self).filter(isConverted)) {
-      const level = supportedLevel(view, replica);
-      if (level > replica.level) return { kind: 'raise', range: replica.range, level };
+      const version = supportedVersion(view, replica);
+      if (version > replica.version) return { kind: 'raise', range: replica.range, version };
     }
     return NO_ACTION;
   },
 };
 
 /** Returns the version of a new range: the newest one, unless a store of the previous release is known. */
-export function levelOfNewRange({ stores }: ClusterView): number {
-  return Math.max(RANGE_VERSION_MIN, Math.min(RANGE_VERSION, ...stores.map(({ level }) => level)));
+export function versionOfNewRange({ stores }: ClusterView): number {
+  return Math.max(RANGE_VERSION_MIN, Math.min(RANGE_VERSION, ...stores.map(({ version }) => version)));
 }
 
-function supportedLevel(view: ClusterView, replica: ReplicaStatus): number {
+function supportedVersion(view: ClusterView, replica: ReplicaStatus): number {
   if (!replica.members.every(({ store }) => statusOf(view, store) !== undefined)) return 0;
-  return Math.min(...view.stores.filter(one => isConcerned(view, one, replica)).map(one => one.level));
+  return Math.min(...view.stores.filter(one => isConcerned(view, one, replica)).map(one => one.version));
 }
 
 function isConcerned(view: ClusterView, status: StoreStatus, replica: ReplicaStatus): boolean {

@@ -16,7 +16,7 @@ export interface RangeLocation {
   /** The stores of the range's voters and learners, which are tried while no leader is known. */
   readonly stores: readonly number[];
   /** The range's version. The answers to attempts do not carry it. */
-  readonly level?: number;
+  readonly version?: number;
 }
 
 /** The locations that overlap an interval, in key order, and whether they cover it without gaps. */
@@ -141,14 +141,14 @@ export function locationsIn({ stores }: ClusterView): RangeLocation[] {
   return stores
     .filter(({ alive }) => alive)
     .flatMap(({ store, replicas }) =>
-      replicas.map(({ range, epoch, boundary, genesis, pristine, leads, term, members, level }) => ({
+      replicas.map(({ range, epoch, boundary, genesis, pristine, leads, term, members, version }) => ({
         range,
         epoch,
         boundary,
         genesis,
         pristine,
         term,
-        level,
+        version,
         leader: leads ? store : 0,
         stores: [...storesOf(members, MEMBER.VOTER), ...storesOf(members, MEMBER.LEARNER)],
       })),
@@ -181,7 +181,7 @@ function isSame(one: RangeLocation, other: RangeLocation): boolean {
     one.range === other.range &&
     one.epoch === other.epoch &&
     one.term === other.term &&
-    one.level === other.level &&
+    one.version === other.version &&
     one.leader === other.leader &&
     one.stores.join() === other.stores.join()
   );

@@ -131,7 +131,7 @@ export class RangeDirectory {
     this.local = undefined;
     const own = this.replicas.map(({ descriptor, raft, leaderStore }) => ({
       ...placeOf(descriptor!, raft.term, leaderStore),
-      level: descriptor!.level,
+      version: descriptor!.version,
     }));
     if (this.view !== undefined) {
       this.cache.load([...own, ...this.published]);
@@ -145,7 +145,7 @@ export class RangeDirectory {
   private noteVersion(locations: readonly RangeLocation[]): number {
     if (locations.length === 0) return this.listedVersion;
     const { genesis } = locations[0]!;
-    const lowest = Math.min(...locations.map(({ level }) => level ?? 0));
+    const lowest = Math.min(...locations.map(({ version }) => version ?? 0));
     this.listedVersion = genesis === this.listedGenesis ? Math.max(lowest, this.listedVersion) : lowest;
     this.listedGenesis = genesis;
     return this.listedVersion;
@@ -226,9 +226,9 @@ function withGaps(locations: readonly RangeLocation[], all: Boundary): RangeLoca
 }
 
 function writeLocation(writer: ByteWriter, location: RangeLocation): void {
-  const { range, epoch, boundary, genesis, pristine, term, leader, level = 0, stores } = location;
+  const { range, epoch, boundary, genesis, pristine, term, leader, version = 0, stores } = location;
   writeSpan(writer.u53(range).u53(epoch), boundary).u53(genesis).u8(Number(pristine));
-  writer.u53(term).u53(leader).u8(level).u8(stores.length);
+  writer.u53(term).u53(leader).u8(version).u8(stores.length);
   for (const store of stores) writer.u53(store);
 }
 
@@ -241,7 +241,7 @@ function readLocation(reader: ByteReader): RangeLocation {
     pristine: reader.u8() === 1,
     term: reader.u53(),
     leader: reader.u53(),
-    level: reader.u8(),
+    version: reader.u8(),
     stores: Array.from({ length: reader.u8() }, () => reader.u53()),
   };
 }

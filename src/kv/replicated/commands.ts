@@ -216,6 +216,6 @@ export function discardCommand(epoch: number): Uint8Array {
   return beginCommand(new ByteWriter(16), COMMAND.DISCARD, epoch).view();
 }
 
-export function raiseCommand(epoch: number, level: number): Uint8Array {
-  return beginCommand(new ByteWriter(16), COMMAND.RAISE, epoch).u8(level).view();
+export function raiseCommand(epoch: number, version: number): Uint8Array {
+  return beginCommand(new ByteWriter(16), COMMAND.RAISE, epoch).u8(version).view();
 }

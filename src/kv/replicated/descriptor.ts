@@ -5,7 +5,7 @@ import { copyOf, recordKey } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { randomU53 } from './identity.js';
-import { readLevel } from './log-records.js';
+import { readRangeVersion } from './log-records.js';
 import { RANGE_VERSION, RECORD } from './records.js';
 
 /** The desired role of a member. A `LEAVING` replica stays a member until a configuration without it is applied. */
@@ -53,7 +53,7 @@ export interface Descriptor {
   /** One of SERVICE in keys.ts. */
   readonly service: number;
   /** The range version that all replicas of the range support (RANGE_VERSION in records.ts). */
-  readonly level: number;
+  readonly version: number;
   readonly epoch: number;
   readonly boundary: Boundary;
   /** The members, sorted by replica id. */
@@ -85,7 +85,7 @@ export function firstRange(boundary: Boundary, store: number, random: Random): D
     service: boundary.start[0]!,
     epoch: 1,
     boundary,
-    level: RANGE_VERSION,
+    version: RANGE_VERSION,
     members: [{ replica: FIRST_REPLICA, store, role: ROLE.VOTER }],
     membersAt: 1,
     changing: false,
@@ -152,8 +152,9 @@ export function storesOf({ members }: Pick<Descriptor, 'members'>): string {
 }
 
 export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): ByteWriter {
-  const { id, genesis, service, level, epoch, boundary, members, membersAt, merging, absorbed } = descriptor;
-  writer.u8(level).u53(id).u53(genesis).u8(service).u53(epoch);
+  const { id, genesis, service, version, epoch, boundary, members, membersAt, merging, absorbed } =
+    descriptor;
+  writer.u8(version).u53(id).u53(genesis).u8(service).u53(epoch);
   writer.blob(boundary.start).blob(boundary.end);
   writer.u16(members.length);
   for (const { replica, store, role } of members) writer.u53(replica).u53(store).u8(role);
@@ -174,7 +175,7 @@ export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): Byt
 
 /** Reads the output of {@link writeDescriptor}. The result shares no bytes with the reader. */
 export function readDescriptor(reader: ByteReader): Descriptor {
-  const level = readLevel(reader);
+  const version = readRangeVersion(reader);
   const id = reader.u53();
   const genesis = reader.u53();
   const service = reader.u8();
@@ -203,7 +204,7 @@ export function readDescriptor(reader: ByteReader): Descriptor {
     id,
     genesis,
     service,
-    level,
+    version,
     epoch,
     boundary,
     members,

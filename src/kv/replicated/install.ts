@@ -6,7 +6,7 @@ import { copyOf, ordered53, recordKey } from '../keys.js';
 import { overlap, type StoreCache } from '../kv.js';
 import type { SnapshotMeta } from '../raft/ready.js';
 import { type Descriptor, descriptorFault, readDescriptor, writeDescriptor } from './descriptor.js';
-import { readLevel, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
+import { readRangeVersion, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span, stateSpans } from './spans.js';
 import type { Turn } from './turn.js';
@@ -18,7 +18,7 @@ export interface SnapshotHead {
 }
 
 function readSnapshotHead(reader: ByteReader): SnapshotHead {
-  readLevel(reader);
+  readRangeVersion(reader);
   return { meta: readSnapshotMeta(reader), descriptor: readDescriptor(reader) };
 }
 
@@ -259,7 +259,7 @@ export class Install {
 }
 
 export function writeSnapshotHead(writer: ByteWriter, { meta, descriptor }: SnapshotHead): void {
-  writer.u8(descriptor.level);
+  writer.u8(descriptor.version);
   writeSnapshotMeta(writer, meta);
   writeDescriptor(writer, descriptor);
 }

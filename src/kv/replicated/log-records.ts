@@ -105,19 +105,19 @@ export function readVersion(reader: ByteReader): number {
 }
 
 /** Reads a range's version, and throws SHOAL_STORAGE_VERSION if this release does not support it. */
-export function readLevel(reader: ByteReader): number {
-  const level = reader.u8();
-  assert(level > 0, 'a descriptor begins with its level');
-  assertLevelSupported(level);
+export function readRangeVersion(reader: ByteReader): number {
+  const version = reader.u8();
+  assert(version > 0, 'a descriptor begins with its version');
+  assertVersionSupported(version);
   // Release 0.1.0 wrote its layout version, 1 or 2, in this place.
-  return Math.max(level, 2);
+  return Math.max(version, 2);
 }
 
 /** Throws SHOAL_STORAGE_VERSION if this release cannot run a replica at the given range version. */
-export function assertLevelSupported(level: number): void {
-  if (level <= RANGE_VERSION) return;
+export function assertVersionSupported(version: number): void {
+  if (version <= RANGE_VERSION) return;
   throw new ShoalError(
     'SHOAL_STORAGE_VERSION',
-    `the cluster's data is at level ${level}, but this release supports only up to ${RANGE_VERSION}`,
+    `the cluster's data is at version ${version}, but this release supports only up to ${RANGE_VERSION}`,
   );
 }

@@ -39,7 +39,7 @@ export const RECORDS_VERSION = 2;
  * releases must agree on: commands, messages, and replicated records. A new range starts at the highest version that all
  * stores support, and its leader raises it once they support a higher one (balance/upgrade.ts). A version never falls.
  *
- * To change one of these formats, raise this number. Write the new format only to ranges whose `Descriptor.level` has
+ * To change one of these formats, raise this number. Write the new format only to ranges whose `Descriptor.version` has
  * reached it, and the previous format to all others. The versions are:
  *
  *   7  the format of release 0.3.0

@@ -12,7 +12,7 @@ export interface Replay {
   readonly keysByInstance: boolean;
   /** Below version 5, a proposer's recency is the index of its last entry, even if that lies in another range's log. */
   readonly ranksByIndex: boolean;
-  /** Below version 6, the number of a will is ignored, and so are the groups of a message's addressees. */
+  /** Below version 6, a deduplication id is ignored, and so are the groups of a message's addressees. */
   readonly ignoresDeduplicationIds: boolean;
   /** The number of proposers that the range remembers. */
   readonly proposersMax: number;
@@ -33,6 +33,6 @@ export function replayOf(version: number): Replay | undefined {
 }
 
 /** Returns whether a range may be served. */
-export function isConverted({ level }: { readonly level: number }): boolean {
-  return level >= RANGE_VERSION_MIN;
+export function isConverted({ version }: { readonly version: number }): boolean {
+  return version >= RANGE_VERSION_MIN;
 }

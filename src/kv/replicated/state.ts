@@ -46,17 +46,17 @@ export class RangeState {
 
   /** Rebuilds the in-memory state from the engine. `isReshaped` is as in `Coprocessor.reset`. */
   open(reader: KvReader, isReshaped = false): void {
-    this.sessions.replay = replayOf(this.descriptor.level);
+    this.sessions.replay = replayOf(this.descriptor.version);
     this.sessions.open(reader);
     this.coprocessor.reset(this.descriptor.boundary, reader, isReshaped);
-    this.coprocessor.setLevel?.(this.descriptor.level);
+    this.coprocessor.setVersion?.(this.descriptor.version);
   }
 
   change(changed: Partial<Descriptor>): void {
     this.descriptor = { ...this.descriptor, ...changed };
     this.dirty = true;
-    this.sessions.replay = replayOf(this.descriptor.level);
-    this.coprocessor.setLevel?.(this.descriptor.level);
+    this.sessions.replay = replayOf(this.descriptor.version);
+    this.coprocessor.setVersion?.(this.descriptor.version);
   }
 
   /** Applies the next entry and appends its output to the turn's. */

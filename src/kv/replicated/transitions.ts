@@ -14,7 +14,7 @@ import {
   storesOf,
   wantedConfiguration,
 } from './descriptor.js';
-import { assertLevelSupported } from './log-records.js';
+import { assertVersionSupported } from './log-records.js';
 import { localSpan } from './spans.js';
 import type { RangeState } from './state.js';
 import { type ApplyResult, type Turn, WAITS } from './turn.js';
@@ -107,10 +107,10 @@ export function applyTransition(
   }
 }
 
-function raise(state: RangeState, level: number): Outcome {
-  assertLevelSupported(level);
-  if (level <= state.descriptor.level) return OUTCOME.REFUSED;
-  state.change({ level });
+function raise(state: RangeState, version: number): Outcome {
+  assertVersionSupported(version);
+  if (version <= state.descriptor.version) return OUTCOME.REFUSED;
+  state.change({ version });
   return OUTCOME.DONE;
 }
 
@@ -247,8 +247,8 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, host: Tran
   ].slice(-ABSORBED_MAX);
   const epoch = Math.max(descriptor.epoch, sourceEpoch) + 1;
   const pristine = descriptor.pristine && source.descriptor.pristine;
-  const level = Math.max(descriptor.level, source.descriptor.level);
-  state.change({ boundary, epoch, absorbed, pristine, level });
+  const version = Math.max(descriptor.version, source.descriptor.version);
+  state.change({ boundary, epoch, absorbed, pristine, version });
   state.sessions.merge(source.sessions, turn.writer);
   state.coprocessor.absorb?.(boundary, range, turn.writer);
   host.removeAbsorbed(source, state.descriptor, turn);

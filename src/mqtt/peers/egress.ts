@@ -125,7 +125,7 @@ export class Egress {
       const call = needsReply ? this.callFor(publication, source, target) : null;
       if (isWritten) this.caller.repeat(call);
       else this.write(publication, source, peer, null, call);
-      // A will's number and a timestamp depend on the peer's frame version.
+      // A deduplication id and a timestamp depend on the peer's frame version.
       isWritten = publication.deduplicationId === 0 && stampOf(publication, null) === 0;
       this.send(publication, source, peer, null, call);
     }
@@ -168,9 +168,9 @@ export class Egress {
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
     const group = asksName ? { keyBytes: offer!.keyBytes, take: offer!.take + ASKS_NAME } : offer;
-    const will = offer === null ? publication.deduplicationId : 0;
+    const deduplicationId = offer === null ? publication.deduplicationId : 0;
     const isStamped = stampOf(publication, offer) !== 0;
-    writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, will, isStamped);
+    writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, deduplicationId, isStamped);
   }
 
   /** Sends the frame that `write` has prepared, and remembers it so that later messages can be appended. */

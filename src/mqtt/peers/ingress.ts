@@ -242,7 +242,7 @@ export class Ingress {
     publication.reset();
     publication.isRemote = true;
     publication.take = view.take;
-    publication.deduplicationId = view.will;
+    publication.deduplicationId = view.deduplicationId;
     publication.source = view.source;
     publication.onlyGroup = from.group;
     publication.replyPeer = from.peer;

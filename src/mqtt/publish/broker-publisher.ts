@@ -106,7 +106,8 @@ export function publishStoredWill(shard: Shard, peer: number, callId: number, re
         decision === null ? STATUS.UNAVAILABLE : STATUS.OK,
       );
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
-    if (peer !== router.links.main) publication.deduplicationId = router.wills.ofStored(publication);
+    if (peer !== router.links.main)
+      publication.deduplicationId = router.deduplicationIds.ofStored(publication);
     publication.publishedAtMs = router.wallMs();
     if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
     publication.replyPeer = peer;

@@ -33,7 +33,12 @@ export function wrapIfDelayed(
   if (delay?.kind !== 'valid') return;
   publication.origin = null;
   const message = Object.assign(publication.toMessage(new Message()), { topic: Buffer.from(delay.topic) });
-  const delayed = { dueMs: delay.dueMs, number: shard.router.wills.next(), message, origin: originOf() };
+  const delayed = {
+    dueMs: delay.dueMs,
+    deduplicationId: shard.router.deduplicationIds.next(),
+    message,
+    origin: originOf(),
+  };
   const { limits } = shard.tenants.policyOf(tenant);
   const envelope = writeEnvelope(new ByteWriter(publication.costBytes), limits, delayed);
   publication.onlyStored = 'delayed';

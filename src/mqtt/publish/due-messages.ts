@@ -56,13 +56,13 @@ function publishJudged(
     settle();
   });
   tenants.accountOf(tenant); // The messages are subject to the quotas of stored data.
-  for (const [at, { message, number, origin }] of all.entries()) {
+  for (const [at, { message, deduplicationId, origin }] of all.entries()) {
     const publication = Publication.of(message);
     if (!decisions[at]) {
       willRights.countDropped(tenant, origin?.clientId, publication.topicBytes, 'delayed message');
       continue;
     }
-    publication.deduplicationId = number;
+    publication.deduplicationId = deduplicationId;
     publication.publishedAtMs = router.wallMs();
     if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.monitor?.published(tenant, origin?.clientId, publication, 'delayed');

@@ -106,7 +106,7 @@ export class Publication {
    * True for a will. No client resends it, so the store accepts it even if another connection has the session by then.
    */
   isWill = false;
-  /** The number of a will that is stored (contract/will.ts); 0 for all other messages. */
+  /** The id of a stored will, a delayed or a returned message (contract/will.ts); 0 for all other messages. */
   deduplicationId = 0;
   /** For a message from another node, the publisher's `Source.sourceKey`. */
   source = 0;

@@ -27,11 +27,11 @@ export function publishReturned(router: Router, peer: number, callId: number, re
     settle();
   });
   while (reader.remaining > 0) {
-    const number = reader.u53();
+    const deduplicationId = reader.u53();
     const publication = Publication.of(readMessage(reader, message));
-    publication.deduplicationId = number;
+    publication.deduplicationId = deduplicationId;
     publication.onlyGroup = group;
-    // Ranges remember a number for ten minutes from the message's time.
+    // Ranges remember an id for ten minutes from the message's time.
     publication.expirySeconds = publication.remainingSeconds(nowMs);
     publication.publishedAtMs = nowMs;
     if (publication.expirySeconds === 0) counters.values[DROPS + DROP.EXPIRED]! += 1;

@@ -7,7 +7,7 @@ import { INSERT_RESULT } from '../../contract/inbox.js';
 import { addressee, type Inserted, readInserted } from '../../contract/inbox-messages.js';
 import { readExceededQuota } from '../../contract/retain.js';
 import type { EncodedSpans } from '../../contract/spans.js';
-import { isReturnedNumber } from '../../contract/will.js';
+import { isReturnedId } from '../../contract/will.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { REASON } from '../codec/packet.js';
 import type { Call } from '../peers/caller.js';
@@ -207,7 +207,7 @@ export class InsertCall extends AckCall {
   send(): void {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
     // A message that a member has returned to its group already counts against the quota.
-    const isReturned = isReturnedNumber(this.publication.deduplicationId);
+    const isReturned = isReturnedId(this.publication.deduplicationId);
     if (hasReceivers && !isReturned && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
     this.router.sendInsert(this.publication, this);

@@ -55,7 +55,7 @@ export class Router {
   readonly cache: RouteCache;
   readonly cacheLease: CacheLease;
   private readonly recent: RecentTopics;
-  readonly wills: DeduplicationIds;
+  readonly deduplicationIds: DeduplicationIds;
   private readonly parts = new BurstParts();
   readonly wallMs: () => number;
   private readonly keys: HashKeys;
@@ -80,7 +80,7 @@ export class Router {
     caller: Caller,
     counters: CounterBlock,
     keys: HashKeys,
-    wills: DeduplicationIds,
+    deduplicationIds: DeduplicationIds,
     wallMs: () => number,
     { topicCacheEntriesMax, topicCacheBytesMax }: Pick<Limits, 'topicCacheEntriesMax' | 'topicCacheBytesMax'>,
   ) {
@@ -93,7 +93,7 @@ export class Router {
     this.counters = counters;
     this.qos0RetainCall = new Qos0RetainCall(counters);
     this.keys = keys;
-    this.wills = wills;
+    this.deduplicationIds = deduplicationIds;
     this.recent = new RecentTopics(keys);
     // Both tables are probed with one pass over a topic, and each has half of the memory for its results.
     const hashes = new LevelHashes(keys);
@@ -244,7 +244,8 @@ export class Router {
   deliverLocals(publication: Publication, topic: Topic, publisher: Source | null): void {
     const { subscriptions, deniedReaders, deniedLiveReaders } = this.subscribers.of(topic);
     publication.receivers += subscriptions.length + deniedReaders;
-    if (publication.deduplicationId !== 0 && this.wills.isRepeated(publication.deduplicationId)) return;
+    if (publication.deduplicationId !== 0 && this.deduplicationIds.isRepeated(publication.deduplicationId))
+      return;
     if (deniedReaders > 0)
       this.counters.values[DROPS + DROP.READ_DENIED]! +=
         publication.count * (publication.qos === 0 ? deniedReaders : deniedLiveReaders);

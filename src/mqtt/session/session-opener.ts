@@ -59,7 +59,7 @@ export class SessionOpener {
   private readonly connection: Connection;
   private packet: ConnectPacket;
   private readonly identity: Identity;
-  /** The will with its number if the inbox stores it, otherwise null. */
+  /** The will with its deduplication id if the inbox stores it, otherwise null. */
   private will: Will | null = null;
   /** True once the claim on the client id has been sent. */
   private claimed = false;
@@ -208,7 +208,7 @@ export class SessionOpener {
     );
     // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
-    if (hasWill) this.will = { ...will, number: shard.router.wills.next() };
+    if (hasWill) this.will = { ...will, deduplicationId: shard.router.deduplicationIds.next() };
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
     const nowMs = shard.wallMs();
     const writer = shard.caller.begin(OP.INBOX_ATTACH, call);

@@ -2,7 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
-import { WILL_NUMBER_MIN } from '../../contract/will.js';
+import { WILL_ID_MIN } from '../../contract/will.js';
 import type { WillMessage } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
 import { type Publisher, Step } from '../publish/publisher.js';
@@ -10,41 +10,41 @@ import { countRefusal, failureOfWill } from '../publish/store-calls.js';
 
 export interface Will extends WillMessage {
   /** Identifies a stored will, so that repeats can be dropped (contract/will.ts). */
-  readonly number?: number;
+  readonly deduplicationId?: number;
 }
 
 /** A thread remembers at least this many delivered deduplication ids, and at most twice as many. */
 const KNOWN_MIN = 65_536;
 
-/** Assigns numbers to wills, and remembers the numbers of the wills that this thread has already delivered. */
+/** Assigns deduplication ids, and remembers those of the messages that this thread has already delivered. */
 export class DeduplicationIds {
   private last: number;
   private known = new Set<number>();
   private older = new Set<number>();
 
   constructor(random: Random) {
-    this.last = WILL_NUMBER_MIN + random.u32() * 2 ** 19 + (random.u32() >>> 13);
+    this.last = WILL_ID_MIN + random.u32() * 2 ** 19 + (random.u32() >>> 13);
   }
 
   next(): number {
     return ++this.last;
   }
 
-  /** Returns the number of a stored will, or a new number if an older release stored the will without one. */
+  /** Returns the id of a stored will, or a new id if an older release stored the will without one. */
   ofStored({ publishedAtMs }: Publication): number {
-    return publishedAtMs >= WILL_NUMBER_MIN ? publishedAtMs : this.next();
+    return publishedAtMs >= WILL_ID_MIN ? publishedAtMs : this.next();
   }
 
-  isRepeated(will: number): boolean {
-    if (this.known.has(will) || this.older.has(will)) return true;
+  isRepeated(id: number): boolean {
+    if (this.known.has(id) || this.older.has(id)) return true;
     if (this.known.size === KNOWN_MIN) [this.older, this.known] = [this.known, new Set()];
-    this.known.add(will);
+    this.known.add(id);
     return false;
   }
 }
 
 /**
- * Stores a numbered will as a retained message before it is delivered. Repeated deliveries are dropped, so a client
+ * Stores a will with a deduplication id as a retained message before it is delivered. Repeated deliveries are dropped, so a client
  * that subscribes between two attempts can receive the will only as a retained message.
  *
  * A lookup can find the will before it is delivered, so the next flush waits for its dispatch (peers/flusher.ts).
@@ -98,7 +98,7 @@ export class RetainWillStep extends Step {
 export function willToPublication(will: Will, nowMs: number): Publication {
   const publication = new Publication();
   publication.isWill = true;
-  publication.deduplicationId = will.number ?? 0;
+  publication.deduplicationId = will.deduplicationId ?? 0;
   publication.topicBytes = Buffer.from(will.topic, 'utf8');
   publication.qos = will.qos;
   publication.retain = will.retain;
@@ -113,8 +113,8 @@ export function willToPublication(will: Will, nowMs: number): Publication {
 
 /**
  * Builds the message that the inbox or another node keeps until the will is due. Its time field holds the will's
- * number.
+ * deduplication id.
  */
 export function willToStoredMessage(will: Will): Message {
-  return willToPublication(will, will.number ?? 0).toMessage(new Message());
+  return willToPublication(will, will.deduplicationId ?? 0).toMessage(new Message());
 }

@@ -249,7 +249,7 @@ function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeR
   if (successorOf(view, status) !== undefined) return [succeeded(name, forget, naming)];
   if (naming.every(row => canSpare(row, id))) {
     if (leavesForGood(status)) return [];
-    const isOlder = view.stores.every(({ alive, level }) => !alive || level > status.level);
+    const isOlder = view.stores.every(({ alive, version }) => !alive || version > status.version);
     const held = isOlder
       ? ' It ran an older release, so the ranges keep their version until it is back or forgotten.'
       : '';

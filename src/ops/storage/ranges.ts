@@ -185,14 +185,14 @@ function stateOf(view: ClusterView, { range, changing, members }: ReplicaStatus,
 }
 
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
-  const { range, boundary, epoch, level, genesis, pristine, load } = replica;
+  const { range, boundary, epoch, version, genesis, pristine, load } = replica;
   const { bytes, sessions, writesPerSecond, applyMicros, queriesPerSecond, splitKey } = load;
   return {
     id: formatRange(range),
     ...keysRow(boundary),
     sole: false,
     epoch,
-    level,
+    level: version,
     genesis: genesis.toString(36),
     pristine,
     bytes,

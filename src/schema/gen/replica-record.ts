@@ -153,7 +153,7 @@ sole():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-level():number {
+version():number {
   const offset = this.bb!.__offset(this.bb_pos, 42);
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 2;
 }
@@ -306,8 +306,8 @@ static addSole(builder:flatbuffers.Builder, sole:boolean) {
   builder.addFieldInt8(18, +sole, +false);
 }
 
-static addLevel(builder:flatbuffers.Builder, level:number) {
-  builder.addFieldInt8(19, level, 2);
+static addVersion(builder:flatbuffers.Builder, version:number) {
+  builder.addFieldInt8(19, version, 2);
 }
 
 static addCatchingUp(builder:flatbuffers.Builder, catchingUp:boolean) {
@@ -331,7 +331,7 @@ static endReplicaRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, genesis:number, pristine:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, level:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
+static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, replica:number, leads:boolean, term:number, membersOffset:flatbuffers.Offset, membersAt:number, genesis:number, pristine:boolean, changing:boolean, bytes:number, writesPerSecond:number, queriesPerSecond:number, queryMicros:number, fanOut:number, splitKeyOffset:flatbuffers.Offset, epochSinceMs:number, sole:boolean, version:number, catchingUp:boolean, restored:boolean, sessions:number, applyMicros:number):flatbuffers.Offset {
   ReplicaRecord.startReplicaRecord(builder);
   ReplicaRecord.addEpoch(builder, epoch);
   ReplicaRecord.addStart(builder, startOffset);
@@ -352,7 +352,7 @@ static createReplicaRecord(builder:flatbuffers.Builder, epoch:number, startOffse
   ReplicaRecord.addSplitKey(builder, splitKeyOffset);
   ReplicaRecord.addEpochSinceMs(builder, epochSinceMs);
   ReplicaRecord.addSole(builder, sole);
-  ReplicaRecord.addLevel(builder, level);
+  ReplicaRecord.addVersion(builder, version);
   ReplicaRecord.addCatchingUp(builder, catchingUp);
   ReplicaRecord.addRestored(builder, restored);
   ReplicaRecord.addSessions(builder, sessions);

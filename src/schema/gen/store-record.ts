@@ -59,7 +59,7 @@ servicesArray():Uint8Array|null {
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
-level():number {
+version():number {
   const offset = this.bb!.__offset(this.bb_pos, 14);
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 2;
 }
@@ -122,8 +122,8 @@ static startServicesVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
-static addLevel(builder:flatbuffers.Builder, level:number) {
-  builder.addFieldInt8(5, level, 2);
+static addVersion(builder:flatbuffers.Builder, version:number) {
+  builder.addFieldInt8(5, version, 2);
 }
 
 static addNode(builder:flatbuffers.Builder, node:number) {
@@ -155,14 +155,14 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, level:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
   StoreRecord.addCores(builder, cores);
   StoreRecord.addDraining(builder, draining);
   StoreRecord.addServices(builder, servicesOffset);
-  StoreRecord.addLevel(builder, level);
+  StoreRecord.addVersion(builder, version);
   StoreRecord.addNode(builder, node);
   StoreRecord.addThread(builder, thread);
   StoreRecord.addZone(builder, zoneOffset);

@@ -118,7 +118,7 @@ export class StoreDriver implements Closable, StoreHandler {
         cores,
         draining: options.isDraining === true,
         isFull: false,
-        level: RANGE_VERSION,
+        version: RANGE_VERSION,
         services: services.map(({ start }) => start[0]!),
       },
       loadOf: range => ({ ...this.hintsOf(range), ...attempts.load.of(range) }),

@@ -210,9 +210,9 @@ function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillE
 }
 
 function checkDelayedId(reader: ByteReader): void {
-  const { dueMs, number } = readDelayedId(reader);
+  const { dueMs, deduplicationId } = readDelayedId(reader);
   assert(
-    Number.isSafeInteger(dueMs) && Number.isSafeInteger(number),
+    Number.isSafeInteger(dueMs) && Number.isSafeInteger(deduplicationId),
     'the id of a delayed message fits a key',
   );
 }

@@ -50,8 +50,8 @@ it.each([
   [BACKLOG_VERSION, 5],
 ])(
   'at range version %i every replica queues %i of five messages, whatever its own budget is',
-  (level, queued) => {
-    const cluster = new StoreCluster(3, level);
+  (version, queued) => {
+    const cluster = new StoreCluster(3, version);
     const [gateway] = cluster.stores;
     // A reply needs the other replicas.
     const reply = gateway.reply.bind(gateway);

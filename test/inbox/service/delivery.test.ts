@@ -5,7 +5,7 @@ import { OP, STATUS } from '../../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../../src/contract/inbox.js';
 import { addressee, writeAddressees, writeInsert } from '../../../src/contract/inbox-messages.js';
 import { writeSpans } from '../../../src/contract/spans.js';
-import { WILL_NUMBER_MIN } from '../../../src/contract/will.js';
+import { WILL_ID_MIN } from '../../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { InboxKeys } from '../../../src/inbox/state/keys.js';
 import { notesIn, readNote, releaseCommand, writeStamp } from '../../../src/inbox/state/publisher-dedup.js';
@@ -332,7 +332,7 @@ describe('a shared group in several ranges', () => {
 
   it.each([
     ['QoS 2 message', 0],
-    ['will', WILL_NUMBER_MIN],
+    ['will', WILL_ID_MIN],
   ])('gets a repeated %s through the member of the first attempt', (_, will) => {
     const first = begin(GROUP);
     const store = diesBeforeMark(first, { member: 'zoe', ...(will !== 0 && { will }) });

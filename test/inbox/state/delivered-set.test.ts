@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { writeRetain } from '../../../src/contract/retain.js';
-import { WILL_NUMBER_MIN } from '../../../src/contract/will.js';
+import { WILL_ID_MIN } from '../../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
@@ -24,7 +24,7 @@ import {
 } from '../inbox-calls.js';
 
 const { SESSIONS, RETAINED } = SERVICE;
-const WILL = WILL_NUMBER_MIN + 1;
+const WILL = WILL_ID_MIN + 1;
 /** A range remembers a will for ten minutes. */
 const WILL_KNOWN_MS = 600_000;
 /** The last client ids sort differently by UTF-16 code units than by UTF-8 bytes. */

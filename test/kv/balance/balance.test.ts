@@ -317,28 +317,28 @@ describe('upgrade', () => {
   const between7and8 = () => {
     const model = new Model(4);
     const range = model.addRange('a', 'b', [1, 2, 3]);
-    for (const store of model.stores) store.level = 8;
+    for (const store of model.stores) store.version = 8;
     return { model, range };
   };
 
-  it('raises a range’s level when all current and possible members support it', () => {
+  it('raises a range’s version when all current and possible members support it', () => {
     const { model, range } = between7and8();
     for (const late of [2, 4]) {
-      model.stores[late - 1]!.level = 7;
+      model.stores[late - 1]!.version = 7;
       model.settle();
-      expect(range.level).toBe(7);
-      model.stores[late - 1]!.level = 8;
+      expect(range.version).toBe(7);
+      model.stores[late - 1]!.version = 8;
     }
     model.settle();
-    expect(range.level).toBe(8);
+    expect(range.version).toBe(8);
   });
 
   it('waits for a member that is lost, and for one that nobody knows', () => {
     const { model, range } = between7and8();
-    model.stores[2]!.level = 7;
+    model.stores[2]!.version = 7;
     model.kill(3);
     model.settle(DEFAULT_RULES.replaceAfterMs / 2);
-    expect(range.level).toBe(7);
+    expect(range.version).toBe(7);
     const input = model.input(1);
     const stores = input.view.stores.filter(({ store }) => store !== 3);
     expect(upgrade.decide({ ...input, view: { stores } })).toEqual({ kind: 'content' });

@@ -14,8 +14,8 @@ it('a lone node merges a tenant that was split by hand before it raises any rang
   const seen = new Set<string>();
   let sequence = 0;
   for (let second = 0; second < 4; second++) {
-    const levels = [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor!.level);
-    seen.add(`${store.starts(SERVICE.SESSIONS)}: ${levels.join('')}`);
+    const versions = [...store.ranges.raft.replicas].map(({ descriptor }) => descriptor!.version);
+    seen.add(`${store.starts(SERVICE.SESSIONS)}: ${versions.join('')}`);
     convertAlone(store.ranges.raft, 5, () => ++sequence);
     cluster.pass(1000);
   }

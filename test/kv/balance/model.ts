@@ -28,7 +28,7 @@ interface ModelStore {
   readonly id: number;
   node: number;
   zone: string;
-  level: number;
+  version: number;
   alive: boolean;
   sinceMs: number;
   draining: boolean;
@@ -40,7 +40,7 @@ interface ModelStore {
 
 interface ModelRange {
   readonly id: number;
-  level: number;
+  version: number;
   epoch: number;
   boundary: Boundary;
   genesis: number;
@@ -83,7 +83,7 @@ export class Model {
       id: this.stores.length + 1,
       node: this.stores.length + 1,
       zone: '',
-      level: RANGE_VERSION_MIN,
+      version: RANGE_VERSION_MIN,
       alive: true,
       sinceMs: this.nowMs,
       draining: false,
@@ -109,7 +109,7 @@ export class Model {
   addRange(start: string, end: string, stores: readonly number[], load: Partial<RangeLoad> = {}): ModelRange {
     const range: ModelRange = {
       id: ++this.ids,
-      level: RANGE_VERSION_MIN,
+      version: RANGE_VERSION_MIN,
       epoch: 1,
       boundary: between(start, end),
       genesis: 7,
@@ -132,7 +132,7 @@ export class Model {
     id,
     node,
     zone,
-    level,
+    version,
     alive,
     sinceMs,
     draining,
@@ -151,7 +151,7 @@ export class Model {
       draining,
       isFull,
       cores: 2,
-      level,
+      version,
       name: `n${id}`,
       services: this.servicesOf.get(id) ?? this.services.map(({ start }) => start[0]!),
       replicas: [...replicas, ...left].sort((a, b) => a.range - b.range),
@@ -159,11 +159,11 @@ export class Model {
   }
 
   replica(range: ModelRange, store: number): ReplicaStatus {
-    const { id, level, epoch, boundary, term, members, membersAt, genesis, pristine, leader, load } = range;
+    const { id, version, epoch, boundary, term, members, membersAt, genesis, pristine, leader, load } = range;
     const leads = leader === store;
     return {
       range: id,
-      level,
+      version,
       epoch,
       boundary,
       replica: members.find(member => member.store === store)!.replica,
@@ -243,17 +243,18 @@ export class Model {
     }
     if (range.leader !== self) throw new Error(`${command.kind} by a store that does not lead`);
     if (command.kind === 'transfer') this.transfer(range, command.to);
-    else if (command.kind === 'raise') this.raise(range, command.level);
+    else if (command.kind === 'raise') this.raise(range, command.version);
     else if (command.kind === 'change')
       this.change(range, command.voters, command.learners, command.membersAt);
     else if (command.kind === 'split') this.split(range, command.key);
     else this.merge(range, command.upper, self);
   }
 
-  private raise(range: ModelRange, level: number): void {
-    const tooLow = range.members.some(({ store }) => this.store(store).level < level);
-    if (level <= range.level || tooLow) throw new Error('a level that a member cannot follow, or that falls');
-    range.level = level;
+  private raise(range: ModelRange, version: number): void {
+    const tooLow = range.members.some(({ store }) => this.store(store).version < version);
+    if (version <= range.version || tooLow)
+      throw new Error('a version that a member cannot follow, or that falls');
+    range.version = version;
   }
 
   private transfer(range: ModelRange, to: number): void {

@@ -167,43 +167,43 @@ describe('ranges of sessions', () => {
 describe('the conversion of old ranges', () => {
   function old(...bounds: string[]) {
     const model = new Model(4, [between('s', 't')]);
-    for (const store of model.stores) store.level = 8;
+    for (const store of model.stores) store.version = 8;
     for (let at = 1; at < bounds.length; at++)
-      model.addRange(bounds[at - 1]!, bounds[at]!, [1, 2, 3], { bytes: 2 ** 29 }).level = 6;
+      model.addRange(bounds[at - 1]!, bounds[at]!, [1, 2, 3], { bytes: 2 ** 29 }).version = 6;
     return model;
   }
-  const levels = ({ ranges }: Model) => ranges.map(({ boundary, level }) => `${boundary.end} ${level}`);
+  const versions = ({ ranges }: Model) => ranges.map(({ boundary, version }) => `${boundary.end} ${version}`);
 
   it('waits while a node runs a release that is too old', () => {
     const model = old('s', 't');
     model.areHostsCurrent = false;
     model.settle(CALM_MS);
-    expect(levels(model)).toEqual(['t 6']);
+    expect(versions(model)).toEqual(['t 6']);
     model.areHostsCurrent = true;
     model.settle(CALM_MS);
-    expect(levels(model)).toEqual(['t 8']);
+    expect(versions(model)).toEqual(['t 8']);
   });
 
   it('does not wait for a member that has not returned', () => {
     const input = old('s', 't').input(1);
     const view = { stores: input.view.stores.filter(({ store }) => store !== 3) };
-    expect(conversion.decide({ ...input, view })).toMatchObject({ kind: 'raise', level: 7 });
+    expect(conversion.decide({ ...input, view })).toMatchObject({ kind: 'raise', version: 7 });
   });
 
   it('is proposed by a follower only if the leader runs the previous release', () => {
     const model = old('s', 't');
     expect(conversion.decide(model.input(2))).toEqual({ kind: 'content' });
     const mixed = old('s', 't');
-    mixed.stores[0]!.level = 7;
-    expect(conversion.decide(mixed.input(2))).toMatchObject({ kind: 'raise', level: 7 });
+    mixed.stores[0]!.version = 7;
+    expect(conversion.decide(mixed.input(2))).toMatchObject({ kind: 'raise', version: 7 });
   });
 
   it('comes only after the ranges of a tenant that was split by hand have been merged', () => {
     const model = old('s', 'sacme\0zm', 'sbeta', 't');
     model.settle(CALM_MS);
-    expect(levels(model)).toEqual(['sbeta 8', 't 8']);
+    expect(versions(model)).toEqual(['sbeta 8', 't 8']);
     const steps = model.commands.filter(
-      one => one.kind === 'merge' || (one.kind === 'raise' && one.level === 7),
+      one => one.kind === 'merge' || (one.kind === 'raise' && one.version === 7),
     );
     expect(steps.map(({ kind }) => kind)).toEqual(['merge', 'raise', 'raise']);
   });

@@ -39,7 +39,7 @@ const replica: fc.Arbitrary<PublishedReplica> = fc.record({
   changing: fc.boolean(),
   catchingUp: fc.boolean(),
   restored: fc.boolean(),
-  level: fc.integer({ min: 2, max: 255 }),
+  version: fc.integer({ min: 2, max: 255 }),
   load: fc.record({
     bytes: figure,
     writesPerSecond: figure,
@@ -63,7 +63,7 @@ const store: fc.Arbitrary<PublishedStore> = fc.record({
   draining: fc.boolean(),
   isFull: fc.boolean(),
   services: fc.array(fc.integer({ min: 0, max: 255 }), { maxLength: 32 }),
-  level: fc.integer({ min: 2, max: 255 }),
+  version: fc.integer({ min: 2, max: 255 }),
 });
 
 function damaged<T>(values: fc.Arbitrary<T>, encode: (value: T) => Uint8Array): fc.Arbitrary<Uint8Array> {
@@ -127,7 +127,7 @@ describe('statuses', () => {
       draining: false,
       isFull: false,
       services: [],
-      level: 2,
+      version: 2,
     };
     expect(decodeStore(builder.asUint8Array())).toEqual(read);
   });

@@ -38,7 +38,7 @@ export class StoreManagers {
         draining: false,
         isFull: false,
         services: [SERVICE],
-        level: 7,
+        version: 7,
       },
       services: [{ start: registerKey(''), end: Uint8Array.of(SERVICE + 1) }],
       loadOf: () => ({

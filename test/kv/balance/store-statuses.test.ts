@@ -19,7 +19,7 @@ const STORE = {
   cores: 2,
   draining: false,
   services: [0x61],
-  level: 2,
+  version: 2,
 };
 
 class Fixture {

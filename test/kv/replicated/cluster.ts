@@ -277,7 +277,7 @@ export class Cluster {
       epoch: 1,
       membersAt: 1,
       changing: false,
-      level: RANGE_VERSION_MIN,
+      version: RANGE_VERSION_MIN,
       boundary: { start: this.keyOf(start), end: this.keyOf(end) },
       members,
       nextReplica: members.length + 1,

@@ -181,7 +181,7 @@ const DESCRIPTOR: Descriptor = {
   genesis: 9,
   service: 0x72,
   epoch: 2 ** 40,
-  level: 2,
+  version: 2,
   boundary: { start: Uint8Array.of(0x72), end: Uint8Array.of(0x72, 0xff) },
   members: [
     { replica: 1, store: 2 ** 52, role: 0 },

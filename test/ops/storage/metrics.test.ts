@@ -20,7 +20,7 @@ function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answe
       host: 70 + store,
       services: [0x6d],
       draining: false,
-      level: 2,
+      version: 2,
     };
     statuses.applyEntry(storeKey(store), encodeStore(entry));
     for (const replica of replicas)

@@ -11,7 +11,11 @@ const WHOLE: RangeSpec = { id: 40, stores: [1, 2, 3] };
 const LOST = { alive: false, sinceMs: NOW_MS - 120_000 };
 
 function sessions(id: number, start: string, end: string): RangeSpec {
-  return { ...WHOLE, id, more: { level: 6, boundary: { start: Buffer.from(start), end: Buffer.from(end) } } };
+  return {
+    ...WHOLE,
+    id,
+    more: { version: 6, boundary: { start: Buffer.from(start), end: Buffer.from(end) } },
+  };
 }
 
 function examine(picture: ClusterView, more: Partial<KvDoctorInput> = {}): readonly Finding[] {
@@ -107,7 +111,7 @@ describe('the findings about the replicated storage', () => {
 
   it('name the tenants that were split by hand, which hold the conversion back', () => {
     const ranges = [sessions(40, 's', 'sacme\0zm'), sessions(41, 'sacme\0zm', 'sb'), sessions(42, 'sb', 't')];
-    const upgraded = { level: 7, services: [SERVICE.SESSIONS] };
+    const upgraded = { version: 7, services: [SERVICE.SESSIONS] };
     expect(finding(pictureOf(3, ranges, { 1: upgraded, 2: upgraded, 3: upgraded })).what).toMatch(
       /are not served .* merged: acme\.$/,
     );
@@ -204,7 +208,9 @@ describe('the findings about the replicated storage', () => {
   });
 
   it('say that a lost store of an older release holds the version back', () => {
-    expect(finding(pictureOf(4, [WHOLE], { 4: { ...LOST, level: 1 } })).what).toContain('keep their version');
+    expect(finding(pictureOf(4, [WHOLE], { 4: { ...LOST, version: 1 } })).what).toContain(
+      'keep their version',
+    );
   });
 
   it('report members whose stores were forgotten', () => {

@@ -37,7 +37,7 @@ export function pictureOf(
       zone: '',
       name: `apply-0@${'abcdefgh'[store - 1]}`,
       services: [SERVICE.MAP],
-      level: 7,
+      version: 7,
       replicas: ranges
         .filter(range => [...range.stores, ...(range.learners ?? [])].includes(store))
         .map(range => replicaOf(range, store)),
@@ -64,7 +64,7 @@ function replicaOf(range: RangeSpec, store: number): ReplicaStatus {
     catchingUp: false,
     restored: false,
     leads,
-    level: 7,
+    version: 7,
     boundary: {
       start: mapKeyOf(from),
       end: to === undefined ? Uint8Array.of(SERVICE.MAP + 1) : mapKeyOf(to),

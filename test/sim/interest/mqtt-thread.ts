@@ -99,8 +99,16 @@ export class SimMqtt {
       store: -1,
       places: new Map(),
     };
-    const wills = new DeduplicationIds(node.random.fork('wills'));
-    this.router = new SimRouter(links, this.caller, COUNTERS, node.keys, wills, thread.nowMs, LIMITS);
+    const deduplicationIds = new DeduplicationIds(node.random.fork('wills'));
+    this.router = new SimRouter(
+      links,
+      this.caller,
+      COUNTERS,
+      node.keys,
+      deduplicationIds,
+      thread.nowMs,
+      LIMITS,
+    );
     this.router.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');
     const { cacheLease } = this.router;

@@ -171,7 +171,7 @@ export class RangeStoreNode implements Process {
         draining: false,
         isFull: false,
         services: [world.service, LEDGER],
-        level: RANGE_VERSION,
+        version: RANGE_VERSION,
       },
       get services() {
         return [wholeService(world.service), WHOLE_LEDGER].filter(

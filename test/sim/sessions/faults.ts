@@ -241,7 +241,7 @@ export function move(world: SessionWorld): void {
 
 /** Restarts a node of the previous release with the current release. */
 export function upgrade(store: StoreNode): void {
-  store.level = RANGE_VERSION;
+  store.version = RANGE_VERSION;
   if (!store.node.isUp) return;
   store.crash();
   startAgain(store.world, store, 100);

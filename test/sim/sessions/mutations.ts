@@ -121,7 +121,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/mqtt/publish/due-messages',
-        'publication.deduplicationId = number',
+        'publication.deduplicationId = deduplicationId',
         'publication.deduplicationId = 0',
       ),
     ],

@@ -41,7 +41,7 @@ export class StoreNode implements Process {
   readonly random: SeededRandom;
   readonly limits: InboxLimits;
   /** The range version of the release that the node runs from its next start on. */
-  level = RANGE_VERSION;
+  version = RANGE_VERSION;
   name: string;
   disk: NodeDisk;
   ranges!: StoreRanges;
@@ -160,7 +160,7 @@ export class StoreNode implements Process {
         draining: false,
         isFull: false,
         services: SERVICES,
-        level: this.level,
+        version: this.version,
       },
       get services() {
         return SERVICES.filter(service => !bootstrapped.has(service)).map(wholeService);

@@ -237,7 +237,7 @@ function live(world: SessionWorld, scenario: SessionScenario, { forMs }: Session
   const share = forMs !== undefined ? forMs / WORK_MS : scenario.isBrief === true ? 1 / 8 : 1;
   if (scenario.faults.includes(join) && world.random.chance(0.5)) {
     const old = world.stores[0]!;
-    old.level = RANGE_VERSION_MIN;
+    old.version = RANGE_VERSION_MIN;
     time.after(STARTUP_MS + (share * WORK_MS) / 4, () => upgrade(old));
   }
   for (const store of world.stores) store.start();

@@ -289,7 +289,7 @@ describe('the shared map', () => {
       zone: '',
       draining: false,
       services: [],
-      level: 2,
+      version: 2,
     });
     const publish = () =>
       other.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(22)).u8(1).blob(status));
@@ -345,7 +345,7 @@ describe('the shared map', () => {
       cores: 1,
       draining: false,
       services: [],
-      level: 2,
+      version: 2,
     };
     const bytes = encodeStore(status);
     lone.say(APPLY, OP.KV_PUBLISH, writer => writer.u32(1).text(storeKey(11)).u8(1).blob(bytes));
@@ -382,7 +382,7 @@ describe('the cluster status of a node', () => {
           genesis: 1,
           pristine: false,
           changing: false,
-          level: 2,
+          version: 2,
           load: { ...NO_LOAD, splitKey: new Uint8Array(), epochSinceMs: 1 },
           ...changes,
         }),

@@ -5,25 +5,25 @@ import { type Boundary, entriesIn } from '../kv.js';
 
 const KIND_SEEN = 0x75;
 const KIND_AGE = 0x76;
-const NUMBER_BYTES = 7;
+const ID_BYTES = 7;
 /**
- * A will's number is remembered for this long. A repeat comes within seconds, and a node that was paused for longer has
+ * An id is remembered for this long. A repeat comes within seconds, and a node that was paused for longer has
  * abandoned its own attempt.
  */
-const WILL_KNOWN_MS = 600_000;
+const KNOWN_MS = 600_000;
 /**
- * Each new will evicts up to this many old ones, so the record never exceeds the peak number of wills per
- * `WILL_KNOWN_MS`.
+ * Each new id evicts up to this many old ones, so the record never exceeds the peak number of ids per
+ * `KNOWN_MS`.
  */
 const FORGOTTEN_MAX = 2;
 
 /**
- * Remembers the wills that a range has received recently, by number (contract/will.ts). After a split, both halves know
+ * Remembers the deduplication ids (contract/will.ts) that a range has seen recently. After a split, both halves know
  * all of them.
  *
- * Entries, after `L service range`: `0x75 number` → a note of the service; `0x76 time number` → empty.
+ * Entries, after `L service range`: `0x75 id` → a note of the service; `0x76 time id` → empty.
  */
-export class WillDedup {
+export class SeenIds {
   private readonly service: number;
   private readonly rangeId: number;
   private readonly key = new ByteWriter(32);
@@ -33,27 +33,27 @@ export class WillDedup {
     this.rangeId = rangeId;
   }
 
-  get(will: number, reader: KvReader): Uint8Array | undefined {
-    return reader.get(ordered53(this.begin(KIND_SEEN), will).view());
+  get(id: number, reader: KvReader): Uint8Array | undefined {
+    return reader.get(ordered53(this.begin(KIND_SEEN), id).view());
   }
 
-  put(will: number, nowMs: number, note: Uint8Array, writer: KvWriter): void {
-    if (this.get(will, writer) === undefined) {
-      this.forget(Math.max(0, nowMs - WILL_KNOWN_MS), writer);
-      writer.put(ordered53(ordered53(this.begin(KIND_AGE), nowMs), will).view(), NO_BYTES);
+  put(id: number, nowMs: number, note: Uint8Array, writer: KvWriter): void {
+    if (this.get(id, writer) === undefined) {
+      this.forget(Math.max(0, nowMs - KNOWN_MS), writer);
+      writer.put(ordered53(ordered53(this.begin(KIND_AGE), nowMs), id).view(), NO_BYTES);
     }
-    writer.put(ordered53(this.begin(KIND_SEEN), will).view(), note);
+    writer.put(ordered53(this.begin(KIND_SEEN), id).view(), note);
   }
 
   private forget(beforeMs: number, writer: KvWriter): void {
     const old = { start: this.begin(KIND_AGE).copy(), end: ordered53(this.key, beforeMs).copy() };
     for (const [key] of entriesIn(writer, old, FORGOTTEN_MAX)) {
       writer.remove(key);
-      writer.remove(this.keyOf(KIND_SEEN, key.subarray(-NUMBER_BYTES)));
+      writer.remove(this.keyOf(KIND_SEEN, key.subarray(-ID_BYTES)));
     }
   }
 
-  /** Takes over the wills of a range that is merged into this one. `join` combines two notes about the same will. */
+  /** Takes over the ids of a range that is merged into this one. `join` combines two notes about the same id. */
   absorb(
     absorbed: number,
     writer: KvWriter,

@@ -11,7 +11,7 @@ const RANGE = 5;
 const RECORDS = '../../../src/kv/replicated/records.js';
 const NEXT_VERSION = RANGE_VERSION + 1;
 
-/** The modules of this release once more, but for the level that they can follow. */
+/** The modules of this release once more, but for the version that they can follow. */
 async function nextRelease(): Promise<typeof RaftStore> {
   vi.resetModules();
   vi.doMock(RECORDS, async original => ({ ...(await original<object>()), RANGE_VERSION: NEXT_VERSION }));
@@ -34,8 +34,9 @@ class NextRegisters extends Registers {
 
 /** How the next release removes a key: as it always was done, where somebody may not know the new command. */
 function remove(cluster: Cluster, key: string): void {
-  const { level } = cluster.leaderOf(RANGE)!.store.replica(RANGE)!.descriptor!;
-  const body = level < NEXT_VERSION ? put(key, '') : Buffer.concat([Uint8Array.of(REMOVE), Buffer.from(key)]);
+  const { version } = cluster.leaderOf(RANGE)!.store.replica(RANGE)!.descriptor!;
+  const body =
+    version < NEXT_VERSION ? put(key, '') : Buffer.concat([Uint8Array.of(REMOVE), Buffer.from(key)]);
   cluster.command(RANGE, body);
   cluster.run(1000);
 }
@@ -48,8 +49,8 @@ function raise(cluster: Cluster): void {
   cluster.run(1000);
 }
 
-function levels(cluster: Cluster): (number | undefined)[] {
-  return cluster.hosts.map(({ store }) => store.replica(RANGE)?.descriptor?.level);
+function versions(cluster: Cluster): (number | undefined)[] {
+  return cluster.hosts.map(({ store }) => store.replica(RANGE)?.descriptor?.version);
 }
 
 describe('a range on stores of two releases', () => {
@@ -66,21 +67,21 @@ describe('a range on stores of two releases', () => {
     return cluster;
   }
 
-  it('uses the old format until all stores are upgraded and its level is raised', () => {
+  it('uses the old format until all stores are upgraded and its version is raised', () => {
     const cluster = begun([Next, Next, RaftStore]);
     remove(cluster, 'a');
     for (const host of cluster.hosts) expect(cluster.held(host)).toEqual(['a=', 'b=of b', 'c=of c']);
     cluster.releases[2] = Next;
     cluster.restart(2);
     cluster.run(5000);
-    expect(levels(cluster)).toEqual([RANGE_VERSION_MIN, RANGE_VERSION_MIN, RANGE_VERSION_MIN]);
+    expect(versions(cluster)).toEqual([RANGE_VERSION_MIN, RANGE_VERSION_MIN, RANGE_VERSION_MIN]);
     raise(cluster);
-    expect(levels(cluster)).toEqual([NEXT_VERSION, NEXT_VERSION, NEXT_VERSION]);
+    expect(versions(cluster)).toEqual([NEXT_VERSION, NEXT_VERSION, NEXT_VERSION]);
     remove(cluster, 'b');
     for (const host of cluster.hosts) expect(cluster.held(host)).toEqual(['a=', 'c=of c']);
   });
 
-  it('allows a downgrade before the level is raised, and none afterwards', () => {
+  it('allows a downgrade before the version is raised, and none afterwards', () => {
     const cluster = begun([Next, Next, Next]);
     cluster.releases[1] = RaftStore;
     cluster.restart(1);
@@ -92,17 +93,17 @@ describe('a range on stores of two releases', () => {
     cluster.run(5000);
     raise(cluster);
     cluster.releases[1] = RaftStore;
-    const words = `is at level ${NEXT_VERSION}, but this release supports only up to ${RANGE_VERSION}`;
+    const words = `is at version ${NEXT_VERSION}, but this release supports only up to ${RANGE_VERSION}`;
     expect(() => cluster.restart(1)).toThrow(words);
   });
 
-  it('keeps its level in a split, and stops a store that does not support it', () => {
+  it('keeps its version in a split, and stops a store that does not support it', () => {
     const cluster = begun([Next, Next, Next]);
     raise(cluster);
     const { store } = cluster.leaderOf(RANGE)!;
     const child = store.split(RANGE, cluster.epochOf(RANGE), 79, 1, registerKey('b'));
     cluster.until(() => cluster.leaderOf(child) !== undefined);
-    expect(cluster.leaderOf(child)!.store.replica(child)!.descriptor!.level).toBe(NEXT_VERSION);
+    expect(cluster.leaderOf(child)!.store.replica(child)!.descriptor!.version).toBe(NEXT_VERSION);
     const mixed = begun([Next, Next, RaftStore]);
     expect(() => raise(mixed)).toThrow('this release supports only up to');
   });

@@ -46,6 +46,7 @@ import { RangeTally } from './state/tallies.js';
  * | state/garbage.ts | deleting the entries of ended sessions |
  * | state/group-messages.ts, service/group-returns.ts | giving a member's messages to the rest of its shared group |
  * | state/delayed-messages.ts, service/due-messages.ts | storing delayed messages, and publishing them when they are due |
+ * | service/step-loop.ts | scheduling the publication of returned and delayed messages |
  * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
  * | state/tallies.ts | the totals of each range and tenant |
  * | state/session-loader.ts | reading and forgetting the sessions of ranges that arrive and leave |

@@ -1,30 +1,14 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { hashText } from '../../base/hash.js';
 import { TIMINGS } from '../../base/timings.js';
-import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { groupOfEntry, skipTarget, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
 import { RETURNED_ID_MIN } from '../../contract/will.js';
-import type { KvReader } from '../../kv/engine/engine.js';
-import { onlyKey } from '../../kv/kv.js';
-import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
-import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import { type CommandKind, INBOX_COMMAND } from '../state/commands.js';
 import { type AwayMember, type ReturnedMessage, returnableTo } from '../state/group-messages.js';
-import { type Client, InboxKeys, nameOf } from '../state/keys.js';
+import { type Client, nameOf } from '../state/keys.js';
 import type { Session } from '../state/session.js';
-import type { Sessions } from '../state/sessions.js';
-import type { ThreadCalls } from './thread-calls.js';
-
-export interface GroupReturnsContext {
-  readonly proposer: RangeProposer;
-  readonly threads: ThreadCalls;
-  readonly engine: KvReader;
-  readonly sessions: () => Sessions;
-  /** Returns true if this store may publish for the range of a client. */
-  readonly publishesFor: (client: Client) => boolean;
-  readonly nowMs: () => number;
-}
+import { type PartDone, type StepContext, StepLoop } from './step-loop.js';
 
 /** One step reads at most this many messages of a client, and stops when they exceed the size. */
 const STEP_MESSAGES_MAX = 256;
@@ -33,36 +17,33 @@ const STEP_BYTES_MAX = 128 * 1024;
 const STEPS_MAX = 16;
 /** One tick visits at most this many away members. */
 const AWAY_PER_TICK = 1000;
-const KEYS = new InboxKeys();
 
 /**
  * Gives returned messages (state/group-messages.ts) to their shared groups, on the leader of the range that has them.
- * It works in steps, of which a client has one at a time:
+ * It works in steps (step-loop.ts):
  *
  * - If the client has returned messages, an mqtt thread publishes the oldest to their groups, and RETURN_DONE deletes
- *   them. Each has a number as a will does (contract/will.ts), so persistent members get it once even if the step is
+ *   them. Each has a deduplication id (contract/will.ts), so persistent members get it once even if the step is
  *   repeated after a failure, or by another leader.
  * - Otherwise, if the client has been away for long, an mqtt thread says which of its groups have a connected member,
  *   and RETURN takes the next messages of those groups out of its queue.
  *
- * A step that has made progress is followed by the next at once. Any other is repeated after a tick.
+ * A step without progress is repeated after a tick.
  */
 export class GroupReturns {
-  private readonly context: GroupReturnsContext;
-  /** The clients that wait for a step, and those that have one, by {@link nameOf}. */
-  private readonly waiting = new Map<string, Client>();
-  private readonly running = new Set<string>();
+  private readonly context: StepContext;
+  readonly loop: StepLoop<Client>;
   /** The position of the round-robin iteration over the away members. */
   private round: Iterator<AwayMember> | undefined;
 
-  constructor(context: GroupReturnsContext) {
+  constructor(context: StepContext) {
     this.context = context;
+    this.loop = new StepLoop(context, STEPS_MAX, (client, begin) => this.step(client, begin));
   }
 
   /** Lets the next turn take a step for a client. */
   visit({ tenant, clientId }: Client): void {
-    const name = nameOf(tenant, clientId);
-    if (!this.running.has(name)) this.waiting.set(name, { tenant, clientId });
+    this.loop.add({ tenant, clientId });
   }
 
   /** Call it about once a second. */
@@ -79,38 +60,12 @@ export class GroupReturns {
     }
   }
 
-  /** True if `turned` has work. */
-  get behind(): boolean {
-    return this.waiting.size > 0 && this.running.size < STEPS_MAX && this.context.threads.hasRoom;
-  }
-
-  turned(): void {
-    for (let left = this.waiting.size; left > 0 && this.behind; left--) {
-      const [name, client] = this.waiting.entries().next().value!;
-      this.waiting.delete(name);
-      if (this.context.publishesFor(client)) this.step(name, client);
-    }
-  }
-
-  private step(name: string, client: Client): void {
+  private step(client: Client, begin: () => PartDone): void {
     const { groupMessages } = this.context.sessions();
-    let hasProgressed = false;
-    const all = new WaitGroup(() => {
-      this.running.delete(name);
-      if (hasProgressed) this.visit(client);
-    });
-    const begin = (): PartDone => {
-      const done = all.add();
-      return isProgress => {
-        hasProgressed ||= isProgress;
-        done();
-      };
-    };
-    this.running.add(name);
+    const name = nameOf(client.tenant, client.clientId);
     const member = groupMessages.awayMembers.get(name);
     if (groupMessages.returners.has(name)) this.publishOldest(client, begin);
     else if (member !== undefined) this.examine(member, begin);
-    all.close();
   }
 
   // -- Returned messages ---------------------------------------------------------------------------------------
@@ -131,7 +86,7 @@ export class GroupReturns {
       for (const { number, entry } of messages) {
         const reader = new ByteReader(entry);
         skipTarget(reader);
-        body.u53(publicationNumber(client, number)).raw(entry, reader.position);
+        body.u53(deduplicationIdOf(client, number)).raw(entry, reader.position);
       }
     };
     this.context.threads.ask(OP.INBOX_RETURNED, write, status => {
@@ -211,24 +166,15 @@ export class GroupReturns {
     const { tenant, clientId } = client;
     const writer = new ByteWriter(256).u8(kind).text(tenant).text(clientId);
     write(writer);
-    const command = writer.view();
-    this.context.proposer.scatter(
-      new RangeRequest(NO_CALLER, 0, command),
-      onlyKey(KEYS.client(tenant, clientId)),
-      part => part.raw(command),
-      () => done(true),
-    );
+    this.loop.propose(client, writer.view(), done);
   }
 }
 
-/** Ends one part of a step. */
-type PartDone = (isProgress: boolean) => void;
-
 /**
- * Returns the number by which receivers recognize a returned message. The counter never repeats for a client, and the
- * hash of its name keeps the numbers of different clients far apart.
+ * Returns the id by which receivers recognize a returned message. The counter never repeats for a client, and the
+ * hash of its name keeps the ids of different clients far apart.
  */
-function publicationNumber({ tenant, clientId }: Client, number: number): number {
+function deduplicationIdOf({ tenant, clientId }: Client, number: number): number {
   const name = nameOf(tenant, clientId);
   const offset = (hashText(name, 1) >>> 12) * 2 ** 32 + (hashText(name, 2) >>> 0);
   return RETURNED_ID_MIN + ((offset + (number % RETURNED_ID_MIN)) % RETURNED_ID_MIN);

@@ -291,8 +291,8 @@ export class InboxService implements ApplyListener {
     this.dispatcher.settled(sessions, options.engine);
     this.requests.claims.turned(sessions);
     this.sweeper.publish(sessions, options.engine);
-    this.groupReturns.turned();
-    this.dueMessages.turned();
+    this.groupReturns.loop.turned();
+    this.dueMessages.loop.turned();
     this.keySpaceReports.flush(this.proposer.directory.genesis);
     this.rangeFilters.turned();
     if (out.count > 0) out.sendAll(options.send);
@@ -336,8 +336,8 @@ export class InboxService implements ApplyListener {
       this.lost.length > 0 ||
       this.requests.fanout.behind ||
       this.sweeper.behind ||
-      this.groupReturns.behind ||
-      this.dueMessages.behind ||
+      this.groupReturns.loop.behind ||
+      this.dueMessages.loop.behind ||
       this.rangeFilters.isPending ||
       this.out.count > 0
     );

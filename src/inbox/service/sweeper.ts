@@ -233,16 +233,16 @@ export class Sweeper {
     this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
     const value = this.reader.over(stored);
     value.text();
-    const number = deduplicationIdOfWill(stored);
+    const deduplicationId = deduplicationIdOfWill(stored);
     this.context.threads.ask(
       OP.INBOX_WILL,
       body => body.text(will.tenant).raw(value.bytes, value.position, value.end),
-      status => this.answered(will, number, status),
+      status => this.answered(will, deduplicationId, status),
       Number.POSITIVE_INFINITY,
     );
   }
 
-  private answered(will: FiredWill, number: number, status: Status | undefined): void {
+  private answered(will: FiredWill, deduplicationId: number, status: Status | undefined): void {
     const { tenant, clientId, instance } = will;
     // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
     if (status === STATUS.OK || status === STATUS.FULL) {
@@ -253,7 +253,7 @@ export class Sweeper {
         .text(tenant)
         .text(clientId)
         .u53(instance)
-        .u53(number);
+        .u53(deduplicationId);
       proposer.end();
     } else if (status === undefined) this.retryTicks.delete(idOf(will));
     else this.retryTicks.set(idOf(will), this.ticks + RETRY_TICKS);

@@ -9,7 +9,7 @@ const PENDING_MAX = 256;
 /** The number of mqtt threads that one host may have. */
 const SHARDS_MAX = 1024;
 
-/** The part of the deliverer that incoming links need. */
+/** The part of the link set that incoming links need. */
 export interface CallersOwner {
   readonly prover: Prover;
   readonly selfId: number;

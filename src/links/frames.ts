@@ -104,7 +104,7 @@ export const HEADER_BYTES = 8;
 export const FRAME_BYTES_MAX = RING_FRAME_BYTES_MAX;
 
 export const KIND = {
-  /** A frame of the deliverer's user. */
+  /** A frame of the link set's user. */
   DATA: 0,
   /** A u53 position up to which the sender has received the other stream. It also serves as a heartbeat. */
   ACK: 1,

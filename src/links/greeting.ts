@@ -102,7 +102,7 @@ abstract class Channel implements ConnectionHandler {
   protected abstract onMessage(message: Buffer): void;
 }
 
-/** The part of the deliverer that an {@link Opener} needs. */
+/** The part of the link set that an {@link Opener} needs. */
 export interface OpenerOwner {
   readonly prover: Prover;
   /** Called with a verified WELCOME. Returns the link that continues on this connection, or null. */

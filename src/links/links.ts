@@ -28,14 +28,14 @@ import { SlabPool } from './outgoing.js';
  *
  * | file | purpose |
  * | --- | --- |
- * | links.ts | `Deliverer`: all links of one thread, and the connections that it opens |
+ * | links.ts | `LinkSet`: all links of one thread, and the connections that it opens |
  * | callers.ts | the links that other nodes open to this thread |
  * | link.ts | `Link`: one end of two numbered, acknowledged streams of frames |
  * | outgoing.ts, incoming.ts | a stream at its sender and at its receiver |
  * | greeting.ts, frames.ts | the handshake that attaches a connection to a link, and the wire format |
  * | io/ | TCP, TLS and the thread's port. The other files are pure, so a simulator can run many nodes in one thread |
  *
- * Each worker thread has one `Deliverer` and opens one link to each other node: from match thread to match thread, from
+ * Each worker thread has one `LinkSet` and opens one link to each other node: from match thread to match thread, from
  * store thread to store thread, and from an mqtt thread to one of the remote mqtt threads. Both ends may send. A number
  * (`peer`, contract/hosts.ts) addresses the receiver, as it does for local threads:
  *
@@ -54,7 +54,7 @@ import { SlabPool } from './outgoing.js';
  *   sending up to 256 MiB, the link is given up and both ends get `onReset`.
  * - The handler is called when bytes arrive, from `tick` and from `hosts`, but never from within `send` or `flush`.
  *
- * Frames wait for the end of the turn: the deliverer calls `schedule`, and `flush` then writes once for each link.
+ * Frames wait for the end of the turn: the link set calls `schedule`, and `flush` then writes once for each link.
  *
  * **Reconnecting.** Each end of a link has a random incarnation and remembers the other's. The greeting says how much
  * of the other's stream each end has received. If the acceptor knows the opener's incarnation, both streams resume from
@@ -86,7 +86,7 @@ const RETRY_TICKS_MAX = 10;
 const REFUSAL_LOG_TICKS = 100;
 
 /** Receives a thread's frames and link events from other nodes. */
-export interface DelivererHandler {
+export interface LinkSetHandler {
   /** One frame; `bytes` from `start` to `end` are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void;
   /** The peer's process has left the view for good. */
@@ -103,12 +103,12 @@ export interface Dialer {
   dial(address: string, port: number, handler: Opener): Connection;
 }
 
-export interface DelivererOptions {
+export interface LinkSetOptions {
   readonly env: Env;
   /** One of SOLE_THREAD, or the number of the mqtt thread. */
   readonly shard: number;
   readonly hosts: HostList;
-  readonly handler: DelivererHandler;
+  readonly handler: LinkSetHandler;
   readonly dialer: Dialer;
   readonly prover: Prover;
   readonly counters: CounterBlock;
@@ -152,12 +152,12 @@ class Host {
 /**
  * Sends and receives one worker thread's frames to and from other nodes. The head of this file lists the guarantees.
  */
-export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
+export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   readonly pool = new SlabPool();
   readonly prover: Prover;
   readonly shard: number;
-  private readonly options: DelivererOptions;
-  private readonly handler: DelivererHandler;
+  private readonly options: LinkSetOptions;
+  private readonly handler: LinkSetHandler;
   private readonly byNumber = new Map<number, Host>();
   private readonly byPeer = new Map<number, Link>();
   private readonly callers: Callers;
@@ -167,7 +167,7 @@ export class Deliverer implements LinkOwner, OpenerOwner, CallersOwner {
   private refusalTicks = 0;
   private framesSent = 0;
 
-  constructor(options: DelivererOptions) {
+  constructor(options: LinkSetOptions) {
     this.options = options;
     this.prover = options.prover;
     this.handler = options.handler;

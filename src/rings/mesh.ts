@@ -271,15 +271,15 @@ export class MeshMemory {
     return { incoming, outgoing };
   }
 
-  /** Makes fresh rings from and to `shard`, whose thread has ended. */
-  renew(shard: number): void {
+  /** Makes fresh rings from and to a thread that has ended. */
+  renew(thread: number): void {
     for (let peer = 0; peer < this.shardCount; peer++) {
-      if (peer === shard) continue;
-      this.rings[shard]![peer] = this.ringFor(shard, peer);
-      this.rings[peer]![shard] = this.ringFor(peer, shard);
+      if (peer === thread) continue;
+      this.rings[thread]![peer] = this.ringFor(thread, peer);
+      this.rings[peer]![thread] = this.ringFor(peer, thread);
     }
     // A word left SLEEPING by the dead thread would be rung in vain.
-    Atomics.store(new Int32Array(this.bells), shard * BELL_STRIDE, AWAKE);
+    Atomics.store(new Int32Array(this.bells), thread * BELL_STRIDE, AWAKE);
   }
 
   private ringFor(from: number, to: number): RingMemory {

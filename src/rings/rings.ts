@@ -29,7 +29,7 @@
  *   the reader publishes its tail and then looks at STARVING, and rings the writer's bell.
  * - Ringing costs a system call, so it is done only by the one sender that turns SLEEPING into RUNG.
  *
- * A dead shard: main ends it, calls `remove(peer)` in every other thread (sends to it are then refused by value),
+ * A dead thread: main ends it, calls `remove(peer)` in every other thread (sends to it are then refused by value),
  * makes fresh rings with `MeshMemory.renew(peer)`, starts the new thread with `part(peer)` and hands the others
  * their `link`, which they put in place by `replace(peer, link)`.
  *

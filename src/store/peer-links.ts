@@ -5,11 +5,11 @@ import { forStoreLinks, HOST_PEER, type HostList } from '../contract/hosts.js';
 import { beginStoreFrame, type Marks, readMarks, writeBarrierDone } from '../contract/stores.js';
 import type { WriteBarrier, WriteBarrierWire } from '../kv/propose/write-barrier.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
-import type { Deliverer } from '../links/links.js';
+import type { LinkSet } from '../links/links.js';
 import { StoreProxy } from './proxy/proxy.js';
 
 export interface StoreWireOptions {
-  readonly deliverer: Deliverer;
+  readonly linkSet: LinkSet;
   /** Returns the id under which a store was last seen on links (`linkIdOf`), or 0 if that is unknown. */
   readonly linkIdOf: (store: number) => number;
   /** Sends a frame through the main threads, to a node whose store thread has no direct links. */
@@ -50,15 +50,15 @@ export class StoreWire implements WriteBarrierWire {
   }
 
   private send(peer: number): void {
-    this.options.deliverer.send(peer, this.writer.bytes, 0, this.writer.length);
+    this.options.linkSet.send(peer, this.writer.bytes, 0, this.writer.length);
   }
 
   readonly frame: StoreSender = (store, frame) => {
-    const { deliverer, linkIdOf, sendViaMain } = this.options;
+    const { linkSet, linkIdOf, sendViaMain } = this.options;
     const peer = this.peerOfLinkId.get(linkIdOf(store));
     if (peer === undefined) return sendViaMain(store, frame);
     // Dropping the frame is safe, because Raft retransmits everything that matters.
-    if (deliverer.overfull(peer)) {
+    if (linkSet.overfull(peer)) {
       this.dropped++;
       return;
     }

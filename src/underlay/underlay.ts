@@ -55,10 +55,10 @@ import { View } from './view/view.js';
  *   that it can be reached: over a link that works in one direction nobody comes and goes.
  * - Same address, other id: the earlier start is gone at once, `replaced`. A wrong clock can make that the living one;
  *   it then hears so, and gives itself a later start.
- * - Time in which this host did not run counts for nobody: a tick that comes late abandons the probes under way and
- *   postpones suspicions, and counts against this host's own health.
- * - Nobody is declared failed without a last ping that says so, and nobody's word that a host failed is taken while that
- *   host is heard here: cuts end, and what was true behind them is told afterwards.
+ * - A pause of this process does not count against other hosts. A late tick abandons the probes under way, postpones
+ *   suspicions, and counts against this host's own health.
+ * - A host gets a last ping before it is declared failed. A report of its failure is ignored while the host is heard
+ *   here, because reports from a healed partition may be stale.
  *
  * ## Limits
  *

@@ -99,7 +99,7 @@ describe('links between the threads of nodes', () => {
     a!.numbers.set(b!, 0);
     a!.tell();
     expect(a!.mqtt[0]!.lost).toBe(2); // the node, and its thread that asks here
-    expect(a!.mqtt[0]!.deliverer.send(gone, Buffer.alloc(1), 0, 1)).toBe(false);
+    expect(a!.mqtt[0]!.linkSet.send(gone, Buffer.alloc(1), 0, 1)).toBe(false);
     world.run(1_000, () => sendAll(world, 0.2));
     a!.see(b!);
     a!.tell();
@@ -133,7 +133,7 @@ describe('links between the threads of nodes', () => {
     const peer = peerOf(a, b);
     sender.send(peer);
     world.run(250);
-    const write = vi.spyOn(sender.deliverer.byPeer.get(peer).connection, 'write');
+    const write = vi.spyOn(sender.linkSet.byPeer.get(peer).connection, 'write');
     for (let n = 0; n < 10; n++) {
       sender.send(peer);
       world.run(250);
@@ -152,13 +152,13 @@ describe('links between the threads of nodes', () => {
       sender!.send(peerOf(a!, c!), 10_000);
       world.run(50);
     }
-    expect(sender!.deliverer.congested(peerOf(a!, b!))).toBe(true);
-    expect(sender!.deliverer.stuckTicks(peerOf(a!, b!))).toBeGreaterThan(3);
-    expect(sender!.deliverer.congested(peerOf(a!, c!))).toBe(false);
+    expect(sender!.linkSet.congested(peerOf(a!, b!))).toBe(true);
+    expect(sender!.linkSet.stuckTicks(peerOf(a!, b!))).toBeGreaterThan(3);
+    expect(sender!.linkSet.congested(peerOf(a!, c!))).toBe(false);
     expect(sender!.drained).toBe(0);
     b!.mqtt[0]!.isFrozen = false;
     world.run(3_000);
-    expect(sender!.deliverer.congested(peerOf(a!, b!))).toBe(false);
+    expect(sender!.linkSet.congested(peerOf(a!, b!))).toBe(false);
     expect(sender!.drained).toBe(1);
     expectAll(world);
   });

@@ -1,5 +1,5 @@
 /**
- * Worker threads of several nodes in one thread: real deliverers over connections that are late, split what they carry,
+ * Worker threads of several nodes in one thread: real link sets over connections that are late, split what they carry,
  * break in the middle of it, fall silent on one side, and end at threads that stand still or start again. Each thread
  * numbers what it sends to each node, and each checks what it gets.
  */
@@ -8,7 +8,7 @@ import { HOST_PEER, type HostList, type RemoteHost } from '../../src/contract/ho
 import { NONCE_BYTES, PROOF_BYTES } from '../../src/links/frames.js';
 import type { ConnectionHandler, Opener, Prover } from '../../src/links/greeting.js';
 import type { Connection } from '../../src/links/link.js';
-import { Deliverer, type DelivererHandler } from '../../src/links/links.js';
+import { LinkSet, type LinkSetHandler } from '../../src/links/links.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import type { SeededRandom } from '../sim/random.js';
 
@@ -96,13 +96,13 @@ interface Stream {
 /** The bytes that `extend` appends to frames. */
 const MORE = Buffer.alloc(5, 0xff);
 
-export class Thread implements DelivererHandler {
+export class Thread implements LinkSetHandler {
   readonly world: World;
   readonly host: SimHost;
   readonly shard: number;
   readonly port: number;
   readonly incarnation: number;
-  readonly deliverer: Deliverer;
+  readonly linkSet: LinkSet;
   readonly ends: End[] = [];
   isFrozen = false;
   isDead = false;
@@ -126,7 +126,7 @@ export class Thread implements DelivererHandler {
     this.incarnation = world.nextIncarnation++;
     this.nextTickMs = world.nowMs + (world.random.u32() % TICK_MS);
     const clock = { wallMs: () => world.nowMs, monotonicMs: () => world.nowMs };
-    this.deliverer = new Deliverer({
+    this.linkSet = new LinkSet({
       env: { clock, random: world.random, log: NO_LOG },
       shard,
       hosts: host.list(),
@@ -162,14 +162,14 @@ export class Thread implements DelivererHandler {
     const stream = this.streamTo(peer);
     const { world } = this;
     if (stream.frame !== undefined && world.random.chance(0.5))
-      if (this.deliverer.extend(peer, stream.frame, MORE, 0, MORE.length)) world.added += MORE.length;
+      if (this.linkSet.extend(peer, stream.frame, MORE, 0, MORE.length)) world.added += MORE.length;
     const bytes = Buffer.alloc(14 + padding);
     bytes.writeUInt32LE(this.incarnation, 1);
     bytes.writeUInt32LE(stream.epoch, 5);
     bytes.writeUInt32LE(++stream.last, 9);
-    if (!this.deliverer.send(peer, bytes, 1, bytes.length)) this.sending.delete(peer);
-    stream.frame = this.deliverer.lastFrame(peer);
-    if (world.random.chance(0.3) && this.deliverer.extend(peer, stream.frame, MORE, 0, MORE.length))
+    if (!this.linkSet.send(peer, bytes, 1, bytes.length)) this.sending.delete(peer);
+    stream.frame = this.linkSet.lastFrame(peer);
+    if (world.random.chance(0.3) && this.linkSet.extend(peer, stream.frame, MORE, 0, MORE.length))
       world.added += MORE.length;
   }
 
@@ -195,7 +195,7 @@ export class Thread implements DelivererHandler {
     answer.writeUInt32LE(answered.epoch, 4);
     answer.writeUInt32LE(++answered.last, 8);
     answer[12] = 1;
-    this.deliverer.send(peer, answer, 0, answer.length);
+    this.linkSet.send(peer, answer, 0, answer.length);
   }
 
   get name(): string {
@@ -227,7 +227,7 @@ export class Thread implements DelivererHandler {
     const { world } = this;
     if (world.nowMs >= this.nextTickMs) {
       this.nextTickMs = world.nowMs + TICK_MS;
-      this.deliverer.tick();
+      this.linkSet.tick();
     }
     for (const end of [...this.ends]) {
       if (end.isDestroyed) this.ends.splice(this.ends.indexOf(end), 1);
@@ -235,7 +235,7 @@ export class Thread implements DelivererHandler {
     }
     if (!this.wantsFlush) return;
     this.wantsFlush = false;
-    this.deliverer.flush();
+    this.linkSet.flush();
   }
 
   /** Its process closes its sockets. */
@@ -290,7 +290,7 @@ export class SimHost {
 
   tell(): void {
     const list = this.list();
-    for (const thread of this.threads) thread.deliverer.hosts(list);
+    for (const thread of this.threads) thread.linkSet.hosts(list);
   }
 }
 
@@ -342,7 +342,7 @@ export class World {
         if (near.isDestroyed || near.thread.isDead || far.thread.isDead) continue;
         // The kernel takes connections for a thread that stands still.
         far.thread.ends.push(far);
-        far.handler = far.thread.deliverer.accept(far);
+        far.handler = far.thread.linkSet.accept(far);
         handler.onOpen();
       }
       for (const thread of this.threads) thread.step();

@@ -4,7 +4,7 @@ import { DeadlineHeap, type Timed } from '../../src/underlay/deadline-heap.js';
 import type { Message } from '../../src/underlay/message.js';
 import { SortedIds } from '../../src/underlay/sorted-ids.js';
 import { IdTable } from '../../src/underlay/view/id-table.js';
-import { Rumours, tellingsMax } from '../../src/underlay/view/rumours.js';
+import { Rumours, retransmitLimit } from '../../src/underlay/view/rumours.js';
 import { decodeRecord, encodeRecord } from '../../src/underlay/wire/record-bytes.js';
 import { record } from './harness.js';
 
@@ -102,7 +102,7 @@ describe('rumours', () => {
   };
 
   it('are told a number of times that grows with the logarithm of the size', () => {
-    expect([2, 9, 10, 99, 100, 1_000].map(tellingsMax)).toEqual([4, 4, 8, 8, 12, 16]);
+    expect([2, 9, 10, 99, 100, 1_000].map(retransmitLimit)).toEqual([4, 4, 8, 8, 12, 16]);
     const rumours = new Rumours();
     rumours.add(5, gone(5), 10, false);
     for (let told = 0; told < 8; told++) expect(taken(rumours, 1_000)).toEqual([5]);

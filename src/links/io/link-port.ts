@@ -12,7 +12,7 @@ import type { Closable } from '../../base/scope.js';
 import { type StreamSecurity, type StreamTls, streamSecurity } from '../../underlay/io/stream-tls.js';
 import type { Opener } from '../greeting.js';
 import type { Connection } from '../link.js';
-import type { Deliverer, Dialer } from '../links.js';
+import type { Dialer, LinkSet } from '../links.js';
 import { KeyProver } from './key-prover.js';
 import { SocketConnection } from './socket-connection.js';
 
@@ -53,7 +53,7 @@ export class LinkPort implements Dialer, Closable {
   private readonly server: Server;
   private readonly sockets: Set<Socket>;
   private tls: StreamSecurity | undefined;
-  private deliverer: Deliverer | undefined;
+  private linkSet: LinkSet | undefined;
 
   private constructor(
     server: Server,
@@ -69,7 +69,7 @@ export class LinkPort implements Dialer, Closable {
     this.prover = prover;
     server.on(tls === undefined ? 'connection' : 'secureConnection', (socket: Socket) => this.accept(socket));
     server.on('tlsClientError', (error: Error) =>
-      this.deliverer?.onRefused(`TLS: ${error.message}`, undefined),
+      this.linkSet?.onRefused(`TLS: ${error.message}`, undefined),
     );
   }
 
@@ -88,17 +88,17 @@ export class LinkPort implements Dialer, Closable {
     return new LinkPort(server, sockets, await bind(server, host, port), tls, prover);
   }
 
-  /** Hands future connections to the deliverer. Connections that arrive earlier are closed. */
-  serve(deliverer: Deliverer): void {
-    this.deliverer = deliverer;
+  /** Hands future connections to the link set. Connections that arrive earlier are closed. */
+  serve(linkSet: LinkSet): void {
+    this.linkSet = linkSet;
   }
 
   private accept(socket: Socket): void {
     const connection = new SocketConnection(onread =>
       this.tls === undefined ? reopen(socket, onread) : socket,
     );
-    if (this.deliverer === undefined) connection.destroy();
-    else connection.handler = this.deliverer.accept(connection);
+    if (this.linkSet === undefined) connection.destroy();
+    else connection.handler = this.linkSet.accept(connection);
   }
 
   dial(address: string, port: number, opener: Opener): Connection {
@@ -128,7 +128,7 @@ export class LinkPort implements Dialer, Closable {
     this.prover.renew(security.keys);
   }
 
-  /** Closes the port and all connections that came in by it; the deliverer closes those that it opened. */
+  /** Closes the port and all connections that came in by it; the link set closes those that it opened. */
   close(): Promise<void> {
     return new Promise(resolve => {
       this.server.close(() => resolve());

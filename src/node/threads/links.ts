@@ -6,7 +6,7 @@ import type { Config } from '../../config/config.js';
 import { isLoopback } from '../../config/security.js';
 import type { HostList } from '../../contract/hosts.js';
 import { LinkPort, type LinkSecurity } from '../../links/io/link-port.js';
-import { Deliverer, type DelivererHandler, type LinkState } from '../../links/links.js';
+import { LinkSet, type LinkSetHandler, type LinkState } from '../../links/links.js';
 import type { Laggard } from '../../routes/host-stream.js';
 
 /** The input that a worker thread needs for links to other nodes. A standalone node has none. */
@@ -58,14 +58,14 @@ export interface ThreadLinksOptions {
   readonly input: LinksInput;
   readonly port: LinkPort;
   readonly counters: CounterBlock;
-  readonly handler: DelivererHandler;
+  readonly handler: LinkSetHandler;
   readonly schedule: () => void;
   readonly report: (report: LinksReport) => void;
 }
 
 /** The links from one worker thread to other nodes. The code that opened the link port must close it. */
 export class ThreadLinks implements Closable {
-  readonly deliverer: Deliverer;
+  readonly linkSet: LinkSet;
   private readonly options: ThreadLinksOptions;
   private readonly timer: NodeJS.Timeout;
   private ticks = 0;
@@ -74,7 +74,7 @@ export class ThreadLinks implements Closable {
   constructor(options: ThreadLinksOptions) {
     const { env, shard, handler, port, counters, schedule, input } = options;
     this.options = options;
-    this.deliverer = new Deliverer({
+    this.linkSet = new LinkSet({
       env,
       shard,
       handler,
@@ -85,15 +85,15 @@ export class ThreadLinks implements Closable {
       dialer: port,
       prover: port.prover,
     });
-    port.serve(this.deliverer);
+    port.serve(this.linkSet);
     this.timer = setInterval(() => this.tick(), TICK_MS);
     options.report({ kind: 'linked', port: port.port });
   }
 
   private tick(): void {
-    this.deliverer.tick();
+    this.linkSet.tick();
     if (++this.ticks % TICKS_BETWEEN_REPORTS !== 0) return;
-    const states = this.deliverer.states();
+    const states = this.linkSet.states();
     const fingerprint = states.map(({ host, isUp, why }) => `${host} ${isUp} ${why}`).join('\n');
     if (fingerprint === this.reported) return;
     this.reported = fingerprint;
@@ -102,7 +102,7 @@ export class ThreadLinks implements Closable {
 
   onControl(control: LinksControl): void {
     const { config, port, env } = this.options;
-    if (control.kind === 'hosts') this.deliverer.hosts(control);
+    if (control.kind === 'hosts') this.linkSet.hosts(control);
     else {
       try {
         port.renew(securityOf(config));
@@ -117,6 +117,6 @@ export class ThreadLinks implements Closable {
 
   close(): void {
     clearInterval(this.timer);
-    this.deliverer.close();
+    this.linkSet.close();
   }
 }

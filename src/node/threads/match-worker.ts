@@ -86,7 +86,7 @@ class MatchWorker {
       callIdSeed: randomU32(),
       groupMembersMax: config.limits.sharedGroupMembersMax,
       send: (peer, bytes, start, end) => mesh.send(peer, bytes, start, end),
-      cluster: origin && { env, counters: this.counters, origin, wire: this.links!.deliverer },
+      cluster: origin && { env, counters: this.counters, origin, wire: this.links!.linkSet },
     });
     this.loop = scope.own(new TurnLoop(mesh, this.endTurn));
     if (this.routes.interest !== null) scope.own(everyTick(INTEREST_TICK_MS, this.guard(this.tickInterest)));
@@ -152,7 +152,7 @@ class MatchWorker {
       this.fail(error);
       return;
     }
-    this.links?.deliverer.flush();
+    this.links?.linkSet.flush();
     if (this.routes.isPending) this.loop.schedule();
     if (this.isOpen || this.routes.interest === null || !this.routes.isReady) return;
     this.isOpen = true;

@@ -213,7 +213,7 @@ class MqttWorker implements ThreadContext {
       serverReference: config.shutdown.serverReference,
       links,
       wire: this.ownClients ?? this.claims!,
-      remote: this.links?.deliverer,
+      remote: this.links?.linkSet,
       counters: this.counters,
       keys,
       stored: input.stored && new StoredClients(input.stored, keys),
@@ -317,7 +317,7 @@ class MqttWorker implements ThreadContext {
     this.ownClients?.turn();
     this.shard.monitor?.events?.flush();
     this.shard.flushTurn();
-    this.links?.deliverer.flush();
+    this.links?.linkSet.flush();
     this.shard.sweepAhead();
     this.claims?.turn();
   };

@@ -75,7 +75,7 @@ export class StoreNetwork implements Closable {
   private openWire(): StoreWire {
     const { ranges, statuses, sendViaMain, onFrame } = this.options;
     return new StoreWire({
-      deliverer: this.links.deliverer,
+      linkSet: this.links.linkSet,
       linkIdOf: store => {
         const host = statuses()?.hostOf(store) ?? 0;
         return host && linkIdOf(host, statuses()!.threadOf(store));
@@ -95,7 +95,7 @@ export class StoreNetwork implements Closable {
     const modules = modulesOf(config) | (extra === undefined ? 0 : MODULE.RETAIN);
     return new StoreProxy({
       env,
-      deliverer: this.links.deliverer,
+      linkSet: this.links.linkSet,
       mesh,
       modules,
       mqttPeers,
@@ -124,7 +124,7 @@ export class StoreNetwork implements Closable {
   }
 
   flush(): void {
-    this.links.deliverer.flush();
+    this.links.linkSet.flush();
   }
 
   /** Ends a turn of the store. */

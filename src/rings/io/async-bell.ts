@@ -13,7 +13,7 @@ import { BELL_STRIDE, type Bell, type MeshPart, SLEEPING } from '../rings.js';
  *   MessagePort, 1 kHz     37 µs              174..223 µs  118 µs
  *
  * Nearly equal: the kernel's wake-up is the cost. Kept is waitAsync, since it needs nothing but the shared word: no
- * port to transfer for each pair, none to renew when a shard restarts. An armed wait costs no CPU (341 µs a second
+ * port to transfer for each pair, none to renew when a thread restarts. An armed wait costs no CPU (341 µs a second
  * for a whole idle process), does not keep the process or a worker alive (a thread that should stay needs another
  * reference, such as a socket or its parentPort), and survives 150 threads terminated while armed and being rung.
  */

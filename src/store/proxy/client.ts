@@ -8,13 +8,13 @@ import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contrac
 import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
 import { beginStoreFrame, type Marks } from '../../contract/stores.js';
 import type { PendingWrites } from '../../kv/propose/write-barrier.js';
-import type { Deliverer } from '../../links/links.js';
+import type { LinkSet } from '../../links/links.js';
 import { ProxyCredit } from './credit.js';
 
 export interface StoreProxyClientOptions {
   /** The module that this node lacks: MODULE.INBOX or MODULE.RETAIN. */
   readonly module: number;
-  readonly wire: Pick<Deliverer, 'send' | 'congested' | 'isUp'>;
+  readonly wire: Pick<LinkSet, 'send' | 'congested' | 'isUp'>;
   /** Sends a frame to another thread of this node. */
   readonly send: (peer: number, bytes: Uint8Array, start: number, end: number) => void;
   readonly mqttPeers: readonly number[];

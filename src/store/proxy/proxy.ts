@@ -5,14 +5,14 @@ import { FRONTEND_PEER, HOST_PEER, type HostList, MODULE } from '../../contract/
 import { isOf } from '../../contract/store-proxy.js';
 import type { Marks } from '../../contract/stores.js';
 import type { PendingWrites } from '../../kv/propose/write-barrier.js';
-import type { Deliverer } from '../../links/links.js';
+import type { LinkSet } from '../../links/links.js';
 import type { Mesh } from '../../rings/mesh.js';
 import { StoreProxyClient } from './client.js';
 import { StoreProxyServer, type StoreProxyServerOptions } from './server.js';
 
 export interface StoreProxyOptions extends Omit<StoreProxyServerOptions, 'wire' | 'has'> {
   readonly env: Env;
-  readonly deliverer: Deliverer;
+  readonly linkSet: LinkSet;
   readonly mesh: Mesh;
   /** The modules that this node has, as bits of MODULE. */
   readonly modules: number;
@@ -35,17 +35,17 @@ export class StoreProxy implements PendingWrites {
   private readonly reader = new Reader();
 
   constructor(options: StoreProxyOptions) {
-    const { env, deliverer, mesh, modules, mqttPeers, matchPeer } = options;
+    const { env, linkSet, mesh, modules, mqttPeers, matchPeer } = options;
     this.options = options;
     this.publishers = [...mqttPeers];
     const has = (module: number) => (modules & module) !== 0;
-    this.proxyServer = new StoreProxyServer({ ...options, wire: deliverer, has });
+    this.proxyServer = new StoreProxyServer({ ...options, wire: linkSet, has });
     const lacking = [MODULE.INBOX, MODULE.RETAIN].filter(module => (modules & module) === 0);
     this.proxyClients = (mqttPeers.length === 0 ? [] : lacking).map(
       module =>
         new StoreProxyClient({
           module,
-          wire: deliverer,
+          wire: linkSet,
           mqttPeers,
           matchPeer,
           clock: env.clock,
@@ -69,10 +69,10 @@ export class StoreProxy implements PendingWrites {
   // -- To local and remote threads -----------------------------------------------------------------------------
 
   readonly send = (peer: number, bytes: Uint8Array, start: number, end: number): boolean => {
-    const { mesh, deliverer } = this.options;
+    const { mesh, linkSet } = this.options;
     if (peer < HOST_PEER) return mesh.send(peer, bytes, start, end);
     return peer < FRONTEND_PEER
-      ? deliverer.send(peer, bytes, start, end)
+      ? linkSet.send(peer, bytes, start, end)
       : this.proxyServer.send(peer, bytes, start, end);
   };
 

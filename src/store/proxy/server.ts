@@ -2,11 +2,11 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import { OP, type Op } from '../../contract/contract.js';
 import { FRONTEND_PEER } from '../../contract/hosts.js';
 import { beginProxyFrame, readThreads } from '../../contract/store-proxy.js';
-import type { Deliverer } from '../../links/links.js';
+import type { LinkSet } from '../../links/links.js';
 import { ProxyCredit } from './credit.js';
 
 export interface StoreProxyServerOptions {
-  readonly wire: Pick<Deliverer, 'send' | 'congested'>;
+  readonly wire: Pick<LinkSet, 'send' | 'congested'>;
   /** Returns true if the local store holds the data of the module. */
   has(module: number): boolean;
   /** Returns the module's state as bits of BACKEND_STATE. */

@@ -14,10 +14,10 @@ const SCAN_MAX = 64;
 /** A rumour above this does not fit into a datagram and goes by stream. */
 const LARGE_BYTES = 1_000;
 
-/** A host is busy above this many rumours, as in a storm of joins. It then drops one after INTEREST duplicates. */
+/** A host is busy above this many rumours, as in a storm of joins. It then drops one after DUPLICATES_MAX duplicates. */
 const BUSY_RUMOURS = 32;
-const INTEREST = 3;
-const BUSY_TELLINGS = 3;
+const DUPLICATES_MAX = 3;
+const BUSY_TRANSMITS = 3;
 
 /** No rumour is smaller. */
 const RUMOUR_BYTES_MIN = 32;
@@ -28,14 +28,14 @@ interface Rumour {
   readonly id: HostId;
   readonly message: RumourMessage;
   readonly bytes: number;
-  told: number;
+  transmits: number;
   /** The neighbours in the circular list of rumours with the same send count. The list's head is a sentinel. */
   before: Rumour;
   after: Rumour;
 }
 
-/** How often each host tells a rumour in a cluster of `hosts`. */
-export function tellingsMax(hosts: number): number {
+/** Returns how often each host sends a rumour in a cluster of `hosts`. */
+export function retransmitLimit(hosts: number): number {
   return RETRANSMIT_MULTIPLIER * Math.ceil(Math.log10(hosts + 1));
 }
 
@@ -70,13 +70,13 @@ export class Rumours {
    */
   add(id: HostId, message: RumourMessage, hosts: number, isMinor: boolean): void {
     this.drop(id);
-    if (this.byHost.size >= RUMOURS_MAX) this.dropMostTold();
+    if (this.byHost.size >= RUMOURS_MAX) this.dropMostSent();
     const isBusy = isMinor && this.byHost.size >= BUSY_RUMOURS;
-    const told = isBusy ? Math.max(0, tellingsMax(hosts) - BUSY_TELLINGS) : 0;
+    const transmits = isBusy ? Math.max(0, retransmitLimit(hosts) - BUSY_TRANSMITS) : 0;
     const rumour = newRumour(id, message, messageBytes(message));
     this.byHost.set(id, rumour);
     if (rumour.bytes > LARGE_BYTES) this.large += 1;
-    this.append(rumour, told);
+    this.append(rumour, transmits);
   }
 
   /** Drops all rumours when no member is left, so that hosts that join later do not receive stale ones. */
@@ -99,20 +99,24 @@ export class Rumours {
     if (this.byHost.size < BUSY_RUMOURS) return;
     const rumour = this.byHost.get(id);
     if (rumour === undefined) return;
-    const limit = tellingsMax(hosts);
-    this.raise(rumour, rumour.told + Math.ceil(limit / INTEREST), limit);
+    const limit = retransmitLimit(hosts);
+    this.raise(rumour, rumour.transmits + Math.ceil(limit / DUPLICATES_MAX), limit);
   }
 
   /**
-   * Appends to `out` what fits into `budgetBytes` for `to`, and counts it as told. Returns the bytes that it takes.
-   * Nobody is told that it is alive itself. A rumour larger than `budgetBytes` is left for a larger one.
+   * Appends to `out` what fits into `budgetBytes` for `to`, and counts it as sent. Returns the bytes that it takes.
+   * A host is not sent its own `alive`. A rumour larger than `budgetBytes` is left for a larger one.
    */
   take(to: HostId, budgetBytes: number, hosts: number, out: Message[]): number {
     const { chosen, levels } = this;
     let left = budgetBytes;
     let scanned = 0;
-    for (let told = 0; told < levels.length && left >= RUMOUR_BYTES_MIN && scanned < SCAN_MAX; told++) {
-      const head = levels[told];
+    for (
+      let transmits = 0;
+      transmits < levels.length && left >= RUMOUR_BYTES_MIN && scanned < SCAN_MAX;
+      transmits++
+    ) {
+      const head = levels[transmits];
       if (head === undefined) continue;
       for (let rumour = head.after; rumour !== head; rumour = rumour.after) {
         if (left < RUMOUR_BYTES_MIN || ++scanned > SCAN_MAX) break;
@@ -121,27 +125,27 @@ export class Rumours {
         chosen.push(rumour);
       }
     }
-    const limit = tellingsMax(hosts);
+    const limit = retransmitLimit(hosts);
     for (const rumour of chosen) {
       out.push(rumour.message);
-      this.raise(rumour, rumour.told + 1, limit);
+      this.raise(rumour, rumour.transmits + 1, limit);
     }
     chosen.length = 0;
     return budgetBytes - left;
   }
 
-  private raise(rumour: Rumour, told: number, limit: number): void {
-    if (told >= limit) {
+  private raise(rumour: Rumour, transmits: number, limit: number): void {
+    if (transmits >= limit) {
       this.forget(rumour);
       return;
     }
     unlink(rumour);
-    this.append(rumour, told);
+    this.append(rumour, transmits);
   }
 
-  private append(rumour: Rumour, told: number): void {
-    rumour.told = told;
-    const head = (this.levels[told] ??= newRumour(0, NOTHING, 0));
+  private append(rumour: Rumour, transmits: number): void {
+    rumour.transmits = transmits;
+    const head = (this.levels[transmits] ??= newRumour(0, NOTHING, 0));
     rumour.before = head.before;
     rumour.after = head;
     head.before.after = rumour;
@@ -154,9 +158,9 @@ export class Rumours {
     if (rumour.bytes > LARGE_BYTES) this.large -= 1;
   }
 
-  private dropMostTold(): void {
-    for (let told = this.levels.length - 1; told >= 0; told--) {
-      const head = this.levels[told];
+  private dropMostSent(): void {
+    for (let transmits = this.levels.length - 1; transmits >= 0; transmits--) {
+      const head = this.levels[transmits];
       if (head === undefined || head.after === head) continue;
       this.forget(head.after);
       return;
@@ -168,7 +172,7 @@ export class Rumours {
 const NOTHING: RumourMessage = { kind: 'suspect', id: 0, incarnation: 0, by: 0 };
 
 function newRumour(id: HostId, message: RumourMessage, bytes: number): Rumour {
-  const rumour = { id, message, bytes, told: 0 } as Rumour;
+  const rumour = { id, message, bytes, transmits: 0 } as Rumour;
   rumour.before = rumour;
   rumour.after = rumour;
   return rumour;

@@ -4,7 +4,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { CounterBlock, LINK_REFUSALS } from '../../../src/base/metrics.js';
 import { HOST_PEER, type HostList } from '../../../src/contract/hosts.js';
 import { LinkPort, type LinkSecurity } from '../../../src/links/io/link-port.js';
-import { Deliverer, type DelivererHandler } from '../../../src/links/links.js';
+import { LinkSet, type LinkSetHandler } from '../../../src/links/links.js';
 import { seededBytes, seededKey } from '../../base/seeded-bytes.js';
 import { NO_LOG } from '../../kv/store-harness.js';
 import { randomFor } from '../../seed.js';
@@ -19,19 +19,19 @@ const certified = (by: Authority, name: string): LinkSecurity => ({
 const random = randomFor('links');
 const IDS = { a: 1, b: 2 };
 
-class Node implements DelivererHandler {
+class Node implements LinkSetHandler {
   readonly name: 'a' | 'b';
   readonly link: LinkPort;
   readonly frames: string[] = [];
   readonly counters = new CounterBlock();
-  readonly deliverer: Deliverer;
+  readonly linkSet: LinkSet;
   resets = 0;
   private readonly timer: NodeJS.Timeout;
 
   constructor(name: 'a' | 'b', link: LinkPort) {
     this.name = name;
     this.link = link;
-    this.deliverer = new Deliverer({
+    this.linkSet = new LinkSet({
       env: {
         clock: { wallMs: Date.now, monotonicMs: () => performance.now() },
         random: random,
@@ -43,11 +43,11 @@ class Node implements DelivererHandler {
       dialer: link,
       prover: link.prover,
       counters: this.counters,
-      schedule: () => void setImmediate(() => this.deliverer.flush()),
+      schedule: () => void setImmediate(() => this.linkSet.flush()),
       bytesMax: 64 << 20,
     });
-    link.serve(this.deliverer);
-    this.timer = setInterval(() => this.deliverer.tick(), 20);
+    link.serve(this.linkSet);
+    this.timer = setInterval(() => this.linkSet.tick(), 20);
   }
 
   list(hosts: HostList['hosts']): HostList {
@@ -66,12 +66,12 @@ class Node implements DelivererHandler {
       storePort: 0,
       frameVersion: 1,
     };
-    this.deliverer.hosts(this.list([host]));
+    this.linkSet.hosts(this.list([host]));
   }
 
   say(text: string): void {
     const bytes = Buffer.from(text);
-    this.deliverer.send(HOST_PEER + 1, bytes, 0, bytes.length);
+    this.linkSet.send(HOST_PEER + 1, bytes, 0, bytes.length);
   }
 
   get refusals(): number {
@@ -89,7 +89,7 @@ class Node implements DelivererHandler {
 
   async close(): Promise<void> {
     clearInterval(this.timer);
-    this.deliverer.close();
+    this.linkSet.close();
     await this.link.close();
   }
 }
@@ -208,13 +208,13 @@ describe('a peer from outside the cluster', () => {
     a.meet(b);
     b.meet(a);
     a.say('hello');
-    await until(() => a.deliverer.states()[0]!.why.includes('key'));
+    await until(() => a.linkSet.states()[0]!.why.includes('key'));
     expect(b.frames).toEqual([]);
-    expect(a.deliverer.states()).toMatchObject([{ host: 'b', isUp: false }]);
+    expect(a.linkSet.states()).toMatchObject([{ host: 'b', isUp: false }]);
     b.link.renew({ tls: undefined, keys: [second, first] });
     a.link.renew({ tls: undefined, keys: [first, second] });
     await until(() => b.frames.length === 1);
-    expect(a.deliverer.states()).toMatchObject([{ host: 'b', isUp: true, why: '' }]);
+    expect(a.linkSet.states()).toMatchObject([{ host: 'b', isUp: true, why: '' }]);
   });
 });
 
@@ -235,7 +235,7 @@ describe('links with certificates', () => {
     plain.meet(b);
     plain.say('let me in');
     await until(
-      () => b.refusals > 0 && [stranger, plain].every(({ deliverer }) => deliverer.states()[0]!.why !== ''),
+      () => b.refusals > 0 && [stranger, plain].every(({ linkSet }) => linkSet.states()[0]!.why !== ''),
     );
     expect(b.frames).toHaveLength(1);
     b.link.renew(certified(others, 'b'));

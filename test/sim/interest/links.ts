@@ -28,7 +28,7 @@ interface Early {
   readonly deliver: () => void;
 }
 
-/** The links between the match threads of all nodes, with the guarantees that the deliverer gives. */
+/** The links between the match threads of all nodes, with the guarantees that the link set gives. */
 export class SimLinks {
   readonly cuts: Cut[] = [];
   private readonly world: World;

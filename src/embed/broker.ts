@@ -81,7 +81,7 @@ export interface BrokerOptions {
     topic: string,
   ) => boolean | Promise<boolean>;
   /** Any setting of the server, by its name in the configuration: `{ 'limits.packetBytesMax': 65536 }`. */
-  readonly settings?: Readonly<Record<string, string | number | boolean | readonly string[]>>;
+  readonly settings?: Readonly<Record<string, string | number | boolean | object>>;
 }
 
 /** The events of a broker, with their arguments. They report only clients' actions, not the program's own. */

@@ -9,13 +9,14 @@
  *
  * The dashboard is bundled for browsers, with its packages and their licences, into dist/bundle/dashboard.
  */
-import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { basename } from 'node:path';
 import { rolldown } from 'rolldown';
 
 const ENTRIES = {
   'src/cli': ['cli'],
   'src/embed': ['embed'],
-  workers: ['mqtt', 'match', 'apply', 'hash'],
+  workers: readdirSync('workers').map(file => basename(file, '.ts')),
 };
 
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
@@ -42,7 +43,8 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     comments: { legal: true, annotation: false, jsdoc: false },
     minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
     dir: `dist/bundle/${folder}`,
-    chunkFileNames: '[name].js',
+    // pool.ts looks for the workers from two folders below the root, also when a worker starts another one.
+    chunkFileNames: ({ name }) => (folder === 'workers' && name === 'pool' ? 'node/pool.js' : '[name].js'),
     banner: chunk => (hasZod(chunk) ? licence : ''),
   });
   if (folder === 'workers' && output.some(hasZod))

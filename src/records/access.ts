@@ -19,6 +19,8 @@ export interface User {
 
 export interface RuleList extends Subject {
   readonly rules: readonly TopicRule[];
+  /** The denials also apply to the user of this tenant whose whole name is `TENANT/NAME`. */
+  readonly wholeNameTenant?: string | undefined;
   readonly changedAtMs: number;
 }
 
@@ -73,7 +75,8 @@ export function applyAccess({ users, rules }: StoredAccess, changes: readonly Re
         users.set(joinLogin(tenant, name), credentialsOf(readRecord(USER, text)));
     } else if (rules !== undefined && key.startsWith(prefixOf(RULE_LIST))) {
       const subject = { tenant, kind: rest[0] as Subject['kind'], name: rest.slice(1).join('/') };
-      rules.set(subject, readRecord(RULE_LIST, text)?.rules);
+      const list = readRecord(RULE_LIST, text);
+      rules.set(subject, list?.rules, list?.wholeNameTenant);
     }
   }
 }

@@ -8,10 +8,11 @@ import { pageOf, paging, readPage } from '../../control/paging.js';
 import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
 import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
-import { splitLogin } from '../../plugin/credentials.js';
+import { joinLogin, splitLogin } from '../../plugin/credentials.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import {
   RULE_LIST,
+  type RuleList,
   ruleListId,
   tenantFault,
   USER,
@@ -21,6 +22,7 @@ import {
 } from '../../records/access.js';
 import { bytesOf } from '../../records/budgets.js';
 import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
+import { TENANT } from '../../records/tenants.js';
 import type { StoredLink } from './doctor.js';
 
 /**
@@ -50,7 +52,7 @@ const user = model('User', {
 
 export type UserRow = Data<typeof user>;
 
-const rule = model('AccessRule', {
+const ruleFields = {
   permission: z.enum(['allow', 'deny']),
   action: z.enum(['publish', 'subscribe', 'all']),
   topic: z
@@ -60,12 +62,18 @@ const rule = model('AccessRule', {
     .describe('A filter, which may have placeholders for the client id and user name.'),
   qos: z.array(z.int().min(0).max(2)).min(1).max(3).optional(),
   retain: z.boolean().optional(),
-});
+};
+// An unknown field may be a condition, and ignoring it would widen the rule.
+const rule = z.strictObject(ruleFields).meta({ id: 'AccessRule' });
 const ruleList = model('AccessRules', {
   tenant: z.string(),
   kind: z.enum(SUBJECT_KINDS),
   name: z.string(),
-  rules: z.array(rule.partial({ topic: true })),
+  rules: z.array(z.object(ruleFields).partial({ topic: true })),
+  wholeNameTenant: z
+    .string()
+    .optional()
+    .describe('The denials also apply to the user of this tenant whose whole name is TENANT/NAME.'),
   changedAtMs: z.number(),
 });
 
@@ -193,9 +201,17 @@ function subjectRoutes<Path extends string, Params extends object>(
         const refused =
           invalid(tenantFault(subject.tenant)) ?? overLimit(sources.records, RULE_LIST, id, request);
         if (refused !== undefined) return refused;
-        const stored = { ...subject, rules, changedAtMs: Math.round(sources.env.clock.wallMs()) };
+        const wholeNameTenant =
+          rules.length === 0 ? undefined : wholeNameTenantOf(sources.records, subject, request);
+        const stored = {
+          ...subject,
+          rules,
+          wholeNameTenant,
+          changedAtMs: Math.round(sources.env.clock.wallMs()),
+        };
         await sources.records.update(RULE_LIST, id, () => stored);
-        return ok({ ...stored, warnings: warningsOf(sources, 'rules', literalNameWarning(subject)) });
+        const warning = splitNameWarning(stored) ?? literalNameWarning(subject);
+        return ok({ ...stored, warnings: warningsOf(sources, 'rules', warning) });
       },
     }),
     route({
@@ -228,6 +244,31 @@ function userNamed(
   const whole = { tenant: tenant ?? DEFAULT_TENANT, name };
   if (login.tenant !== (tenant ?? login.tenant) || find(whole) !== undefined) return whole;
   return { tenant: login.tenant, name: login.user };
+}
+
+/**
+ * A request whose name was read as a login may have meant a user with the whole name. Returns the tenant of that user,
+ * unless the records confirm the reading.
+ */
+function wholeNameTenantOf(
+  records: Records,
+  subject: Subject,
+  { params: { name = '' }, tenant }: ApiRequest<{ name?: string }>,
+): string | undefined {
+  if (name === subject.name) return undefined;
+  const other = tenant ?? DEFAULT_TENANT;
+  // A tenant or user that was added since must not make the same request lift its denials.
+  if (records.get(RULE_LIST, ruleListId(subject))?.wholeNameTenant === other) return other;
+  const confirmsTenant = tenant === undefined && records.get(TENANT, subject.tenant) !== undefined;
+  return confirmsTenant || records.get(USER, userId(subject)) !== undefined ? undefined : other;
+}
+
+function splitNameWarning({ tenant, name, wholeNameTenant }: RuleList): string | undefined {
+  if (wholeNameTenant === undefined) return undefined;
+  const [user, ofTenant, whole, other] = [name, tenant, joinLogin(tenant, name), wholeNameTenant].map(text =>
+    JSON.stringify(text),
+  );
+  return `The rules are for ${user} of the tenant ${ofTenant}. Their denials, but not their permissions, also apply to a user of the tenant ${other} whose whole name is ${whole}. Name the tenant separately to say which user you mean.`;
 }
 
 function literalNameWarning({ tenant, kind, name }: Subject): string | undefined {

@@ -52,7 +52,13 @@ export class ProgramHooks implements Embedder {
       authorizer: this.authorizerOver(authorizer),
     });
     const byListener = new Map([...configured.byListener].map(([name, access]) => [name, over(access)]));
-    return { ...configured, ...over(configured), byListener, observer: this.observer };
+    return {
+      ...configured,
+      ...over(configured),
+      byListener,
+      observer: this.observer,
+      issuePermit: undefined,
+    };
   }
 
   /** Returns the public description of a client, or undefined for the program's own clients. */

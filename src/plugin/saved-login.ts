@@ -9,7 +9,19 @@ import type { Grant, Identity } from './plugin.js';
 
 export type DueWill = Pick<Question, 'topic' | 'qos' | 'retain'>;
 type Names = Pick<Identity, 'tenant' | 'user' | 'clientId'>;
-type SavedLogin = Partial<Pick<Identity, 'attributes' | 'grant'>>;
+type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permit'>>;
+
+/** The versions at which a plugin has admitted a client and allowed its message (permits.ts). */
+export interface Permit {
+  readonly digest: string;
+  readonly usersVersion: number | undefined;
+  /** It is undefined if the plugin has not allowed the message. */
+  readonly rulesVersion: number | undefined;
+}
+
+export interface RestoredIdentity extends Identity {
+  readonly permit?: Permit;
+}
 
 /** A restored grant has this source, and is matched with its link by name. */
 export const SAVED_SOURCE = '';
@@ -17,12 +29,12 @@ export const SAVED_SOURCE = '';
 /** A plugin has put objects into the attributes. It could not judge a copy of them, so it is not asked. */
 const UNSAVED = 'null';
 
-export function saveLogin(identity: Identity, will: DueWill): string {
+export function saveLogin(identity: Identity, will: DueWill, permit?: Permit): string {
   const { attributes, grant } = identity;
   const values = Object.values(attributes);
-  if (values.length === 0 && grant === undefined) return '';
+  if (values.length === 0 && grant === undefined && permit === undefined) return '';
   if (values.some(value => typeof value !== 'string' && value !== undefined)) return UNSAVED;
-  if (grant === undefined) return JSON.stringify({ attributes });
+  if (grant === undefined) return JSON.stringify({ attributes, permit });
   // The rules of a login never change, so their verdict on the will stands for all of them.
   const { topic, qos, retain } = will;
   const rule =
@@ -30,14 +42,19 @@ export function saveLogin(identity: Identity, will: DueWill): string {
   const rules =
     grant.rules && (rule === undefined ? [] : [{ permission: rule.permission, action: rule.action }]);
   const { link, peer, isSuperuser, hasListenerTenant } = grant;
-  return JSON.stringify({ attributes, grant: { link, peer, isSuperuser, hasListenerTenant, rules } });
+  return JSON.stringify({ attributes, permit, grant: { link, peer, isSuperuser, hasListenerTenant, rules } });
 }
 
 /** Returns the identity that {@link saveLogin} has saved, or undefined if it could not save it. */
-export function restoreLogin(names: Names, text: string): Identity | undefined {
+export function restoreLogin(names: Names, text: string): RestoredIdentity | undefined {
   if (text === UNSAVED) return undefined;
-  const { attributes = {}, grant }: SavedLogin = text === '' ? {} : JSON.parse(text);
+  const { attributes = {}, grant, permit }: SavedLogin = text === '' ? {} : JSON.parse(text);
   // Each thread counts the versions of the users by itself, so a saved login holds for as long as its user exists.
   const timeless: Partial<Grant> = { source: SAVED_SOURCE, usersVersion: Number.MAX_SAFE_INTEGER };
-  return { ...names, attributes, ...(grant && { grant: { ...grant, ...timeless } }) };
+  return {
+    ...names,
+    attributes,
+    ...(permit && { permit }),
+    ...(grant && { grant: { ...grant, ...timeless } }),
+  };
 }

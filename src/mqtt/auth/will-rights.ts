@@ -2,6 +2,7 @@ import { DROP, DROPS } from '../../base/metrics.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { WillOrigin } from '../../contract/will.js';
 import type { Access } from '../../plugin/access.js';
+import type { PermitIssuer } from '../../plugin/permits.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { type DueWill, restoreLogin, saveLogin } from '../../plugin/saved-login.js';
 import type { Connection } from '../connection/connection.js';
@@ -18,9 +19,11 @@ export function originOf(
   { topic, qos, retain }: DueWill,
 ): WillOrigin {
   const { tenant, clientId, user } = identity;
-  const login = saveLogin(identity, { topic: finalTopicOf(shard, tenant, topic), qos, retain });
+  const due = { topic: finalTopicOf(shard, tenant, topic), qos, retain };
   // No rules apply to a bridge, not even those of a listener that has the name of its access.
   const listener = remote.bridge === undefined ? access.name : '';
+  const permit = remote.bridge === undefined ? shard.willRights.permitIssuer()?.(identity, due) : undefined;
+  const login = saveLogin(identity, due, permit);
   return { clientId, user, address: remote.remoteAddress, listener, login };
 }
 
@@ -34,6 +37,8 @@ export class WillRights {
   pendingCount = 0;
   /** Returns the hooks of this node's listener with a name. */
   hooksOf: (listener: string) => Hooks | undefined;
+  /** Returns an issuer if the plugin may forget a client that has disconnected. */
+  permitIssuer: () => PermitIssuer | undefined = () => undefined;
   private readonly shard: Shard;
 
   constructor(shard: Shard, hooks: Hooks) {
@@ -52,6 +57,16 @@ export class WillRights {
       // The answer at CONNECT holds through an outage of the server, unless the rights have changed since.
       proceed(decision ?? (session.rightsChanges === 0 || null)),
     );
+  }
+
+  /**
+   * Returns whether the will of a connection that has just ended may wait in its session. Its permit dates from CONNECT,
+   * and this is the last moment at which the plugin is sure to know of a revocation.
+   */
+  mayWait({ identity, connection }: Session, { topic, qos, retain }: DueWill): boolean {
+    if (this.permitIssuer() === undefined) return true;
+    const finalTopic = finalTopicOf(this.shard, identity.tenant, topic);
+    return connection.access.authorizer.mayPublish(identity, finalTopic, qos, retain);
   }
 
   /** Judges a will that has waited in a session or on another node. The decision is null if it cannot be made now. */

@@ -106,9 +106,10 @@ function decideWill(
   if (will === null || willPolicy === 'drop-will') return proceed(WILL.DISCARD);
   const persists = inboxConsumer !== null && session.expirySeconds > 0;
   const isPutOff = willPolicy === 'defer-will';
-  if (persists && (will.delaySeconds > 0 || isPutOff)) return proceed(isPutOff ? WILL.DEFER : WILL.KEEP);
+  if (persists && (will.delaySeconds > 0 || isPutOff) && shard.willRights.mayWait(session, will))
+    return proceed(isPutOff ? WILL.DEFER : WILL.KEEP);
   // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
-  if (isPutOff && !will.retain) return proceed(WILL.DISCARD);
+  if (isPutOff && !persists && !will.retain) return proceed(WILL.DISCARD);
   shard.willRights.judge(session, will, decision => {
     if (decision) return proceed('publish');
     // The store repeats its request until the authorizer has answered.

@@ -14,6 +14,7 @@ export const recordsInThread: ThreadFeature = context => {
   const clock = new SteadyClock(context.origin);
   if (isClustered(context.config)) shard.recordsGate = new RecordsGate(() => clock.elapsedMs());
   shard.willRights.hooksOf = listener => context.auth.byListener.get(listener);
+  shard.willRights.permitIssuer = () => context.auth.issuePermit;
   main.on(RECORD_CHANGES, changes => {
     shard.bans.apply(changes);
     shard.tenants.apply(changes);

@@ -2,6 +2,7 @@ import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { Access } from '../access.js';
 import type { GuardedHooks, GuardedIntercept } from '../guard.js';
+import type { PermitIssuer } from '../permits.js';
 import type { Hooks, Observer } from '../plugin.js';
 import { type AccessSettings, isShared, openAccess } from './chains.js';
 import type { PasswordCheck } from './password-hash.js';
@@ -19,6 +20,7 @@ export interface Auth extends Access, Closable {
   readonly byListener: ReadonlyMap<string, Access>;
   readonly observer: Observer | null;
   readonly intercept: GuardedIntercept | null;
+  readonly issuePermit: PermitIssuer | undefined;
   readonly tenantHooks: Pick<Hooks, 'tenants' | 'balancer'>;
   readonly stored: StoredAccess;
   /** Checks the files for changes now instead of at the next poll. */
@@ -54,6 +56,7 @@ export async function openAuth(
       byListener,
       observer: hooks.observer ?? null,
       intercept: hooks.intercept ?? null,
+      issuePermit: hooks.issuePermit,
       tenantHooks: hooks,
       stored: sources.stored,
       reload: () => sources.reload(),

@@ -1,3 +1,5 @@
+import { createHash } from 'node:crypto';
+import { readFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Env } from '../../base/env.js';
@@ -8,12 +10,16 @@ import { AclAuthorizer } from '../acl.js';
 import { parseAcl } from '../acl-file.js';
 import type { StoredRules } from '../chain/stored-rules.js';
 import { parsePasswords } from '../credentials.js';
-import { closeHooks, type GuardedHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
+import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../guard.js';
+import { type PluginHooks, withPermits } from '../permits.js';
 import type { Hooks } from '../plugin.js';
 import type { PasswordAuthenticator, PasswordOptions } from './password.js';
 import type { PasswordCheck } from './password-hash.js';
 import type { StoredUsers } from './stored-users.js';
 import { type Watch, WatchedFile } from './watched-file.js';
+
+/** The digest of a plugin is stored with each will, and only has to tell a few files apart. */
+const DIGEST_BYTES = 6;
 
 /** The thread's copies of the users and rules that are stored in the cluster. Each exists once a chain has used it. */
 export interface StoredAccess {
@@ -131,13 +137,13 @@ export class Sources implements Closable {
   }
 
   /** Returns the guarded hooks of a plugin. */
-  plugin(plugin: string): Promise<GuardedHooks> {
+  plugin(plugin: string): Promise<PluginHooks> {
     const path = resolve(withHome(plugin));
     return this.shared(['plugin', path], async ({ scope }) => {
       const loaded = await loadHooks(plugin, path);
       scope.own({ close: () => closeHooks(loaded, this.env.log) });
       checkHooks(loaded, plugin);
-      return guardHooks(loaded, this.env);
+      return withPermits(guardHooks(loaded, this.env), await digestOf(path));
     });
   }
 }
@@ -157,6 +163,12 @@ async function loadHooks(plugin: string, path: string): Promise<Hooks> {
   if (typeof module.hooks !== 'object' || module.hooks === null)
     throw pluginFault(plugin, 'does not export "hooks"');
   return module.hooks;
+}
+
+async function digestOf(path: string): Promise<string> {
+  // A loader may have imported another file for this path, such as its TypeScript source.
+  const text = await readFile(path).catch(() => path);
+  return createHash('sha256').update(text).digest().toString('base64url', 0, DIGEST_BYTES);
 }
 
 function checkHooks(hooks: Hooks, plugin: string): void {

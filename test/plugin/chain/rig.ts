@@ -34,7 +34,12 @@ export async function startRig(settings: object) {
     random: { u32: () => 0 },
     log: { debug: nothing, info: nothing, warn: nothing, error: nothing },
   });
-  const broker: Broker = new Broker({ authenticator: auth.authenticator, authorizer: auth.authorizer });
+  const broker: Broker = new Broker({
+    authenticator: auth.authenticator,
+    authorizer: auth.authorizer,
+    ...(auth.observer && { observer: auth.observer }),
+  });
+  broker.shards[0]!.willRights.permitIssuer = () => auth.issuePermit;
   onTestFinished(async () => {
     broker.close();
     await auth.close();

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { model } from '../base/data.js';
+import { isObject } from '../base/json.js';
 import { ok } from '../control/answer.js';
 import { TENANT_QUERY } from '../control/invoke.js';
 import { type Route, route } from '../control/route.js';
@@ -85,7 +86,7 @@ function operationOf(one: Route, schemas: Schemas): object {
     .replace(/_api_v1|_groups_group/, '')
     .replace(/(?:^|_)(.)/g, (_, first: string) => first.toUpperCase());
   const content = (type: z.ZodType, suffix: string, media = 'application/json') => ({
-    [media]: { schema: referenceTo(type, name + suffix, schemas) },
+    [media]: { schema: referenceTo(type, name + suffix, schemas, suffix !== 'Body') },
   });
   const results = {
     ...(response && content(response, 'Result', isStream ? STREAM_TYPE : undefined)),
@@ -130,13 +131,20 @@ function parametersOf(place: 'path' | 'query', object: z.ZodType | undefined): o
 }
 
 /** Adds a schema and the named ones in it to `schemas`. An object without a name of its own gets `name`. */
-function referenceTo(type: z.ZodType, name: string, schemas: Schemas): Schema {
+function referenceTo(type: z.ZodType, name: string, schemas: Schemas, isResponse: boolean): Schema {
   const text = JSON.stringify(schemaOf(z.object({ root: type }))).replaceAll('"#/$defs/', `"${REFERENCE}`);
-  const { $defs, properties } = JSON.parse(text);
+  const { $defs, properties } = JSON.parse(text, isResponse ? (_, part) => withOpenEnum(part) : undefined);
   Object.assign(schemas, $defs);
   if (properties.root.type !== 'object') return properties.root;
   schemas[name] = properties.root;
   return { $ref: REFERENCE + name };
+}
+
+/** A generated client fails on a name outside an `enum`, and later releases add states, reasons and other names. */
+function withOpenEnum(part: unknown): unknown {
+  if (!isObject(part) || part.type !== 'string' || part.enum === undefined) return part;
+  const { enum: names, ...rest } = part;
+  return { ...rest, 'x-extensible-enum': names };
 }
 
 /** Responses are described as inputs too, because that leaves objects open for the fields of later releases. */

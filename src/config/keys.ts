@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { editDistance } from '../base/edit-distance.js';
 import { shownKey } from './redaction.js';
 import { configSchema } from './schema.js';
 import { type KeyFacts, statedFacts } from './values.js';
@@ -172,25 +173,11 @@ function nearest(key: string, candidates: readonly string[]): string | undefined
   for (const candidate of candidates) {
     const lower = candidate.toLowerCase();
     if (wanted.length > 3 && lower.endsWith(`.${wanted}`)) return candidate;
-    const distance = edits(wanted, lower);
+    const distance = editDistance(wanted, lower);
     if (distance < bestDistance) {
       best = candidate;
       bestDistance = distance;
     }
   }
   return best;
-}
-
-/** Levenshtein distance. */
-function edits(left: string, right: string): number {
-  let previous = Array.from({ length: right.length + 1 }, (_, index) => index);
-  for (let row = 1; row <= left.length; row += 1) {
-    const current = [row];
-    for (let column = 1; column <= right.length; column += 1) {
-      const replaced = previous[column - 1]! + (left[row - 1] === right[column - 1] ? 0 : 1);
-      current.push(Math.min(replaced, previous[column]! + 1, current[column - 1]! + 1));
-    }
-    previous = current;
-  }
-  return previous[right.length]!;
 }

@@ -4,6 +4,7 @@ import { ClientsError } from '../clients/clients.js';
 import { RecordsError } from '../records/records.js';
 import { TENANT_PREFIX_LENGTH_MAX } from '../rpc/traffic.js';
 import { type Refusal, refusal } from './answer.js';
+import { describeExtra, extrasOf, findLimit, shapeOf } from './extras.js';
 import { clean } from './finding.js';
 import type { ApiRequest, Caller, Reply, Route } from './route.js';
 import { isChange } from './route.js';
@@ -25,7 +26,6 @@ export const TENANT_QUERY = z.object({
 type Fields = Readonly<Record<string, unknown>>;
 
 const STATUS_OF = { invalid: 400, 'not-found': 404, conflict: 409, full: 409, unavailable: 503 } as const;
-const NAME_LENGTH_MAX = 80;
 const ISSUES_SHOWN_MAX = 3;
 const ISSUE_LENGTH_MAX = 200;
 
@@ -42,7 +42,7 @@ export function forbidden({ role, scope }: Route, caller: Caller | undefined): R
 
 /**
  * Runs a route's handler if the caller may call it and the request fits its schemas. A parameter that the route does
- * not use stops a change, which might otherwise concern more than was meant. A read gets a warning instead.
+ * not use gets a warning, or stops a change that might otherwise reach more than was meant.
  */
 export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   const refused = forbidden(route, raw.caller);
@@ -55,23 +55,19 @@ export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   if (query?.success === false) return invalid('query', query.error);
   const body = route.body?.safeParse(given.body ?? {});
   if (body?.success === false) return invalid('body', body.error);
-  const [unused] = [
-    ...unusedIn(given.query, query?.data).map(name => `the query parameter ${name}`),
-    ...unusedIn(given.body, body?.data).map(name => `the field ${name}`),
-    // BifroMQ's API takes the tenant in this header.
-    ...(raw.headers.tenant_id === undefined ? [] : ['the header "tenant_id"']),
-  ];
-  const fault = unused && `this route does not use ${unused}; ${parametersOf(route)}`;
-  if (fault && isChange(route)) return refusal(400, fault);
+  const request = {
+    ...raw,
+    tenant: given.tenant,
+    params: params?.data,
+    query: query?.data,
+    body: body?.data,
+  };
+  const extras = extrasOf(given, request);
+  const limit = extras.length > 0 && isChange(route) && findLimit(extras, route, given, request);
+  if (limit) return refusal(400, describeExtra(limit, route));
   try {
-    const reply = await route.handle({
-      ...raw,
-      tenant: given.tenant,
-      params: params?.data,
-      query: query?.data,
-      body: body?.data,
-    });
-    return fault ? withWarning(reply, fault) : reply;
+    const reply = await route.handle(request);
+    return extras.length === 0 ? reply : withWarning(reply, route, describeExtra(extras[0]!, route));
   } catch (error) {
     if (error instanceof RecordsError || error instanceof ClientsError)
       return refusal(STATUS_OF[error.kind], error.message);
@@ -101,39 +97,17 @@ function withTenantInPlace(
   return { query: otherQuery, body: isObject(body) ? fields : body, tenant };
 }
 
-/** Returns the quoted paths of the fields of `given` that its schema has left out of `parsed`. */
-function unusedIn(given: unknown, parsed: unknown, path = ''): string[] {
-  if (typeof given !== 'object' || given === null || given === parsed) return [];
-  return Object.entries(given).flatMap(([name, value]) => {
-    if (value === undefined) return [];
-    return Object.hasOwn(parsed ?? {}, name)
-      ? unusedIn(value, (parsed as Fields)[name], `${path}${name}.`)
-      : [JSON.stringify(clean(path + name).slice(0, NAME_LENGTH_MAX))];
-  });
-}
-
-function parametersOf({ scope, query, body }: Route): string {
-  const names = [
-    ...Object.keys(shapeOf(query)),
-    ...Object.keys(shapeOf(body)),
-    ...(scope === 'tenant' ? ['tenant'] : []),
-  ];
-  return names.length === 0 ? 'GET /api/v1/openapi.json describes it' : `it takes ${names.join(', ')}`;
-}
-
-/** The header reaches the caller of every route, and the field also those who read only the body of a list. */
-function withWarning(reply: Reply, warning: string): Reply {
+/** The header reaches the caller of every route, and the field also those who read only the body. */
+function withWarning(reply: Reply, { response }: Route, warning: string): Reply {
   const headers = { ...reply.headers, Warning: `299 - ${JSON.stringify(warning.replace(/[^ -~]/g, '?'))}` };
-  if (!('body' in reply) || !isObject(reply.body) || !('items' in reply.body)) return { ...reply, headers };
+  if (!('body' in reply) || !isObject(reply.body) || reply.status >= 400) return { ...reply, headers };
+  const isList = 'items' in reply.body;
+  if (!isList && !('warnings' in shapeOf(response))) return { ...reply, headers };
   const warnings = [
-    `The list ignores a condition: ${warning}.`,
+    `${isList ? 'The list ignores a condition' : 'A part of the request was ignored'}: ${warning}.`,
     ...((reply.body.warnings as string[] | undefined) ?? []),
   ];
   return { ...reply, headers, body: { ...reply.body, warnings } };
-}
-
-function shapeOf(schema: z.ZodType | undefined): object {
-  return schema instanceof z.ZodObject ? schema.shape : {};
 }
 
 function invalid(part: string, { issues }: z.ZodError): Refusal {

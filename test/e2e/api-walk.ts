@@ -130,7 +130,7 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     expect(await state()).toEqual(before);
   });
 
-  it('no change is made for a request with a parameter that its route does not use', async () => {
+  it('no change is made for a request that names a tenant in a way that its route does not use', async () => {
     for (const { route, operation } of all.filter(
       one => isChange(one.route) && !skipped.includes(nameOf(one.route)),
     )) {

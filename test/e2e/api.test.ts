@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { ApiClient } from './api-client.js';
 import { walkSuite } from './api-walk.js';
 import { useBroker } from './broker.js';
@@ -49,8 +49,8 @@ it('takes the tenant in the query or the body, and refuses any other way', async
     'this route does not use the query parameter "tenant_id"; it takes filter, tenant',
   );
   expect(
-    (await api.send('POST /api/v5/publish/bulk', [{ ...message, retained: true }])).body.message,
-  ).toContain('"0.retained"');
+    (await api.send('POST /api/v5/publish/bulk', [{ ...message, tenant: 'ways' }])).body.message,
+  ).toContain('"0.tenant"');
   expect((await api.send('DELETE /api/v1/retained?filter=ways', { tenant: 'ways' })).body).toEqual({
     deleted: 1,
   });
@@ -149,3 +149,56 @@ it('lets commands take other verbs and a bare address, and warns of a new tenant
 });
 
 walkSuite(() => broker);
+
+describe('a parameter that its route does not use', () => {
+  const message = { topic: 'a', payload: 'x' };
+
+  it.each<[string, object?]>([
+    ['POST /api/v1/publish?_=1700000000', message],
+    ['POST /api/v1/publish?tenant=extras&tenant_id=extras', message],
+    ['POST /api/v1/config/reload?tenant=default'],
+    ['PUT /api/v1/tenants/extras?tenant=extras', {}],
+    ['DELETE /api/v1/retained?filter=none&_=1'],
+    ['POST /api/v5/publish', { ...message, client_id: 'backend' }],
+    ['POST /api/v5/publish/bulk', [{ ...message, retained: false }]],
+  ])('gets a warning in %s', async (line, body) => {
+    const { status, headers } = await new ApiClient(broker).send(line, body);
+    expect([status < 300, headers.warning]).toEqual([true, expect.stringContaining('does not use')]);
+  });
+
+  it('does not keep a program for EMQX from sending back the queue that it has read', async () => {
+    const api = new ApiClient(broker);
+    const queue = { name: 'crew', topic_filter: 'jobs/#', dispatch_strategy: 'random' };
+    const { body } = await api.send('POST /api/v5/queues', queue);
+    expect(await api.status('PUT /api/v5/queue/crew', body)).toBe(200);
+    expect(await api.status('DELETE /api/v5/queue/crew')).toBe(204);
+  });
+
+  it.each<[string, string, object?]>([
+    ['POST /api/v5/publish?tennant=acme', 'tennant', message],
+    ['POST /api/v1/bans?tenant_id=default', 'tenant_id', { kind: 'user', who: 'x' }],
+    ['POST /api/v1/bans?seconds=5', 'seconds', { kind: 'user', who: 'x' }],
+    ['POST /api/v1/config/reload?tenant=acme', 'tenant'],
+    ['POST /api/v1/kick?node=b', 'node', { filter: { all: true } }],
+    ['POST /cluster/leave', 'name', { name: 'b' }],
+    ['POST /kv/map/delete', 'expect', { key: 'a', expect: 1 }],
+    ['DELETE /api/v1/users/ann?dry_run=true', 'dry_run'],
+    ['DELETE /api/v5/banned?who=ann', 'who'],
+    [
+      'PUT /api/v1/access-rules/all',
+      'ipaddr',
+      { rules: [{ permission: 'allow', action: 'all', topic: '#', ipaddr: '::1' }] },
+    ],
+  ])('stops %s, which "%s" was meant to limit', async (line, name, sent) => {
+    const { status, body } = await new ApiClient(broker).send(line, sent);
+    expect([status, body.error ?? body.message]).toEqual([400, expect.stringContaining(`"${name}"`)]);
+  });
+});
+
+it('the OpenAPI document leaves the lists of names open in responses, and closed in requests', async () => {
+  const { schemas } = (await new ApiClient(broker).send('GET /api/v1/openapi.json')).body.components;
+  for (const name of ['GetAlarmsResult', 'GetBridgesResult', 'PostPublishResult', 'Queue'])
+    expect(JSON.stringify(schemas[name]), name).not.toContain('"enum"');
+  expect(schemas.ApiKey.properties.role['x-extensible-enum']).toContain('viewer');
+  expect(schemas.PostKeysBody.properties.role.enum).toContain('viewer');
+});

@@ -27,9 +27,8 @@ beforeAll(async () => {
 });
 stopAfterAll(() => all);
 
-const SERVICES = 'bridges clients health kv maintenance members messages queues session-dict stats'.split(
-  ' ',
-);
+const SERVICES =
+  'bridges clients health kv maintenance members messages node queues session-dict stats'.split(' ');
 
 const services = (host: ClusterHost) => host.ask<ServicesReport>('GET', '/services');
 
@@ -116,7 +115,9 @@ describe('traffic directives', () => {
     });
     expect(await a.traffic('set', 'x', 'canary=1', '--service', 'nobody')).toMatchObject({
       code: 1,
-      stderr: expect.stringContaining(`neither serves nor calls nobody; it knows ${SERVICES.join(', ')}`),
+      stderr: expect.stringContaining(
+        `neither serves nor calls nobody; it knows ${SERVICES.filter(name => name !== 'node').join(', ')}`,
+      ),
     });
   });
 });

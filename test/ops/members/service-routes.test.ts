@@ -17,6 +17,7 @@ const NO_DIRECTIVES = {
   services: [
     { name: 'kv', directives: [] },
     { name: 'members', directives: [] },
+    { name: 'node', directives: [] },
     { name: 'session-dict', directives: [] },
   ],
 };
@@ -45,11 +46,12 @@ describe('services of a node that is alone', () => {
     expect([status, self.name, services.map(({ name }) => name)]).toEqual([
       200,
       'alone',
-      ['kv', 'members', 'session-dict'],
+      ['kv', 'members', 'node', 'session-dict'],
     ]);
     expect(services[0]!.servers).toEqual([]);
     const own = services[1]!;
     expect(own).toMatchObject({ name: 'members', isFollowed: true, hosts: ['alone'], traffic: [] });
+    expect(services[2]).toEqual({ ...own, name: 'node' });
     expect(own.servers).toMatchObject([
       {
         host: 'alone',
@@ -98,7 +100,7 @@ describe('a report over a connection of its own', () => {
 describe('traffic', () => {
   it('takes the name that a service had in 0.3.0', async () => {
     const target = { prefix: 'eu', service: 'node' };
-    const changed = { status: 200, body: { services: ['members'] } };
+    const changed = { status: 200, body: { services: ['members', 'node'] } };
     expect(await ask('POST /traffic/set', { ...target, weights: { canary: 1 } })).toEqual(changed);
     expect(await ask('POST /traffic/unset', target)).toEqual(changed);
   });
@@ -107,13 +109,14 @@ describe('traffic', () => {
     const weights = { canary: 10, '': 0 };
     expect(await ask('POST /traffic/set', { prefix: '', weights })).toEqual({
       status: 200,
-      body: { services: ['kv', 'members', 'session-dict'] },
+      body: { services: ['kv', 'members', 'node', 'session-dict'] },
     });
     const directives = [{ prefix: '', weights }];
     expect((await ask('GET /traffic')).body).toEqual({
       services: [
         { name: 'kv', directives },
         { name: 'members', directives },
+        { name: 'node', directives },
         { name: 'session-dict', directives },
       ],
     });
@@ -122,6 +125,7 @@ describe('traffic', () => {
       services: [
         { name: 'kv', directives },
         { name: 'members', directives: [] },
+        { name: 'node', directives: [] },
         { name: 'session-dict', directives },
       ],
     });

@@ -18,6 +18,6 @@ it('every link leads to a file, and to a heading if it names one', () => {
 
 it('the chart and the changelog name the release that they belong to', () => {
   const { version, appVersion } = parse(readFileSync('docs/deploy/helm/Chart.yaml', 'utf8'));
-  const [, changed] = /^## (\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;
+  const [, changed] = /^## (\d\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;
   expect([version, appVersion, changed]).toEqual(Array(3).fill(packageVersion()));
 });

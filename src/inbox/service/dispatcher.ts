@@ -41,8 +41,8 @@ export class Owner {
 
 const PUMP_MESSAGES_MAX = 256;
 const PUMP_BYTES_MAX = 256 * 1024;
-/** Once a turn has produced this much, other gateways get their messages from storage in later turns. */
-const REMOTE_BYTES_MAX = 1024 * 1024;
+/** Once a turn has produced this much, connections get their messages from storage in later turns. */
+const TURN_BYTES_MAX = 1024 * 1024;
 
 export interface DispatcherOptions {
   readonly send: FrameSender;
@@ -112,8 +112,7 @@ export class Dispatcher {
     const owner = this.owners.get(session.attachment);
     if (owner === undefined || owner.credit === 0) return;
     if (owner.cursor !== seq || owner.isPumping) return this.pumpLater(owner);
-    if (owner.peer < 0 && (this.out.bytes > REMOTE_BYTES_MAX || this.options.congested(owner.peer)))
-      return this.pumpLater(owner);
+    if (this.out.bytes > TURN_BYTES_MAX || this.options.congested(owner.peer)) return this.pumpLater(owner);
     if (!owner.isTouched) {
       owner.isTouched = true;
       owner.savedCursor = owner.cursor;

@@ -7,12 +7,18 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
+#include <sys/param.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #include "base.h"
 
 #define SESSION_EXPIRY_S 3600
+/* This much is kept of a PUBLISH that takes several reads. It holds the topic, the properties and the stamp. */
+#define HEAD_BYTES 1024
+/* Above this size, a further system call for each message is cheaper than a copy of its payload. */
+#define COPIED_PAYLOAD_BYTES_MAX 65536
+#define SLOW_READ_BYTES 32768
 
 static void release(struct client *client) {
   if (client->state == CLIENT_READY) client->loop->ready_count--;
@@ -23,7 +29,7 @@ static void release(struct client *client) {
     client->loop->open_count--;
   }
   client->state = CLIENT_CLOSED;
-  client->carry_length = 0;
+  client->carry_length = client->unread = 0;
   client->out.start = client->out.end = 0;
   client->open_frame = 0;
 }
@@ -82,6 +88,7 @@ void client_open(struct client *client, struct loop *loop, uint32_t index, bool 
   if (client->fd < 0) die("socket: %s", strerror(errno));
   int on = 1;
   setsockopt(client->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+  if (options->segment) setsockopt(client->fd, IPPROTO_TCP, TCP_MAXSEG, &options->segment, sizeof options->segment);
   bind_source(client, options);
   struct sockaddr_in target = {.sin_family = AF_INET, .sin_port = htons((uint16_t)port_of(client)), .sin_addr = options->address};
   if (connect(client->fd, (struct sockaddr *)&target, sizeof target) < 0 && errno != EINPROGRESS)
@@ -219,6 +226,31 @@ static void carry(struct client *client, const uint8_t *data, size_t length) {
   client->carry_length = (uint32_t)length;
 }
 
+/* Keeps the beginning of an incomplete packet. */
+static void keep(struct client *client, const uint8_t *data, size_t length) {
+  uint32_t header = 0, total = 0;
+  if (length < HEAD_BYTES || data[0] >> 4 != MQTT_PUBLISH) return carry(client, data, length);
+  mqtt_frame(data, length, &header, &total);
+  struct mqtt_publish head;
+  if (!mqtt_read_publish(&head, client->version, data[0], data + header, HEAD_BYTES - header) ||
+      head.payload_length < PAYLOAD_BYTES_MIN)
+    return fail(client, "a PUBLISH with a very long header");
+  client->unread = total - (uint32_t)length;
+  carry(client, data, HEAD_BYTES);
+}
+
+/* Counts up to `length` bytes of a large PUBLISH, and handles it at its last byte. Returns how many it has taken. */
+static size_t skip(struct client *client, size_t length) {
+  size_t taken = MIN(length, client->unread);
+  client->unread -= (uint32_t)taken;
+  if (taken == 0 || client->unread > 0) return taken;
+  uint32_t header = 0, total = 0;
+  mqtt_frame(client->carry, HEAD_BYTES, &header, &total);
+  client->carry_length = 0;
+  on_publish(client, client->carry[0], client->carry + header, total - header);
+  return taken;
+}
+
 /* Data stands in the shared buffer: `carried` bytes from before, then `fresh` ones. */
 static void receive(struct client *client, size_t carried, size_t fresh) {
   uint8_t *data = client->loop->read_buffer;
@@ -231,44 +263,73 @@ static void receive(struct client *client, size_t carried, size_t fresh) {
     carried = 0;
     greet(client);
   }
+  bool closed = false;
   if (client->websocket) {
-    bool closed = false;
     client_seal(client);
     size_t before = buffer_length(&client->out);
     fresh = websocket_unwrap(client->reader, data + carried, fresh, &client->out, &closed);
     if (buffer_length(&client->out) > before) loop_touch(client->loop, client);
-    if (closed) {
-      consume(client, data, carried + fresh);
-      return fail(client, "the broker closed the WebSocket");
-    }
   }
-  size_t length = carried + fresh, used = consume(client, data, length);
-  if (client->state == CLIENT_CLOSED) return;
-  carry(client, data + used, length - used);
+  size_t length = carried + fresh, used = skip(client, length);
+  used += consume(client, data + used, length - used);
+  if (closed) fail(client, "the broker closed the WebSocket");
+  if (client->state != CLIENT_CLOSED && !client->unread) keep(client, data + used, length - used);
 }
 
-static void read_all(struct client *client) {
-  for (;;) {
-    struct loop *loop = client->loop;
-    size_t carried = client->carry_length, room = READ_BUFFER_BYTES - carried;
+/* Returns how many of the next bytes the kernel may discard without copying them. */
+static size_t discardable(const struct client *client) {
+  return client->websocket ? MIN(client->unread, websocket_data_ahead(client->reader)) : client->unread;
+}
+
+/* Reads until the socket is empty, or until it has read `budget` bytes. */
+static void read_up_to(struct client *client, size_t budget) {
+  struct loop *loop = client->loop;
+  bool avoids_copies = !client->tls && loop->options->payload > COPIED_PAYLOAD_BYTES_MAX;
+  while (budget > 0 && client->state != CLIENT_CLOSED) {
+    size_t carried = client->unread ? 0 : client->carry_length, room = MIN(budget, READ_BUFFER_BYTES - carried);
+    size_t discard = avoids_copies ? discardable(client) : 0;
+    if (avoids_copies) room = MIN(room, discard ? discard : HEAD_BYTES + WEBSOCKET_HEADER_MAX);
     uint8_t *into = loop->read_buffer + carried;
-    ssize_t got = client->tls ? tls_receive(client->tls, into, room) : recv(client->fd, into, room, 0);
+    ssize_t got = client->tls ? tls_receive(client->tls, into, room) : recv(client->fd, into, room, discard ? MSG_TRUNC : 0);
     if (got <= 0) {
       if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
       return fail(client, got == 0 ? "the broker closed the connection" : strerror(errno));
     }
     loop->now_ns = clock_ns();
-    if (carried) memcpy(loop->read_buffer, client->carry, carried);
-    receive(client, carried, (size_t)got);
-    if (client->state == CLIENT_CLOSED || (size_t)got < room) return;
+    if (discard) {
+      if (client->websocket) client->reader->remaining -= (size_t)got;
+      skip(client, (size_t)got);
+    } else {
+      if (carried) memcpy(loop->read_buffer, client->carry, carried);
+      receive(client, carried, (size_t)got);
+    }
+    if ((size_t)got < room) return;
+    budget -= room;
   }
+}
+
+static void set_events(struct client *client) {
+  uint32_t events = (client->slow ? 0u : EPOLLIN) | (client->wants_write ? EPOLLOUT : 0u);
+  struct epoll_event event = {.events = events, .data.ptr = client};
+  epoll_ctl(client->loop->epoll_fd, EPOLL_CTL_MOD, client->fd, &event);
 }
 
 static void watch(struct client *client, bool wants_write) {
   if (client->wants_write == wants_write) return;
   client->wants_write = wants_write;
-  struct epoll_event event = {.events = EPOLLIN | (wants_write ? EPOLLOUT : 0u), .data.ptr = client};
-  epoll_ctl(client->loop->epoll_fd, EPOLL_CTL_MOD, client->fd, &event);
+  set_events(client);
+}
+
+void client_slow_down(struct client *client) {
+  /* A smaller buffer would not hold the window that the socket has already announced. */
+  int bytes = 2 * SLOW_READ_BYTES;
+  setsockopt(client->fd, SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
+  client->slow = true;
+  set_events(client);
+}
+
+void client_read_slowly(struct client *client) {
+  read_up_to(client, SLOW_READ_BYTES);
 }
 
 void client_flush(struct client *client) {
@@ -317,6 +378,6 @@ void client_event(struct client *client, uint32_t events) {
     return;
   }
   if (client->state == CLIENT_HANDSHAKING) return shake_hands(client);
-  if (events & (EPOLLIN | EPOLLHUP | EPOLLERR)) read_all(client);
+  if (events & (EPOLLIN | EPOLLHUP | EPOLLERR)) read_up_to(client, SIZE_MAX);
   if (events & EPOLLOUT && client->state != CLIENT_CLOSED) client_flush(client);
 }

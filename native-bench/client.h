@@ -31,10 +31,12 @@ struct client {
   uint32_t index; /* counted over all roles; also chooses the source address */
   uint8_t state, version;
   bool websocket, batches, dirty, wants_write, persistent;
+  bool slow; /* reads only in client_read_slowly */
   struct buffer out;
   uint32_t open_frame; /* payload bytes at the end of `out` whose WebSocket header is still to be written */
   uint8_t *carry; /* the beginning of a packet whose rest has not come yet */
   uint32_t carry_length, carry_capacity;
+  uint32_t unread; /* bytes still to come of a large PUBLISH, of which `carry` keeps only the head */
   struct websocket_reader *reader; /* NULL on TCP */
 };
 
@@ -43,6 +45,12 @@ void client_open(struct client *client, struct loop *loop, uint32_t index, bool 
 
 /* DISCONNECT, then close. */
 void client_close(struct client *client, bool forget_session);
+
+/* Fixes the size of the socket's receive buffer, and stops reading until client_read_slowly is called. */
+void client_slow_down(struct client *client);
+
+/* Reads at most 32 KiB. */
+void client_read_slowly(struct client *client);
 
 void client_event(struct client *client, uint32_t events);
 void client_flush(struct client *client);

@@ -32,7 +32,7 @@ struct mqtt_connect {
   const char *user, *password; /* may be NULL */
 };
 
-/* A PUBLISH as received; pointers into the read buffer. */
+/* A PUBLISH as received; pointers into the read buffer. Of a large payload, only the beginning may be read. */
 struct mqtt_publish {
   const uint8_t *topic, *payload;
   uint32_t topic_length, payload_length;

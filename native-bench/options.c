@@ -11,7 +11,7 @@
 #include "base.h"
 
 static const char *const scenario_names[] = {"fan-out", "fan-in",  "pairs", "shared",    "persistent", "topics",
-                                             "fleet",   "connect", "idle",  "subscribe", "retained"};
+                                             "fleet",   "connect", "idle",  "subscribe", "retained",   "broadcast"};
 
 static const char help[] =
     "load: an MQTT load generator that counts every message\n"
@@ -20,6 +20,8 @@ static const char help[] =
     "\n"
     "Scenarios of traffic (closed loop by --window, or open by --rate):\n"
     "  fan-out     -P publishers (1) -> -S subscribers (1000), all on one topic\n"
+    "  broadcast   fan-out at QoS 1 to subscribers whose packet ids differ, with the broker's peak memory. No message is\n"
+    "              in flight when the measurement begins or ends; --warmup 0 --seconds 0 sends one window\n"
     "  fan-in      -P publishers (100), each on its topic -> -S subscribers (1) on a wildcard\n"
     "  pairs       -P publishers (200), each to one subscriber of its own\n"
     "  shared      -P publishers (100) -> -S members (10) of one $share group (--ordered: $oshare)\n"
@@ -45,13 +47,14 @@ static const char help[] =
     "  --pid PID[,PID...]        the broker's process, or those of its nodes: report their CPU time and memory\n"
     "  --subscriber-port N[,N...]  subscribers go to these ports in turn: other nodes of the same broker\n"
     "  --sources N (auto)        spread clients over 127.0.0.1 .. 127.0.0.N, 20000 on each\n"
+    "  --segment BYTES           largest TCP segment; with loopback's own size the kernel buffers megabytes for a client\n"
     "  --connect-burst N (200)   connections being opened at a time\n"
     "\n"
     "Load:\n"
     "  -P, --publishers N   -S, --subscribers N   -C, --connections N\n"
     "  --qos 0|1|2 (0)           QoS of publishers    --sub-qos (as --qos)\n"
     "  --persistent-subscribers, --persistent-publishers   these clients keep their sessions\n"
-    "  --payload BYTES (64)      24 to 131072\n"
+    "  --payload BYTES (64)      24 to 16777216\n"
     "  --window N (64)           messages in flight, for each publisher\n"
     "  --window-by acks|deliveries|both\n"
     "                            what ends a message's flight. QoS 0 (default deliveries): as many deliveries\n"
@@ -60,6 +63,7 @@ static const char help[] =
     "                            moment a message was due. For idle: new connections/s\n"
     "  --filters-per-packet N (1)    --wild PERCENT (0) of filters with a '+'   --prime N (500, see idle)\n"
     "  --once                    for topics: the last level differs in each message, and all filters have a '+' there\n"
+    "  --slow PERCENT (0)        of the subscribers read at most 320 KiB a second\n"
     "  --churn R                 one more client subscribes or unsubscribes R times a second\n"
     "\n"
     "Time, in seconds:\n"
@@ -81,6 +85,7 @@ enum {
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
   OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_KEEP, OPTION_CHURN,
+  OPTION_SLOW, OPTION_SEGMENT,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -120,6 +125,8 @@ static const struct option long_options[] = {
     {"once", 0, 0, OPTION_ONCE},
     {"keep", 0, 0, OPTION_KEEP},
     {"churn", 1, 0, OPTION_CHURN},
+    {"slow", 1, 0, OPTION_SLOW},
+    {"segment", 1, 0, OPTION_SEGMENT},
     {"warmup", 1, 0, OPTION_WARMUP},
     {"seconds", 1, 0, OPTION_SECONDS},
     {"drain", 1, 0, OPTION_DRAIN},
@@ -197,6 +204,8 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_ONCE: o->once = true; break;
     case OPTION_KEEP: o->keep = true; break;
     case OPTION_CHURN: o->churn = decimal(name, optarg, 1e6); break;
+    case OPTION_SLOW: o->slow_percent = whole(name, optarg, 0, 100); break;
+    case OPTION_SEGMENT: o->segment = whole(name, optarg, 536, 32767); break;
     case OPTION_WARMUP: o->warmup_s = decimal(name, optarg, 86400); break;
     case OPTION_SECONDS: o->seconds = decimal(name, optarg, 86400); break;
     case OPTION_DRAIN: o->drain_s = decimal(name, optarg, 86400); break;
@@ -229,7 +238,7 @@ static void resolve_host(struct options *o) {
 }
 
 static void set_defaults(struct options *o) {
-  static const uint32_t publishers[] = {1, 100, 200, 100, 16, 200, 10000, 0, 0, 0, 10};
+  static const uint32_t publishers[] = {1, 100, 200, 100, 16, 200, 10000, 0, 0, 0, 10, 1, 1000};
   static const uint32_t subscribers[] = {1000, 1, 0, 10, 1, 0, 1, 0, 0, 0, 1};
   if (!o->publishers) o->publishers = publishers[o->scenario];
   if (!o->subscribers) o->subscribers = subscribers[o->scenario];
@@ -237,11 +246,12 @@ static void set_defaults(struct options *o) {
   if (o->scenario == SCENARIO_TOPICS && !o->subscribers) o->subscribers = o->publishers;
   if (o->scenario == SCENARIO_PERSISTENT) o->persistent_subscribers = true;
   if (!o->connections) o->connections = o->scenario == SCENARIO_IDLE ? 10000 : 10;
-  if (o->qos < 0) o->qos = o->scenario == SCENARIO_PERSISTENT || o->scenario == SCENARIO_RETAINED ? 1 : 0;
+  bool broadcasts = o->scenario == SCENARIO_BROADCAST;
+  if (o->qos < 0) o->qos = broadcasts || o->scenario == SCENARIO_PERSISTENT || o->scenario == SCENARIO_RETAINED ? 1 : 0;
   if (o->subscriber_qos < 0) o->subscriber_qos = o->qos;
   int usual_port = o->websocket ? (o->tls ? 8443 : 8080) : (o->tls ? 8883 : 1883);
   if (!o->ports.count) o->ports = (struct numbers){1, {usual_port}};
-  if (!o->window_by) o->window_by = o->qos ? WINDOW_BY_ACKS : WINDOW_BY_DELIVERIES;
+  if (!o->window_by) o->window_by = !o->qos ? WINDOW_BY_DELIVERIES : broadcasts ? WINDOW_BY_BOTH : WINDOW_BY_ACKS;
   if (!o->qos && o->window_by & WINDOW_BY_ACKS) die("--window-by: QoS 0 has no acks");
   uint32_t all = o->publishers + o->subscribers + o->connections + o->prime;
   if (!o->sources) o->sources = ntohl(o->address.s_addr) >> 24 == IN_LOOPBACKNET ? 1 + all / 20000 : 1;

@@ -18,6 +18,7 @@ enum scenario {
   SCENARIO_IDLE,
   SCENARIO_SUBSCRIBE,
   SCENARIO_RETAINED,
+  SCENARIO_BROADCAST,
 };
 
 enum window_by { WINDOW_BY_ACKS = 1, WINDOW_BY_DELIVERIES = 2, WINDOW_BY_BOTH = 3 };
@@ -38,14 +39,14 @@ struct options {
   struct numbers ports, pids, subscriber_ports; /* of the broker, or of its nodes */
   bool tls, websocket, ws_batch, human, ordered, once, keep, persistent_subscribers, persistent_publishers;
   uint32_t publishers, subscribers, connections, window, payload, sources, connect_burst, keep_alive_s;
-  uint32_t filters, filters_per_packet, wild_percent, retained, prime, topics;
+  uint32_t filters, filters_per_packet, wild_percent, retained, prime, topics, slow_percent, segment;
   enum window_by window_by;
   double rate, churn, warmup_s, seconds, drain_s, settle_s, stall_s;
   uint32_t run_id;
 };
 
 #define PAYLOAD_BYTES_MIN 24
-#define PAYLOAD_BYTES_MAX 131072
+#define PAYLOAD_BYTES_MAX (16 << 20)
 
 /* Parses and checks; exits with a one-line error, or after --help. */
 void options_parse(struct options *options, int count, char **arguments);

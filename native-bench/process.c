@@ -63,6 +63,15 @@ bool process_read(const struct numbers *pids, bool with_memory, struct process_u
   return pids->count > 0;
 }
 
+uint64_t process_anonymous_kb(int pid) {
+  char path[64];
+  const char *name = "RssAnon";
+  uint64_t kb = 0, *value = &kb;
+  snprintf(path, sizeof path, "/proc/%d/status", pid);
+  read_fields(path, &name, &value, 1);
+  return kb;
+}
+
 double process_own_cpu_s(void) {
   struct rusage usage;
   getrusage(RUSAGE_SELF, &usage);

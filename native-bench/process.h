@@ -16,6 +16,9 @@ struct process_usage {
 /* The sum of these processes; false when there are none, or one is not there (or may not be read). */
 bool process_read(const struct numbers *pids, bool with_memory, struct process_usage *sum);
 
+/* Returns the anonymous RSS of a process, or 0 if it has ended. */
+uint64_t process_anonymous_kb(int pid);
+
 /* This process's own CPU time in seconds. */
 double process_own_cpu_s(void);
 

@@ -7,17 +7,20 @@
 #include "fleet.h"
 #include "flow.h"
 #include "histogram.h"
+#include "peak.h"
 #include "publisher.h"
 #include "report.h"
+#include "stagger.h"
 #include "topics.h"
 
-enum phase { PHASE_SETUP, PHASE_WARMUP, PHASE_MEASURE, PHASE_DRAIN };
+enum phase { PHASE_SETUP, PHASE_WARMUP, PHASE_MEASURE, PHASE_END };
 
 /* How receivers and publishers meet: everyone hears everyone, each hears its own, the group shares, or the topic decides. */
 enum meeting { MEET_ALL, MEET_OWN, MEET_GROUP, MEET_BY_TOPIC };
 
 #define FILTERS_PER_PACKET 100
 #define FILTERS_IN_FLIGHT_MAX 20000
+#define SLOW_READ_INTERVAL_NS (NANOSECONDS / 10)
 
 struct counts {
   uint64_t received, duplicates, disordered, stray, moved, unknown_acks, disconnects, stalls;
@@ -27,6 +30,7 @@ static struct {
   const struct options *options;
   struct loop loop;
   enum phase phase;
+  bool sending;
   enum meeting meeting;
   struct client *publisher_clients, *subscribers;
   struct publisher *publishers;
@@ -41,7 +45,8 @@ static struct {
   struct counts counts;
   uint64_t received_measured;
   struct histogram latency, ack_latency;
-  uint64_t rate_start_ns, rate_count, next_tick_ns;
+  uint64_t rate_start_ns, rate_count, next_tick_ns, next_slow_read_ns;
+  bool first_packet_ids[UINT16_MAX + 1]; /* the ids under which a first message has arrived */
 } traffic;
 
 static void enqueue(struct publisher *publisher) {
@@ -110,6 +115,7 @@ static void on_publish(struct client *client, const struct mqtt_publish *publish
   publisher->delivered++;
   enqueue(publisher);
   record(subscriber, &stamp);
+  if (stamp.sequence == 0 && publish->qos) traffic.first_packet_ids[publish->packet_id] = true;
   if (traffic.phase == PHASE_MEASURE) {
     traffic.received_measured++;
     uint64_t now_ns = traffic.loop.now_ns;
@@ -163,8 +169,16 @@ static void check_stalls(uint64_t now_ns) {
   }
 }
 
+static void read_slowly(uint64_t now_ns) {
+  if (now_ns < traffic.next_slow_read_ns) return;
+  traffic.next_slow_read_ns = now_ns + SLOW_READ_INTERVAL_NS;
+  for (uint32_t i = 0; i < traffic.options->subscribers; i++)
+    if (traffic.subscribers[i].slow) client_read_slowly(&traffic.subscribers[i]);
+}
+
 static void on_turn(void) {
-  bool sending = traffic.phase == PHASE_WARMUP || traffic.phase == PHASE_MEASURE;
+  bool sending = traffic.sending;
+  if (traffic.options->slow_percent) read_slowly(clock_ns());
   uint64_t now_ns = clock_ns();
   if (sending && traffic.options->rate > 0) send_due(now_ns);
   if (sending && traffic.options->churn > 0) churn_send_due(&traffic.churn, now_ns);
@@ -179,15 +193,19 @@ static void on_turn(void) {
 static const struct client_handler handler = {
     .publish = on_publish, .acked = on_acked, .suback = on_suback, .closed = on_closed, .turn = on_turn};
 
+static bool has_one_topic(const struct options *o) {
+  return o->scenario == SCENARIO_FAN_OUT || o->scenario == SCENARIO_BROADCAST;
+}
+
 static void topic_of(char *out, size_t size, uint32_t number) {
   if (has_many_topics(traffic.options)) topics_first(traffic.options, number, out);
-  else if (traffic.options->scenario == SCENARIO_FAN_OUT) snprintf(out, size, "b/%08x", traffic.options->run_id);
+  else if (has_one_topic(traffic.options)) snprintf(out, size, "b/%08x", traffic.options->run_id);
   else snprintf(out, size, "b/%08x/%u", traffic.options->run_id, number);
 }
 
 static void filter_of(char *out, size_t size, uint32_t number) {
   const struct options *o = traffic.options;
-  if (o->scenario == SCENARIO_FAN_OUT || o->scenario == SCENARIO_PAIRS) topic_of(out, size, number);
+  if (has_one_topic(o) || o->scenario == SCENARIO_PAIRS) topic_of(out, size, number);
   else if (o->scenario == SCENARIO_SHARED)
     snprintf(out, size, "%s/g%08x/b/%08x/+", o->ordered ? "$oshare" : "$share", o->run_id, o->run_id);
   else snprintf(out, size, "b/%08x/+", o->run_id);
@@ -286,11 +304,16 @@ static uint64_t total_distinct(void) {
   return traffic.counts.received - traffic.counts.duplicates;
 }
 
-/* Waits until all is accounted for, and then a little longer for duplicates. False after drain_s of silence. */
-static bool drain(uint64_t expected) {
+static uint64_t total_expected(void) {
+  return total_sent() * (traffic.meeting == MEET_ALL ? traffic.options->subscribers : 1);
+}
+
+/* Stops sending, and waits until all is accounted for. False after drain_s of silence. */
+static bool drain(void) {
+  uint64_t expected = total_expected();
   uint64_t timeout_ns = (uint64_t)(traffic.options->drain_s * (double)NANOSECONDS);
   uint64_t mark = 0, mark_ns = clock_ns();
-  traffic.phase = PHASE_DRAIN;
+  traffic.sending = false;
   while (total_distinct() < expected || total_in_flight() > 0) {
     loop_turn(&traffic.loop, traffic.loop.now_ns + NANOSECONDS / 50);
     uint64_t now_mark = traffic.counts.received - total_in_flight();
@@ -301,7 +324,6 @@ static bool drain(uint64_t expected) {
       return false;
     }
   }
-  loop_run(&traffic.loop, clock_ns() + NANOSECONDS / 10);
   return true;
 }
 
@@ -332,8 +354,8 @@ static void report_members(void) {
   report_count("mostOfAMember", most);
 }
 
-static void report_accounts(uint64_t sent, uint64_t expected, bool drained, double drain_s) {
-  uint64_t refused = 0, throttled = 0;
+static void report_accounts(bool drained, double drain_s) {
+  uint64_t sent = total_sent(), expected = total_expected(), refused = 0, throttled = 0;
   for (uint32_t i = 0; i < traffic.options->publishers; i++) {
     refused += traffic.publishers[i].refused;
     throttled += traffic.publishers[i].throttled;
@@ -358,8 +380,26 @@ static void report_accounts(uint64_t sent, uint64_t expected, bool drained, doub
   report_close();
 }
 
-/* Turns until then, waking for each message that falls due at a fixed rate. */
-static void run_until(uint64_t end_ns) {
+static void report_broadcast(uint64_t from_ns) {
+  uint64_t ids = 0;
+  for (uint32_t id = 0; id <= UINT16_MAX; id++) ids += traffic.first_packet_ids[id];
+  report_count("distinctPacketIds", ids);
+  report_count("monotonicStartMs", from_ns / 1000000);
+  peak_report();
+}
+
+static void prepare_broadcast(void) {
+  const struct options *o = traffic.options;
+  stagger_packet_ids(traffic.publisher_clients, traffic.subscribers, o->subscribers);
+  loop_run(&traffic.loop, clock_ns() + (uint64_t)(o->settle_s * (double)NANOSECONDS));
+  peak_start(&o->pids);
+}
+
+/* Sends for at least one turn, and wakes for each message that falls due at a fixed rate. */
+static void send_for(double seconds) {
+  uint64_t end_ns = clock_ns() + (uint64_t)(seconds * (double)NANOSECONDS);
+  traffic.sending = true;
+  for (uint32_t i = 0; i < traffic.options->publishers; i++) enqueue(&traffic.publishers[i]);
   do {
     uint64_t until_ns = end_ns;
     if (traffic.options->rate > 0) {
@@ -380,23 +420,30 @@ void traffic_run(const struct options *options) {
   open_publishers();
   if (options->churn > 0) fleet_open(&traffic.loop, &traffic.churn.client, 1, options->subscribers + options->publishers, false);
   subscribe_all();
+  bool broadcasts = options->scenario == SCENARIO_BROADCAST;
+  if (broadcasts) prepare_broadcast();
+  for (uint32_t i = 0; i < options->subscribers; i++)
+    if (i * options->slow_percent % 100 < options->slow_percent) client_slow_down(&traffic.subscribers[i]);
   traffic.phase = PHASE_WARMUP;
   traffic.rate_start_ns = traffic.churn.start_ns = clock_ns();
-  for (uint32_t i = 0; i < options->publishers; i++) enqueue(&traffic.publishers[i]);
-  run_until(clock_ns() + (uint64_t)(options->warmup_s * (double)NANOSECONDS));
+  if (options->warmup_s > 0) send_for(options->warmup_s);
+  /* A run has few large messages, so one that is partly delivered at either end would distort the figures. */
+  if (broadcasts) drain();
 
   struct usage_span usage;
   uint64_t sent_before = total_sent();
   usage_begin(&usage, options);
   uint64_t from_ns = clock_ns();
   traffic.phase = PHASE_MEASURE;
-  run_until(from_ns + (uint64_t)(options->seconds * (double)NANOSECONDS));
+  send_for(options->seconds);
+  bool gave_up = broadcasts && !drain();
   double seconds = (double)(clock_ns() - from_ns) / (double)NANOSECONDS;
   usage_end(&usage, options, seconds);
-  uint64_t sent = total_sent(), sent_measured = sent - sent_before;
-  uint64_t expected = traffic.meeting == MEET_ALL ? sent * options->subscribers : sent;
-  uint64_t drain_from_ns = clock_ns();
-  bool drained = drain(expected);
+  traffic.phase = PHASE_END;
+  uint64_t sent_measured = total_sent() - sent_before, drain_from_ns = clock_ns();
+  bool drained = !gave_up && drain();
+  /* Duplicates may still arrive. */
+  if (drained) loop_run(&traffic.loop, clock_ns() + NANOSECONDS / 10);
   double drain_s = (double)(clock_ns() - drain_from_ns) / (double)NANOSECONDS;
 
   report_begin(options);
@@ -406,10 +453,10 @@ void traffic_run(const struct options *options) {
   report_number("deliveriesPerSecond", (double)traffic.received_measured / seconds);
   report_latency("latencyUs", &traffic.latency);
   report_latency("ackLatencyUs", &traffic.ack_latency);
-  report_accounts(sent, expected, drained, drain_s);
+  report_accounts(drained, drain_s);
+  if (broadcasts) report_broadcast(from_ns);
   report_usage(&usage, traffic.received_measured);
   report_end();
-  traffic.phase = PHASE_DRAIN;
   if (options->churn > 0) fleet_close(&traffic.churn.client, 1, true);
   fleet_close(traffic.publisher_clients, options->publishers, true);
   fleet_close(traffic.subscribers, options->subscribers, true);

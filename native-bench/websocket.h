@@ -18,6 +18,11 @@ struct websocket_reader {
   uint8_t control[125];
 };
 
+/* Returns how many of the next bytes on the socket are payload of a data frame. */
+static inline uint64_t websocket_data_ahead(const struct websocket_reader *reader) {
+  return reader->opcode & 8 ? 0 : reader->remaining;
+}
+
 void websocket_put_request(struct buffer *out, const char *host, int port, const char *path);
 
 /* The length of a complete "101 Switching Protocols" answer, 0 when more is needed, -1 when refused. */

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { freePort } from './kv-cluster.js';
-import { ROOT, type Running } from './targets.js';
+import { listenerSettings, ROOT, type Running, type Variant } from './targets.js';
 
 const START_MS = 60_000;
 /** A node that started alone has found the others after this wait. */
@@ -68,6 +68,9 @@ export class ClusterNode {
   async start(): Promise<number> {
     const startMs = performance.now();
     const child = (this.child = spawn(process.execPath, this.args, { stdio: ['ignore', 'pipe', 'pipe'] }));
+    const kill = () => child.kill('SIGKILL');
+    process.setMaxListeners(0).once('exit', kill);
+    child.once('exit', () => process.off('exit', kill));
     let log = '';
     let end: string | undefined;
     for (const stream of [child.stdout, child.stderr])
@@ -81,11 +84,11 @@ export class ClusterNode {
     return performance.now() - startMs;
   }
 
-  async stop(): Promise<void> {
+  async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
     const { child } = this;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
     const end = new Promise(done => child.once('exit', done));
-    child.kill('SIGTERM');
+    child.kill(signal);
     await end;
   }
 
@@ -119,9 +122,11 @@ export class ClusterNode {
 }
 
 /** Starts a cluster, and waits until each node sees all others. */
-export async function startCluster(count: number, root?: string): Promise<Running> {
+export async function startCluster(count: number, { root, transport = 'tcp' }: Variant): Promise<Running> {
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-cluster-'));
-  const nodes = await ClusterNode.make(directory, count, undefined, root);
+  const ports = transport === 'tcp' ? undefined : await Promise.all(Array.from({ length: count }, freePort));
+  const listenerOf = (at: number) => (ports ? listenerSettings(transport, ports[at]!, directory) : []);
+  const nodes = await ClusterNode.make(directory, count, listenerOf, root);
   const stop = async () => {
     await Promise.all(nodes.map(node => node.stop()));
     rmSync(directory, { recursive: true, force: true });
@@ -133,12 +138,11 @@ export async function startCluster(count: number, root?: string): Promise<Runnin
     await stop();
     throw error;
   }
-  const [first, ...otherPorts] = nodes.map(({ port }) => port);
+  const tcpPorts = nodes.map(({ port }) => port);
   return {
     pids: nodes.map(({ pid }) => pid),
-    tcpPort: first!,
-    wsPort: 0,
-    otherPorts,
+    tcpPorts,
+    ports: ports ?? tcpPorts,
     loadArguments: [],
     stop,
   };

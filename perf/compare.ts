@@ -28,7 +28,7 @@ async function resultOf(row: Row, variant: Variant, { warmup, seconds }: Options
   return undefined;
 }
 
-/** Returns one line of the table for each figure that the row's goals judge. */
+/** Returns one line of the table for each figure of the row. */
 async function compareRow(row: Row, options: Options): Promise<string[][]> {
   const sides = [{ isSecured: options.secured }, { root: path.resolve(options.with) }].map(variant => ({
     variant,
@@ -44,20 +44,25 @@ async function compareRow(row: Row, options: Options): Promise<string[][]> {
     if (options.together) await Promise.all(runs.map(run => run()));
     else for (const run of runs) await run();
   }
-  return Array.from(new Map(row.goals.map(goal => [goal.metric, goal.label])), ([name, label]) => {
-    const figuresOf = (side: number) =>
-      sides[side]!.results.map(result => metric(result, name) ?? Number.NaN);
-    const [own, other] = [figuresOf(0), figuresOf(1)];
-    const ratios = own.map((figure, at) => figure / other[at]!);
-    const spread = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map(ratio => ratio.toFixed(2));
-    return [row.name, label, ...[own, other].map(all => formatNumber(median(all))), ...spread];
-  });
+  return Array.from(
+    new Map([...row.goals, ...(row.figures ?? [])].map(goal => [goal.metric, goal.label])),
+    ([name, label]) => {
+      const figuresOf = (side: number) =>
+        sides[side]!.results.map(result => metric(result, name) ?? Number.NaN);
+      const [own, other] = [figuresOf(0), figuresOf(1)];
+      const ratios = own.map((figure, at) => figure / other[at]!);
+      const spread = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map(ratio =>
+        ratio.toFixed(2),
+      );
+      return [row.name, label, ...[own, other].map(all => formatNumber(median(all))), ...spread];
+    },
+  );
 }
 
 export async function compareBuilds(args: readonly string[]): Promise<void> {
   const options = new Command('perf compare')
     .description('Plays rows of `npm run perf` on this checkout and on another in turn.')
-    .requiredOption('--only <names>', 'rows whose names begin so, comma-separated', rowsNamed)
+    .requiredOption('--only <names>', 'rows whose names begin so, comma-separated; * is any text', rowsNamed)
     .option('--with <directory>', 'the other checkout, built; by default this one', ROOT)
     .option('--secured', 'this side checks a JWT, cached HTTP rights and all quotas', false)
     .option('--together', 'both sides run at once, so that a noisy machine slows them alike', false)

@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { startCluster } from './cluster-node.js';
-import type { Row, TargetName } from './scenarios.js';
+import type { Row, TargetName, Transport } from './scenarios.js';
 import { metric } from './statistics.js';
 import { LOAD, type Running, startTarget, type Variant } from './targets.js';
 
@@ -33,20 +33,26 @@ export function runLoad(args: readonly string[]): Promise<unknown> {
 }
 
 /** Returns the generator's arguments for publishers on the first node of a cluster, and subscribers on the others. */
-function apart({ tcpPort, otherPorts }: Running): string[] {
-  return ['--port', String(tcpPort), '--subscriber-port', otherPorts.join()];
+function apart([first, ...others]: readonly number[]): string[] {
+  return ['--port', String(first), '--subscriber-port', others.join()];
 }
 
-function addressOf(row: Row, server: Running): string[] {
-  if (row.transport === 'ws') return ['--ws', '--port', String(server.wsPort)];
-  return row.isApart ? apart(server) : ['--port', [server.tcpPort, ...server.otherPorts].join()];
+/** Returns the arguments with which the generator finds the server and its processes. */
+export function addressOf(server: Running, transport: Transport, isApart = false): string[] {
+  return [
+    ...server.loadArguments,
+    ...(transport === 'tcp' ? [] : [`--${transport}`]),
+    ...(isApart ? apart(server.ports) : ['--port', server.ports.join()]),
+    '--pid',
+    server.pids.join(),
+  ];
 }
 
 /** Waits until messages pass between the nodes. Nodes see each other before their links and stores are ready. */
-async function whenLinked(cluster: Running): Promise<void> {
+export async function whenLinked(cluster: Running): Promise<void> {
   const isClean = (result: unknown) => faults(result) === 0;
   for (let probes = 0; probes < PROBES_MAX; probes++)
-    if (await runLoad([...PROBE.split(' '), ...apart(cluster)]).then(isClean, () => false)) return;
+    if (await runLoad([...PROBE.split(' '), ...apart(cluster.tcpPorts)]).then(isClean, () => false)) return;
   throw new Error('the nodes do not pass messages to each other');
 }
 
@@ -59,16 +65,13 @@ export async function measure(
 ): Promise<Measurement> {
   try {
     const server = await (row.nodes === undefined
-      ? startTarget(target, { ...variant, rules: row.rules })
-      : startCluster(row.nodes, variant.root));
+      ? startTarget(target, { ...variant, rules: row.rules, transport: row.transport })
+      : startCluster(row.nodes, { ...variant, transport: row.transport }));
     try {
       if (row.nodes !== undefined) await whenLinked(server);
       const result = await runLoad([
         ...row.load,
-        ...server.loadArguments,
-        ...addressOf(row, server),
-        '--pid',
-        server.pids.join(),
+        ...addressOf(server, row.transport, row.isApart),
         '--warmup',
         String(Math.max(duration.warmupSeconds, row.warmupMin ?? 0)),
         '--seconds',

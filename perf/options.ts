@@ -7,9 +7,19 @@ export function positive(text: string): number {
   return value;
 }
 
+export function someOf(names: readonly string[]): (text: string) => string[] {
+  return text => {
+    if (text.split(',').every(name => names.includes(name))) return [...new Set(text.split(','))];
+    throw new InvalidArgumentError(`Give some of ${names.join(',')}.`);
+  };
+}
+
+/** Returns the rows whose names begin with one of the comma-separated patterns, in which `*` stands for any text. */
 export function rowsNamed(text: string): readonly Row[] {
-  const wanted = text.split(',');
-  const found = ROWS.filter(row => wanted.some(name => row.name.startsWith(name)));
+  const wanted = text
+    .split(',')
+    .map(name => new RegExp(`^${name.replace(/[^\w*]/g, '\\$&').replaceAll('*', '.*')}`));
+  const found = ROWS.filter(row => wanted.some(pattern => pattern.test(row.name)));
   if (found.length > 0) return found;
   throw new InvalidArgumentError(`no such row; there are ${ROWS.map(row => row.name).join(', ')}.`);
 }

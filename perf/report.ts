@@ -1,9 +1,9 @@
 import { type Machine, machineLine } from './machine.js';
 import { faults, type Measurement } from './measurement.js';
-import type { Goal, Row, TargetName } from './scenarios.js';
+import { type Figure, type Goal, type Row, serverOf, TARGETS, type TargetName } from './scenarios.js';
 import { median, metric, spread } from './statistics.js';
 
-/** One goal of one row, judged. Medians and ratios are NaN where nothing was measured. */
+/** One figure of one row, judged if it has a goal. Medians and ratios are NaN where nothing was measured. */
 export interface Line {
   readonly row: string;
   readonly title: string;
@@ -11,13 +11,15 @@ export interface Line {
   readonly medians: Readonly<Record<TargetName, number>>;
   /** (max - min) / median of our own values. */
   readonly spread: number;
+  readonly toOther: number;
   readonly toMosquitto: number;
+  /** The ratio to the better of FlashMQ's two medians. */
   readonly toFlashMq: number;
   readonly toFloor: number;
   /** The value that is compared with the goal: a ratio, or ShoalMQ's median itself. */
   readonly reached: number;
   readonly wanted: string;
-  readonly verdict: 'met' | 'missed' | 'open';
+  readonly verdict: 'met' | 'missed' | 'open' | 'reported';
   /** Lost, repeated, disordered or refused messages over all of our runs. */
   readonly faults: number;
   readonly failures: readonly string[];
@@ -33,12 +35,21 @@ function valuesOf(all: readonly Measurement[], row: string, target: TargetName, 
   return values;
 }
 
+/** Returns the best median among the configurations of another server. */
+function bestOf(all: readonly Measurement[], row: Row, server: TargetName, figure: Figure): number {
+  const medians = TARGETS.filter(target => serverOf(target) === server)
+    .map(target => median(valuesOf(all, row.name, target, figure.metric)))
+    .filter(value => !Number.isNaN(value));
+  if (medians.length === 0) return Number.NaN;
+  return figure.bound === 'at-least' ? Math.max(...medians) : Math.min(...medians);
+}
+
 function yardstickOf(all: readonly Measurement[], row: Row, goal: Goal): number {
   switch (goal.against.kind) {
     case 'number':
       return 1;
     case 'target':
-      return median(valuesOf(all, row.name, goal.against.target, goal.metric));
+      return bestOf(all, row, goal.against.target, goal);
     case 'row':
       return median(valuesOf(all, goal.against.row, 'shoalmq', goal.metric));
   }
@@ -56,48 +67,56 @@ function wantedText(goal: Goal): string {
   }
 }
 
-function judge(all: readonly Measurement[], row: Row, goal: Goal): Line {
-  const own = valuesOf(all, row.name, 'shoalmq', goal.metric);
-  const medians = {
-    shoalmq: median(own),
-    mosquitto: median(valuesOf(all, row.name, 'mosquitto', goal.metric)),
-    flashmq: median(valuesOf(all, row.name, 'flashmq', goal.metric)),
-    floor: median(valuesOf(all, row.name, 'floor', goal.metric)),
-  };
-  const reached = medians.shoalmq / yardstickOf(all, row, goal);
-  const met = goal.bound === 'at-least' ? reached >= goal.value : reached <= goal.value;
+function lineOf(all: readonly Measurement[], row: Row, figure: Figure): Line {
+  const own = valuesOf(all, row.name, 'shoalmq', figure.metric);
+  const medians = Object.fromEntries(
+    TARGETS.map(target => [target, median(valuesOf(all, row.name, target, figure.metric))]),
+  ) as Line['medians'];
   let ownFaults = 0;
   const failures: string[] = [];
   for (const one of all) {
     if (one.row !== row.name) continue;
     if (one.kind === 'failed') failures.push(`${one.target}: ${one.reason}`);
     else if (one.target === 'shoalmq') ownFaults += faults(one.result);
+    else if (faults(one.result) > 0) failures.push(`${one.target}: ${faults(one.result)} faults`);
   }
   return {
     row: row.name,
     title: row.title,
-    label: goal.label,
+    label: figure.label,
     medians,
     spread: spread(own),
+    toOther: medians.shoalmq / medians.other,
     toMosquitto: medians.shoalmq / medians.mosquitto,
-    toFlashMq: medians.shoalmq / medians.flashmq,
+    toFlashMq: medians.shoalmq / bestOf(all, row, 'flashmq', figure),
     toFloor: medians.shoalmq / medians.floor,
-    reached,
-    wanted: wantedText(goal),
-    verdict: Number.isNaN(reached) ? 'open' : met && ownFaults === 0 ? 'met' : 'missed',
+    reached: medians.shoalmq,
+    wanted: '',
+    verdict: 'reported',
     faults: ownFaults,
     failures,
   };
 }
 
-/** Judges every goal of the rows. A row with an unaccounted message of ours is missed, however fast it was. */
-export function judgeAll(rows: readonly Row[], all: readonly Measurement[]): Line[] {
-  return rows.flatMap(row => row.goals.map(goal => judge(all, row, goal)));
+function judge(all: readonly Measurement[], row: Row, goal: Goal): Line {
+  const line = lineOf(all, row, goal);
+  const reached = line.medians.shoalmq / yardstickOf(all, row, goal);
+  const met = goal.bound === 'at-least' ? reached >= goal.value : reached <= goal.value;
+  const verdict = Number.isNaN(reached) ? 'open' : met && line.faults === 0 ? 'met' : 'missed';
+  return { ...line, reached, wanted: wantedText(goal), verdict };
 }
 
-/** Three significant digits below a thousand, thousands separated above; a dash for NaN. */
+/** Judges every goal of the rows. A row with an unaccounted message of ours is missed, however fast it was. */
+export function judgeAll(rows: readonly Row[], all: readonly Measurement[]): Line[] {
+  return rows.flatMap(row => [
+    ...row.goals.map(goal => judge(all, row, goal)),
+    ...(row.figures ?? []).map(figure => lineOf(all, row, figure)),
+  ]);
+}
+
+/** Three significant digits below a thousand, thousands separated above; a dash for NaN and infinity. */
 export function formatNumber(value: number): string {
-  if (Number.isNaN(value)) return '-';
+  if (!Number.isFinite(value)) return '-';
   if (Math.abs(value) >= 1000) return Math.round(value).toLocaleString('en-US');
   return String(Number(value.toPrecision(3)));
 }
@@ -107,11 +126,10 @@ const HEAD = [
   'unit',
   'shoalmq',
   '±',
-  'mosquitto',
-  'flashmq',
-  'floor',
+  ...TARGETS.slice(1),
+  '× other',
   '× mosquitto',
-  '× flashmq',
+  '× best flashmq',
   '× floor',
   'wanted',
   'verdict',
@@ -125,10 +143,9 @@ function cells(line: Line): string[] {
     line.title,
     line.label,
     formatNumber(line.medians.shoalmq),
-    Number.isNaN(half) ? '-' : `${Math.round(half * 100)}%`,
-    formatNumber(line.medians.mosquitto),
-    formatNumber(line.medians.flashmq),
-    formatNumber(line.medians.floor),
+    !Number.isFinite(half) ? '-' : `${Math.round(half * 100)}%`,
+    ...TARGETS.slice(1).map(target => formatNumber(line.medians[target])),
+    formatNumber(line.toOther),
     formatNumber(line.toMosquitto),
     formatNumber(line.toFlashMq),
     formatNumber(line.toFloor),

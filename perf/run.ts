@@ -7,6 +7,7 @@
  *
  *   scenarios.ts    the rows: what is loaded, and the goals that are judged
  *   targets.ts      how each server is started, and the build of native-bench
+ *   flashmq.ts      FlashMQ's configuration
  *   secured.ts      the login and the rights of `--secured`
  *   quotas.ts       the quotas of `--secured` and of tenants.ts
  *   measurement.ts  one row on one target once
@@ -31,7 +32,7 @@
  * - A figure without its accounts does not count: a row in which ShoalMQ lost, repeated or disordered one message is
  *   missed, and says how many.
  * - A target that cannot run is a failure in the table, never a silent gap.
- * - Every server runs as it is shipped; the differences from its defaults stand in targets.ts with their reason.
+ * - Every server runs as it is shipped; the differences from its defaults stand in targets.ts and flashmq.ts.
  *
  * Limits: the load generator is one thread and needs a core of its own. Its share is in the JSON (`generator.cores`):
  * at 1.0 the generator was the limit, not the server. On two cores a broker with several threads shares one with it.
@@ -41,7 +42,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { SingleBar } from 'cli-progress';
-import { Command, InvalidArgumentError, Option } from 'commander';
+import { Command, Option } from 'commander';
 import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
 import { compareBuilds } from './compare.js';
@@ -50,20 +51,18 @@ import { measureFleet } from './fleet/fleet.js';
 import { measureKv } from './kv.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
-import { positive, rowsNamed } from './options.js';
+import { positive, rowsNamed, someOf } from './options.js';
 import { formatTime } from './progress.js';
 import { measureQueues } from './queues.js';
 import { judgeAll, markdownReport, type Setting, textReport } from './report.js';
 import { measureRpc } from './rpc.js';
 import { measureScale } from './scale.js';
-import { ROWS, type Row, type TargetName } from './scenarios.js';
+import { ROWS, type Row, serverOf, TARGETS, type TargetName } from './scenarios.js';
 import { measureSinks } from './sinks.js';
 import { measureStored } from './stored.js';
-import { buildNative, ROOT, targetVersion } from './targets.js';
+import { buildNative, ROOT, targetVersion, type Variant } from './targets.js';
 import { measureTenants } from './tenants.js';
 import { measureTls } from './tls.js';
-
-const TARGETS: readonly TargetName[] = ['shoalmq', 'mosquitto', 'flashmq', 'floor'];
 
 interface Options {
   readonly only: readonly Row[];
@@ -73,43 +72,57 @@ interface Options {
   readonly warmup: number;
   readonly secured: boolean;
   readonly flashmq?: string;
-}
-
-function targetsNamed(text: string): readonly TargetName[] {
-  return text.split(',').map(name => {
-    const found = TARGETS.find(target => target === name);
-    if (found === undefined) throw new InvalidArgumentError(`want some of ${TARGETS.join(',')}.`);
-    return found;
-  });
+  readonly with?: string;
 }
 
 function parse(): Options {
   return new Command('perf')
     .description('Measures ShoalMQ beside mosquitto, FlashMQ and the floor, and writes perf/results/.')
     .addOption(
-      new Option('--only <names>', 'rows whose names begin so, comma-separated')
+      new Option('--only <names>', 'rows whose names begin so, comma-separated; * is any text')
         .argParser(rowsNamed)
         .default(ROWS, 'all'),
     )
     .addOption(
-      new Option('--targets <names>', `of ${TARGETS.join()}`).argParser(targetsNamed).default(TARGETS, 'all'),
+      new Option(
+        '--targets <names>',
+        `of ${TARGETS.join()}; flashmq includes flashmq-1, which has one thread`,
+      )
+        .argParser(someOf(TARGETS))
+        .default(TARGETS, 'all'),
     )
     .option('--flashmq <file>', 'the binary of FlashMQ, which is left out without it', file =>
       path.resolve(file),
+    )
+    .option('--with <directory>', 'another checkout, built, as the target "other"', directory =>
+      path.resolve(directory),
     )
     .option('--rounds <n>', 'runs of each row on each target', positive, 3)
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
     .option('--warmup <s>', 'seconds before them', positive, 2)
     .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
-    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(22)}${row.title}`).join('\n')}`)
+    .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(31)}${row.title}`).join('\n')}`)
     .parse()
     .opts<Options>();
 }
 
-function versionsOf({ targets, flashmq }: Options): Record<string, string> {
+function variantOf(target: TargetName, options: Options): Variant {
+  return {
+    isSecured: options.secured,
+    flashmq: options.flashmq,
+    root: target === 'other' ? options.with : ROOT,
+  };
+}
+
+function isChosen(target: TargetName, options: Options): boolean {
+  if (target === 'other') return options.with !== undefined;
+  return options.targets.includes(target) || options.targets.includes(serverOf(target));
+}
+
+function versionsOf(options: Options): Record<string, string> {
   const versions: Record<string, string> = {};
-  for (const target of targets) {
-    const version = targetVersion(target, { flashmq });
+  for (const target of TARGETS.filter(name => isChosen(name, options))) {
+    const version = targetVersion(target, variantOf(target, options));
     if (version === undefined)
       process.stderr.write(`${target} is not installed, not built or not named: left out\n`);
     else versions[target] = version;
@@ -120,7 +133,7 @@ function versionsOf({ targets, flashmq }: Options): Record<string, string> {
 async function measureAll(options: Options, present: ReadonlySet<string>): Promise<Measurement[]> {
   const steps: { row: Row; target: TargetName; round: number }[] = [];
   for (const row of options.only) {
-    const targets = options.targets.filter(target => row.targets.includes(target) && present.has(target));
+    const targets = TARGETS.filter(target => row.targets.includes(serverOf(target)) && present.has(target));
     for (let round = 1; round <= options.rounds; round++) {
       for (const target of targets) steps.push({ row, target, round });
     }
@@ -141,7 +154,7 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
         row,
         target,
         { warmupSeconds: options.warmup, seconds: options.seconds },
-        { isSecured: options.secured, flashmq: options.flashmq },
+        variantOf(target, options),
       ),
     );
   }

@@ -4,14 +4,31 @@ export type Yardstick =
   | { readonly kind: 'row'; readonly row: string }
   | { readonly kind: 'number' };
 
-export type TargetName = 'shoalmq' | 'mosquitto' | 'flashmq' | 'floor';
+/** `other` is ShoalMQ in another checkout, and `flashmq-1` is FlashMQ with one thread. */
+export const TARGETS = ['shoalmq', 'other', 'mosquitto', 'flashmq', 'flashmq-1', 'floor'] as const;
+export type TargetName = (typeof TARGETS)[number];
 
-export interface Goal {
+/** Returns the server that a target runs. Rows and goals name only servers. */
+export function serverOf(target: TargetName): TargetName {
+  if (target === 'other') return 'shoalmq';
+  return target === 'flashmq-1' ? 'flashmq' : target;
+}
+
+export const TRANSPORTS = ['tcp', 'tls', 'ws'] as const;
+export type Transport = (typeof TRANSPORTS)[number];
+export const SESSIONS = ['clean', 'persistent'] as const;
+export type Session = (typeof SESSIONS)[number];
+
+export interface Figure {
   /** Dotted path into the load generator's JSON. */
   readonly metric: string;
   readonly label: string;
-  readonly against: Yardstick;
+  /** It is `at-least` if more is better. */
   readonly bound: 'at-least' | 'at-most';
+}
+
+export interface Goal extends Figure {
+  readonly against: Yardstick;
   /** A factor on the yardstick, or the number itself. */
   readonly value: number;
 }
@@ -23,7 +40,7 @@ export interface Row {
   readonly load: readonly string[];
   /** The minimum warm-up, in seconds. */
   readonly warmupMin?: number;
-  readonly transport: 'tcp' | 'ws';
+  readonly transport: Transport;
   /** The lines of ShoalMQ's ACL file. */
   readonly rules?: readonly string[];
   /** The size of a cluster of ShoalMQ. */
@@ -32,6 +49,8 @@ export interface Row {
   readonly isApart?: boolean;
   readonly targets: readonly TargetName[];
   readonly goals: readonly Goal[];
+  /** These are reported without a verdict. */
+  readonly figures?: readonly Figure[];
 }
 
 const ALL: readonly TargetName[] = ['shoalmq', 'mosquitto', 'flashmq', 'floor'];
@@ -234,6 +253,45 @@ const PAYLOAD_ROWS: readonly Row[] = PAYLOAD_LOADS.flatMap(([name, title, load])
   })),
 );
 
+const BROADCASTS = [
+  { size: '64b', words: '64 bytes', bytes: 64, sessions: 1000, window: 64 },
+  { size: '4k', words: '4 kB', bytes: 4000, sessions: 500, window: 16 },
+  { size: '100k', words: '100 kB', bytes: 100_000, sessions: 500, window: 2 },
+  { size: '1m', words: '1 MB', bytes: 1_000_000, sessions: 500, window: 1 },
+] as const;
+
+const BROADCAST_FIGURES: readonly Figure[] = [
+  { metric: 'anonymousMib.peak', label: 'peak MiB', bound: 'at-most' },
+  { metric: 'anonymousMib.growth', label: 'MiB above idle', bound: 'at-most' },
+  { metric: 'broker.diskBytesPerMessage', label: 'disk bytes/delivery', bound: 'at-most' },
+];
+
+function broadcast(
+  { size, words, bytes, sessions, window }: (typeof BROADCASTS)[number],
+  session: Session,
+  transport: Transport,
+): Row {
+  const load = `broadcast -S ${sessions} --payload ${bytes} --window ${window} --settle 0 --stall 10`.split(
+    ' ',
+  );
+  const cpu = { ...cpuOfTarget('flashmq', 1), label: 'CPU µs/delivery' };
+  const rate: Figure = { ...DELIVERIES, bound: 'at-least' };
+  const judgesRate = size === '64b';
+  return {
+    name: `broadcast-${size}-${session}-${transport}`,
+    title: `${words} → ${sessions.toLocaleString('en-US')} ${session} sessions, ${window} in flight, ${transport.toUpperCase()}`,
+    load: session === 'clean' ? load : [...load, '--persistent-subscribers'],
+    transport,
+    targets: BROKERS,
+    goals: judgesRate ? [cpu, { ...cpu, ...rate }] : [cpu],
+    figures: judgesRate ? BROADCAST_FIGURES : [rate, ...BROADCAST_FIGURES],
+  };
+}
+
+const BROADCAST_ROWS: readonly Row[] = BROADCASTS.flatMap(shape =>
+  SESSIONS.flatMap(session => TRANSPORTS.map(transport => broadcast(shape, session, transport))),
+);
+
 /** Only ShoalMQ has a retained message on disk when it acknowledges it. The subscribers come when none is fresh. */
 function retained(name: string, count: number, readers: number): Row {
   const rate = (metric: string, label: string, value: number): Goal => ({
@@ -298,6 +356,7 @@ export const ROWS: readonly Row[] = [
   fanIn(200),
   ...TOPIC_ROWS,
   ...PAYLOAD_ROWS,
+  ...BROADCAST_ROWS,
   {
     name: 'pairs-200-rate',
     title: '200 pairs at 100 messages/s each, QoS 0, after 12 s',

@@ -37,6 +37,7 @@ export async function openSecurity(directory: string): Promise<Security> {
   return {
     settings: [
       'listeners.tcp.host=127.0.0.1',
+      'listeners.tls.host=127.0.0.1',
       'listeners.ws.host=127.0.0.1',
       `auth.login=${JSON.stringify([{ kind: 'jwt', secretFile }])}`,
       `auth.rights=${JSON.stringify([{ kind: 'http', url, body }])}`,

@@ -3,7 +3,9 @@ import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync, wri
 import { connect, createServer } from 'node:net';
 import os from 'node:os';
 import path from 'node:path';
-import type { TargetName } from './scenarios.js';
+import { makeCertificate } from './certificate.js';
+import { configureFlashMq, type FlashMqListener } from './flashmq.js';
+import { serverOf, type TargetName, type Transport } from './scenarios.js';
 import { openSecurity } from './secured.js';
 
 /** The project's directory, seen from dist/perf. */
@@ -18,10 +20,10 @@ const STOP_TIMEOUT_MS = 10_000;
 /** A server under measurement; `stop` ends it and removes its directory. */
 export interface Running {
   readonly pids: readonly number[];
-  readonly tcpPort: number;
-  readonly wsPort: number;
-  /** The TCP ports of the other nodes of a cluster. */
-  readonly otherPorts: readonly number[];
+  /** The TCP port of each node. */
+  readonly tcpPorts: readonly number[];
+  /** The port of each node for the variant's transport. */
+  readonly ports: readonly number[];
   /** The arguments with which the load generator logs in. */
   readonly loadArguments: readonly string[];
   stop(): Promise<void>;
@@ -29,6 +31,7 @@ export interface Running {
 
 interface Ports {
   readonly tcp: number;
+  readonly tls: number;
   readonly ws: number;
   readonly metrics: number;
 }
@@ -45,20 +48,31 @@ export interface Variant {
   /** True if ShoalMQ gets the settings of secured.ts. */
   readonly isSecured?: boolean;
   /** The built checkout that runs; by default this one. */
-  readonly root?: string;
+  readonly root?: string | undefined;
+  /** The transport of the load; by default TCP. */
+  readonly transport?: Transport;
   /** The lines of ShoalMQ's ACL file. */
   readonly rules?: readonly string[] | undefined;
   /** The path of FlashMQ's binary. */
   readonly flashmq?: string | undefined;
 }
 
-function launchShoalMq(directory: string, ports: Ports, { root = ROOT, rules }: Variant): Launch {
+type Launcher = (directory: string, ports: Ports, variant: Variant) => Launch;
+
+/** Returns the settings that open a listener of ShoalMQ. A certificate is made in `directory` if it needs one. */
+export function listenerSettings(transport: Transport, port: number, directory: string): string[] {
+  const keys = { enabled: true, port, ...(transport === 'tls' ? makeCertificate(directory) : {}) };
+  return Object.entries(keys).map(([key, value]) => `listeners.${transport}.${key}=${value}`);
+}
+
+function launchShoalMq(directory: string, ports: Ports, { root = ROOT, rules, transport }: Variant): Launch {
   const settings = [
     `listeners.tcp.port=${ports.tcp}`,
     `listeners.ws.port=${ports.ws}`,
     `metrics.port=${ports.metrics}`,
     `node.dataDir=${path.join(directory, 'data')}`,
   ];
+  if (transport === 'tls') settings.push(...listenerSettings(transport, ports.tls, directory));
   if (rules !== undefined) {
     const file = path.join(directory, 'acl');
     writeFileSync(file, `${rules.join('\n')}\n`);
@@ -71,7 +85,7 @@ function launchShoalMq(directory: string, ports: Ports, { root = ROOT, rules }: 
   };
 }
 
-function launchMosquitto(directory: string, ports: Ports): Launch {
+function launchMosquitto(directory: string, ports: Ports, { transport }: Variant): Launch {
   const file = path.join(directory, 'mosquitto.conf');
   // All else is Debian's default; a queue of 1,000 would drop messages of the QoS 1 rows.
   const lines = [
@@ -81,23 +95,33 @@ function launchMosquitto(directory: string, ports: Ports): Launch {
     `listener ${ports.ws} 127.0.0.1`,
     'protocol websockets',
   ];
+  if (transport === 'tls') {
+    const { certFile, keyFile } = makeCertificate(directory);
+    // Started by root, mosquitto would change to a user who cannot read the key.
+    lines.push(
+      `user ${os.userInfo().username}`,
+      `listener ${ports.tls} 127.0.0.1`,
+      `certfile ${certFile}`,
+      `keyfile ${keyFile}`,
+    );
+  }
   writeFileSync(file, `${lines.join('\n')}\n`);
   return { command: 'mosquitto', args: ['-c', file], awaits: [ports.tcp, ports.ws] };
 }
 
-function launchFlashMq(directory: string, ports: Ports, { flashmq }: Variant): Launch {
-  const file = path.join(directory, 'flashmq.conf');
-  const listener = (protocol: string, port: number) =>
-    `listen {\nprotocol ${protocol}\ninet_protocol ip4\ninet4_bind_address 127.0.0.1\nport ${port}\n}`;
-  // All else is FlashMQ's default, which includes a thread for each core. It drops QoS 1 messages beyond 512 in flight.
-  const lines = [
-    'allow_anonymous true',
-    'max_qos_msg_pending_per_client 65535',
-    listener('mqtt', ports.tcp),
-    listener('websockets', ports.ws),
-  ];
-  writeFileSync(file, `${lines.join('\n')}\n`);
-  return { command: flashmq!, args: ['--config-file', file], awaits: [ports.tcp, ports.ws] };
+function flashMqLauncher(hasOneThread: boolean): Launcher {
+  return (directory, ports, { flashmq, transport = 'tcp' }) => {
+    const listener: FlashMqListener = {
+      protocol: transport === 'ws' ? 'websockets' : 'mqtt',
+      port: ports[transport],
+      certificate: transport === 'tls' ? makeCertificate(directory) : undefined,
+    };
+    return {
+      command: flashmq!,
+      args: configureFlashMq(directory, hasOneThread, listener),
+      awaits: [listener.port],
+    };
+  };
 }
 
 function launchFloor(_directory: string, ports: Ports): Launch {
@@ -108,13 +132,14 @@ function launchFloor(_directory: string, ports: Ports): Launch {
   };
 }
 
-const LAUNCHERS: Readonly<Record<TargetName, (directory: string, ports: Ports, variant: Variant) => Launch>> =
-  {
-    shoalmq: launchShoalMq,
-    mosquitto: launchMosquitto,
-    flashmq: launchFlashMq,
-    floor: launchFloor,
-  };
+const LAUNCHERS: Readonly<Record<TargetName, Launcher>> = {
+  shoalmq: launchShoalMq,
+  other: launchShoalMq,
+  mosquitto: launchMosquitto,
+  flashmq: flashMqLauncher(false),
+  'flashmq-1': flashMqLauncher(true),
+  floor: launchFloor,
+};
 
 /** Builds the load generator and the floor; throws with the compiler's words when that fails. */
 export function buildNative(): void {
@@ -127,7 +152,7 @@ export function buildNative(): void {
 
 /** A one-line version, or undefined when the target is not there to be measured. */
 export function targetVersion(name: TargetName, { root = ROOT, flashmq }: Variant = {}): string | undefined {
-  if (name === 'flashmq')
+  if (serverOf(name) === 'flashmq')
     return flashmq && /Version (\S+)/.exec(execFileSync(flashmq, ['--version'], { encoding: 'utf8' }))?.[1];
   if (name === 'floor') return existsSync(FLOOR) ? 'native-bench' : undefined;
   if (name === 'mosquitto') {
@@ -212,19 +237,27 @@ export async function startServer(
 /** Starts a target on free ports with a directory of its own. */
 export async function startTarget(name: TargetName, variant: Variant = {}): Promise<Running> {
   const directory = mkdtempSync(path.join(os.tmpdir(), `shoalmq-perf-${name}-`));
-  const ports = { tcp: await freePort(), ws: await freePort(), metrics: await freePort() };
+  const ports = {
+    tcp: await freePort(),
+    tls: await freePort(),
+    ws: await freePort(),
+    metrics: await freePort(),
+  };
   const launch = LAUNCHERS[name](directory, ports, variant);
-  const security = variant.isSecured && name === 'shoalmq' ? await openSecurity(directory) : undefined;
+  const security =
+    variant.isSecured && serverOf(name) === 'shoalmq' ? await openSecurity(directory) : undefined;
   const args = [...launch.args, ...(security?.settings.flatMap(entry => ['--set', entry]) ?? [])];
-  const server = await startServer(directory, { ...launch, args }).catch(error => {
-    security?.close();
-    throw error;
-  });
+  const port = ports[variant.transport ?? 'tcp'];
+  const server = await startServer(directory, { ...launch, args, awaits: [...launch.awaits, port] }).catch(
+    error => {
+      security?.close();
+      throw error;
+    },
+  );
   return {
     pids: [server.pid],
-    tcpPort: ports.tcp,
-    wsPort: ports.ws,
-    otherPorts: [],
+    tcpPorts: [ports.tcp],
+    ports: [port],
     loadArguments: security?.loadArguments ?? [],
     stop: () => server.stop().finally(() => security?.close()),
   };

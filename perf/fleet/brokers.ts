@@ -2,14 +2,17 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
+import type { Certificate } from '../certificate.js';
 import { ClusterNode } from '../cluster-node.js';
+import { configureFlashMq, type FlashMqListener } from '../flashmq.js';
 import { freePort } from '../kv-cluster.js';
 import { FLOOR, type Launch, ROOT, startServer, targetVersion } from '../targets.js';
-import type { Certificate } from './certificate.js';
 import { TRANSPORTS, type Transport } from './scenes.js';
 
 export interface Broker {
   readonly name: string;
+  /** Brokers of one name differ in their variant, and the best result of each figure counts. */
+  readonly variant?: string;
   /** It is undefined if the broker is not installed or not built. */
   readonly version: string | undefined;
   readonly transports: readonly Transport[];
@@ -120,6 +123,25 @@ function mosquitto({ certFile, keyFile }: Certificate): Broker {
       return { command: 'mosquitto', args: ['-c', file] };
     }),
   };
+}
+
+/** Returns FlashMQ with its default of a thread for each core, and with one thread. */
+export function flashMq(binary: string, certificate: Certificate): Broker[] {
+  return [false, true].map(hasOneThread => ({
+    name: 'flashmq',
+    variant: hasOneThread ? 'one thread' : 'default',
+    version: `${targetVersion('flashmq', { flashmq: binary })}, the better of one thread and its default`,
+    transports: TRANSPORTS,
+    start: starter((directory, ports, transport) => {
+      const listener: FlashMqListener = {
+        protocol: transport === 'wss' ? 'websockets' : 'mqtt',
+        port: ports[transport],
+        certificate: transport === 'tcp' ? undefined : certificate,
+        noDelay: true,
+      };
+      return { command: binary, args: configureFlashMq(directory, hasOneThread, listener) };
+    }),
+  }));
 }
 
 function floors({ certFile, keyFile }: Certificate): Broker[] {

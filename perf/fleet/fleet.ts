@@ -15,11 +15,12 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { Command, InvalidArgumentError } from 'commander';
+import { type Certificate, makeCertificate } from '../certificate.js';
 import { describeMachine } from '../machine.js';
 import { runLoad } from '../measurement.js';
+import { someOf } from '../options.js';
 import { buildNative, ROOT } from '../targets.js';
-import { type Broker, BUILT_IN_NAMES, brokerAt, builtInBrokers, shoalMq } from './brokers.js';
-import { type Certificate, makeCertificate } from './certificate.js';
+import { type Broker, BUILT_IN_NAMES, brokerAt, builtInBrokers, flashMq, shoalMq } from './brokers.js';
 import { pageOf } from './page.js';
 import { type Row, rowOf, SCENE_NAMES, type SceneName, TRANSPORTS, type Transport } from './scenes.js';
 import { type Run, type Setting, summarize, textOf } from './summary.js';
@@ -31,6 +32,7 @@ interface Options {
   readonly transports?: readonly Transport[];
   readonly rows?: readonly string[];
   readonly targets?: readonly string[];
+  readonly flashmq?: string;
   readonly build?: Named;
   readonly url?: Named;
   readonly pid?: Named;
@@ -62,13 +64,6 @@ function upTo(most: number): (text: string) => number {
   };
 }
 
-function someOf(names: readonly string[]): (text: string) => string[] {
-  return text => {
-    if (text.split(',').every(name => names.includes(name))) return [...new Set(text.split(','))];
-    throw new InvalidArgumentError(`Give some of ${names.join(',')}.`);
-  };
-}
-
 function named(text: string, before: Named = []): Named {
   const match = /^([\w.-]+)=(.+)$/.exec(text);
   if (match === null)
@@ -87,6 +82,7 @@ function commandOf(): Command {
       `of ${BUILT_IN_NAMES.join(',')} (default: all but cluster; with --url none)`,
       someOf(BUILT_IN_NAMES),
     )
+    .option('--flashmq <file>', 'also this binary of FlashMQ: the better of one thread and its default')
     .option('--build <name=folder>', 'also ShoalMQ as it is built in another checkout', named)
     .option(
       '--url <name=url>',
@@ -121,6 +117,7 @@ function brokersOf(options: Options, certificate: Certificate): Broker[] {
     ...(options.targets ?? (urls.length > 0 ? [] : DEFAULT_TARGETS)).map(
       name => builtIn.find(broker => broker.name === name)!,
     ),
+    ...(options.flashmq === undefined ? [] : flashMq(path.resolve(options.flashmq), certificate)),
     ...builds.map(([name, folder]) => {
       const broker = shoalMq(name, path.resolve(folder), certificate);
       if (broker.version === undefined) throw new Error(`${folder} has no build: run npm ci there.`);
@@ -131,7 +128,8 @@ function brokersOf(options: Options, certificate: Certificate): Broker[] {
       return brokerAt(name, own, new Map(pids).get(name));
     }),
   ];
-  if (new Set(brokers.map(({ name }) => name)).size < brokers.length) {
+  const clash = (a: Broker, b: Broker) => a !== b && a.name === b.name && a.variant === undefined;
+  if (brokers.some(a => brokers.some(b => clash(a, b)))) {
     throw new Error('two brokers have the same name.');
   }
   return brokers.filter(({ name, version }) => {
@@ -153,13 +151,14 @@ function rowsOf(options: Options, brokers: readonly Broker[]): Row[] {
 }
 
 async function runOnce(row: Row, broker: Broker, { warmup, seconds }: Options): Promise<Run> {
+  const run = { row: row.name, broker: broker.name, variant: broker.variant };
   try {
     const endpoint = await broker.start(row.transport);
     const times = ['--warmup', warmup, '--seconds', seconds, '--keep-alive', KEEP_ALIVE_SECONDS].map(String);
     const load = [...row.load, ...TRANSPORT_ARGUMENTS[row.transport], ...endpoint.load, ...times];
-    return { row: row.name, broker: broker.name, result: await runLoad(load).finally(endpoint.stop) };
+    return { ...run, result: await runLoad(load).finally(endpoint.stop) };
   } catch (error) {
-    return { row: row.name, broker: broker.name, failure: (error as Error).message };
+    return { ...run, failure: (error as Error).message };
   }
 }
 

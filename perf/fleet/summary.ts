@@ -7,6 +7,7 @@ import { type Figure, type Row, TRANSPORT_TITLES } from './scenes.js';
 export interface Run {
   readonly row: string;
   readonly broker: string;
+  readonly variant?: string | undefined;
   readonly result?: unknown;
   readonly failure?: string;
 }
@@ -49,6 +50,14 @@ function rangeOf(runs: readonly Run[], { path, factor }: Figure): Range | undefi
   return { median: median(values), low: Math.min(...values), high: Math.max(...values) };
 }
 
+/** Returns the range of the variant with the lowest median. */
+function bestRangeOf(runs: readonly Run[], figure: Figure): Range | undefined {
+  return [...new Set(runs.map(run => run.variant))]
+    .map(variant => runs.filter(run => run.variant === variant))
+    .flatMap(own => rangeOf(own, figure) ?? [])
+    .sort((a, b) => a.median - b.median)[0];
+}
+
 function remarksOn(runs: readonly Run[]): string[] {
   const remarks = [
     ...new Set(runs.flatMap(run => (run.failure === undefined ? [] : `failed: ${run.failure}`))),
@@ -73,7 +82,7 @@ export function summarize(rows: readonly Row[], runs: readonly Run[]): RowSummar
     const ofRow = runs.filter(run => run.row === row.name);
     const brokers = [...new Set(ofRow.map(run => run.broker))].map(broker => {
       const own = ofRow.filter(run => run.broker === broker);
-      return { broker, ranges: row.figures.map(figure => rangeOf(own, figure)), remarks: remarksOn(own) };
+      return { broker, ranges: row.figures.map(figure => bestRangeOf(own, figure)), remarks: remarksOn(own) };
     });
     return { row, brokers };
   });

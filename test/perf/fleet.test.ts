@@ -39,6 +39,16 @@ describe('the fleet benchmark', () => {
     expect(text).toContain('c: failed: no CONNACK');
   });
 
+  it("takes the better median of a broker's variants", () => {
+    const runsOf = (variant: string, ...costs: number[]) =>
+      costs.map(cost => ({ ...run('b', cost), variant }));
+    const [summary] = summarize(
+      [row],
+      [...runsOf('default', 10, 80, 90), ...runsOf('one thread', 20, 30, 40)],
+    );
+    expect(summary!.brokers.map(({ ranges }) => ranges[0])).toEqual([{ median: 30, low: 20, high: 40 }]);
+  });
+
   it("shows a broker's words as text", () => {
     const setting = { date: '', machine: describeMachine(), rounds: 1, seconds: 1, warmup: 1 };
     const summaries = summarize([row], [{ row: row.name, broker: 'a', failure: '<script>' }]);

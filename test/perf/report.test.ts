@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import type { Measurement } from '../../perf/measurement.js';
+import { rowsNamed } from '../../perf/options.js';
 import { alignedTable, formatNumber, judgeAll, markdownReport } from '../../perf/report.js';
 import { type Goal, ROWS, type Row, type TargetName } from '../../perf/scenarios.js';
 
@@ -25,7 +26,14 @@ describe('judgement', () => {
     const runs = [90, 110, 100, 1].map(v => measured('a', 'shoalmq', v));
     const others = [9, 9.5, 40].map(v => measured('a', 'mosquitto', v));
     const [line] = judgeAll([row('a', ratio)], [...runs, ...others, measured('b', 'mosquitto', 1)]);
-    expect(line!.medians).toEqual({ shoalmq: 95, mosquitto: 9.5, flashmq: Number.NaN, floor: Number.NaN });
+    expect(line!.medians).toEqual({
+      shoalmq: 95,
+      mosquitto: 9.5,
+      other: Number.NaN,
+      flashmq: Number.NaN,
+      'flashmq-1': Number.NaN,
+      floor: Number.NaN,
+    });
     expect(line!.toMosquitto).toBe(10);
     expect(line!.toFloor).toBeNaN();
     expect(line!.verdict).toBe('met');
@@ -56,6 +64,24 @@ describe('judgement', () => {
     const lines = judgeAll([row('a', atMost, otherRow, plain)], runs);
     expect(lines.map(line => line.verdict)).toEqual(['met', 'missed', 'met']);
     expect(lines.map(line => line.wanted)).toEqual(['≤ 1.2 × mosquitto', '≥ 1 × b', '≥ 12']);
+  });
+
+  it("compares each figure with the better of FlashMQ's configurations", () => {
+    const more: Goal = { ...ratio, against: { kind: 'target', target: 'flashmq' }, value: 1 };
+    const less: Goal = { ...more, metric: 'latencyUs.p99', bound: 'at-most' };
+    const runs = [measured('a', 'shoalmq', 20), measured('a', 'flashmq-1', 40), measured('a', 'flashmq', 10)];
+    expect(judgeAll([row('a', more, less)], runs)).toMatchObject([
+      { toFlashMq: 0.5, verdict: 'missed' },
+      { toFlashMq: 2, verdict: 'missed' },
+    ]);
+    expect(judgeAll([row('a', less)], runs.slice(0, 2))).toMatchObject([{ toFlashMq: 0.5, verdict: 'met' }]);
+  });
+
+  it('reports a figure without a goal, and the ratio and faults of another checkout', () => {
+    const runs = [measured('a', 'shoalmq', 20), measured('a', 'other', 10, 3)];
+    expect(judgeAll([{ ...row('a'), figures: [ratio] }], runs)).toMatchObject([
+      { toOther: 2, verdict: 'reported', faults: 0, failures: ['other: 3 faults'] },
+    ]);
   });
 
   it('says why a run failed', () => {
@@ -107,6 +133,12 @@ describe('tables', () => {
 });
 
 describe('rows', () => {
+  it('are chosen by the beginnings of their names, with * for any text', () => {
+    const names = rowsNamed('broadcast-1m-*-ws,idle-t').map(one => one.name);
+    expect(names).toEqual(['broadcast-1m-clean-ws', 'broadcast-1m-persistent-ws', 'idle-tcp']);
+    expect(() => rowsNamed('(.')).toThrow('no such row');
+  });
+
   it('have names of their own, and goals that refer to rows and targets they have', () => {
     const names = ROWS.map(one => one.name);
     expect(new Set(names).size).toBe(names.length);

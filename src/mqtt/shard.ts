@@ -263,6 +263,7 @@ export class Shard {
     this.egress?.tick();
     this.flusher.tick();
     this.paused.tick();
+    this.outbox.tick();
     this.queueBudget.tick();
     this.inboxConsumers.tick();
     this.endTurn();

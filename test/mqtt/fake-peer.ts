@@ -1,4 +1,5 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
+import type { Connection } from '../../src/mqtt/connection/connection.js';
 import type { Peer, PeerHandler } from '../../src/mqtt/connection/transport.js';
 
 /** The size of one read from a socket. */
@@ -52,6 +53,11 @@ export class FakePeer implements Peer {
     return this.pendingBytes;
   }
 
+  writev(parts: Buffer[]): number {
+    for (const part of parts) this.write(part);
+    return this.pendingBytes;
+  }
+
   private parserOf(version: Version): ReturnType<typeof parser> {
     let made = this.parsers.get(version);
     if (made === undefined) {
@@ -92,6 +98,11 @@ export class FakePeer implements Peer {
 
   sendPacket(packet: AnyPacket): void {
     this.send(generate(packet, { protocolVersion: this.version }));
+  }
+
+  /** Bytes that wait in this socket and in its connection's backlog. */
+  get unsentBytes(): number {
+    return (this.handler as Connection).unsentBytes;
   }
 
   /** Bytes that the broker has not read yet. */

@@ -65,10 +65,9 @@ describe('a client that does not read', () => {
     const publisher = broker.connect();
     for (let i = 0; i < 100; i++) publisher.publish('t', 'x'.repeat(1000));
     expect(quick.messages()).toHaveLength(100);
-    expect(slow.peer.pendingBytes).toBeLessThan(20_000);
     expect(broker.counter(DROPS + DROP.SLOW_CONSUMER)).toBeGreaterThan(80);
-    slow.messages();
     slow.peer.drain();
+    expect(slow.messages().length).toBeLessThan(20);
     publisher.publish('t', 'again');
     expect(slow.payloads()).toEqual(['again']);
   });
@@ -84,7 +83,7 @@ describe('a client that does not read', () => {
       broker.pump();
     }
     expect(client.peer.paused).toBe(true);
-    expect(client.peer.pendingBytes).toBeLessThan(64 * 1024);
+    expect(client.peer.unsentBytes).toBeLessThan(64 * 1024);
     const before = client.peer.packets.length;
     for (let i = 0; i < 200 && client.peer.pendingBytes > 0; i++) {
       client.peer.drain();

@@ -57,6 +57,29 @@ export function plainPublishLength(
 
 /** Writes the packet at `at` of `into`, which has {@link publishLength} bytes there; returns where it ends. */
 export function writePublish(publish: OutgoingPublish, into: Buffer, at: number): number {
+  let next = writePublishHead(publish, into, at);
+  if (publish.version === 5)
+    next = copyBytes(publish.properties, publish.propertiesStart, publish.propertiesEnd, into, next);
+  return copyBytes(publish.payload, publish.payloadStart, publish.payloadEnd, into, next);
+}
+
+/** Returns the length of the packet's end that is equal for all receivers: the forwarded properties and the payload. */
+export function publishBodyLength(publish: OutgoingPublish): number {
+  const payloadBytes = publish.payloadEnd - publish.payloadStart;
+  return publish.version === 5
+    ? payloadBytes + publish.propertiesEnd - publish.propertiesStart
+    : payloadBytes;
+}
+
+/** Returns the offset of the packet id in a packet of QoS 1 or 2 that was written at `at`. */
+export function packetIdOffset(publish: OutgoingPublish, packet: Buffer, at: number): number {
+  let last = at + 1;
+  while (packet[last]! >= 0x80) last++;
+  return last + 3 + publish.topicEnd - publish.topicStart;
+}
+
+/** Writes the packet without its body ({@link publishBodyLength}), and returns where that would begin. */
+export function writePublishHead(publish: OutgoingPublish, into: Buffer, at: number): number {
   const { topicStart, topicEnd } = publish;
   const propertyBytes = propertyBlockBytes(publish);
   const remaining = remainingLength(publish, propertyBytes);
@@ -70,7 +93,7 @@ export function writePublish(publish: OutgoingPublish, into: Buffer, at: number)
     next = writeVariableInteger(into, next, propertyBytes);
     if (propertyBytes > 0) next = writeProperties(publish, into, next);
   }
-  return copyBytes(publish.payload, publish.payloadStart, publish.payloadEnd, into, next);
+  return next;
 }
 
 function remainingLength(publish: OutgoingPublish, propertyBytes: number): number {
@@ -105,7 +128,7 @@ function writeProperties(publish: OutgoingPublish, into: Buffer, at: number): nu
     into[next] = PROPERTY.subscriptionId;
     next = writeVariableInteger(into, next + 1, subscriptionIds[i]!);
   }
-  return copyBytes(publish.properties, publish.propertiesStart, publish.propertiesEnd, into, next);
+  return next;
 }
 
 function writeU16(into: Buffer, at: number, value: number): number {

@@ -106,7 +106,7 @@ export class ConnectionTable {
       const connection = list[i];
       if (connection === undefined) continue;
       this.check(connection, nowMs);
-      if (connection.blocked && connection.peer !== null) this.pendingInPart += connection.peer.pendingBytes;
+      this.pendingInPart += connection.unsentBytes;
     }
   }
 

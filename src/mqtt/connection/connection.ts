@@ -44,9 +44,10 @@ import { Subscribing, Unsubscribing } from '../session/subscribe.js';
 import type { Shard } from '../shard.js';
 import type { TenantAccount } from '../tenants/account.js';
 import type { Policy } from '../tenants/policy.js';
+import type { Backlog } from './backlog.js';
 import type { ClientName } from './client-log.js';
 import { ConnectionStats } from './connection-stats.js';
-import type { Extent } from './outbox.js';
+import type { Extent } from './extent.js';
 import type { ReceiveMemory } from './receive-memory.js';
 import type { Receiver } from './sender.js';
 import type { CloseCause, Gatherer, Peer, PeerHandler } from './transport.js';
@@ -87,6 +88,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** Identifies this connection to other threads. It is unique within the shard. */
   readonly id: number;
   tail: Extent | null = null;
+  lastPatch = 0;
+  backlog: Backlog | null = null;
   version: ProtocolVersion = 4;
   packetBytesMax = 0xffff_ffff;
   aliases: Map<string, number> | null = null;
@@ -109,8 +112,6 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   lastReceivedMs = 0;
   /** The keep-alive time-out, or 0 if there is none. */
   silenceMsMax = 0;
-  /** True while the socket has unwritten output. `onDrain` follows. */
-  blocked = false;
   /** True if a sender waits for this connection's output to drain. */
   starved = false;
   stopped = false;
@@ -371,9 +372,9 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   sendBurst(burst: Publication, ids: readonly number[] | null): boolean {
     const { sender } = this.shard;
     const { limits } = this.policy;
-    const hasCapacity =
-      this.peer !== null &&
-      this.waitingBytes + burst.passEnd - burst.passStart <= limits.connectionBufferBytesMax;
+    const waitingMax = limits.connectionBufferBytesMax - (burst.passEnd - burst.passStart);
+    if (this.backlog !== null && this.waitingBytes > waitingMax) this.shard.outbox.hurry(this);
+    const hasCapacity = this.peer !== null && this.waitingBytes <= waitingMax;
     // The rates of a QoS 1 burst were checked before it got its packet ids.
     if (this.throttle !== null && burst.qos === 0 && !this.throttle.allowsBurst(burst)) return false;
     return hasCapacity && sender.passThrough(burst, this, this.version === 5, 0, ids);
@@ -390,26 +391,28 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     );
   }
 
-  /** Returns the bytes of output that the kernel has not taken. */
+  /** Returns the memory that the unwritten output holds. */
   private get waitingBytes(): number {
-    const pending = this.blocked && this.peer !== null ? this.peer.pendingBytes : 0;
-    return pending + (this.tail === null ? 0 : this.tail.total);
+    return (this.backlog === null ? 0 : this.backlog.heldBytes) + (this.tail === null ? 0 : this.tail.total);
+  }
+
+  /** The bytes of earlier turns that the kernel has not taken. */
+  get unsentBytes(): number {
+    return this.backlog === null ? 0 : this.backlog.bytes + this.remote.pendingBytes;
   }
 
   onBlocked(): void {
-    if (!this.blocked) this.blockedAtMs = this.shard.wallMs();
-    this.blocked = true;
+    this.blockedAtMs = this.shard.wallMs();
   }
 
   onDrain(): void {
-    this.blocked = false;
-    this.shard.readWallClock();
-    this.onWritable();
+    this.shard.outbox.onDrain(this);
   }
 
   /** Resumes the senders that were waiting, now that all output is written. */
   onWritable(): void {
     this.starved = false;
+    this.shard.readWallClock();
     if (this.session !== null) resumeSending(this.session);
     this.resume(PAUSE.OUTPUT);
     this.shard.endTurn();
@@ -481,10 +484,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   close(willPolicy: WillPolicy = 'keep-will', afterDetach = false): void {
     const { peer } = this;
     if (peer === null) return;
-    this.shard.outbox.flushOne(this);
+    const { outbox, closingSessions } = this.shard;
+    outbox.flushOne(this);
     this.onClosed(willPolicy);
-    if (afterDetach) this.shard.closingSessions.whenGone(this.id, () => peer.end(this.sentDisconnect));
-    else peer.end(this.sentDisconnect);
+    if (afterDetach) closingSessions.whenGone(this.id, () => outbox.end(this, peer, this.sentDisconnect));
+    else outbox.end(this, peer, this.sentDisconnect);
   }
 
   /** Disconnects the client because another connection has claimed its client id [MQTT-3.1.4-3]. */
@@ -534,11 +538,13 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** Ignores all further events of the socket, because the shard has failed. */
   halt(): void {
+    this.shard.outbox.discard(this);
     this.peer = null;
     this.stopped = true;
   }
 
   onClose(cause: CloseCause | undefined): void {
+    this.shard.outbox.discard(this);
     if (this.peer === null) return;
     this.shard.disconnects.closed(this, cause);
     this.shard.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;

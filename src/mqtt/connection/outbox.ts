@@ -1,88 +1,86 @@
-import { NO_BYTES } from '../../base/bytes.js';
-import { JoinArena, SMALL_BYTES_MAX } from './join-arena.js';
-import { ReceiveMemory } from './receive-memory.js';
-import type { Peer } from './transport.js';
-
 /**
- * A range of bytes in a connection's output. The output of one turn is written once, at the end of the turn.
+ * Writes the output of a thread's connections. The output of one turn is gathered as references (extent.ts), and
+ * written at the end of the turn. Small output is copied into one buffer and leaves in one write. Large output, and any
+ * output for a blocked socket, goes through the connection's backlog (backlog.ts).
  *
- * A connection's output is a path in a tree: each node holds one extent and remembers its latest child. A thousand
- * subscribers of one topic walk the same path, so each append is two comparisons, and the bytes of the whole path are
- * joined once and shared by all of them. Adjacent extents of one buffer are merged, so messages that pass through
- * unchanged are never copied. An extent with a single writer grows in place. The tree lasts for one turn.
- *
- * The reason is that the kernel's send is the most expensive step, and a private queue per connection would cost an
- * allocation and a copy per message and subscriber.
+ * A large broadcast takes seconds of system calls, so a turn writes only a budget of it, and the other backlogs wait in
+ * a queue. Small output never waits there. Waiting must not cost a message: `hurry` exempts a connection that would
+ * otherwise overflow, which slows the thread's input down to the speed of its output.
  */
-export class Extent {
-  previous: Extent | null = null;
-  buffer: Buffer = NO_BYTES;
-  start = 0;
-  end = 0;
-  /** Bytes from the root to here. */
-  total = 0;
-  /** True if more than one writer's path includes this extent, which then must not grow. */
-  shared = false;
-  joined: Buffer | null = null;
-  nextBuffer: Buffer | null = null;
-  nextStart = 0;
-  next: Extent | null = null;
-
-  /** Lets go of all buffers, so that the object can be used again. */
-  clear(): void {
-    this.buffer = NO_BYTES;
-    this.shared = false;
-    this.previous = this.joined = this.nextBuffer = this.next = null;
-  }
-}
+import { Fifo } from '../../base/fifo.js';
+import { Backlog, PART_BYTES_MIN, WRITE_BYTES_MIN } from './backlog.js';
+import { Extent, join } from './extent.js';
+import { OutputMemory } from './output-memory.js';
+import type { Peer } from './transport.js';
+import { COPIED_BYTES_MAX } from './write-buffers.js';
 
 /**
  * The first extents of each turn are reused. Small turns then allocate nothing, and leave no references from old
  * connections to young objects, each of which the next collection would have to visit.
  */
 const REUSED_EXTENTS = 32;
+/** Output is written before the end of its turn when it has this many extents, and a few more for each connection. */
+const EXTENTS_MAX = 32 * 1024;
+const EXTENTS_PER_WRITER = 8;
 
 /** A turn ends early when it has this much input, and enough of it for an average write that is worth its system call. */
 const TURN_BYTES = 256 * 1024;
 const WRITE_BYTES = 2 * 1024;
-/** If the extents of an output have this size on average, a write for each costs less than joining them. */
-const LARGE_BYTES = 16 * 1024;
+/** A turn writes this much of new large output, and as much again of older backlogs. */
+const BUDGET_BYTES = 2 * 1024 * 1024;
+/** A closed connection may take this many ticks of 100 ms to write its backlog. */
+const ENDING_TICKS = 50;
 
 /** A connection's output. `peer` is null once the connection is closed, and appended bytes are then discarded. */
 export interface Writer {
   peer: Peer | null;
   /** Output of this turn; null when there is none. */
   tail: Extent | null;
-  /** True while the kernel has not taken all earlier writes. */
-  readonly blocked: boolean;
-  /** Called when a write left bytes waiting for the kernel. */
-  onBlocked(pendingBytes: number): void;
+  /** The list of `IdPatches` for that output. */
+  lastPatch: number;
+  /** Null while the kernel has taken all earlier output. */
+  backlog: Backlog | null;
+  /** Called when the writer has got a backlog. */
+  onBlocked(): void;
   /** True if a sender waits for the output to drain. */
   readonly starved: boolean;
-  /** Called when the kernel has taken a whole write while `starved` is set. */
+  /** Called when the kernel has taken all output while `starved` is set. */
   onWritable(): void;
 }
 
 export class Outbox {
-  private readonly root = new Extent();
-  private readonly reused = Array.from({ length: REUSED_EXTENTS }, () => new Extent());
-  private reusedCount = 0;
-  /** The first `dirtyCount` entries have output. Setting an array's length would cost a call into the engine. */
-  private dirty: (Writer | null)[] = [];
-  private dirtyCount = 0;
-  private spare: (Writer | null)[] = [];
-  private readonly schedule: () => void;
-  private readonly arena = new JoinArena();
+  readonly memory = new OutputMemory();
   /** Holds this turn's input, which most of the output refers to. */
-  readonly received = new ReceiveMemory();
+  readonly received = this.memory.received;
   /** Writes handed to the transports and bytes in them, since the start. */
   writes = 0;
   bytes = 0;
+  private readonly root = new Extent();
+  private readonly reused = Array.from({ length: REUSED_EXTENTS }, () => new Extent());
+  private extentCount = 0;
+  /** The first `dirtyCount` entries have output. Setting an array's length would cost a call into the engine. */
+  private readonly dirty: (Writer | null)[] = [];
+  private dirtyCount = 0;
+  /** True if the extents or the patches have reached their limit. */
+  private isFull = false;
+  /** The write buffer that holds the path to `joinedTail`. The next writer often has the same path. */
+  private joined: Buffer | null = null;
+  private joinedTail: Extent | null = null;
+  private budgetBytes = BUDGET_BYTES;
+  /** The writers whose backlog waits for the budget of a later turn. */
+  private readonly queued = new Fifo<Writer>();
+  /** The writers whose `onWritable` is due. */
+  private writable: Writer[] = [];
+  /** The closed writers that still have a backlog, with the ticks that each has left. */
+  private readonly ending = new Map<Writer, number>();
+  private readonly schedule: () => void;
 
-  /** `schedule` asks for `flush` at the end of the turn; it is called once per turn at most. */
+  /** `schedule` asks for `flush` at the end of the turn. */
   constructor(schedule: () => void) {
     this.schedule = schedule;
   }
+
+  // -- gathering ---------------------------------------------------------------------------------------------
 
   /** True if the output should be written now, while its bytes are in the CPU's cache and in memory that is reused. */
   get isDue(): boolean {
@@ -90,14 +88,23 @@ export class Outbox {
     return turnBytes >= TURN_BYTES && turnBytes >= this.dirtyCount * WRITE_BYTES;
   }
 
-  /** Appends bytes that will not change until written. */
+  /** Writes the output so far if it has reached its bound. That begins a new page of `memory`. */
+  makeRoom(): void {
+    if (this.isFull) this.writeAll();
+  }
+
+  /** Allocates `length` bytes in `memory.encoded`, possibly on a new page, and returns their offset. */
+  reserve(length: number): number {
+    const at = this.memory.reserve(length);
+    if (at >= 0) return at;
+    this.writeAll();
+    this.memory.grow(length);
+    return this.memory.reserve(length);
+  }
+
+  /** Appends at least one byte. The bytes must lie in `memory`, or never change. */
   append(writer: Writer, buffer: Buffer, start: number, end: number): void {
-    let tail = writer.tail;
-    if (tail === null) {
-      tail = this.root;
-      if (this.dirtyCount === 0) this.schedule();
-      this.dirty[this.dirtyCount++] = writer;
-    }
+    const tail = writer.tail ?? this.markDirty(writer);
     if (tail.nextBuffer === buffer && tail.nextStart === start && tail.next!.end === end) {
       writer.tail = tail.next;
       tail.next!.shared = true;
@@ -109,107 +116,218 @@ export class Outbox {
       tail.end = end;
       return;
     }
-    const next = this.reusedCount < REUSED_EXTENTS ? this.reused[this.reusedCount++]! : new Extent();
+    const next = this.extentCount < REUSED_EXTENTS ? this.reused[this.extentCount]! : new Extent();
+    if (++this.extentCount > EXTENTS_MAX + this.dirtyCount * EXTENTS_PER_WRITER) this.isFull = true;
     const previous = grows ? tail.previous! : tail;
     next.previous = previous;
     next.buffer = buffer;
     next.start = grows ? tail.start : start;
     next.end = end;
     next.total = previous.total + end - next.start;
+    next.depth = previous.depth + 1;
     tail.nextBuffer = buffer;
     tail.nextStart = start;
     tail.next = next;
     writer.tail = next;
   }
 
-  /** Writes one connection's output now instead of at the end of the turn, because it is about to be closed. */
-  flushOne(writer: Writer): void {
-    const tail = writer.tail;
-    if (tail === null || tail === this.root || writer.peer === null) return;
-    writer.tail = this.root; // The writer stays on the dirty list.
-    // The arena must not be used here, because this tree may outlive a flush that is in progress.
-    if (tail.joined === null) tail.joined = join(tail, null);
-    this.write(writer, writer.peer, tail.joined);
+  /** Replaces, for this writer alone, the packet id that begins `distance` bytes before the end of its output. */
+  patchId(writer: Writer, distance: number, packetId: number): void {
+    const { patches } = this.memory;
+    writer.lastPatch = patches.add(writer.lastPatch, writer.tail!.total - distance, packetId);
+    if (patches.isFull) this.isFull = true;
   }
 
-  /** Ends the turn with one write per connection that has output, or one for each extent if these are large. */
+  private markDirty(writer: Writer): Extent {
+    if (this.dirtyCount === 0) this.schedule();
+    this.dirty[this.dirtyCount++] = writer;
+    return this.root;
+  }
+
+  // -- writing -----------------------------------------------------------------------------------------------
+
+  /** Ends the turn. What the writers append when they are told that they are writable belongs to the next turn. */
   flush(): void {
+    // Only output that multiplies the input ever waits.
+    this.budgetBytes = BUDGET_BYTES + 2 * this.received.turnBytes;
     if (this.dirtyCount > 0) this.writeAll();
+    if (this.queued.length > 0) this.writeQueued();
+    const { writable } = this;
+    if (writable.length > 0) {
+      this.writable = [];
+      for (const writer of writable) if (writer.starved && writer.backlog === null) writer.onWritable();
+    }
     this.received.endTurn();
   }
 
+  /** Writes or keeps all gathered output. It resumes no sender, so it may run in the middle of a delivery. */
   private writeAll(): void {
-    const { dirty, dirtyCount, root } = this;
-    this.dirty = this.spare;
-    this.dirtyCount = 0;
-    root.nextBuffer = root.next = null;
-    for (let i = 0; i < dirtyCount; i++) {
+    const { dirty, root } = this;
+    for (let i = 0; i < this.dirtyCount; i++) {
       const writer = dirty[i]!;
       dirty[i] = null;
-      const tail = writer.tail!;
+      this.writeOne(writer);
       writer.tail = null;
-      if (tail.previous === null || writer.peer === null) continue;
-      if (tail.joined === null && !tail.shared && hasLargeExtents(tail))
-        this.writeEach(writer, writer.peer, tail);
-      // Output for a blocked socket gets its own buffer, because it would pin a whole arena.
-      else this.write(writer, writer.peer, (tail.joined ??= join(tail, writer.blocked ? null : this.arena)));
     }
-    this.arena.endTurn();
-    this.spare = dirty;
-    // Output that was appended meanwhile belongs to the next turn, and may be in reused extents.
-    if (this.dirtyCount > 0) return;
-    while (this.reusedCount > 0) this.reused[--this.reusedCount]!.clear();
+    for (let i = Math.min(this.extentCount, REUSED_EXTENTS); i > 0; ) this.reused[--i]!.clear();
+    root.nextBuffer = root.next = this.joinedTail = null;
+    this.dirtyCount = this.extentCount = 0;
+    this.isFull = false;
+    this.memory.nextPage();
   }
 
-  /** Writes the extents of a path one by one, without copying them. */
-  private writeEach(writer: Writer, peer: Peer, tail: Extent): void {
-    const parts: Buffer[] = [];
-    for (let extent = tail; extent.previous !== null; extent = extent.previous)
-      parts.push(extent.buffer.subarray(extent.start, extent.end));
-    while (parts.length > 1) this.send(peer, parts.pop()!);
-    this.write(writer, peer, parts[0]!);
+  private writeOne(writer: Writer): void {
+    const { peer, lastPatch } = writer;
+    const tail = writer.tail!;
+    writer.lastPatch = 0;
+    if (peer === null) return;
+    if (tail === this.root) {
+      if (writer.backlog !== null) this.resume(writer, writer.backlog);
+    } else if (writer.backlog === null && this.isSmall(peer, tail, lastPatch))
+      this.writeJoined(writer, peer, tail, lastPatch);
+    else this.writeThroughBacklog(writer, peer, tail, lastPatch);
   }
 
-  private write(writer: Writer, peer: Peer, bytes: Buffer): void {
-    const pending = this.send(peer, bytes);
-    if (pending > 0) writer.onBlocked(pending);
-    else if (writer.starved) writer.onWritable();
+  /** Returns whether one copy of the output costs less than references to its parts. */
+  private isSmall(peer: Peer, { total, depth }: Extent, lastPatch: number): boolean {
+    if (total <= WRITE_BYTES_MIN) return true;
+    if (total > COPIED_BYTES_MAX || total > (peer.sliceBytes ?? total)) return false;
+    return total * 2 < Math.max(depth, this.memory.patches.count(lastPatch)) * PART_BYTES_MIN;
   }
 
-  /** Passes bytes to a peer, and protects them if the kernel has not taken all. Returns the peer's pending bytes. */
-  private send(peer: Peer, bytes: Buffer): number {
+  private writeJoined(writer: Writer, peer: Peer, tail: Extent, lastPatch: number): void {
+    const { buffers, patches } = this.memory;
+    if (this.joinedTail !== tail) {
+      if (this.joined !== null) buffers.give(this.joined);
+      this.joined = join(tail, buffers.take(tail.total));
+      this.joinedTail = tail.shared ? tail : null;
+    }
+    const bytes = this.joined!;
+    patches.swap(lastPatch, bytes);
     this.writes++;
     this.bytes += bytes.length;
-    const pending = peer.write(bytes);
-    if (pending > 0) {
-      this.arena.pin(bytes);
-      this.received.pin(bytes);
+    if (peer.write(bytes) > 0) {
+      this.joined = this.joinedTail = null;
+      this.openBacklog(writer, peer).block(bytes);
+      return;
     }
-    return pending;
+    if (tail.shared) patches.swap(lastPatch, bytes);
+    if (writer.starved) this.writable.push(writer);
   }
-}
 
-function hasLargeExtents(tail: Extent): boolean {
-  let left = tail.total;
-  for (let extent = tail; extent.previous !== null && left >= 0; extent = extent.previous)
-    left -= LARGE_BYTES;
-  return left >= 0;
-}
+  private writeThroughBacklog(writer: Writer, peer: Peer, tail: Extent, lastPatch: number): void {
+    const { keptBytes } = this.memory;
+    const backlog = writer.backlog ?? this.openBacklog(writer, peer);
+    const count = backlog.add(tail, lastPatch);
+    this.resume(writer, backlog);
+    backlog.keep(count);
+    // Output that is not shared must leave faster than it is copied, or waiting would fill the memory.
+    if (!backlog.isBlocked) this.budgetBytes += 8 * (this.memory.keptBytes - keptBytes);
+  }
 
-function join(tail: Extent, arena: JoinArena | null): Buffer {
-  const isOneExtent = tail.previous!.previous === null;
-  if (isOneExtent && arena?.hasSmall(tail.total) !== true) return tail.buffer.subarray(tail.start, tail.end);
-  const joined = arena === null ? Buffer.allocUnsafeSlow(tail.total) : arena.take(tail.total);
-  for (let extent = tail; extent.previous !== null; extent = extent.previous) {
-    const at = extent.previous.total;
-    // A prefix that is already joined is copied whole, which ends the walk.
-    if (extent.joined !== null) {
-      joined.set(extent.joined, 0);
-      break;
+  private openBacklog(writer: Writer, peer: Peer): Backlog {
+    writer.onBlocked();
+    return (writer.backlog = new Backlog(peer, this.memory));
+  }
+
+  private writeQueued(): void {
+    const { queued } = this;
+    this.budgetBytes = BUDGET_BYTES;
+    while (queued.length > 0 && this.budgetBytes > 0) {
+      const writer = queued.shift()!;
+      if (writer.backlog?.isQueued !== true) continue;
+      writer.backlog.isQueued = false;
+      this.resume(writer, writer.backlog);
     }
-    const { buffer, start, end } = extent;
-    if (end - start <= SMALL_BYTES_MAX) for (let i = start, o = at; i < end; i++, o++) joined[o] = buffer[i]!;
-    else buffer.copy(joined, at, start, end);
+    if (queued.length > 0) this.schedule();
   }
-  return joined;
+
+  /** Writes a backlog as far as the socket and the budget allow. */
+  private resume(writer: Writer, backlog: Backlog): void {
+    while (!backlog.isBlocked) {
+      if (backlog.bytes === 0) return this.closeBacklog(writer, backlog);
+      if (this.budgetBytes <= 0 && backlog.bytes > WRITE_BYTES_MIN && !backlog.isDue) {
+        if (!backlog.isQueued) this.queued.push(writer);
+        backlog.isQueued = true;
+        return;
+      }
+      this.write(backlog);
+    }
+  }
+
+  private write(backlog: Backlog): void {
+    const length = backlog.write();
+    this.writes++;
+    this.bytes += length;
+    this.budgetBytes = Math.max(0, this.budgetBytes - length);
+  }
+
+  private closeBacklog(writer: Writer, backlog: Backlog): void {
+    writer.backlog = null;
+    if (writer.peer === null) {
+      if (this.ending.delete(writer)) backlog.peer.end();
+    } else if (writer.starved) this.writable.push(writer);
+  }
+
+  /** Continues after the writer's transport has finished its write. */
+  onDrain(writer: Writer): void {
+    const { backlog } = writer;
+    if (backlog === null) return;
+    backlog.unblock();
+    this.resume(writer, backlog);
+    this.schedule();
+  }
+
+  /** Has this turn write a backlog that waits only for the budget. Returns false if the writer has no such backlog. */
+  hurry(writer: Writer): boolean {
+    const { backlog } = writer;
+    if (backlog === null || backlog.isBlocked || backlog.isDue) return false;
+    backlog.makeDue();
+    writer.tail ??= this.markDirty(writer);
+    return true;
+  }
+
+  // -- closing -----------------------------------------------------------------------------------------------
+
+  /** Writes one connection's output now instead of at the end of the turn, because it is about to be closed. */
+  flushOne(writer: Writer): void {
+    if (writer.tail !== null) {
+      this.writeOne(writer);
+      writer.tail = this.root; // The writer stays on the dirty list.
+    }
+    const { backlog } = writer;
+    if (backlog === null) return;
+    backlog.makeDue();
+    this.resume(writer, backlog);
+  }
+
+  /** Ends the peer of a closed writer after its backlog. A transport that copies still gets that in slices. */
+  end(writer: Writer, peer: Peer, hasLeft: boolean): void {
+    const { backlog } = writer;
+    if (backlog !== null && backlog.bytes > 0 && peer.sliceBytes !== undefined) {
+      peer.pause();
+      this.ending.set(writer, ENDING_TICKS);
+      return;
+    }
+    while (backlog !== null && backlog.bytes > 0) this.write(backlog);
+    writer.backlog = null;
+    peer.end(hasLeft);
+  }
+
+  /** Drops the backlog of a writer whose socket is gone. */
+  discard(writer: Writer): void {
+    if (writer.backlog === null) return;
+    writer.backlog = null;
+    this.ending.delete(writer);
+  }
+
+  /** Destroys the sockets of closed writers that have not taken their backlog in time. */
+  tick(): void {
+    for (const [writer, ticks] of this.ending) {
+      this.ending.set(writer, ticks - 1);
+      if (ticks > 0) continue;
+      writer.backlog!.peer.destroy();
+      this.discard(writer);
+    }
+  }
 }

@@ -114,11 +114,11 @@ export class ReceiveMemory {
       this.lent.shift();
   }
 
-  /** Keeps this turn's input if `bytes` lies in one of this turn's slabs. */
-  pin(bytes: Buffer): void {
-    const { buffer } = bytes;
-    if (this.bytes.buffer === buffer || this.first.buffer === buffer) this.isKept = true;
-    else for (const slab of this.filled) if (slab.buffer === buffer) this.isKept = true;
+  /** Returns whether `bytes` lies in one of this turn's slabs. */
+  contains({ buffer }: Buffer): boolean {
+    if (this.bytes.buffer === buffer || this.first.buffer === buffer) return true;
+    for (const slab of this.filled) if (slab.buffer === buffer) return true;
+    return false;
   }
 
   /** Frees this turn's input for reuse, unless it is kept or lent. All output must have been written. */

@@ -1,3 +1,4 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import {
   BYTES_SENT,
   type CounterBlock,
@@ -11,18 +12,21 @@ import {
 import { type ProtocolVersion, PUBLISH } from '../codec/packet.js';
 import {
   OutgoingPublish,
+  packetIdOffset,
   plainPublishLength,
+  publishBodyLength,
   publishLength,
   writePublish,
+  writePublishHead,
 } from '../codec/publish-encoder.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { ConnectionStats } from './connection-stats.js';
 import type { Outbox, Writer } from './outbox.js';
+import { SHARED_BYTES_MIN } from './output-memory.js';
 import { Slab } from './slab.js';
 
 const NO_IDS: readonly number[] = [];
-const SLAB_BYTES = 256 * 1024;
 const ACK_SLAB_BYTES = 16 * 1024;
 
 /** The settings that a connection negotiated at CONNECT, and its outgoing topic aliases. */
@@ -37,11 +41,11 @@ export interface Receiver extends Writer, ConnectionStats {
 
 /**
  * Encodes publications as PUBLISH packets and appends them to connections. A publication remembers its last encoding,
- * so receivers that need the same one (version, QoS, RETAIN, packet id, alias, identifiers) share the bytes.
- * Subscribers that started together even share packet ids.
+ * so receivers that need the same one (version, QoS, RETAIN, alias, identifiers) share the bytes. The outbox puts in
+ * each receiver's packet id as it writes. A large payload is never encoded: all headers refer to the publication's bytes.
  *
  * A QoS 0 PUBLISH is sent in the bytes in which it arrived. So is a QoS 1 or 2 PUBLISH for its first receiver, whose
- * flags and packet id overwrite the publisher's. A message from one client to another is therefore not copied at any
+ * flags and packet id overwrite the publisher's. A message from one client to another is therefore not encoded at any
  * QoS, and leaves in one piece: 200 pairs at QoS 1 took 0.53 µs of CPU per message instead of 0.68 (medians of
  * alternating runs, 2-core AMD EPYC, Node.js 20.20).
  */
@@ -49,7 +53,6 @@ export class Sender {
   private readonly outbox: Outbox;
   private readonly counters: CounterBlock;
   private readonly outgoing = new OutgoingPublish();
-  private readonly slab = new Slab(SLAB_BYTES);
   /**
    * Acknowledgements have their own slab, so that one receiver's messages stay adjacent and can be written without a
    * copy.
@@ -87,10 +90,12 @@ export class Sender {
     const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, publicationTopic(publication)) : 0;
     const subscriptions = isV5 ? ids : null;
     const expiry = isV5 ? publication.remainingSeconds(this.nowMs) : -1;
+    const { outbox } = this;
+    outbox.makeRoom();
     const key = (isV5 ? 1 : 0) | (qos << 1) | (retain << 3) | (dup << 4);
     if (
       publication.memoKey !== key ||
-      publication.memoId !== packetId ||
+      (publication.memoPage !== outbox.memory.page && publication.memoPage !== 0) ||
       publication.memoAlias !== alias ||
       publication.memoExpiry !== expiry ||
       !sameIds(publication.memoSubscriptions, subscriptions)
@@ -104,8 +109,8 @@ export class Sender {
       publication.memoExpiry = expiry;
       publication.memoSubscriptions = subscriptions;
     }
-    const { memoStart, memoEnd } = publication;
-    if (memoEnd - memoStart > receiver.packetBytesMax) {
+    const { memoStart, memoEnd, memoBytes } = publication;
+    if (memoBytes > receiver.packetBytesMax) {
       this.counters.values[DROPS + DROP.TOO_LARGE]! += 1;
       this.monitor?.droppedFor(receiver, publication, 'too_large');
       receiver.sentDropped++;
@@ -113,11 +118,29 @@ export class Sender {
     }
     // A new alias is valid from this packet on.
     if (alias < 0) receiver.aliases!.set(publicationTopic(publication), -alias);
-    this.outbox.append(receiver, publication.memoBuffer, memoStart, memoEnd);
-    this.count(receiver, qos, memoEnd - memoStart, publication);
+    outbox.append(
+      receiver,
+      publication.memoPage === 0 ? publication.buffer : outbox.memory.encoded,
+      memoStart,
+      memoEnd,
+    );
+    if (qos > 0 && packetId !== publication.memoId)
+      outbox.patchId(receiver, memoEnd - publication.memoIdAt, packetId);
+    if (memoEnd - memoStart < memoBytes) this.appendBody(publication, receiver, isV5);
+    this.count(receiver, qos, memoBytes, publication);
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, retain);
     return true;
+  }
+
+  private appendBody(publication: Publication, receiver: Receiver, isV5: boolean): void {
+    const { buffer, properties, propertiesStart, propertiesEnd, payloadEnd } = publication;
+    let start = publication.payloadStart;
+    if (isV5 && propertiesStart < propertiesEnd) {
+      if (properties === buffer && propertiesEnd === start) start = propertiesStart;
+      else this.outbox.append(receiver, properties, propertiesStart, propertiesEnd);
+    }
+    if (start < payloadEnd) this.outbox.append(receiver, buffer, start, payloadEnd);
   }
 
   /** Counts a message that a direct session takes without a packet. Returns false if it has expired. */
@@ -155,6 +178,7 @@ export class Sender {
     if (isV5 && (ids !== null || receiver.aliases !== null)) return false;
     const { passStart, passEnd } = publication;
     if (passEnd - passStart > receiver.packetBytesMax) return false;
+    this.outbox.makeRoom();
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
     this.count(receiver, publication.qos, passEnd - passStart, publication);
     this.monitor?.publishSent(receiver, publication, publication.qos, 0, 0, retain);
@@ -199,10 +223,18 @@ export class Sender {
     outgoing.payloadStart = publication.payloadStart;
     outgoing.payloadEnd = publication.payloadEnd;
     const length = publishLength(outgoing);
-    const at = this.slab.reserve(length);
-    publication.memoBuffer = this.slab.buffer;
+    const bodyBytes = publishBodyLength(outgoing);
+    const isInline = bodyBytes < SHARED_BYTES_MIN;
+    const at = this.outbox.reserve(isInline ? length : length - bodyBytes);
+    const { encoded, page } = this.outbox.memory;
+    publication.memoPage = page;
     publication.memoStart = at;
-    publication.memoEnd = writePublish(outgoing, this.slab.buffer, at);
+    publication.memoEnd = isInline
+      ? writePublish(outgoing, encoded, at)
+      : writePublishHead(outgoing, encoded, at);
+    publication.memoIdAt = packetIdOffset(outgoing, encoded, at);
+    publication.memoBytes = length;
+    if (!isInline) outgoing.topic = outgoing.properties = outgoing.payload = NO_BYTES;
   }
 }
 
@@ -215,7 +247,9 @@ function rewrite(publication: Publication, qos: number, packetId: number, dup: n
   buffer[passStart] = (PUBLISH << 4) | (dup << 3) | (qos << 1) | retain;
   buffer[passIdAt] = packetId >> 8;
   buffer[passIdAt + 1] = packetId;
-  if (publication.memoBuffer !== buffer) publication.memoBuffer = buffer;
+  publication.memoPage = 0;
+  publication.memoIdAt = passIdAt;
+  publication.memoBytes = passEnd - passStart;
   publication.memoStart = passStart;
   publication.memoEnd = passEnd;
   publication.passEnd = 0;

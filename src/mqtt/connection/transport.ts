@@ -59,6 +59,13 @@ export interface Peer {
    * `onDrain` follows.
    */
   write(bytes: Buffer): number;
+  /** Writes several buffers like one, without copying them. It is used only without `sliceBytes`. */
+  writev?(parts: Buffer[]): number;
+  /**
+   * Set if the transport copies what it is given. The caller should then write at most this many bytes at a time, which
+   * is at least 16,000, and nothing while bytes are pending. The value may change between writes.
+   */
+  readonly sliceBytes?: number | undefined;
   /**
    * Stops delivering input until `resume`. TCP and TLS leave further input in the kernel, which slows the client down.
    * With uWebSockets.js that is impossible: input is buffered up to a limit, beyond which the client is disconnected

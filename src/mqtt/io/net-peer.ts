@@ -8,6 +8,7 @@ import { plainAddress } from '../../base/ip.js';
 import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../connection/transport.js';
 import { httpErrorFor } from './http-visitor.js';
 import type { Origin } from './net-listener.js';
+import { releaseTlsSlices, tlsSliceBytes } from './tls/tls-slices.js';
 
 const PEER = Symbol('peer');
 
@@ -67,6 +68,10 @@ export class NetPeer implements Peer {
     return this.#socket.destroyed ? 0 : this.#socket.writableLength;
   }
 
+  get sliceBytes(): number | undefined {
+    return this.transport === 'tls' && !this.#socket.destroyed ? tlsSliceBytes(this.#socket) : undefined;
+  }
+
   /** Starts listening to the socket, which is paused until then. It is called once, with the acceptor's handler. */
   start(handler: PeerHandler): void {
     this.#handler = handler;
@@ -81,6 +86,18 @@ export class NetPeer implements Peer {
   write(bytes: Buffer): number {
     if (!this.#open || this.#closeHeld || bytes.length === 0) return this.pendingBytes;
     this.#socket.write(bytes, this.#onWritten);
+    return this.#afterWrite();
+  }
+
+  writev(parts: Buffer[]): number {
+    if (!this.#open || this.#closeHeld) return this.pendingBytes;
+    this.#socket.cork();
+    for (const part of parts) this.#socket.write(part, this.#onWritten);
+    this.#socket.uncork();
+    return this.#afterWrite();
+  }
+
+  #afterWrite(): number {
     const pending = this.#socket.writableLength;
     if (pending > 0) this.#drainAwaited = true;
     return pending;
@@ -139,6 +156,7 @@ export class NetPeer implements Peer {
    * delayed by up to `endTimeoutMs`, because the client's last packets may still be in progress.
    */
   closed(): void {
+    releaseTlsSlices(this.#socket);
     clearTimeout(this.#timer);
     this.#timer = undefined;
     if (this.#open && this.#paused && !this.#owner.destroying) {

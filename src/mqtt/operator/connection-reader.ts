@@ -223,7 +223,7 @@ function delayMsOf({ shard, connection, sendQueue, inboxConsumer }: Session): nu
   const waiting = inboxConsumer === null ? sendQueue?.at(0)?.publication : inboxConsumer.nextToSend;
   const sinceMs = Math.min(
     waiting?.publishedAtMs ?? nowMs,
-    connection.blocked ? connection.blockedAtMs : nowMs,
+    connection.backlog !== null ? connection.blockedAtMs : nowMs,
   );
   return Math.max(0, Math.round(nowMs - sinceMs));
 }
@@ -260,7 +260,7 @@ function connectionViewOf(session: Session): ConnectionView {
     inflight: (session.inboxConsumer?.inflight ?? session.inflightOut).count,
     inflightMax: session.inflightOutMax,
     awaitingRelease: session.inflightIn?.unreleasedCount ?? 0,
-    unsentBytes: remote.pendingBytes,
+    unsentBytes: connection.unsentBytes,
     delayMs: delayMsOf(session),
     received: {
       bytes: connection.receivedBytes,

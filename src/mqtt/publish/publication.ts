@@ -119,15 +119,19 @@ export class Publication {
   /** Collects the statuses of the messages of one frame for its reply. Null if the reply has a single status. */
   replyStatuses: FrameStatuses | null = null;
 
-  /** The last encoding of the message, which every receiver that needs the same bytes reuses. */
+  /** The last encoding of the message, which all receivers share that differ in the packet id at most. */
   memoKey = -1;
   memoId = 0;
   memoAlias = 0;
   memoExpiry = -1;
   memoSubscriptions: readonly number[] | null = null;
-  memoBuffer: Buffer = NO_BYTES;
+  /** The page of `OutputMemory` that holds the encoding, or 0 if it is the received packet in `buffer`. */
+  memoPage = 0;
   memoStart = 0;
   memoEnd = 0;
+  memoIdAt = 0;
+  /** The length of the packet. If the encoding is shorter, it lacks the forwarded properties and the payload. */
+  memoBytes = 0;
   /** The number of queue entries in the `QueueBudget` that hold this object. */
   queueCount = 0;
   /** A compact copy for queues, made once. */

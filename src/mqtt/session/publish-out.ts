@@ -26,7 +26,8 @@ export function canDeliverNow(session: Session, qos: number): boolean {
 }
 
 export function deliverQos0(session: Session, publication: Publication, subscription: Subscription): void {
-  if (session.connection.isFull) {
+  const { connection } = session;
+  if (connection.isFull && (!session.shard.outbox.hurry(connection) || connection.isFull)) {
     dropQos0(session, publication);
     return;
   }
@@ -133,6 +134,7 @@ function enqueue(session: Session, queued: QueuedMessage): boolean {
   const { sendQueue } = session;
   const budget = limits.connectedQueuesBytesMax > 0 ? session.shard.queueBudget : null;
   sendQueue.useBudget(budget);
+  if (budget === null || budget.isFilling) session.shard.outbox.hurry(session.connection);
   if (budget === null) {
     const cost = queued.publication.costBytes;
     for (;;) {

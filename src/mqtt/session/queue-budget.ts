@@ -21,6 +21,7 @@ const LAGGING_TICKS = 100;
 const STALLED_LAG = 2 ** 32;
 /** Lagging queues may use this share of the budget. */
 const LAGGING_SHARE = 3 / 4;
+const FILLING_SHARE = 1 / 8;
 /** Room is made for this share of the budget at once, so that the queues are not ranked for every message. */
 const RECLAIMED_SHARE = 1 / 64;
 /** The memory of a `QueuedMessage` and of its slot in the queue. */
@@ -53,6 +54,11 @@ export class QueueBudget {
     this.limits = limits;
     this.counters = counters;
     this.shared = shared;
+  }
+
+  /** True if the queues hold so much that their output should no longer wait for other connections. */
+  get isFilling(): boolean {
+    return this.usedBytes > this.equalShare * FILLING_SHARE;
   }
 
   /** Counts a message that has entered a queue. A copy that several queues hold is counted once. */

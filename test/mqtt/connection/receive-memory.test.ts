@@ -49,10 +49,10 @@ describe('receive memory', () => {
   it('keeps the bytes of an unfinished write if they lie in this memory', () => {
     const memory = new ReceiveMemory();
     const sent = take(memory, 100);
-    memory.pin(Buffer.from('elsewhere'));
+    expect(memory.contains(Buffer.from('elsewhere'))).toBe(false);
     memory.endTurn();
     expect(take(memory, 100).start).toBe(0);
-    memory.pin(sent.bytes.subarray(20, 30));
+    if (memory.contains(sent.bytes.subarray(20, 30))) memory.keep();
     memory.endTurn();
     expect(take(memory, 1).start).toBe(100);
   });
@@ -113,7 +113,7 @@ describe('receive memory', () => {
             isKept = true;
           } else if (kind === 'pin' && turn.length > 0) {
             const { bytes, start } = turn[length % turn.length]!;
-            memory.pin(bytes.subarray(start, start + 1));
+            if (memory.contains(bytes.subarray(start, start + 1))) memory.keep();
             isKept = true;
           } else if (kind === 'end') {
             memory.endTurn();

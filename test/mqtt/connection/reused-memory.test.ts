@@ -109,8 +109,7 @@ describe('messages that arrive in parts', () => {
     expect(client.peer.paused).toBe(true);
     client.peer.handler!.onData(packet, 100, packet.length);
     broker.pump();
-    // The kernel has taken the output, and a write finds that out before the transport reports it.
-    Object.assign(client.peer, { stalled: false, pendingBytes: 0 });
+    client.peer.drain();
     watcher.publish('t/0', 'next');
     expect(digests(watcher.payloads())).toEqual([digest(payload)]);
     broker.close();

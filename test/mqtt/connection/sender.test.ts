@@ -1,44 +1,31 @@
 import { parser } from 'mqtt-packet';
 import { beforeEach, describe, expect, it } from 'vitest';
 import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/base/metrics.js';
-import { ConnectionStats } from '../../../src/mqtt/connection/connection-stats.js';
-import { type Extent, Outbox } from '../../../src/mqtt/connection/outbox.js';
+import { Message } from '../../../src/contract/message.js';
+import { Outbox } from '../../../src/mqtt/connection/outbox.js';
 import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
-import type { Peer } from '../../../src/mqtt/connection/transport.js';
 import { Publication } from '../../../src/mqtt/publish/publication.js';
+import { reachableBytes, Sink } from './sink.js';
 
 const NOW_MS = 1_700_000_000_000;
 
-class Client extends ConnectionStats implements Receiver {
+class Client extends Sink implements Receiver {
   readonly version: 3 | 4 | 5;
   packetBytesMax = 0xffff_ffff;
   aliases: Map<string, number> | null = null;
   aliasMax = 0;
-  tail: Extent | null = null;
-  starved = false;
-  blocked = false;
-  readonly written: Buffer[] = [];
-  peer = {
-    write: (bytes: Buffer) => {
-      this.written.push(bytes);
-      return 0;
-    },
-  } as unknown as Peer | null;
 
   constructor(version: 3 | 4 | 5) {
     super();
     this.version = version;
   }
 
-  onBlocked(): void {}
-  onWritable(): void {}
-
   // biome-ignore lint/suspicious/noExplicitAny: packets are compared field by field.
   get packets(): any[] {
     const found: unknown[] = [];
     const reader = parser({ protocolVersion: this.version });
     reader.on('packet', packet => found.push(packet));
-    for (const bytes of this.written) reader.parse(Buffer.from(bytes));
+    for (const bytes of this.taken) reader.parse(Buffer.from(bytes));
     return found;
   }
 }
@@ -69,9 +56,9 @@ describe('sender', () => {
     const clients = [new Client(5), new Client(5), new Client(4), new Client(3), new Client(5)];
     for (const [i, client] of clients.entries())
       sender.send(publication, client, 1, i === 4 ? 8 : 7, 0, 0, null);
+    const [a, b, c, d, e] = clients.map(({ tail }) => tail);
     outbox.flush();
-    const [a, b, c, d, e] = clients.map(({ written }) => written[0]!);
-    expect(a).toBe(b); // joined once, shared
+    expect(a).toBe(b);
     expect(c).toBe(d); // MQTT 3.1 and 3.1.1 have one form
     expect(a).not.toBe(c);
     for (const [i, client] of clients.entries())
@@ -88,14 +75,54 @@ describe('sender', () => {
     expect(e).not.toBe(a);
   });
 
+  it.each([
+    { count: 1, payloadBytes: 200_000, valueBytes: 1 },
+    { count: 4, payloadBytes: 0, valueBytes: 50_000 },
+    { count: 50, payloadBytes: 4000, valueBytes: 1 },
+    { count: 200, payloadBytes: 300, valueBytes: 1 },
+  ])('holds %o once for blocked receivers whose packet ids differ', ({ count, payloadBytes, valueBytes }) => {
+    const [payload, value] = [Buffer.alloc(payloadBytes, 'payload'), Buffer.alloc(valueBytes, 'value')];
+    const properties = Buffer.concat([Buffer.of(9, valueBytes >> 8, valueBytes), value]);
+    const stored = Object.assign(new Message(), { topic: Buffer.from('t'), payload, properties });
+    const publications = Array.from({ length: count }, () => Publication.of(stored));
+    const clients = Array.from({ length: 20 }, () => Object.assign(new Client(5), { isStalled: true }));
+    for (const client of clients) sender.send(message('t', 'blocks'), client, 0, 0, 0, 0, null);
+    outbox.flush();
+    for (const [at, client] of clients.entries())
+      for (const [number, one] of publications.entries())
+        sender.send(one, client, 1, 1 + at * 99 + number, 0, 0, null);
+    outbox.flush();
+    const bytes = count * (payloadBytes + valueBytes);
+    expect(reachableBytes(clients, [outbox.memory])).toBeLessThan(1.2 * bytes);
+    expect(reachableBytes(publications)).toBeLessThan(1.2 * bytes);
+    clients[7]!.drain(outbox);
+    const packets = clients[7]!.packets.slice(1);
+    expect(packets.map(({ messageId }) => messageId)).toEqual(
+      publications.map((_, number) => 1 + 7 * 99 + number),
+    );
+    expect(
+      packets.every(one => payload.equals(one.payload) && value.equals(one.properties.correlationData)),
+    ).toBe(true);
+  });
+
+  it('writes before the end of a turn in which each receiver needs encodings of its own', () => {
+    const publication = message('t'.repeat(50_000), 'x');
+    const clients = Array.from({ length: 300 }, () => new Client(5));
+    for (const [at, client] of clients.entries()) sender.send(publication, client, 1, 1, 0, 0, [at + 1]);
+    expect(reachableBytes(clients.map(({ tail }) => tail))).toBeLessThanOrEqual(4 * 1024 * 1024);
+    outbox.flush();
+    for (const [at, { packets }] of clients.entries())
+      expect(packets).toMatchObject([{ properties: { subscriptionIdentifier: at + 1 } }]);
+  });
+
   it('tells identifiers apart by what they are, not by which array', () => {
     const publication = message('t', 'x');
     const clients = [new Client(5), new Client(5), new Client(5)];
     sender.send(publication, clients[0]!, 0, 0, 0, 0, [1, 2]);
     sender.send(publication, clients[1]!, 0, 0, 0, 0, [1, 2]);
     sender.send(publication, clients[2]!, 0, 0, 0, 0, [1, 3]);
+    expect(clients[0]!.tail).toBe(clients[1]!.tail);
     outbox.flush();
-    expect(clients[0]!.written[0]).toBe(clients[1]!.written[0]);
     expect(clients[2]!.packets[0].properties.subscriptionIdentifier).toEqual([1, 3]);
   });
 
@@ -109,8 +136,8 @@ describe('sender', () => {
     sender.send(publication, old, 0, 0, 0, 0, null);
     sender.send(publication, recent, 0, 0, 0, 0, null);
     sender.send(publication, retaining, 0, 0, 0, 1, null);
+    expect(old.tail!.buffer).toBe(packet);
     outbox.flush();
-    expect(old.written[0]!.buffer).toBe(packet.buffer);
     expect(recent.packets).toMatchObject([{ topic: 't', payload: Buffer.from('hi') }]);
     expect(retaining.packets).toMatchObject([{ retain: true, payload: Buffer.from('hi') }]);
     expect(counters.values[DELIVERIES]).toBe(3);
@@ -132,9 +159,9 @@ describe('sender', () => {
     sender.send(publication, same!, 1, 0xabcd, 0, 0, null);
     sender.send(publication, other!, 2, 9, 1, 1, null);
     sender.send(publication, plain!, 0, 0, 0, 0, null);
+    expect(first!.tail!.buffer).toBe(packet);
+    expect(same!.tail!.buffer).toBe(packet);
     outbox.flush();
-    expect(first!.written[0]!.buffer).toBe(packet.buffer);
-    expect(same!.written[0]!.buffer).toBe(packet.buffer);
     expect(packet).toEqual(Buffer.from([0x32, 7, 0, 1, 0x74, 0xab, 0xcd, 0x68, 0x69]));
     const hi = { topic: 't', payload: Buffer.from('hi') };
     expect(first!.packets).toMatchObject([{ ...hi, qos: 1, dup: false, retain: false, messageId: 0xabcd }]);

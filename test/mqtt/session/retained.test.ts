@@ -72,7 +72,7 @@ describe('retained messages', () => {
     client.subscribe('r/#');
     broker.pump();
     expect(client.messages().length).toBeLessThan(topics.length);
-    expect(client.peer.pendingBytes).toBeLessThan(200_000);
+    expect(client.peer.unsentBytes).toBeLessThan(200_000);
     client.peer.drain();
     broker.pump();
     expect(client.messages().length).toBeGreaterThan(0);
@@ -136,10 +136,13 @@ describe('retained messages', () => {
     client.peer.stalled = true;
     client.subscribe('r/#');
     for (let i = 0; i < 100; i++) {
-      client.subscribe(`ever/new/${i}`);
-      client.unsubscribe(`ever/new/${i}`);
+      client.sendSubscribe(`ever/new/${i}`);
+      broker.pump();
+      client.sendUnsubscribe(`ever/new/${i}`);
+      broker.pump();
     }
-    client.subscribe('r/00001');
+    client.sendSubscribe('r/00001');
+    broker.pump();
     const before = broker.store.requests;
     client.peer.drain();
     broker.pump();
@@ -287,10 +290,12 @@ describe('retained messages', () => {
     client.peer.stalled = true;
     publisher.publish('busy', 'x'.repeat(20_000), { qos: 1 });
     const busy = client.take('publish');
-    client.subscribe('r', { qos });
+    client.sendSubscribe('r', { qos });
+    broker.pump();
     const receive = () => {
       client.peer.drain();
       broker.pump();
+      client.take('suback');
       client.send({ cmd: 'puback', messageId: busy.messageId });
       broker.pump();
       return client.receive();

@@ -6,6 +6,7 @@
  * tries the real thing before it is chosen. Facts relied upon, all exercised by the probe:
  * - `writeBuffer(req, buffer)` first tries the kernel. When it took everything, `req` was not touched and can be
  *   used for the next write; otherwise `req` and the buffer belong to the write until `req.oncomplete`.
+ *   `writev` does the same for an array of buffers.
  * - After `useUserBuffer(buffer)` every read goes to that memory, `onread` is called with the length in
  *   `streamBaseState`, and libuv reads again only after `onread` returned. The handle does not keep the buffer
  *   alive, so it lives as long as its thread.
@@ -15,7 +16,9 @@
 export interface WriteRequest {
   oncomplete: ((this: WriteRequest, status: number) => void) | undefined;
   peer: unknown;
+  /** These keep the memory of an unfinished write alive. */
   bytes: Buffer | undefined;
+  parts: Buffer[] | undefined;
 }
 
 export interface TcpHandle {
@@ -40,6 +43,7 @@ export interface TcpHandle {
   readStart(): number;
   readStop(): number;
   writeBuffer(request: WriteRequest, bytes: Buffer): number;
+  writev(request: WriteRequest, parts: Buffer[], areAllBuffers: true): number;
   shutdown(request: WriteRequest): number;
   close(done?: (this: PeerHandle) => void): void;
   unref(): void;
@@ -58,7 +62,8 @@ export type PeerHandle = Pick<
   | 'writeBuffer'
   | 'shutdown'
   | 'close'
->;
+> &
+  Partial<Pick<TcpHandle, 'writev'>>;
 
 export interface SocketName {
   address?: string;
@@ -120,9 +125,17 @@ function hasKnownShape(binding: Record<string, unknown>): boolean {
   }
   if (!ArrayBuffer.isView(binding.streamBaseState)) return false;
   const methods = (binding.TCP as { prototype: Record<string, unknown> }).prototype;
-  return ['useUserBuffer', 'writeBuffer', 'shutdown', 'readStart', 'readStop', 'open', 'bind', 'bind6'].every(
-    name => typeof methods[name] === 'function',
-  );
+  return [
+    'useUserBuffer',
+    'writeBuffer',
+    'writev',
+    'shutdown',
+    'readStart',
+    'readStop',
+    'open',
+    'bind',
+    'bind6',
+  ].every(name => typeof methods[name] === 'function');
 }
 
 /** `process.binding` without the warning that `--pending-deprecation` would print: users can do nothing about it. */

@@ -46,6 +46,7 @@ function newWriteRequest(): WriteRequest {
   request.oncomplete = onWritten;
   request.peer = undefined;
   request.bytes = undefined;
+  request.parts = undefined;
   return request;
 }
 
@@ -118,7 +119,22 @@ export class HandlePeer implements Peer {
   write(bytes: Buffer): number {
     if (this.#state !== OPEN || bytes.length === 0) return this.pendingBytes;
     const request = spareRequest ?? newWriteRequest();
-    const status = this.handle.writeBuffer(request, bytes);
+    return this.#afterWrite(request, this.handle.writeBuffer(request, bytes), bytes, undefined);
+  }
+
+  writev(parts: Buffer[]): number {
+    if (this.#state !== OPEN) return this.pendingBytes;
+    if (this.handle.writev === undefined) return this.write(Buffer.concat(parts));
+    const request = spareRequest ?? newWriteRequest();
+    return this.#afterWrite(request, this.handle.writev(request, parts, true), undefined, parts);
+  }
+
+  #afterWrite(
+    request: WriteRequest,
+    status: number,
+    bytes: Buffer | undefined,
+    parts: Buffer[] | undefined,
+  ): number {
     if (status !== 0) {
       spareRequest = request;
       this.#fail(status);
@@ -131,6 +147,7 @@ export class HandlePeer implements Peer {
     spareRequest = undefined;
     request.peer = this;
     request.bytes = bytes;
+    request.parts = parts;
     this.#writesPending++;
     return this.handle.writeQueueSize;
   }
@@ -348,6 +365,7 @@ function onWritten(this: WriteRequest, status: number): void {
   const peer = this.peer as HandlePeer;
   this.peer = undefined;
   this.bytes = undefined;
+  this.parts = undefined;
   peer.written(status);
 }
 

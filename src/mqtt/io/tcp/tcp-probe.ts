@@ -44,7 +44,9 @@ export async function probeHandle(
       peer => ({
         memory: new ReceiveMemory(),
         onData: (bytes, start, end) => {
-          if (peer.write(bytes.subarray(start, end)) > 0) peer.pause();
+          const middle = (start + end) >> 1;
+          peer.write(bytes.subarray(start, middle));
+          if (peer.writev!([bytes.subarray(middle, end - 1), bytes.subarray(end - 1, end)]) > 0) peer.pause();
         },
         onGathering: gatherer => gatherer.deliverGathered(),
         onDrain: () => peer.resume(),

@@ -24,6 +24,10 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
     return this.#certificate;
   }
 
+  get sliceBytes(): number | undefined {
+    return this.handle.sliceBytes;
+  }
+
   override get rejection(): string {
     if (this.proxyHeader !== undefined) return super.rejection;
     return `the TLS handshake failed: ${this.#failure ?? 'the listener has closed'}`;

@@ -14,6 +14,7 @@ import {
 import { loadTlsBinding, type TlsHandle } from './tls-binding.js';
 import type { TlsContext } from './tls-context.js';
 import { WAITING_BYTES_MAX } from './tls-pacer.js';
+import { releaseTlsSlices, tlsSliceBytes } from './tls-slices.js';
 
 /** The events that a TCP handle does not have. */
 export interface TlsStreamOwner {
@@ -70,6 +71,10 @@ export class TlsStream implements PeerHandle {
   /** The bytes, before encryption, of the requests that have not completed. */
   get writeQueueSize(): number {
     return this.#pendingBytes;
+  }
+
+  get sliceBytes(): number | undefined {
+    return this.isClosed ? undefined : tlsSliceBytes(this.#tcp);
   }
 
   get isClosed(): boolean {
@@ -283,6 +288,7 @@ export class TlsStream implements PeerHandle {
   close(done?: (this: PeerHandle) => void): void {
     this.#state = CLOSED;
     this.#held = undefined;
+    releaseTlsSlices(this.#tcp);
     this.#tcp.close(() => {
       this.#tls?.destroySSL();
       this.#tls = undefined;

@@ -35,6 +35,13 @@ interface UserData {
   readonly peer: NativePeer;
 }
 
+/** uWS copies what the kernel does not take of a slice, so slices are wide only while few sockets are blocked. */
+const WIDE_SLICE_BYTES = 256 * 1024;
+const NARROW_SLICE_BYTES = 16_000;
+const WIDE_BLOCKED_MAX = 32;
+/** The peers of this thread for which uWS holds output. */
+const blocked = new Set<WsPeer>();
+
 class NativePeer extends WsPeer {
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
@@ -44,12 +51,18 @@ class NativePeer extends WsPeer {
     this.start(accept);
   }
 
+  get sliceBytes(): number {
+    return blocked.size < WIDE_BLOCKED_MAX ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;
+  }
+
   protected bufferedBytes(): number {
     return this.#ws!.getBufferedAmount();
   }
 
   protected sendMessage(bytes: Buffer): number {
-    return this.#ws!.send(bytes, true, false) === SEND_DONE ? 0 : this.#ws!.getBufferedAmount();
+    const pending = this.#ws!.send(bytes, true, false) === SEND_DONE ? 0 : this.#ws!.getBufferedAmount();
+    if (pending > 0) blocked.add(this);
+    return pending;
   }
 
   protected endFrame(code: number, reason: string): void {
@@ -83,11 +96,13 @@ class NativePeer extends WsPeer {
   }
 
   hasDrained(): void {
+    if (this.pendingBytes === 0) blocked.delete(this);
     this.drained();
   }
 
   hasClosed(code: number, message: string): void {
     this.#ws = undefined;
+    blocked.delete(this);
     if (code === CLOSED_WITHOUT_FRAME && !this.closingHere) this.cause ??= causeOf(message);
     this.closed();
   }

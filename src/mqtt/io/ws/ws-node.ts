@@ -22,6 +22,7 @@ import {
 import { NetListener, type Origin, type TakeSocket } from '../net-listener.js';
 import type { TlsFiles } from '../tls/tls-files.js';
 import { type TakeSecured, TlsGate } from '../tls/tls-gate.js';
+import { releaseTlsSlices, tlsSliceBytes } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import {
@@ -75,6 +76,16 @@ class NodePeer extends WsPeer {
 
   override get certificate(): PeerCertificate | undefined {
     return this.#certificate;
+  }
+
+  /** `ws` itself does not copy output. */
+  get sliceBytes(): number | undefined {
+    return this.transport === 'wss' && !this.#socket.destroyed ? tlsSliceBytes(this.#socket) : undefined;
+  }
+
+  protected override closed(): void {
+    releaseTlsSlices(this.#socket);
+    super.closed();
   }
 
   protected bufferedBytes(): number {

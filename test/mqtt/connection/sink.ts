@@ -1,0 +1,75 @@
+import type { Backlog } from '../../../src/mqtt/connection/backlog.js';
+import { ConnectionStats } from '../../../src/mqtt/connection/connection-stats.js';
+import type { Extent } from '../../../src/mqtt/connection/extent.js';
+import type { Outbox, Writer } from '../../../src/mqtt/connection/outbox.js';
+import type { Peer } from '../../../src/mqtt/connection/transport.js';
+
+/** A writer with its socket. Like the kernel, it reads the bytes of an unfinished write only when it drains. */
+export class Sink extends ConnectionStats implements Writer {
+  tail: Extent | null = null;
+  lastPatch = 0;
+  backlog: Backlog | null = null;
+  peer: Peer | null;
+  starved = false;
+  isStalled = false;
+  rooms = 0;
+  state: 'open' | 'ended' | 'destroyed' = 'open';
+  /** The buffers that the transport was given, and copies of those that it has taken. */
+  readonly given: Buffer[] = [];
+  readonly taken: Buffer[] = [];
+
+  constructor(kind: 'parts' | 'whole' | 'slices' = 'parts') {
+    super();
+    const peer = {
+      pendingBytes: 0,
+      sliceBytes: kind === 'slices' ? 16_000 : undefined,
+      write: (bytes: Buffer) => this.write([bytes]),
+      writev: kind === 'parts' ? (parts: Buffer[]) => this.write(parts) : undefined,
+      pause: () => {},
+      end: () => (this.state = 'ended'),
+      destroy: () => (this.state = 'destroyed'),
+    };
+    this.peer = peer as unknown as Peer;
+  }
+
+  private write(parts: Buffer[]): number {
+    this.given.push(...parts);
+    if (this.isStalled) return 1;
+    this.take();
+    return 0;
+  }
+
+  private take(): void {
+    for (const part of this.given.slice(this.taken.length)) this.taken.push(Buffer.from(part));
+  }
+
+  drain(outbox: Outbox, staysStalled = false): void {
+    this.isStalled = staysStalled;
+    this.take();
+    outbox.onDrain(this);
+  }
+
+  onBlocked(): void {}
+
+  onWritable(): void {
+    this.rooms++;
+    this.starved = false;
+  }
+
+  get text(): string {
+    return Buffer.concat(this.taken).toString('latin1');
+  }
+}
+
+/** Returns the memory of all buffers that `roots` keep alive, apart from those behind the objects in `ignored`. */
+export function reachableBytes(roots: unknown, ignored: readonly unknown[] = []): number {
+  const seen = new Set([roots]);
+  let bytes = 0;
+  for (const value of seen) {
+    if (typeof value !== 'object' || value === null || ignored.includes(value)) continue;
+    if (value instanceof ArrayBuffer) bytes += value.byteLength;
+    else if (ArrayBuffer.isView(value)) seen.add(value.buffer);
+    else for (const child of Object.values(value)) seen.add(child);
+  }
+  return bytes;
+}

@@ -355,6 +355,18 @@ export const LOOP_UTILIZATION = gauge(
 );
 export const HEAP_BYTES = gauge('heap_bytes', 'JavaScript heap in use by this thread.');
 export const EXTERNAL_BYTES = gauge('external_bytes', 'Memory of buffers held by this thread.');
+export const MEMORY_LIMIT_BYTES = gauge(
+  'memory_limit_bytes',
+  'Memory within which the node stays; 0: no limit.',
+);
+export const MEMORY_USED_BYTES = gauge(
+  'memory_used_bytes',
+  'Memory that counts against the limit, if there is one.',
+);
+export const MEMORY_PRESSURE = gauge(
+  'memory_pressure',
+  'Highest level of the last second; 1: no reading ahead, 2: publishers slowed, 3: no buffering for blocked sockets, 4: connections refused.',
+);
 export const KERNEL_THREAD = gauge(
   'kernel_thread_id',
   'Number of this thread in top -H and /proc; 0: not known.',

@@ -11,6 +11,7 @@ import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
+import { memoryBytesOf } from './memory.js';
 import { queueFaults } from './queues.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { configSchema } from './schema.js';
@@ -243,9 +244,9 @@ export function nest(effective: ReadonlyMap<string, { value: unknown }>): Record
   return root;
 }
 
-/** Returns the default budget, lowered to a quarter of a container's memory. A packet of the largest size always fits. */
-function defaultQueueBudget({ connectedQueuesBytesMax, queueBytesMax }: Config['limits']): number {
-  const affordable = Math.floor((process.constrainedMemory() || Number.POSITIVE_INFINITY) / 4);
+/** Returns the default budget, lowered to a quarter of the node's memory. A packet of the largest size always fits. */
+function defaultQueueBudget({ node, limits: { connectedQueuesBytesMax, queueBytesMax } }: Config): number {
+  const affordable = Math.floor(memoryBytesOf(node.memoryBytesMax) / 4);
   return Math.max(Math.min(connectedQueuesBytesMax, affordable), 2 * queueBytesMax);
 }
 
@@ -262,7 +263,7 @@ function crossCheck(config: Config, sourceOf: (key: string) => string, faults: s
     limits.queueBytesMax = Math.max(limits.queueBytesMax, queueBytesFor(limits.packetBytesMax));
   if (sourceOf('limits.connectedQueuesBytesMax') === 'the default') {
     const hasQueueLimits = QUEUE_LIMITS.some(key => sourceOf(`limits.${key}`) !== 'the default');
-    limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultQueueBudget(limits);
+    limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultQueueBudget(config);
   }
   if (!features.mqtt31 && !features.mqtt311 && !features.mqtt5) {
     faults.push(

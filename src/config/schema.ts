@@ -289,6 +289,19 @@ export const configSchema = z.strictObject({
         .describe(
           'failure domain of this node; with three zones or more, the voters of a range are in different ones',
         ),
+      memoryBytesMax: z
+        .union([
+          z.enum(['auto', 'off']),
+          z
+            .number()
+            .int()
+            .min(2 ** 27)
+            .max(2 ** 40),
+        ])
+        .default('auto')
+        .describe(
+          'memory near which the node slows down publishers and refuses connections; auto is the limit of its container',
+        ),
     })
     .prefault({}),
   threads: z

@@ -79,6 +79,8 @@ function settingsOf({ host = '127.0.0.1', ...options }: BrokerOptions): Record<s
     'listeners.ws.enabled': options.webSocketPort !== undefined,
     'listeners.ws.host': host,
     'listeners.ws.port': options.webSocketPort ?? 0,
+    // The container's memory belongs to the program, whose own use must not slow down the broker.
+    'node.memoryBytesMax': 'off',
     'metrics.enabled': false,
     'sys.intervalSeconds': 0,
     'log.level': 'error',

@@ -1,5 +1,6 @@
 import { type ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Env, Log } from '../base/env.js';
+import { type MemoryGauge, PRESSURE } from '../base/memory-pressure.js';
 import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Access } from '../plugin/access.js';
@@ -16,6 +17,7 @@ import { REASON } from './codec/packet.js';
 import { ClientLog } from './connection/client-log.js';
 import type { Connection } from './connection/connection.js';
 import { ConnectionTable, TICKS_PER_ROUND } from './connection/connection-table.js';
+import { InputPacer } from './connection/input-pacer.js';
 import { Outbox } from './connection/outbox.js';
 import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
@@ -64,6 +66,9 @@ export class Shard {
   redirectReason = 0;
   /** False while the node is short of memory. A session then fetches only the stored messages that it can send at once. */
   mayReadAhead = true;
+  memoryPressure: number = PRESSURE.NONE;
+  /** Null if the node has no memory limit. */
+  inputPacer: InputPacer | null = null;
   /** Null on a standalone node, whose records are always current. */
   recordsGate: RecordsGate | null = null;
   readonly links: Links;
@@ -210,6 +215,15 @@ export class Shard {
     this.tenants.reconfigure(hooks);
   }
 
+  /** Makes this thread follow the pressure on the node's memory. */
+  limitMemory(gauge: MemoryGauge): void {
+    this.inputPacer = new InputPacer(gauge, this.links.shards.length);
+    gauge.onMeasured = () => {
+      this.memoryPressure = gauge.pressure;
+      this.mayReadAhead = gauge.pressure < PRESSURE.NO_READ_AHEAD;
+    };
+  }
+
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) => {
     this.clientLog.notAdmitted(remoteAddress, remotePort, why);
     this.monitor?.notAdmitted(remoteAddress ?? '', why);
@@ -264,6 +278,7 @@ export class Shard {
     this.flusher.tick();
     this.paused.tick();
     this.outbox.tick();
+    this.inputPacer?.tick();
     this.queueBudget.tick();
     this.inboxConsumers.tick();
     this.endTurn();

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../config/config.js';
+import { memoryBytesOf } from '../config/memory.js';
 import { modulesOf } from './modules.js';
 import { extraStoresIn, storeFolder } from './store-folders.js';
 import { cpuShare } from './threads/cpus.js';
@@ -27,7 +28,13 @@ export function planWithStores({ threads, storage, node }: Config, stores: reado
   const modules = stores.reduce((all, store) => all | modulesOf(store), 0);
   // A store in memory restarts empty. Nothing would recreate its ranges while the other stores hold the rest.
   const maySpread = stores[0]!.services.inbox.enabled && storage.kind === 'disk';
-  const plan = planThreads(threads, cpuShare(), modules, stores.length, maySpread);
+  const plan = planThreads(
+    threads,
+    cpuShare(memoryBytesOf(node.memoryBytesMax)),
+    modules,
+    stores.length,
+    maySpread,
+  );
   const onDisk = storage.kind === 'disk' ? extraStoresIn(node.dataDir) : [];
   const extra = [
     ...Array.from({ length: plan.extra }, (_, at) => ({ number: at + 1, isRetiring: false })),

@@ -13,7 +13,7 @@
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, the files of keys and certificates |
  * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
  * | metrics/ | Prometheus, `/healthz` and `/readyz`, the vitals of each thread |
- * | process/ | logging, systemd, the limit of open files, the disk watch, the persistent clock, V8's collector |
+ * | process/ | logging, systemd, the limit of open files, the watches of disk and memory, the persistent clock, V8's collector |
  * | bundle.js, prepare.js | scripts that build and pack the npm package |
  *
  * The main thread holds the data directory's lock and runs the session directory, the cluster membership, the metrics
@@ -49,6 +49,7 @@ import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
+import { memoryLimitOf } from '../config/memory.js';
 import type { ReloadReport } from '../config/reload.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
 import type { NodeStatus } from '../control/control.js';
@@ -68,6 +69,7 @@ import { dieBy } from './process/die.js';
 import { DiskWatch } from './process/disk-watch.js';
 import { connectionsThatFit, watchDescriptors } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
+import { MemoryWatch, type MemoryWatchInput, memoryWatchInput } from './process/memory-watch.js';
 import { PersistentClock } from './process/persistent-clock.js';
 import { Reloads } from './reload.js';
 import { prepareStoreFolders } from './store-folders.js';
@@ -146,6 +148,7 @@ class Node {
   private readonly applyThreads: number;
   private readonly inputs: ThreadInputs;
   private readonly memory: MeshMemory;
+  private readonly memoryWatch: MemoryWatchInput | undefined;
   private admission: AdmissionInput;
   /** The filter of client ids that have stored sessions. Undefined in a cluster, where the store must be asked. */
   private readonly stored: SharedArrayBuffer | undefined;
@@ -191,6 +194,8 @@ class Node {
       isClustered(config) || stores.length + extra.length > 1 ? undefined : storedClientsMemory();
     this.stored = stored;
     this.memory = createMesh(1 + mqtt + match + apply);
+    const limit = memoryLimitOf(config.node.memoryBytesMax);
+    this.memoryWatch = limit && memoryWatchInput(limit, 1 + mqtt + match + apply);
     this.inputs = new ThreadInputs({
       config: this.config,
       stores,
@@ -198,6 +203,7 @@ class Node {
       gateways: this.gateways,
       plan: this.plan,
       memory: this.memory,
+      memoryWatch: this.memoryWatch,
       stored,
       threads: this.threads,
       hashSeed: randomBytes(4).readInt32LE(0),
@@ -259,8 +265,7 @@ class Node {
     await control.features.check(config);
     this.vitals = scope.own(startVitals(this.control.threads.block));
     scope.own(watchDescriptors(log));
-    const sampling = setInterval(() => sampleRings(control.mesh, this.control.threads.block), SAMPLE_MS);
-    scope.own({ close: () => clearInterval(sampling) });
+    this.startSampling();
     await control.open(this.time);
     const { cluster } = control;
     const metrics = config.metrics.enabled ? scope.own(await this.openMetrics()) : undefined;
@@ -440,6 +445,17 @@ class Node {
   }
 
   // -- watching ----------------------------------------------------------------------------------------------
+
+  private startSampling(): void {
+    const { scope, control, memoryWatch } = this;
+    const { block } = control.threads;
+    const watch = memoryWatch && scope.own(new MemoryWatch(memoryWatch, MAIN, block));
+    const sampling = setInterval(() => {
+      sampleRings(control.mesh, block);
+      watch?.report();
+    }, SAMPLE_MS);
+    scope.own({ close: () => clearInterval(sampling) });
+  }
 
   private async openAdmin(): Promise<AdminListener> {
     const { openAdmin } = await import('./admin-port.js');

@@ -1,4 +1,5 @@
 /** Runs the nodes of a cluster as processes on the loopback interface, and queries their administration ports. */
+
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect } from 'vitest';
 import { type AdminPort, askAdmin, findAdmin } from '../../src/api/io/client.js';
@@ -10,6 +11,7 @@ import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { Broker, freePort, runCli, type Settings } from './broker.js';
 import { cutAllClients } from './client/client.js';
+import type { Transport } from './client/wire.js';
 import { eventually } from './deadline.js';
 
 /** The environment of nodes that keep the timings of production, whatever the tier's time scale is. */
@@ -37,7 +39,14 @@ export class ClusterHost implements AdminTarget {
   readonly broker: Broker;
   private config: Config | undefined;
 
-  private constructor(name: string, port: number, seeds: string, set: Settings, env: Environment) {
+  private constructor(
+    name: string,
+    port: number,
+    seeds: string,
+    set: Settings,
+    env: Environment,
+    transports: readonly Transport[],
+  ) {
     this.name = name;
     this.clusterPort = port;
     this.address = `127.0.0.1:${port}`;
@@ -52,6 +61,7 @@ export class ClusterHost implements AdminTarget {
         ...set,
       },
       env,
+      transports,
     });
   }
 
@@ -61,10 +71,11 @@ export class ClusterHost implements AdminTarget {
     seed: ClusterHost | undefined,
     set: Settings = {},
     env: Environment = {},
+    transports: readonly Transport[] = ['tcp'],
   ): Promise<ClusterHost> {
     const port = await freePort();
     const seedPort = seed === undefined ? port : seed.clusterPort;
-    return new ClusterHost(name, port, `localhost:${seedPort}`, set, env);
+    return new ClusterHost(name, port, `localhost:${seedPort}`, set, env, transports);
   }
 
   get dataDir(): string {
@@ -184,7 +195,12 @@ export async function startAll(hosts: readonly ClusterHost[]): Promise<void> {
  * Starts `count` nodes, a, b, c …, for the tests of the surrounding block, and waits until all ranges have three voters.
  * With `SHOALMQ_DEPLOYMENT=independent` these nodes only serve clients, and three further nodes store for them.
  */
-export function useCluster(set: Settings = {}, env: Environment = {}, count = 3): readonly ClusterHost[] {
+export function useCluster(
+  set: Settings = {},
+  env: Environment = {},
+  count = 3,
+  transports?: readonly Transport[],
+): readonly ClusterHost[] {
   const isIndependent = process.env.SHOALMQ_DEPLOYMENT === 'independent';
   const hosts: ClusterHost[] = [];
   const stores: ClusterHost[] = [];
@@ -194,7 +210,15 @@ export function useCluster(set: Settings = {}, env: Environment = {}, count = 3)
     for (const name of isIndependent ? ['x', 'y', 'z'] : [])
       stores.push(await ClusterHost.make(name, stores[0], { ...set, ...BACKEND }, env));
     for (const name of 'abcdefghi'.slice(0, count))
-      hosts.push(await ClusterHost.make(name, all()[0], isIndependent ? { ...set, ...FRONTEND } : set, env));
+      hosts.push(
+        await ClusterHost.make(
+          name,
+          all()[0],
+          isIndependent ? { ...set, ...FRONTEND } : set,
+          env,
+          transports,
+        ),
+      );
     await startAll(all());
     await expectWhole(hosts);
     await expectReplicated(hosts);

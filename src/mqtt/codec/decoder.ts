@@ -105,6 +105,11 @@ export class Decoder {
     return this.partialBytes + this.heldBytes;
   }
 
+  /** Returns the bytes that an unfinished packet still lacks, as far as its header has arrived. */
+  get missingBytes(): number {
+    return this.partial === null ? 0 : Math.max(0, this.partialTotal - this.partialBytes);
+  }
+
   /** True if some input waits for `resume` in the memory in which it arrived. */
   get holds(): boolean {
     return this.held !== null;

@@ -1,3 +1,4 @@
+import { PRESSURE } from '../../base/memory-pressure.js';
 import {
   BYTES_RECEIVED,
   BYTES_SENT,
@@ -62,6 +63,7 @@ const PAUSE = {
   DECIDING: 32,
   RATE: 64,
   REDECIDING: 128,
+  MEMORY: 256,
 } as const;
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
 const CONTROLS_MAX = 64;
@@ -151,6 +153,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     return this.receivedBytes - this.decoder.bufferedBytes;
   }
 
+  get missingBytes(): number {
+    return this.decoder.missingBytes;
+  }
+
   get memory(): ReceiveMemory {
     return this.shard.outbox.received;
   }
@@ -165,7 +171,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (this.session !== null) this.lastReceivedMs = nowMs;
     else if (this.stopped) this.peer.pause(); // `onStillQueued` has resumed the socket.
     this.receivedBytes += end - start;
+    const { inputPacer, counters } = this.shard;
+    const publishedBefore = counters.values[BYTES_RECEIVED + PUBLISH]!;
     this.decoder.receive(bytes, this, start, end);
+    inputPacer?.afterRead(this, end - start, counters.values[BYTES_RECEIVED + PUBLISH]! - publishedBefore);
     if (this.decoder.holds) this.memory.keep();
     this.afterInput();
     if (isShort) reads?.end(nowMs);
@@ -327,6 +336,16 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     return true;
   }
 
+  pauseForMemory(): boolean {
+    if (this.peer === null || (this.pauseReasons & PAUSE.MEMORY) !== 0) return false;
+    this.pause(PAUSE.MEMORY);
+    return true;
+  }
+
+  resumeAfterMemory(): void {
+    this.resume(PAUSE.MEMORY);
+  }
+
   /** True if reading is paused for a reason other than the client's own failure to read its output. */
   get isPaused(): boolean {
     return (this.pauseReasons & ~PAUSE.OUTPUT) !== 0;
@@ -359,9 +378,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** True if the connection is closed, its buffered output has reached the limit, or its tenant is over a rate. */
   get isFull(): boolean {
     return (
-      this.peer === null ||
-      this.waitingBytes >= this.policy.limits.connectionBufferBytesMax ||
-      this.throttle?.holdsOutput === true
+      this.peer === null || this.waitingBytes >= this.bufferBytesMax || this.throttle?.holdsOutput === true
     );
   }
 
@@ -371,8 +388,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
    */
   sendBurst(burst: Publication, ids: readonly number[] | null): boolean {
     const { sender } = this.shard;
-    const { limits } = this.policy;
-    const waitingMax = limits.connectionBufferBytesMax - (burst.passEnd - burst.passStart);
+    const waitingMax = this.bufferBytesMax - (burst.passEnd - burst.passStart);
     if (this.backlog !== null && this.waitingBytes > waitingMax) this.shard.outbox.hurry(this);
     const hasCapacity = this.peer !== null && this.waitingBytes <= waitingMax;
     // The rates of a QoS 1 burst were checked before it got its packet ids.
@@ -382,13 +398,16 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** Returns whether `sendBurst` would accept `bytes` bytes of packets like the given one. */
   acceptsBurst({ passIsV5 }: Publication, bytes: number): boolean {
-    const capacity = Math.min(
-      this.packetBytesMax,
-      this.policy.limits.connectionBufferBytesMax - this.waitingBytes,
-    );
+    const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
     return (
       this.peer !== null && bytes <= capacity && passIsV5 === (this.version === 5) && this.aliases === null
     );
+  }
+
+  /** Returns the bytes of output at which deliveries stop. */
+  private get bufferBytesMax(): number {
+    if (this.backlog?.isBlocked && this.shard.memoryPressure >= PRESSURE.NO_BUFFERING) return 0;
+    return this.policy.limits.connectionBufferBytesMax;
   }
 
   /** Returns the memory that the unwritten output holds. */

@@ -1,3 +1,4 @@
+import { PRESSURE } from '../../base/memory-pressure.js';
 import {
   CONNECT_REFUSAL,
   CONNECT_REFUSALS,
@@ -98,6 +99,8 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
       );
     if (shard.redirectReason > 0)
       return this.refuse(shard.redirectReason, 'this node takes no new clients now');
+    if (shard.memoryPressure === PRESSURE.NO_CONNECTIONS && !this.isBridge)
+      return this.refuse(REASON.quotaExceeded, 'this node is short of memory');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
     this.logIn();

@@ -5,8 +5,10 @@
  * thousands of single messages a second allocates that little, and each compaction pauses it for about a millisecond
  * per megabyte. The workers therefore run without it. Ordinary collections still bound their heaps.
  */
+
 import { performance } from 'node:perf_hooks';
 import { getHeapStatistics, setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 
 export const CHECK_MS = 4000;
 const IDLE_UTILIZATION_MAX = 0.02;
@@ -40,4 +42,16 @@ async function compactHeap(): Promise<void> {
   await session.post('HeapProfiler.collectGarbage');
   // The session must not end within its own callback.
   setImmediate(() => session.disconnect());
+}
+
+let collect: (() => void) | undefined;
+
+/** Runs a full collection of the calling thread at once. */
+export function collectGarbage(): void {
+  if (collect === undefined) {
+    // The flag adds `gc` only to the contexts that are created from now on.
+    setFlagsFromString('--expose-gc');
+    collect = runInNewContext('gc') as () => void;
+  }
+  collect();
 }

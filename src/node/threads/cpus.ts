@@ -11,14 +11,14 @@ export interface CpuShare {
    * number.
    */
   readonly quota: number;
-  /** The memory limit of the process's control group, if it has one. */
+  /** The memory limit of the node, if it has one. */
   readonly memoryBytesMax?: number;
 }
 
-export function cpuShare(): CpuShare {
+export function cpuShare(memoryBytesMax = Number.POSITIVE_INFINITY): CpuShare {
   const numbers = allowedCpus();
   const quota = Math.min(numbers.length, cgroupQuota('/', readText));
-  return { numbers, quota, memoryBytesMax: process.constrainedMemory() || Number.POSITIVE_INFINITY };
+  return { numbers, quota, memoryBytesMax };
 }
 
 /** Returns the CPUs of the affinity mask, but no more than `availableParallelism()`. */

@@ -6,6 +6,7 @@ import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../rings/mesh.js';
 import { configOfExtraStore, type ExtraStore, type Gateways } from '../extra-stores.js';
 import { groupsOf } from '../modules.js';
+import type { MemoryWatchInput } from '../process/memory-watch.js';
 import { type LinksControl, type LinksInput, NODE_LINK_BYTES_MAX } from './links.js';
 import type { AdmissionInput } from './mqtt-worker.js';
 import type { ThreadPlan } from './plan.js';
@@ -20,6 +21,8 @@ export interface ThreadInputsOptions {
   readonly plan: ThreadPlan;
   readonly memory: MeshMemory;
   readonly hashSeed: number;
+  /** Omitted if the node has no memory limit. */
+  readonly memoryWatch?: MemoryWatchInput | undefined;
   /** The filter of client ids that have stored sessions. Undefined in a cluster, where the store must be asked. */
   readonly stored: SharedArrayBuffer | undefined;
   readonly threads: readonly Thread[];
@@ -45,7 +48,7 @@ export class ThreadInputs {
   }
 
   of(thread: Thread, { admission, origin, hosts }: ThreadStartState): object {
-    const { config, stores, plan, memory, hashSeed, stored } = this.options;
+    const { config, stores, plan, memory, hashSeed, stored, memoryWatch } = this.options;
     const { role, index, peer, linkedAs } = thread;
     const remote = isClustered(config) && linkedAs !== undefined ? this.remoteOf(thread, hosts) : undefined;
     const common = {
@@ -56,6 +59,7 @@ export class ThreadInputs {
       cpu: plan.cpuOf(peer),
       remote,
       stored,
+      memoryWatch,
     };
     if (role === 'mqtt') return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index) };
     const storePeers = this.peersOf('apply').slice(0, stores.length);

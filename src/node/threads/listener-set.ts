@@ -55,7 +55,7 @@ export class ListenerSet {
       resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },
     };
     try {
-      const listener = await openListener(settings, config.limits, shared, shard.acceptorOf(access), about);
+      const listener = await openListener(settings, config, shared, shard.acceptorOf(access), about);
       access.port = listener.port;
       this.entries.set(name, { listener, access, slots, renewal: this.renewalOf(settings, listener) });
       return listener;

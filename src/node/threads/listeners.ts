@@ -8,6 +8,7 @@ import {
   listenersOf,
   type TlsListenerSettings,
 } from '../../config/listeners.js';
+import { memoryBytesOf } from '../../config/memory.js';
 import type { Accept, Listener, ListenerOptions } from '../../mqtt/connection/transport.js';
 import { listenTcp } from '../../mqtt/io/tcp/tcp.js';
 import { listenTls } from '../../mqtt/io/tls/tls.js';
@@ -57,7 +58,7 @@ export function messageBytesFor({ packetBytesMax, connectBytesMax }: Config['lim
 
 export async function openListener(
   settings: ListenerSettings,
-  limits: Config['limits'],
+  { limits, node }: Config,
   { host, port, fd, isBound }: SharedListener,
   accept: Accept,
   about: Pick<ListenerOptions, 'slots' | 'onRejected'> & Pick<TlsOptions, 'resumption'>,
@@ -84,7 +85,7 @@ export async function openListener(
       path: settings.path,
       messageBytesMax: messageBytesFor(limits),
       heldBytesMax: Math.max(WS_HELD_BYTES, limits.packetBytesMax),
-      heldTotalBytesMax: WS_HELD_TOTAL_BYTES,
+      heldTotalBytesMax: Math.min(WS_HELD_TOTAL_BYTES, memoryBytesOf(node.memoryBytesMax) / 2),
       origins: settings.origins,
       addressHeader: settings.trustForwardedFor ? 'x-forwarded-for' : undefined,
       exclusive: !isBound,

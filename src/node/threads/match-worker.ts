@@ -16,6 +16,7 @@ import { RoutesService } from '../../routes/service.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
+import { MemoryWatch } from '../process/memory-watch.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import {
   envOf,
@@ -64,6 +65,7 @@ class MatchWorker {
     this.port = input.port;
     this.counters = new CounterBlock(metrics);
     scope.own(startVitals(this.counters));
+    if (input.memoryWatch) scope.own(new MemoryWatch(input.memoryWatch, part.self, this.counters));
     this.stopped = new Promise((resolve, reject) => {
       this.stop = resolve;
       this.fail = reject;

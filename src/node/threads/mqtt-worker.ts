@@ -32,6 +32,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { createLog, setLogLevel } from '../process/log.js';
+import { MemoryWatch, type MemoryWatchInput } from '../process/memory-watch.js';
 import { ClaimBatches } from './claim-batches.js';
 import { HashPool } from './hash-pool.js';
 import {
@@ -60,6 +61,8 @@ export interface MqttWorkerInput {
   readonly hashSeed: number;
   readonly origin: TimeOrigin;
   readonly admission: AdmissionInput;
+  /** Omitted if the node has no memory limit. */
+  readonly memoryWatch?: MemoryWatchInput | undefined;
   /** CPU to bind the thread to; -1 for none. */
   readonly cpu: number;
   /** The most threads on which this thread checks passwords. */
@@ -163,6 +166,7 @@ class MqttWorker implements ThreadContext {
   private readonly loop: TurnLoop;
   private readonly timer: NodeJS.Timeout;
   private readonly vitals: Closable;
+  private readonly memoryWatch: MemoryWatch | undefined;
   private readonly admission: Admission;
   private readonly watch: ListenerWatch;
   private readonly listeners: ListenerSet;
@@ -232,6 +236,7 @@ class MqttWorker implements ThreadContext {
     this.loop = new TurnLoop(this.mesh, this.flushTurn);
     this.timer = setInterval(this.tick, TICK_MS);
     this.vitals = startVitals(this.counters);
+    this.memoryWatch = this.watchMemory(input);
     this.features = THREAD_FEATURES.flatMap(start => start(this) ?? []);
     this.serve(input.state);
     // After any uncaught exception the sockets must be closed before the thread ends. A program that embeds the broker
@@ -261,6 +266,12 @@ class MqttWorker implements ThreadContext {
 
   get ticketSecrets(): ThreadContext['ticketSecrets'] {
     return this.listeners.ticketSecrets;
+  }
+
+  private watchMemory({ memoryWatch, part }: MqttWorkerInput): MemoryWatch | undefined {
+    const watch = memoryWatch && new MemoryWatch(memoryWatch, part.self, this.counters);
+    if (watch !== undefined) this.shard.limitMemory(watch);
+    return watch;
   }
 
   private openOwn({ main }: Links): OwnClients {
@@ -409,6 +420,7 @@ class MqttWorker implements ThreadContext {
     this.main.close();
     for (const feature of this.features) await feature.close?.();
     await this.vitals.close();
+    this.memoryWatch?.close();
     await this.listeners.destroy();
     this.links?.close();
     this.loop.close();

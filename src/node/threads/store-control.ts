@@ -8,6 +8,7 @@ import { pinThread } from '../../rings/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../rings/rings.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
 import type { ExtraStore } from '../extra-stores.js';
+import type { MemoryWatchInput } from '../process/memory-watch.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
 
 /** The start-up input of a match or store thread. It survives structured cloning, with `port` in the transfer list. */
@@ -26,6 +27,8 @@ export interface StoreWorkerInput {
   /** The node's random seed for hash tables, so that clients cannot provoke collisions. */
   readonly hashSeed: number;
   readonly origin: TimeOrigin;
+  /** Omitted if the node has no memory limit. */
+  readonly memoryWatch?: MemoryWatchInput | undefined;
   /** CPU to bind the thread to; -1 for none. */
   readonly cpu: number;
   /** Mesh index of the match thread; 0 where there is none. */

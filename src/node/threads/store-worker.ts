@@ -9,6 +9,7 @@ import { COMMIT_OPERATIONS, CounterBlock, KV_FRAMES_DROPPED, RETAIN_SCANS } from
 import { Scope } from '../../base/scope.js';
 import type { Question, StoreKind } from '../../clients/questions.js';
 import { isClustered } from '../../config/cluster.js';
+import { memoryBytesOf } from '../../config/memory.js';
 import { OP, type Op } from '../../contract/contract.js';
 import { StoredClients } from '../../contract/stored-clients.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
@@ -35,6 +36,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
+import { MemoryWatch } from '../process/memory-watch.js';
 import { markRetired } from '../store-folders.js';
 import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
@@ -129,6 +131,7 @@ class StoreWorker {
       };
     });
     scope.own(this.port);
+    if (input.memoryWatch) scope.own(new MemoryWatch(input.memoryWatch, part.self, this.counters));
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
     this.main.on(CLIENTS_QUESTION, question => this.answer(question));
     const isBehind = () => this.ranges.isBehind;
@@ -220,7 +223,7 @@ class StoreWorker {
     const { mqttPeers, matchPeer, stored } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
-    const memoryBytes = Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, totalmem());
+    const memoryBytes = Math.min(memoryBytesOf(input.config.node.memoryBytesMax), totalmem());
     return new StoreRanges({
       engine,
       env,

@@ -8,6 +8,8 @@ export interface Readings {
   readonly disk: DiskReading | undefined;
   /** The process's own memory, and the heap of each thread. */
   readonly memory: readonly MemoryReading[];
+  /** The highest level of PRESSURE (base/memory-pressure.ts) in the last second. */
+  readonly memoryPressure: number;
   readonly hasQuorum: boolean;
   /** The messages that full queues have dropped since the start. */
   readonly queueDrops: number;
@@ -65,6 +67,15 @@ const NO_QUORUM: Problem = {
   remedy: 'Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.',
 };
 
+/** What a node does at each level of memory pressure from 1 on. */
+const MEASURES = [
+  'reads no stored messages ahead',
+  'slows down publishers',
+  'buffers nothing more for blocked sockets',
+  'refuses new connections',
+];
+const MEMORY_REMEDY = 'Give the node more memory, add nodes, or lower the limits of connections and queues.';
+
 /** The alarm names at most this many sessions with full queues. */
 const FULL_QUEUES_NAMED_MAX = 3;
 
@@ -74,6 +85,8 @@ export class Alarms {
   private readonly env: Env;
   private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
   private queueDrops = 0;
+  /** The highest memory pressure that the log has named since the alarm was raised. */
+  private loggedPressure = 0;
   private fullQueues: readonly FullQueue[] = [];
 
   constructor(node: string, env: Env) {
@@ -93,13 +106,23 @@ export class Alarms {
     this.fullQueues = [queue, ...others].slice(0, FULL_QUEUES_NAMED_MAX);
   }
 
-  update({ disk, memory, hasQuorum, queueDrops, certificates }: Readings): void {
+  update({ disk, memory, memoryPressure, hasQuorum, queueDrops, certificates }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
-    this.set('memory', memoryProblem(memory));
+    this.setMemory(memory, memoryPressure);
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
     this.queueDrops = queueDrops;
+  }
+
+  private setMemory(readings: readonly MemoryReading[], pressure: number): void {
+    const problem = pressureProblem(pressure) ?? memoryProblem(readings);
+    if (!this.raised.has('memory')) this.loggedPressure = pressure;
+    if (pressure > this.loggedPressure) {
+      this.loggedPressure = pressure;
+      this.env.log.warn({ alarm: 'memory', ...problem }, 'an alarm has become more severe');
+    }
+    this.set('memory', problem);
   }
 
   private set(name: Alarm['name'], problem: Problem | undefined): void {
@@ -129,6 +152,14 @@ function diskProblem({ dataDir, freeBytes, totalBytes, isFull }: DiskReading): P
   };
 }
 
+function pressureProblem(pressure: number): Problem | undefined {
+  if (pressure === 0) return undefined;
+  const measures = MEASURES.slice(0, pressure)
+    .join(', ')
+    .replace(/, (?!.*,)/, ' and ');
+  return { what: `The node is near its memory limit, so it ${measures}.`, remedy: MEMORY_REMEDY };
+}
+
 function memoryProblem(readings: readonly MemoryReading[]): Problem | undefined {
   const found = readings.find(({ usedBytes, limitBytes }) => usedBytes > limitBytes * MEMORY_SHARE_MAX);
   if (found === undefined) return undefined;
@@ -136,7 +167,7 @@ function memoryProblem(readings: readonly MemoryReading[]): Problem | undefined 
   return found.thread === undefined
     ? {
         what: `The process uses ${use} of memory.`,
-        remedy: 'Give the node more memory, add nodes, or lower the limits of connections and queues.',
+        remedy: MEMORY_REMEDY,
       }
     : {
         what: `The JavaScript heap of thread ${found.thread} holds ${use}.`,

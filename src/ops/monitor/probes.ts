@@ -1,9 +1,12 @@
 /** Reads the facts for the alarms from the operating system. A fact that cannot be read raises no alarm. */
+
 import { X509Certificate } from 'node:crypto';
 import { readFile, statfs } from 'node:fs/promises';
 import { totalmem } from 'node:os';
+import { anonymousBytes } from '../../base/io/resident-memory.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
+import { memoryBytesOf } from '../../config/memory.js';
 import type { CertificateReading, DiskReading, MemoryReading } from './alarms.js';
 
 export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isFull'> | undefined> {
@@ -11,16 +14,10 @@ export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isF
   return disk && { dataDir, freeBytes: disk.bavail * disk.bsize, totalBytes: disk.blocks * disk.bsize };
 }
 
-/** Compares the process's memory with the limit of its container, or else with the memory of the machine. */
-export async function probeMemory(): Promise<MemoryReading> {
-  // The resident size includes the mapped pages of the databases, which the kernel reclaims when it needs them.
-  const status = await readFile('/proc/self/status', 'latin1').catch(() => '');
-  const anonymousKib = /^RssAnon:\s+(\d+) kB$/m.exec(status)?.[1];
-  return {
-    thread: undefined,
-    usedBytes: anonymousKib === undefined ? process.memoryUsage.rss() : Number(anonymousKib) * 1024,
-    limitBytes: Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, totalmem()),
-  };
+/** Compares the process's memory with the node's limit, or else with the memory of the machine. */
+export function probeMemory({ node }: Config): MemoryReading {
+  const limitBytes = Math.min(memoryBytesOf(node.memoryBytesMax), totalmem());
+  return { thread: undefined, usedBytes: anonymousBytes(), limitBytes };
 }
 
 /** Reads the first certificate of each chain that the node presents. */

@@ -12,6 +12,7 @@ import {
   LED_QUEUED,
   LINK_DROPS,
   LOOP_UTILIZATION,
+  MEMORY_PRESSURE,
   METRICS,
   PUBLISHES,
   QUEUED,
@@ -88,6 +89,7 @@ export class Sampler {
     alarms.update({
       disk,
       memory,
+      memoryPressure: threads.block.values[MEMORY_PRESSURE]!,
       hasQuorum: node.hasQuorum(),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
       certificates,
@@ -117,7 +119,7 @@ export class Sampler {
       usedBytes: block.values[HEAP_BYTES]!,
       limitBytes,
     }));
-    this.memory = [await probeMemory(), ...heaps];
+    this.memory = [probeMemory(config), ...heaps];
     this.certificates = await probeCertificates(config);
     this.samplesUntilProbe = SAMPLES_PER_PROBE - 1;
   }

@@ -4,7 +4,14 @@ import { ALARM_NAMES, Alarms, type Readings } from '../../../src/ops/monitor/ala
 
 const GIB = 2 ** 30;
 const DAY_MS = 86_400_000;
-const WELL: Readings = { disk: undefined, memory: [], hasQuorum: true, queueDrops: 0, certificates: [] };
+const WELL: Readings = {
+  disk: undefined,
+  memory: [],
+  memoryPressure: 0,
+  hasQuorum: true,
+  queueDrops: 0,
+  certificates: [],
+};
 
 function watch() {
   const time = { ms: 0 };
@@ -69,4 +76,11 @@ it('the alarm of full queues names the latest sessions, and the settings that wo
 
 it('the metric has a label for each alarm', () => {
   expect(METRICS.find(({ base }) => base === ALARMS)!.labels[0]!.values).toEqual(ALARM_NAMES);
+});
+
+it('names the measures against memory pressure, and logs each higher level once', () => {
+  const { alarms, lines } = watch();
+  for (const memoryPressure of [0, 1, 1, 2, 1, 2]) alarms.update({ ...WELL, memoryPressure });
+  expect(lines).toEqual(['memory: an alarm is raised', 'memory: an alarm has become more severe']);
+  expect(alarms.list[0]!.what).toContain('reads no stored messages ahead and slows down publishers.');
 });

@@ -18,7 +18,7 @@ it('reads the lifetime of the certificates in use, and skips unreadable ones', a
 });
 
 it('reads the disk and the memory in bytes', async () => {
-  const [disk, memory] = [await probeDisk(tmpdir()), await probeMemory()];
+  const [disk, memory] = [await probeDisk(tmpdir()), probeMemory(defaultConfig())];
   expect(disk!.freeBytes).toBeGreaterThan(2 ** 20);
   expect(disk!.freeBytes).toBeLessThanOrEqual(disk!.totalBytes);
   expect(await probeDisk('/no/such/directory')).toBeUndefined();

@@ -1,0 +1,158 @@
+/**
+ * Measures a node's memory against its limit. Each thread publishes its own usage in shared memory, adds up that of all,
+ * and so finds the pressure (base/memory-pressure.ts) without waiting for another thread.
+ *
+ * V8 lets the dead buffers of each thread grow by 64 MB before it collects them, and an idle thread never collects. Under
+ * pressure a thread therefore collects by itself.
+ */
+import { getHeapStatistics } from 'node:v8';
+import { threadId } from 'node:worker_threads';
+import { anonymousBytes } from '../../base/io/resident-memory.js';
+import { monotonicMs } from '../../base/io/steady-clock.js';
+import {
+  type MemoryGauge,
+  type MemoryLimit,
+  PRESSURE,
+  pressureOf,
+  usedBytesOf,
+} from '../../base/memory-pressure.js';
+import {
+  CONNECTIONS,
+  type CounterBlock,
+  MEMORY_LIMIT_BYTES,
+  MEMORY_PRESSURE,
+  MEMORY_USED_BYTES,
+  TRANSPORT_INDEX,
+} from '../../base/metrics.js';
+import type { Closable } from '../../base/scope.js';
+import { collectGarbage } from './garbage.js';
+
+const KIB = 1024;
+/** A thread measures at the shorter interval while its buffers change by `BUSY_BYTES` between two measurements. */
+const IDLE_MS = 100;
+const BUSY_MS = 10;
+const BUSY_BYTES = 256 * KIB;
+/** The native memory of a thread and of a TLS connection, which V8 does not report. */
+const THREAD_BYTES = 8 * KIB * KIB;
+const TLS_BYTES = 24 * KIB;
+/** Under pressure a thread collects when its buffers have grown by this share of the limit. */
+const GARBAGE_SHARE = 1 / 32;
+/** It also collects this often, because buffers die without any growth, but for at most this share of its time. */
+const COLLECT_MS = 500;
+const COLLECT_TIME_SHARE = 1 / 20;
+/** Connections are refused only after this long, so that the threads have collected their garbage. */
+const REFUSE_AFTER_MS = 1000;
+
+/** The shared words hold the highest pressure since the last report, and then two sizes in KiB for each thread. */
+const PEAK = 0;
+const STATE = 1;
+const BUFFERS = 2;
+const THREAD_WORDS = 2;
+
+/** What the threads of a node share. It survives structured cloning. */
+export interface MemoryWatchInput {
+  readonly limit: MemoryLimit;
+  readonly words: Int32Array;
+  /** An embedded broker runs workers in its main thread, whose heap must count once. */
+  readonly mainThreadId: number;
+}
+
+export function memoryWatchInput(limit: MemoryLimit, threads: number): MemoryWatchInput {
+  const words = new Int32Array(new SharedArrayBuffer(4 * (1 + THREAD_WORDS * threads)));
+  return { limit, words, mainThreadId: threadId };
+}
+
+export class MemoryWatch implements MemoryGauge, Closable {
+  pressure: number = PRESSURE.NONE;
+  freeBytes: number;
+  onMeasured: (() => void) | undefined;
+  private readonly input: MemoryWatchInput;
+  private readonly peer: number;
+  private readonly counters: CounterBlock;
+  private readonly ownsHeap: boolean;
+  private timer: NodeJS.Timeout;
+  private bufferBytes = 0;
+  /** The least size of this thread's buffers since its last collection. */
+  private survivingBytes = 0;
+  private collectAtMs = 0;
+  private refuseAtMs = Number.POSITIVE_INFINITY;
+
+  /** `peer` is the mesh index of the calling thread, and `counters` are its own. */
+  constructor(input: MemoryWatchInput, peer: number, counters: CounterBlock) {
+    this.input = input;
+    this.peer = peer;
+    this.counters = counters;
+    this.ownsHeap = peer === 0 || threadId !== input.mainThreadId;
+    this.freeBytes = input.limit.bytes;
+    this.timer = setTimeout(this.tick, 0).unref();
+  }
+
+  private readonly tick = (): void => {
+    const before = this.bufferBytes;
+    this.measure();
+    const isBusy = Math.abs(this.bufferBytes - before) >= BUSY_BYTES;
+    this.timer = setTimeout(this.tick, isBusy ? BUSY_MS : IDLE_MS).unref();
+  };
+
+  measure(): void {
+    const { limit, words } = this.input;
+    this.publishUsage();
+    const usage = {
+      residentBytes: anonymousBytes(),
+      stateBytes: this.sum(STATE),
+      bufferBytes: this.sum(BUFFERS),
+    };
+    const level = pressureOf(usage, limit);
+    const nowMs = monotonicMs();
+    if (level < PRESSURE.NO_CONNECTIONS) this.refuseAtMs = Number.POSITIVE_INFINITY;
+    else this.refuseAtMs = Math.min(this.refuseAtMs, nowMs + REFUSE_AFTER_MS);
+    this.pressure = nowMs < this.refuseAtMs ? Math.min(level, PRESSURE.NO_BUFFERING) : level;
+    this.freeBytes = limit.bytes - usedBytesOf(usage);
+    if (this.pressure > Atomics.load(words, PEAK)) Atomics.store(words, PEAK, this.pressure);
+    if (level > PRESSURE.NONE && this.ownsHeap) this.collectIfDue(nowMs);
+    this.onMeasured?.();
+  }
+
+  private publishUsage(): void {
+    const { values } = this.counters;
+    const secure = values[CONNECTIONS + TRANSPORT_INDEX.tls]! + values[CONNECTIONS + TRANSPORT_INDEX.wss]!;
+    let stateBytes = secure * TLS_BYTES;
+    if (this.ownsHeap) {
+      const heap = getHeapStatistics();
+      stateBytes += THREAD_BYTES + heap.total_physical_size;
+      this.bufferBytes = heap.external_memory;
+      this.survivingBytes = Math.min(this.survivingBytes, this.bufferBytes);
+    }
+    Atomics.store(this.input.words, THREAD_WORDS * this.peer + STATE, stateBytes / KIB);
+    Atomics.store(this.input.words, THREAD_WORDS * this.peer + BUFFERS, this.bufferBytes / KIB);
+  }
+
+  private sum(first: number): number {
+    const { words } = this.input;
+    let kib = 0;
+    for (let at = first; at < words.length; at += THREAD_WORDS) kib += Atomics.load(words, at);
+    return kib * KIB;
+  }
+
+  private collectIfDue(nowMs: number): void {
+    const hasGrown = this.bufferBytes - this.survivingBytes >= this.input.limit.bytes * GARBAGE_SHARE;
+    if (!hasGrown && nowMs < this.collectAtMs) return;
+    collectGarbage();
+    this.collectAtMs = nowMs + Math.max(COLLECT_MS, (monotonicMs() - nowMs) / COLLECT_TIME_SHARE);
+    this.survivingBytes = this.bufferBytes;
+    this.publishUsage();
+  }
+
+  /** Updates the metrics of the whole node. The main thread calls it once a second. */
+  report(): void {
+    const { limit, words } = this.input;
+    const { values } = this.counters;
+    values[MEMORY_LIMIT_BYTES] = limit.bytes;
+    values[MEMORY_USED_BYTES] = limit.bytes - this.freeBytes;
+    values[MEMORY_PRESSURE] = Atomics.exchange(words, PEAK, this.pressure);
+  }
+
+  close(): void {
+    clearTimeout(this.timer);
+  }
+}

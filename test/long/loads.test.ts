@@ -1,0 +1,32 @@
+/** Generated loads on nodes with a memory limit. Each depends only on the seed and its name, so `-t NAME` replays it. */
+import { describe, it } from 'vitest';
+import { type Broker, useBroker } from '../e2e/broker.js';
+import { TRANSPORTS } from '../e2e/client/wire.js';
+import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
+import { drawLoad, MEMORY_BYTES_MAX, PACKET_BYTES_MAX } from '../model/loads/load.js';
+import { playLoad } from '../model/loads/play.js';
+import { cases, randomFor } from '../seed.js';
+
+const SETTINGS = { 'node.memoryBytesMax': MEMORY_BYTES_MAX, 'limits.packetBytesMax': PACKET_BYTES_MAX };
+
+function playLoads(prefix: string, count: number, nodeCount: number, nodes: () => readonly Broker[]): void {
+  for (let number = 0; number < count; number++) {
+    const name = `${prefix}-${String(number).padStart(3, '0')}`;
+    const load = drawLoad(randomFor(name), nodeCount);
+    it(`${name} ${JSON.stringify(load)}`, async ({ annotate }) => {
+      const peakBytes = await playLoad(nodes(), name, load);
+      await annotate(`peak: ${Math.round(peakBytes / 2 ** 20)} MiB`);
+    });
+  }
+}
+
+// The loads keep all cores busy, so shortened time-outs would refuse their messages.
+describe('loads on one node', () => {
+  const broker = useBroker({ set: SETTINGS, transports: TRANSPORTS, env: PRODUCTION_TIMING });
+  playLoads('lone', cases(7), 1, () => [broker]);
+});
+
+describe('loads on three nodes', () => {
+  const hosts = useCluster(SETTINGS, PRODUCTION_TIMING, 3, TRANSPORTS);
+  playLoads('cluster', cases(3), 3, () => hosts.map(({ broker }) => broker));
+});

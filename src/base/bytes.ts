@@ -11,7 +11,7 @@ export function bufferOf(bytes: Uint8Array): Buffer {
 }
 
 /** A writer that has grown beyond this size gives its memory back when it is reset. */
-const KEPT_BYTES_MAX = 512 * 1024;
+export const KEPT_BYTES_MAX = 512 * 1024;
 
 /**
  * A growing little-endian buffer for ring frames and stored records. Positions are bytes. One writer is reused for many
@@ -139,6 +139,13 @@ export class ByteWriter {
   /** Returns a copy that stays valid. */
   copy(): Buffer {
     return Buffer.from(this.bytes.subarray(0, this.length));
+  }
+
+  /** Returns a copy, and resets the writer. */
+  take(): Buffer {
+    const copy = this.copy();
+    this.reset();
+    return copy;
   }
 }
 

@@ -1,17 +1,21 @@
+import { KEPT_BYTES_MAX } from './bytes.js';
+
 /** The bytes of a number of up to 2^53 - 1, seven bits each. */
 const VARINT_BYTES_MAX = 8;
+const INITIAL_BYTES = 1024;
 
 /** Writes into a buffer that grows; one is reused for many messages. */
 export class VarintWriter {
   bytes: Uint8Array;
   length = 0;
 
-  constructor(capacityBytes = 1024) {
+  constructor(capacityBytes = INITIAL_BYTES) {
     this.bytes = new Uint8Array(capacityBytes);
   }
 
   reset(): this {
     this.length = 0;
+    if (this.bytes.length > KEPT_BYTES_MAX) this.bytes = new Uint8Array(INITIAL_BYTES);
     return this;
   }
 

@@ -62,3 +62,8 @@ const NO_WORDS = viewOf(NOTHING);
 export function viewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
+
+/** Returns `view`, or a copy if the view would keep alive a buffer of more than twice its size. */
+export function compacted<View extends Uint8Array>(view: View): View | Buffer {
+  return view.buffer.byteLength > 2 * view.length + Buffer.poolSize ? duplicate(view) : view;
+}

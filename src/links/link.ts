@@ -6,7 +6,7 @@ import { Outgoing, type SlabPool } from './outgoing.js';
 const OWED_BYTES_MAX = 128 * 1024;
 /** A tick acknowledges this many bytes. Fewer cannot congest a link, and are not worth waking the other thread. */
 const OWED_BYTES_MIN = 4096;
-/** A link is given up above this many pending bytes. Only a user that ignores `congested` gets there. */
+/** A link is given up above this many pending bytes besides its largest frame. Only a user that ignores `congested` gets there. */
 const BACKLOG_BYTES_MAX = 256 * 1024 * 1024;
 /** A heartbeat is sent after this many ticks without a write. */
 const HEARTBEAT_TICKS = 5;
@@ -70,6 +70,7 @@ export class Link implements FrameSink {
   private isBlocked = false;
   private isHeld = false;
   private owed = 0;
+  private largestBytes = 0;
   private quietTicks = 0;
   private stuckAt = 0;
   private readonly ack = Buffer.alloc(8);
@@ -87,8 +88,9 @@ export class Link implements FrameSink {
 
   send(bytes: Uint8Array, start: number, end: number): void {
     const { outgoing } = this;
-    if (outgoing.pendingBytes > BACKLOG_BYTES_MAX) this.isOverfull = true;
+    if (outgoing.pendingBytes > BACKLOG_BYTES_MAX + this.largestBytes) this.isOverfull = true;
     if (this.isOverfull) return;
+    if (end - start > this.largestBytes) this.largestBytes = end - start;
     outgoing.append(KIND.DATA, this.frameVersion, bytes, start, end);
     this.checkCongested();
     if (!this.isDirty) this.owner.onDirty(this);

@@ -138,6 +138,7 @@ export class Outgoing {
       const last = slabs[0]!;
       last.begin = position;
       last.used = 0;
+      if (last.bytes.length > SLAB_BYTES) this.releaseIfIdle();
     }
     return true;
   }

@@ -273,7 +273,11 @@ export class Shard {
     for (const access of this.listeners) access.refresh();
     const part = this.connections.finishPart(nowMs);
     this.tenants.tick(nowMs, part === TICKS_PER_ROUND - 1);
-    if (part === 0) this.readGauges();
+    if (part === 0) {
+      this.readGauges();
+      this.ingress?.compactPending();
+      this.caller.releaseFrames();
+    }
     this.egress?.tick();
     this.flusher.tick();
     this.paused.tick();

@@ -327,6 +327,7 @@ export class RetainService implements RangeProposerOwner {
     from.query(this.reader.over(body), engine, frame);
     if (frame.bytes[STATUS_AT] === STATUS.NO_QUORUM) this.refuseLater(peer, callId, LOOKUP_RETRY_MS);
     else this.options.send(peer, frame.bytes, 0, frame.length);
+    frame.reset();
   }
 
   // -- Time ----------------------------------------------------------------------------------------------------

@@ -1,4 +1,5 @@
 import { assert } from '../base/assert.js';
+import { Fifo } from '../base/fifo.js';
 
 const CHUNK_BYTES = 64 * 1024;
 const LENGTH_BYTES = 4;
@@ -16,9 +17,7 @@ interface Chunk {
  * port that is congested now and then allocates nothing.
  */
 export class Backlog {
-  private chunks: Chunk[] = [];
-  /** Index of the chunk that is read; those before it are dropped in batches. */
-  private first = 0;
+  private readonly chunks = new Fifo<Chunk>();
   private at = 0;
   private spare: Chunk | undefined;
   /** Number of frames that wait. */
@@ -28,7 +27,7 @@ export class Backlog {
 
   append(source: Uint8Array, start: number, end: number): void {
     const need = end - start + LENGTH_BYTES;
-    let chunk = this.chunks[this.chunks.length - 1];
+    let chunk = this.chunks.at(this.chunks.length - 1);
     if (chunk === undefined || chunk.bytes.length - chunk.end < need) {
       chunk = this.chunk(need);
       this.chunks.push(chunk);
@@ -42,7 +41,7 @@ export class Backlog {
 
   /** The bytes that hold the oldest frame, which lies from `start` to `end`. Only when `frames` is not 0. */
   get bytes(): Buffer {
-    return this.chunks[this.first]!.bytes;
+    return this.chunks.at(0)!.bytes;
   }
 
   get start(): number {
@@ -60,16 +59,11 @@ export class Backlog {
     this.depthBytes -= end - this.at;
     this.frames--;
     this.at = end;
-    const chunk = this.chunks[this.first]!;
+    const chunk = this.chunks.at(0)!;
     if (end < chunk.end) return;
     this.at = 0;
-    this.first++;
+    this.chunks.shift();
     if (chunk.bytes.length === CHUNK_BYTES) this.spare = chunk;
-    // Shifting the array once for many chunks keeps a long backlog linear.
-    if (this.first === this.chunks.length || this.first === 64) {
-      this.chunks.splice(0, this.first);
-      this.first = 0;
-    }
   }
 
   private chunk(need: number): Chunk {

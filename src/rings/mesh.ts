@@ -3,7 +3,6 @@ import { type Discarded, Port } from './port.js';
 import { createRing, RING_HEADER_BYTES } from './ring.js';
 import {
   AWAKE,
-  BACKLOG_BYTES_MAX,
   BELL_STRIDE,
   type Bell,
   FRAME_BYTES_MAX,
@@ -32,8 +31,6 @@ export interface MeshOptions {
   readonly pollFramesMax?: number;
   /** Most ring bytes that one poll takes in, over all ports; the last frame of a port's share may go over. */
   readonly pollBytesMax?: number;
-  /** Bound of each port's backlog in bytes. */
-  readonly backlogBytesMax?: number;
   /** Leave a peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
   readonly holdCongested?: boolean;
   /** Leaves a peer's frames in its ring while it returns true. The code that ends the hold must call `wake` or poll. */
@@ -61,7 +58,6 @@ export class Mesh {
   private readonly onFrame: PeerFrameHandler;
   private readonly pollFramesMax: number;
   private readonly pollBytesMax: number;
-  private readonly backlogBytesMax: number;
   private readonly holdCongested: boolean;
   private readonly isHeld: ((peer: number) => boolean) | undefined;
   private readonly byPeer: (Port | undefined)[];
@@ -79,7 +75,6 @@ export class Mesh {
     this.onFrame = onFrame;
     this.pollFramesMax = options.pollFramesMax ?? POLL_FRAMES_MAX;
     this.pollBytesMax = options.pollBytesMax ?? POLL_BYTES_MAX;
-    this.backlogBytesMax = options.backlogBytesMax ?? BACKLOG_BYTES_MAX;
     this.holdCongested = options.holdCongested ?? false;
     this.isHeld = options.isHeld;
     assert(this.pollFramesMax >= 1 && this.pollBytesMax >= 1, 'a poll has a budget');
@@ -217,7 +212,6 @@ export class Mesh {
   private open(peer: number, link: LinkMemory): Port {
     const { onFrame } = this;
     const port = new Port(peer, link, {
-      backlogBytesMax: this.backlogBytesMax,
       holdCongested: this.holdCongested,
       isHeld: this.isHeld,
       ring: this.ring,

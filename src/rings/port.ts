@@ -1,11 +1,9 @@
 import { assert } from '../base/assert.js';
 import { Backlog } from './backlog.js';
 import { RingReader, RingWriter } from './ring.js';
-import { BACKLOG_BYTES_MAX, type FrameHandler, type LinkMemory } from './rings.js';
+import type { FrameHandler, LinkMemory } from './rings.js';
 
 export interface PortOptions {
-  /** Bound of the backlog in bytes; a send that finds it exceeded asserts. */
-  readonly backlogBytesMax?: number;
   /** Leave the peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
   readonly holdCongested?: boolean;
   /** Leaves the peer's frames in its ring while it returns true. The code that ends the hold must wake the thread. */
@@ -40,7 +38,6 @@ export class Port {
   private readonly writer: RingWriter;
   private readonly reader: RingReader;
   private readonly backlog = new Backlog();
-  private readonly backlogBytesMax: number;
   private readonly holdCongested: boolean;
   private readonly isHeld: ((peer: number) => boolean) | undefined;
   /** Wakes the peer if it sleeps. */
@@ -50,7 +47,6 @@ export class Port {
 
   constructor(peer: number, link: LinkMemory, options: PortOptions) {
     this.peer = peer;
-    this.backlogBytesMax = options.backlogBytesMax ?? BACKLOG_BYTES_MAX;
     this.holdCongested = options.holdCongested ?? false;
     this.isHeld = options.isHeld;
     this.ring = options.ring;
@@ -65,7 +61,7 @@ export class Port {
   /**
    * Sends one frame; visible to the peer at the next flush at the latest. The bytes are copied. Never fails to
    * the caller: what finds the ring full joins the backlog, and `congested` says so. A frame over the ring's
-   * `frameBytesMax`, and a send onto a backlog beyond its bound, assert.
+   * `frameBytesMax` asserts.
    */
   send(bytes: Uint8Array, start: number, end: number): void {
     assert(!this.closed, 'send on a closed port: send through the mesh, which refuses by value');
@@ -78,10 +74,6 @@ export class Port {
       // The reader is to begin at once, not at the end of a turn that may be long.
       if (this.writer.commit()) this.ring(this.peer);
     }
-    assert(
-      this.backlog.depthBytes <= this.backlogBytesMax,
-      'backlog beyond its bound: a source was not stopped',
-    );
     this.backlog.append(bytes, start, end);
   }
 

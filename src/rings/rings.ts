@@ -37,8 +37,9 @@
  * and 240 for 16. Above 23 threads the rings are smaller, so that all stay under 512 MiB. It is address space: pages never written stay unallocated, and a ring that is drained each
  * turn still touches all of its pages in time. Each ring adds a header of 384 bytes, each thread a bell of 64.
  *
- * Limits: `RING_BYTES` per direction and pair, `FRAME_BYTES_MAX`, `BACKLOG_BYTES_MAX`, and per turn
- * `POLL_FRAMES_MAX` and `POLL_BYTES_MAX`; each can be set per mesh.
+ * Limits: `RING_BYTES` per direction and pair, `FRAME_BYTES_MAX`, and per turn
+ * `POLL_FRAMES_MAX` and `POLL_BYTES_MAX`; each can be set per mesh. A backlog has no limit of its own: each source
+ * adds one message before it stops, and their number is unknown here. The node's memory limit bounds the sum.
  *
  * Speed: 8 to 12 million 64-byte frames a second from one thread to another on 2 shared cores, both ends together
  * 84 ns of CPU a frame (perf/micro/ring-threads.ts).
@@ -55,8 +56,6 @@ export const RING_BYTES_MIN = 1 << 14;
 export const MESH_BYTES_MAX = 512 * 1024 * 1024;
 /** Default largest frame in bytes: an MQTT packet may have 256 MiB, and its envelope comes on top. */
 export const FRAME_BYTES_MAX = 300 * 1024 * 1024;
-/** Default bound of a port's backlog in bytes: one frame may go over it, the next send asserts. */
-export const BACKLOG_BYTES_MAX = 256 * 1024 * 1024;
 /** Default number of frames that one poll handles at most. */
 export const POLL_FRAMES_MAX = 4096;
 /** Default number of ring bytes that one poll takes in at most. */

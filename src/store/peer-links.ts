@@ -51,6 +51,7 @@ export class StoreWire implements WriteBarrierWire {
 
   private send(peer: number): void {
     this.options.linkSet.send(peer, this.writer.bytes, 0, this.writer.length);
+    this.writer.reset();
   }
 
   readonly frame: StoreSender = (store, frame) => {

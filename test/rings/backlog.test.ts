@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AssertionError } from '../../src/base/assert.js';
 import { Backlog } from '../../src/rings/backlog.js';
+import { heldBytes } from '../base/held-bytes.js';
 import { cases } from '../seed.js';
 
 describe('backlog', () => {
@@ -46,4 +47,11 @@ describe('backlog', () => {
     expect(backlog.depthBytes).toBe(0);
     expect(() => backlog.shift()).toThrow(AssertionError);
   });
+});
+
+it('frees each large frame when it is shifted', () => {
+  const backlog = new Backlog();
+  for (let i = 0; i < 5; i++) backlog.append(Buffer.alloc(100_000), 0, 100_000);
+  for (let i = 0; i < 4; i++) backlog.shift();
+  expect(heldBytes(backlog)).toBe(backlog.depthBytes);
 });

@@ -1,6 +1,5 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { AssertionError } from '../../src/base/assert.js';
 import { createMesh, Mesh } from '../../src/rings/mesh.js';
 import type { Bell, MeshPart } from '../../src/rings/rings.js';
 import { cases } from '../seed.js';
@@ -117,13 +116,13 @@ describe('mesh', () => {
     expect(rounds).toBe(10);
   });
 
-  it('asserts when a source goes on sending into a backlog at its bound', () => {
-    const memory = createMesh(2, 256);
-    const mesh = new Mesh(memory.part(0), new RecordedBell(), () => {}, { backlogBytesMax: 1000 });
-    const flood = () => {
-      for (let i = 0; i < 30; i++) mesh.send(1, BYTES, 0, 60);
-    };
-    expect(flood).toThrow(AssertionError);
+  it('takes one large message from each of many sources while the peer does not read', {
+    tags: 'long',
+  }, () => {
+    const mesh = new Mesh(createMesh(2, 256).part(0), new RecordedBell(), () => {});
+    const message = Buffer.alloc(2 ** 20);
+    for (let source = 0; source < 260; source++) mesh.send(1, message, 0, message.length);
+    expect(mesh.port(1)!.close().outgoing).toBe(260);
   });
 });
 

@@ -86,6 +86,7 @@ export class GatewayWire {
   }
 
   flush(): void {
+    this.writer.reset();
     if (!this.hasUnsent) return;
     this.hasUnsent = false;
     this.store.flushFrames();

@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { BoundedWait } from '../../base/bounded-wait.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
@@ -365,6 +365,7 @@ export class ProposalQueue<Call = number> {
       owner.applied(Math.max(caller, NO_CALLER), callIds[i]!, command, output);
     }
     assert(at === commands.length, 'a batch has one caller for each command');
+    command.over(NO_BYTES);
   }
 
   private assertHeldBytes(): void {

@@ -255,7 +255,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
   end(canWait = false): void {
     const { rangeQueues, staged } = this;
     if (!staged.isUsed) this.endIn(rangeQueues[0]!.queue, canWait);
-    else this.owner.route(new RangeRequest(staged.caller, staged.callId, staged.command.copy(), canWait));
+    else this.owner.route(new RangeRequest(staged.caller, staged.callId, staged.command.take(), canWait));
   }
 
   /** Submits a command to the range that contains `key`. No caller waits for the result. */

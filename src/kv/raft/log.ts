@@ -236,7 +236,8 @@ export class RaftLog {
     const known = Math.min(keepAfter, this.applyingIndex, this.durableIndex);
     const committed = Math.min(this.durableIndex, Math.max(this.commitIndex, this.applyingIndex));
     while (this.tailFirst <= known || (this.tailFirst <= committed && this.tailBytes > cacheBytesMax)) {
-      this.tailBytes -= entryBytes(this.tail[this.head++]!);
+      this.tailBytes -= entryBytes(this.tail[this.head]!);
+      this.tail[this.head++] = TRIMMED;
       this.tailFirst++;
     }
     if (this.head === this.tail.length) {
@@ -249,3 +250,12 @@ export class RaftLog {
 }
 
 const NO_ENTRIES: readonly Entry[] = [];
+/** Takes the place of a trimmed entry, so that its data is freed before the array is shifted. */
+const TRIMMED: Entry = {
+  term: 0,
+  index: 0,
+  kind: ENTRY.COMMAND,
+  session: 0,
+  sequence: 0,
+  data: new Uint8Array(0),
+};

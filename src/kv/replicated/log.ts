@@ -1,5 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { Fifo } from '../../base/fifo.js';
+import { compacted } from '../../base/word-copy.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
@@ -61,15 +63,13 @@ export class RangeLog implements StoredLog {
   private batches: StoredBatch[] = [];
   /** The first indices of obsolete records that still have to be deleted. */
   private stale: number[] = [];
-  private tail: Entry[] = [];
-  private tailFrom = 0;
+  private tail = new Fifo<Entry>();
   private tailBytes = 0;
   /** The configuration changes that come after the snapshot. */
   private changes: { index: number; configuration: Configuration }[] = [];
   private bytes = 0;
   private readonly key = new ByteWriter(32);
   private readonly value = new ByteWriter(256);
-  private readonly reader = new ByteReader();
 
   private constructor(rangeId: number, engine: KvReader, state: LogState, limits: LogLimits) {
     this.rangeId = rangeId;
@@ -137,7 +137,7 @@ export class RangeLog implements StoredLog {
     const out: Entry[] = [];
     let left = bytesMax;
     let index = from;
-    const tailStart = this.last - (this.tail.length - this.tailFrom) + 1;
+    const tailStart = this.last - this.tail.length + 1;
     for (let batch = index < tailStart ? this.batchOf(index) : 0; index < tailStart && index <= to; batch++)
       for (const entry of this.readBatch(this.batches[batch]!)) {
         if (entry.index < index || entry.index > to) continue;
@@ -147,7 +147,7 @@ export class RangeLog implements StoredLog {
         index++;
       }
     for (; index <= to; index++) {
-      const entry = this.tail[this.tailFrom + index - tailStart]!;
+      const entry = this.tail.at(index - tailStart)!;
       left -= entryBytes(entry);
       if (left < 0 && out.length > 0) return out;
       out.push(entry);
@@ -346,6 +346,7 @@ export class RangeLog implements StoredLog {
     writeBatchHead(value.reset(), { term, count: end - start, hasConfiguration });
     for (let at = start; at < end; at++) writeEntry(value, entries[at]!);
     writer.put(this.batchKey(first), value.view());
+    value.reset();
     this.batches.push({ first, count: end - start, term, bytes });
     this.bytes += bytes;
     this.last = first + end - start - 1;
@@ -364,15 +365,13 @@ export class RangeLog implements StoredLog {
     this.last = from - 1;
     if (kept.length > 0) this.putBatch(writer, kept, 0, kept.length);
     this.changes = this.changes.filter(({ index }) => index < from);
-    while (this.tail.length > this.tailFrom && this.tail.at(-1)!.index >= from)
-      this.tailBytes -= entryBytes(this.tail.pop()!);
-    if (this.tail.length === this.tailFrom) this.dropTail();
+    this.dropTail();
   }
 
   private readBatch(batch: StoredBatch): Entry[] {
     const stored = this.engine.get(this.batchKey(batch.first));
     assert(stored !== undefined, 'an appended batch is stored');
-    const reader = this.reader.over(copyOf(stored));
+    const reader = new ByteReader(copyOf(stored));
     const { term, count } = readBatchHead(reader);
     const out: Entry[] = [];
     for (let at = 0; at < count; at++) out.push(readEntry(reader, term, batch.first + at));
@@ -386,7 +385,7 @@ export class RangeLog implements StoredLog {
     const end = recordKey(new ByteWriter(16), RECORD.LOG, this.rangeId + 1).view();
     this.engine.scan(start, end, (key, value) => {
       const first = readOrdered53(key, RECORD_REST_AT);
-      const { term, count, hasConfiguration } = readBatchHead(this.reader.over(value));
+      const { term, count, hasConfiguration } = readBatchHead(new ByteReader(value));
       const batch = { first, count, term, bytes: value.length };
       const last = first + count - 1;
       if (last <= this.snapshot.index) this.stale.push(first);
@@ -410,19 +409,15 @@ export class RangeLog implements StoredLog {
   private remember(entry: Entry): void {
     if (entry.kind === ENTRY.CONFIGURATION)
       this.changes.push({ index: entry.index, configuration: configurationOf(entry.data) });
-    this.tail.push(entry);
+    // A follower's entry lies in a frame that it shares with those of other ranges.
+    const data = compacted(entry.data);
+    this.tail.push(data === entry.data ? entry : { ...entry, data });
     this.tailBytes += entryBytes(entry);
-    while (this.tailBytes > this.limits.tailBytesMax && this.tail.length > this.tailFrom)
-      this.tailBytes -= entryBytes(this.tail[this.tailFrom++]!);
-    if (this.tailFrom > 64 && this.tailFrom * 2 > this.tail.length) {
-      this.tail.splice(0, this.tailFrom);
-      this.tailFrom = 0;
-    }
+    while (this.tailBytes > this.limits.tailBytesMax) this.tailBytes -= entryBytes(this.tail.shift()!);
   }
 
   private dropTail(): void {
-    this.tail = [];
-    this.tailFrom = 0;
+    this.tail = new Fifo();
     this.tailBytes = 0;
   }
 }

@@ -285,6 +285,7 @@ export class SnapshotSender {
   private send({ replica, store }: Transfer, chunk: Chunk): void {
     this.chunks++;
     this.frames.add(store, ITEM.CHUNK, replica.rangeId, encodeChunk(this.body, chunk));
+    this.body.reset();
   }
 
   /** Reads the records of the next chunk. */
@@ -305,15 +306,15 @@ export class SnapshotSender {
         records.blob(key).blob(value);
         return true;
       });
-      if (isCut) return records.copy();
+      if (isCut) return records.take();
       transfer.spanAt++;
       if (transfer.spanAt === transfer.spans.length) {
         transfer.isRead = true;
-        return records.copy();
+        return records.take();
       }
       transfer.next = transfer.spans[transfer.spanAt]!.start;
     }
-    return records.copy();
+    return records.take();
   }
 }
 

@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import { compacted } from '../../base/word-copy.js';
 import { checkAckProperties, parseControl, versionOfLevel } from './control.js';
 import { connectViolation, HEADER_ACCEPTED, headerViolation } from './fixed-header.js';
 import {
@@ -120,14 +121,14 @@ export class Decoder {
     if (this.ended || start === end) return;
     if (this.running || this.held !== null || sink.stopped) {
       this.held ??= [];
-      this.held.push(chunk.subarray(start, end));
+      this.held.push(compacted(chunk.subarray(start, end)));
       this.heldBytes += end - start;
       return;
     }
     this.running = true;
     this.decodeChunk(chunk, start, end, sink);
     this.running = false;
-    if (this.held !== null) this.resume(sink);
+    this.resume(sink);
   }
 
   /**
@@ -143,6 +144,8 @@ export class Decoder {
       this.decodeChunk(chunk, 0, chunk.length, sink);
     }
     this.running = false;
+    // A stopped sink may still be deciding on the last PUBLISH.
+    if (!sink.stopped) this.publish?.release();
   }
 
   /** Decodes nothing more and lets go of what was kept: the connection is being closed. */
@@ -164,7 +167,7 @@ export class Decoder {
       return;
     }
     this.held ??= [];
-    this.held.unshift(chunk.subarray(at, end));
+    this.held.unshift(compacted(chunk.subarray(at, end)));
     this.heldBytes += end - at;
   }
 

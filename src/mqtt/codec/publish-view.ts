@@ -96,6 +96,11 @@ export class PublishView {
     return topicStart === this.topicEnd ? NO_TOPIC : null;
   }
 
+  /** Lets go of the packet, which an idle connection would otherwise keep alive together with the buffer around it. */
+  release(): void {
+    this.buffer = this.forwardedBuffer = NO_BYTES;
+  }
+
   private readProperties(buffer: Buffer, lengthAt: number, packetEnd: number): Violation | null {
     if (lengthAt >= packetEnd) return TRUNCATED;
     let at = lengthAt + 1;

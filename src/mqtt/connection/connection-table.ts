@@ -118,6 +118,7 @@ export class ConnectionTable {
     const { session } = connection;
     if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) return;
     session?.retainedFeed?.pump();
+    session?.compactPending();
     const { versions } = connection.access;
     if (session !== null && session.authVersions !== versions) recheck(session, versions);
     if (session === null) {

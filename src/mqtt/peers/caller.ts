@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { OP, type Op, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
 import { CallTable } from './call-table.js';
@@ -110,6 +110,12 @@ export class Caller {
     const { unreached } = this;
     this.unreached = [];
     for (const peer of new Set(unreached)) this.peerLost(peer);
+  }
+
+  /** Lets go of the last request and the last reply, which may be large. */
+  releaseFrames(): void {
+    this.writer.reset();
+    this.reader.over(NO_BYTES);
   }
 
   /** Starts a reply to the request `callId`. The caller writes the body and then calls `send`. */

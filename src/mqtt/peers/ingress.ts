@@ -268,6 +268,11 @@ export class Ingress {
     sourceQueue.count();
   }
 
+  compactPending(): void {
+    for (const { pending, sourceQueues } of this.links.values())
+      if (pending > 0) for (const queue of sourceQueues) queue?.compactPending();
+  }
+
   /** Returns the queues in which messages from this peer may wait. */
   sourcesOf(peer: number): Publisher[] {
     return this.links.get(peer)?.sourceQueues.filter(queue => queue !== undefined) ?? [];

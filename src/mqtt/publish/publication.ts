@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
-import { copyAll } from '../../base/word-copy.js';
+import { compacted, copyAll } from '../../base/word-copy.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';
 import type { FrameStatuses } from '../../contract/remote.js';
@@ -158,6 +158,24 @@ export class Publication {
     if (this.dispatched && this.waits > 0 && this.topic?.receivers.groups.length === 0)
       this.loan = memory.lend(this.buffer);
     else memory.keep();
+  }
+
+  /** Moves the bytes out of the input buffer, of which a message that waits for long would keep all alive. */
+  leaveSharedBuffer(): void {
+    const start = this.passEnd > 0 ? this.passStart : this.payloadStart;
+    this.buffer = compacted(this.buffer.subarray(start, this.payloadEnd));
+    this.payloadStart -= start;
+    this.payloadEnd -= start;
+    if (this.passEnd > 0) {
+      this.passStart = 0;
+      this.passEnd -= start;
+      if (this.passIdAt > 0) this.passIdAt -= start;
+    }
+    this.properties = compacted(this.properties.subarray(this.propertiesStart, this.propertiesEnd));
+    this.propertiesEnd -= this.propertiesStart;
+    this.propertiesStart = 0;
+    this.memoKey = -1;
+    this.memoBuffer = NO_BYTES;
   }
 
   /** Records a failure. A reason code such as "quota exceeded" never replaces an earlier failure, but a STATUS does. */

@@ -45,6 +45,9 @@ export abstract class Step extends Publication {
   abstract begin(): void;
 }
 
+/** Takes the place of a finished message in a queue, so that its bytes are freed before the queue is shifted. */
+const FINISHED = new Publication();
+
 /** A step that only reports that its turn has come. */
 class Marker extends Step {
   readonly begin: () => void;
@@ -177,6 +180,12 @@ export abstract class Publisher implements Source {
       if (publication instanceof Step) this.begin(publication);
   }
 
+  /** Makes the pending messages hold no more memory than `pendingBytes` counts. Call it about once a second. */
+  compactPending(): void {
+    if (this.heldCount === 0) return;
+    for (let at = this.head; at < this.queue.length; at++) this.queue[at]!.leaveSharedBuffer();
+  }
+
   private keep(publication: Publication): void {
     this.onKept(publication);
     this.queue.push(publication);
@@ -280,7 +289,7 @@ export abstract class Publisher implements Source {
     while (this.head < this.next) {
       const publication = queue[this.head]!;
       if (!isFinished(publication)) break;
-      this.head++;
+      queue[this.head++] = FINISHED;
       this.heldCount -= publication.count;
       this.heldBytes -= publication.costBytes;
       this.acknowledge(publication);

@@ -49,7 +49,7 @@ const STATE = 1;
 const BUFFERS = 2;
 const THREAD_WORDS = 2;
 
-/** What the threads of a node share. It survives structured cloning. */
+/** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
   readonly limit: MemoryLimit;
   readonly words: Int32Array;

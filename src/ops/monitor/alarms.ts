@@ -67,7 +67,7 @@ const NO_QUORUM: Problem = {
   remedy: 'Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.',
 };
 
-/** What a node does at each level of memory pressure from 1 on. */
+/** The measure that a node adds at each level of memory pressure from 1 on. */
 const MEASURES = [
   'reads no stored messages ahead',
   'slows down publishers',

@@ -141,6 +141,7 @@ export class StoreProxyClient implements PendingWrites {
 
   private post(): void {
     this.options.wire.send(this.backend, this.writer.bytes, 0, this.writer.length);
+    this.writer.reset();
   }
 
   /** Handles the loss of a host or of its store thread. */

@@ -94,6 +94,7 @@ export class StoreProxyServer {
 
   private post(host: number): void {
     this.options.wire.send(host, this.writer.bytes, 0, this.writer.length);
+    this.writer.reset();
   }
 
   // -- Frames from frontends -----------------------------------------------------------------------------------

@@ -3,8 +3,10 @@ import { describe, expect, it } from 'vitest';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import type { Configuration } from '../../../src/kv/raft/configuration.js';
 import { encodeConfiguration } from '../../../src/kv/raft/configuration-codec.js';
+import { RaftLog } from '../../../src/kv/raft/log.js';
 import { ENTRY, type Entry } from '../../../src/kv/raft/ready.js';
 import { LOG_LIMITS, RangeLog } from '../../../src/kv/replicated/log.js';
+import { heldBytes } from '../../base/held-bytes.js';
 import { cases } from '../../seed.js';
 
 const RANGE = 7;
@@ -238,5 +240,31 @@ describe('a log', () => {
       }),
       { numRuns: cases(60) },
     );
+  });
+});
+
+describe('the cached entries', () => {
+  const inLargeFrame = (index: number, bytes: number) => ({
+    ...entry(index, 1),
+    data: Buffer.alloc(600_000).subarray(0, bytes),
+  });
+
+  it.each([600_000, 600])(
+    'of a stored log stay within their limit if each has %i bytes of a large frame',
+    bytes => {
+      const engine = new MemoryEngine();
+      const log = create(engine);
+      for (const index of [2, 3, 4])
+        turn(engine, log, (_, writer) => log.append(writer, [inLargeFrame(index, bytes)]));
+      expect(heldBytes(log, engine)).toBeLessThan(LOG_LIMITS.tailBytesMax);
+    },
+  );
+
+  it('of Raft are freed when they are trimmed', () => {
+    const log = new RaftLog(create(new MemoryEngine()));
+    for (const one of [inLargeFrame(2, 600_000), ...entries(3, 4, 1)]) log.append(one);
+    log.durableIndex = log.applyingIndex = 2;
+    log.trim(2, 0);
+    expect(heldBytes(log)).toBeLessThan(600_000);
   });
 });

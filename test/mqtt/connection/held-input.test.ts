@@ -1,0 +1,62 @@
+import { generate } from 'mqtt-packet';
+import { describe, expect, it } from 'vitest';
+import { heldBytes } from '../../base/held-bytes.js';
+import { Broker } from '../harness.js';
+import type { TestClient } from '../test-client.js';
+
+const LARGE = Buffer.alloc(300_000);
+const FEW_BYTES = 64 * 1024;
+
+/** Returns the buffers that a client's connection and session hold, apart from those of the whole thread. */
+function heldFor({ broker, peer }: TestClient): number {
+  const shard = broker.shards[0]!;
+  return heldBytes(peer.handler!, peer, shard, shard.router, shard.router.tenant('default'), shard.tenants);
+}
+
+describe('the input of a client', () => {
+  it('is not held once it is handled', () => {
+    const client = new Broker().connect();
+    client.publish('t', LARGE);
+    expect(heldFor(client)).toBeLessThan(FEW_BYTES);
+  });
+
+  it('holds no shared buffer while it waits behind CONNECT', () => {
+    const broker = new Broker();
+    const client = broker.socket();
+    client.peer.send(
+      Buffer.concat([generate({ cmd: 'connect', clientId: 'c' }), generate({ cmd: 'pingreq' })]),
+    );
+    expect(client.peer.paused).toBe(true);
+    expect(heldFor(client)).toBeLessThan(FEW_BYTES);
+  });
+
+  it('leaves the shared buffer when it waits for long, and stays intact', () => {
+    const broker = new Broker();
+    const client = broker.connect();
+    const properties = { contentType: 'text' };
+    broker.hold(broker.matchPeer);
+    client.sendSubscribe('t', { qos: 1 });
+    client.sendPublish('t', 'plain', { qos: 1 });
+    client.sendPublish('t', 'typed', { qos: 1, properties });
+    broker.advance(1000);
+    expect(heldFor(client)).toBeLessThan(FEW_BYTES);
+    broker.release(broker.matchPeer);
+    broker.pump();
+    expect(client.messages()).toMatchObject([
+      { payload: Buffer.from('plain') },
+      { payload: Buffer.from('typed'), properties },
+    ]);
+  });
+
+  it('is not held once it is stored, although later packets still wait', () => {
+    const broker = new Broker();
+    const client = broker.connect();
+    client.publish('t', 'first');
+    broker.hold(broker.matchPeer);
+    client.sendPublish('t', LARGE, { qos: 1, retain: true });
+    client.sendSubscribe('other');
+    broker.pump();
+    client.take('puback');
+    expect(heldFor(client)).toBeLessThan(FEW_BYTES);
+  });
+});

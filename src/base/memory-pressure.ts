@@ -14,9 +14,8 @@ export const PRESSURE = {
 
 /** The share of the limit at which each level begins. */
 const SHARES = [0, 0.6, 0.7, 0.8, 0.9];
-/** With fewer buffers than both of these, messages are not what fills the memory, and slowing them would free none. */
+/** Below this share of buffers, messages are not what fills the memory, and slowing them would free none. */
 const BUFFER_SHARE_MIN = 1 / 8;
-const BUFFER_BYTES_MIN = 32 * 1024 * 1024;
 
 export interface MemoryLimit {
   readonly bytes: number;
@@ -46,7 +45,7 @@ export function pressureOf(usage: MemoryUsage, limit: MemoryLimit): number {
   const share = usedBytesOf(usage) / limit.bytes;
   const level = SHARES.findLastIndex(from => share >= from);
   if (level === PRESSURE.NO_CONNECTIONS && limit.isConfigured) return level;
-  const holdsMessages = usage.bufferBytes >= Math.max(BUFFER_BYTES_MIN, limit.bytes * BUFFER_SHARE_MIN);
+  const holdsMessages = usage.bufferBytes >= limit.bytes * BUFFER_SHARE_MIN;
   return holdsMessages ? level : PRESSURE.NONE;
 }
 

@@ -163,7 +163,10 @@ export class Publication {
   /** Moves the bytes out of the input buffer, of which a message that waits for long would keep all alive. */
   leaveSharedBuffer(): void {
     const start = this.passEnd > 0 ? this.passStart : this.payloadStart;
-    this.buffer = compacted(this.buffer.subarray(start, this.payloadEnd));
+    const view = this.buffer.subarray(start, this.payloadEnd);
+    const own = compacted(view);
+    if (own === view) return;
+    this.buffer = own;
     this.payloadStart -= start;
     this.payloadEnd -= start;
     if (this.passEnd > 0) {
@@ -175,7 +178,6 @@ export class Publication {
     this.propertiesEnd -= this.propertiesStart;
     this.propertiesStart = 0;
     this.memoKey = -1;
-    this.memoBuffer = NO_BYTES;
   }
 
   /** Records a failure. A reason code such as "quota exceeded" never replaces an earlier failure, but a STATUS does. */

@@ -35,6 +35,8 @@ const BUSY_BYTES = 256 * KIB;
 /** The native memory of a thread and of a TLS connection, which V8 does not report. */
 const THREAD_BYTES = 8 * KIB * KIB;
 const TLS_BYTES = 24 * KIB;
+/** A thread keeps about this many buffers for reuse. They count as state, because no measure would free them. */
+const POOLED_BYTES = 8 * KIB * KIB;
 /** Under pressure a thread collects when its buffers have grown by this share of the limit. */
 const GARBAGE_SHARE = 1 / 32;
 /** It also collects this often, because buffers die without any growth, but for at most this share of its time. */
@@ -71,6 +73,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private readonly counters: CounterBlock;
   private readonly ownsHeap: boolean;
   private timer: NodeJS.Timeout;
+  /** The buffers that the thread has always had. Most of their pages are never touched. */
+  private initialBytes = Number.POSITIVE_INFINITY;
   private bufferBytes = 0;
   /** The least size of this thread's buffers since its last collection. */
   private survivingBytes = 0;
@@ -120,11 +124,17 @@ export class MemoryWatch implements MemoryGauge, Closable {
     if (this.ownsHeap) {
       const heap = getHeapStatistics();
       stateBytes += THREAD_BYTES + heap.total_physical_size;
-      this.bufferBytes = heap.external_memory;
+      this.initialBytes = Math.min(this.initialBytes, heap.external_memory);
+      this.bufferBytes = heap.external_memory - this.initialBytes;
       this.survivingBytes = Math.min(this.survivingBytes, this.bufferBytes);
     }
-    Atomics.store(this.input.words, THREAD_WORDS * this.peer + STATE, stateBytes / KIB);
-    Atomics.store(this.input.words, THREAD_WORDS * this.peer + BUFFERS, this.bufferBytes / KIB);
+    const pooledBytes = Math.min(this.bufferBytes, POOLED_BYTES);
+    Atomics.store(this.input.words, THREAD_WORDS * this.peer + STATE, (stateBytes + pooledBytes) / KIB);
+    Atomics.store(
+      this.input.words,
+      THREAD_WORDS * this.peer + BUFFERS,
+      (this.bufferBytes - pooledBytes) / KIB,
+    );
   }
 
   private sum(first: number): number {

@@ -39,11 +39,11 @@ const HABITS: readonly (readonly Habit[])[] = [
 /** These bound the CPU time of a load. */
 const DELIVERED_BYTES: Readonly<Record<Transport, number>> = {
   tcp: 450 * MB,
-  tls: 150 * MB,
+  tls: 100 * MB,
   ws: 300 * MB,
-  wss: 100 * MB,
+  wss: 60 * MB,
 };
-const DELIVERIES_MAX = 20_000;
+const DELIVERIES_MAX = 8000;
 const STORED_BYTES_MAX = 100 * MB;
 /** The messages of one topic fit the queue of an offline session. */
 const QUEUE_BYTES = 15 * MB;

@@ -128,12 +128,13 @@ export async function startCluster(count: number, { root, transport = 'tcp' }: V
   const listenerOf = (at: number) => (ports ? listenerSettings(transport, ports[at]!, directory) : []);
   const nodes = await ClusterNode.make(directory, count, listenerOf, root);
   const stop = async () => {
-    await Promise.all(nodes.map(node => node.stop()));
+    // The data is discarded, so an orderly stop would only take time.
+    await Promise.all(nodes.map(node => node.stop('SIGKILL')));
     rmSync(directory, { recursive: true, force: true });
   };
   try {
     await Promise.all(nodes.map(node => node.start()));
-    await Promise.all(nodes.map(node => node.whenMet(count)));
+    if (count > 1) await Promise.all(nodes.map(node => node.whenMet(count)));
   } catch (error) {
     await stop();
     throw error;

@@ -16,6 +16,8 @@
  *   machine.ts      what the figures were measured on
  *   micro.ts        a program of its own: the benchmark.js suites in micro/
  *   fleet/          `npm run perf -- fleet`: many clients that send single messages, over TCP, TLS and secure WebSocket
+ *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
+ *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
  *   rpc.ts          `npm run perf -- rpc`: calls between processes beside plain gRPC
  *   tls.ts          `npm run perf -- tls`: handshakes beside a bare `node:tls` server, and a reconnect storm
  *   kv.ts           `npm run perf -- kv`: the distributed KV beside LMDB alone
@@ -47,10 +49,12 @@ import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
 import { compareBuilds } from './compare.js';
 import { measureDeployments } from './deployments.js';
+import { measureFirmware } from './firmware.js';
 import { measureFleet } from './fleet/fleet.js';
 import { measureKv } from './kv.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
+import { measureOffline } from './offline.js';
 import { positive, rowsNamed, someOf } from './options.js';
 import { formatTime } from './progress.js';
 import { measureQueues } from './queues.js';
@@ -102,6 +106,7 @@ function parse(): Options {
     .option('--warmup <s>', 'seconds before them', positive, 2)
     .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
     .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(31)}${row.title}`).join('\n')}`)
+    .addHelpText('after', `\nOther commands, each with its own --help:\n  ${Object.keys(topics).join(', ')}`)
     .parse()
     .opts<Options>();
 }
@@ -196,6 +201,8 @@ const [topic, ...rest] = process.argv.slice(2);
 const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>>> = {
   compare: compareBuilds,
   fleet: measureFleet,
+  firmware: measureFirmware,
+  offline: measureOffline,
   rpc: measureRpc,
   tls: measureTls,
   kv: measureKv,

@@ -6,6 +6,11 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? sorted[middle]! : (sorted[middle - 1]! + sorted[middle]!) / 2;
 }
 
+/** The smallest value that is not below `share` of the values; NaN when there are none. */
+export function quantile(values: readonly number[], share: number): number {
+  return values.toSorted((a, b) => a - b)[Math.ceil(share * values.length) - 1] ?? Number.NaN;
+}
+
 /** How far the values lie apart: (max - min) / median. 0 for a single value, NaN for none. */
 export function spread(values: readonly number[]): number {
   if (values.length === 0) return Number.NaN;

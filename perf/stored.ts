@@ -10,13 +10,14 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command } from 'commander';
-import { generate, type IPacket, parser } from 'mqtt-packet';
+import { generate, parser } from 'mqtt-packet';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';
 import { alignedTable, formatNumber } from './report.js';
 import { ROOT } from './targets.js';
 
 const CLIENTS_AT_ONCE = 64;
+const ANSWER_MS = 60_000;
 const PAYLOAD = Buffer.alloc(100, 'x');
 const WIDE_ROUNDS = 6;
 const IN_FLIGHT_MAX = 500;
@@ -26,19 +27,27 @@ const SETTLE_MS = 5_000;
 /** Sends packets one after the other; resolves when the last has had its answer. */
 export class Client {
   readonly socket: Socket;
-  private answered: () => void = () => undefined;
-  private failed: (error: Error) => void = () => undefined;
+  private wake: () => void = () => undefined;
+  private failure: string | undefined;
   private owed = 0;
+  private readonly clientId: string;
 
-  constructor(port: number, clientId: string, clean: boolean) {
+  constructor(port: number, clientId: string, clean: boolean, onMessage?: (payload: Buffer) => void) {
+    this.clientId = clientId;
     this.socket = connect(port, '127.0.0.1').setNoDelay();
     const reader = parser({ protocolVersion: 4 });
-    reader.on('packet', (_: IPacket) => {
+    reader.on('packet', packet => {
+      if (packet.cmd === 'publish' && onMessage !== undefined) {
+        onMessage(packet.payload as Buffer);
+        this.socket.write(generate({ cmd: 'puback', messageId: packet.messageId! }));
+      }
+      if (packet.cmd === 'connack' && packet.returnCode !== 0) return this.fail('was refused');
       this.owed--;
-      this.answered();
+      this.wake();
     });
     this.socket.on('data', data => reader.parse(data));
-    this.socket.once('close', () => this.failed(new Error('a client was disconnected')));
+    this.socket.on('error', error => this.fail(`has failed: ${error.message}`));
+    this.socket.once('close', () => this.fail('was disconnected'));
     this.send({ cmd: 'connect', clientId, protocolId: 'MQTT', protocolVersion: 4, clean });
   }
 
@@ -47,33 +56,49 @@ export class Client {
     this.socket.write(generate(packet));
   }
 
+  /** Counts one message of QoS 1 as an outstanding answer. */
+  expectMessage(): void {
+    this.owed++;
+  }
+
   /** Waits until at most the given number of answers is outstanding. */
   async atMost(owed: number): Promise<void> {
-    while (this.owed > owed)
-      await new Promise<void>((done, fail) => {
-        this.answered = done;
-        this.failed = fail;
-      });
+    while (this.owed > owed) {
+      if (this.failure !== undefined) throw new Error(`the client ${this.clientId} ${this.failure}`);
+      const timer = setTimeout(() => this.fail(`got no answer in ${ANSWER_MS / 1000} s`), ANSWER_MS);
+      await new Promise<void>(done => (this.wake = done));
+      clearTimeout(timer);
+    }
   }
 
   end(): void {
-    this.socket.removeAllListeners('close').end(generate({ cmd: 'disconnect' }));
+    this.socket.end(generate({ cmd: 'disconnect' }));
+  }
+
+  private fail(reason: string): void {
+    this.failure ??= reason;
+    this.wake();
   }
 }
 
 export const topicOf = (device: number) => `site/${device % 100}/device/${device}/command`;
 
-export async function makeSessions(port: number, count: number, topic = topicOf): Promise<void> {
+/** Visits the devices 0 to `count` - 1, a bounded number at a time. */
+export async function forEachDevice(count: number, visit: (device: number) => Promise<void>): Promise<void> {
   let next = 0;
   const work = async () => {
-    for (let device = next++; device < count; device = next++) {
-      const client = new Client(port, `device-${device}`, false);
-      client.send({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: topic(device), qos: 1 }] });
-      await client.atMost(0);
-      client.end();
-    }
+    while (next < count) await visit(next++);
   };
   await Promise.all(Array.from({ length: CLIENTS_AT_ONCE }, work));
+}
+
+export function makeSessions(port: number, count: number, topic = topicOf): Promise<void> {
+  return forEachDevice(count, async device => {
+    const client = new Client(port, `device-${device}`, false);
+    client.send({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: topic(device), qos: 1 }] });
+    await client.atMost(0);
+    client.end();
+  });
 }
 
 export async function publish(
@@ -108,7 +133,7 @@ export async function memoryBytes(node: ClusterNode): Promise<number> {
   return 1024 * kibibytes.reduce((sum, one) => sum + one, 0);
 }
 
-function diskBytes(directory: string): number {
+export function diskBytes(directory: string): number {
   return Number(execFileSync('du', ['-s', '--block-size=1', directory], { encoding: 'utf8' }).split('\t')[0]);
 }
 

@@ -67,7 +67,7 @@ describe('the fleet benchmark', () => {
   });
 });
 
-describe.skipIf(lacksProgram('make', 'gcc', 'openssl'))('npm run perf -- fleet', { tags: 'long' }, () => {
+describe.skipIf(lacksProgram('make', 'gcc', 'openssl'))('npm run perf', { tags: 'long' }, () => {
   let directory: string;
 
   beforeAll(() => {
@@ -77,6 +77,32 @@ describe.skipIf(lacksProgram('make', 'gcc', 'openssl'))('npm run perf -- fleet',
   }, 60_000);
 
   afterAll(() => rmSync(directory, { recursive: true, force: true }));
+
+  const perf = async (command: string) =>
+    (await promisify(execFile)(process.execPath, ['dist/perf/run.js', ...command.split(' ')], { cwd: ROOT }))
+      .stdout;
+
+  it('broadcasts to sessions whose packet ids differ', { timeout: 120_000 }, async () => {
+    const text = await perf(
+      '--only broadcast-4k-clean-ws --targets shoalmq --rounds 1 --seconds 0.1 --warmup 0.1',
+    );
+    const stem = path.join(ROOT, /(\S+)\.\{json,md\}/.exec(text)![1]!);
+    const [{ result }] = JSON.parse(readFileSync(`${stem}.json`, 'utf8')).results;
+    for (const extension of ['json', 'md']) rmSync(`${stem}.${extension}`);
+    expect(faults(result)).toBe(0);
+    expect(result.distinctPacketIds).toBe(31);
+    expect(result.anonymousMib.peak).toBeGreaterThan(0);
+  });
+
+  it('sends firmware to fast and slow devices over each transport', { timeout: 120_000 }, async () => {
+    const table = await perf('firmware --devices 10 --payload 300000 --sessions persistent --nodes 1');
+    expect(table.match(/persistent +(tcp|tls|ws) +10( +[\d.,]+){5} +met$/gm)).toHaveLength(3);
+  });
+
+  it('follows a message for offline sessions until its space is free', { timeout: 120_000 }, async () => {
+    const table = await perf('offline --sessions 10 --sample 3');
+    expect(Number(/^met: (\S+) MiB/m.exec(table)?.[1])).toBeGreaterThan(0.9);
+  });
 
   it('plays each scene and each transport without losing a message', { timeout: 120_000 }, async () => {
     const page = path.join(directory, 'fleet.html');

@@ -27,17 +27,17 @@ interface Injected {
 }
 
 /** Chooses the fault for a message by its number. */
-type Fault = (number: number) => 'deliver' | 'drop' | 'repeat' | 'hold';
+type Fault = (number: number) => 'deliver' | 'drop' | 'repeat' | 'hold' | 'cut';
 
 /** A broker for one subscriber that injects the faults that `fault` chooses. A held message is sent after the next one. */
 function relay(fault: Fault, injected: Injected): Server {
-  let subscriber: ((packet: Packet) => void) | undefined;
+  let subscriber: ((packet: Packet, end?: number) => void) | undefined;
   let held: Packet | undefined;
   let messageId = 0;
   return createServer(socket => {
     socket.on('error', () => socket.destroy());
     const parser = mqtt.parser({ protocolVersion: 4 });
-    const send = (packet: Packet) => socket.write(mqtt.generate(packet));
+    const send = (packet: Packet, end?: number) => socket.write(mqtt.generate(packet).subarray(0, end));
     const forward = (payload: Buffer | string, topic: string) => {
       messageId = (messageId % 65_535) + 1;
       const packet: Packet = { cmd: 'publish', topic, payload, qos: 1, messageId, dup: false, retain: false };
@@ -48,7 +48,7 @@ function relay(fault: Fault, injected: Injected): Server {
         held = packet;
         return;
       }
-      subscriber?.(packet);
+      subscriber?.(packet, fate === 'cut' ? -1 : undefined);
       if (fate === 'repeat') {
         injected.repeated++;
         subscriber?.(packet);
@@ -182,6 +182,26 @@ describe.skipIf(lacksProgram('make', 'gcc'))('the load generator', { tags: 'long
       expect(accounts.received).toBe(accounts.sent - accounts.lost + accounts.duplicates);
     },
   );
+
+  it.each([
+    ['copies', '--payload 50000 --slow 100'],
+    ['discards', '--payload 1000000'],
+  ])('counts the faults among large messages whose bytes it %s', async (_, size) => {
+    const fates = ['deliver', 'drop', 'repeat', 'hold', 'deliver'] as const;
+    const options = `${size} -S 1 --window 5 --warmup 0 --seconds 0 --settle 0 --drain 3`;
+    const { accounts } = await load(number => fates[number]!, options.split(' '), 'broadcast');
+    expect(accounts).toMatchObject({ sent: 5, received: 5, lost: 1, duplicates: 1, disordered: 1, stray: 0 });
+  });
+
+  it('counts a large message as lost if its last byte is missing', async () => {
+    const options = '--payload 1000000 -S 1 --window 2 --warmup 0 --seconds 0 --settle 0 --drain 3';
+    const { accounts } = await load(
+      number => (number === 0 ? 'deliver' : 'cut'),
+      options.split(' '),
+      'broadcast',
+    );
+    expect(accounts).toMatchObject({ sent: 2, received: 1, lost: 1 });
+  });
 
   it('tells the empty messages that clear retained ones from those of unknown publishers', async () => {
     server = retainer();

@@ -1,6 +1,13 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { median, metric, spread } from '../../perf/statistics.js';
+import { median, metric, quantile, spread } from '../../perf/statistics.js';
+
+describe('quantile', () => {
+  it('takes a value by its rank', () => {
+    const values = Array.from({ length: 200 }, (_, at) => 200 - at);
+    expect([values, [7], []].map(some => quantile(some, 0.99))).toEqual([198, 7, Number.NaN]);
+  });
+});
 
 describe('median', () => {
   it('is the middle, or the mean of the two middle values', () => {

@@ -3,6 +3,7 @@
  * that it passes to write(). The store runs in this process on LMDB, without sockets. Each row pays for a whole checkpoint.
  * CPU time is far steadier than wall-clock time on a busy machine.
  */
+
 import { randomInt } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -11,13 +12,8 @@ import { Command } from 'commander';
 import { ByteReader, ByteWriter } from '../src/base/bytes.js';
 import { OP } from '../src/contract/contract.js';
 import { readAttached, WILL, writeAttach, writeDetach } from '../src/contract/inbox.js';
-import {
-  PushReader,
-  writeAddressees,
-  writeInsert,
-  writePull,
-  writeSeqs,
-} from '../src/contract/inbox-messages.js';
+import { writeAddressees, writeInsert, writeSeqs } from '../src/contract/inbox-messages.js';
+import { BatchReader, writePull } from '../src/contract/inbox-push.js';
 import { Message } from '../src/contract/message.js';
 import { writeSubscriptions } from '../src/contract/subscription.js';
 import { LmdbEngine } from '../src/kv/io/lmdb-engine.js';
@@ -55,7 +51,7 @@ class LoadedStore {
   private readonly inserts: Buffer[] = [];
   private readonly frame = new ByteWriter();
   private readonly reader = new ByteReader();
-  private readonly push = new PushReader();
+  private readonly batch = new BatchReader();
   private readonly acks = new ByteWriter();
   private readonly seqs: number[] = [];
   private attachments: number[] | undefined;
@@ -131,16 +127,16 @@ class LoadedStore {
     const op = frame.u8();
     frame.u32();
     if (op === OP.REPLY && frame.u8() === 0) this.attachments?.push(readAttached(frame).attachment);
-    if (op !== OP.INBOX_MESSAGES) return true;
-    const { push, seqs } = this;
-    seqs.length = 0;
-    for (let left = push.over(frame).count; left > 0; left--) {
-      push.next(frame);
-      seqs.push(push.seq);
+    if (op !== OP.INBOX_BATCH) return true;
+    const { batch, seqs } = this;
+    batch.entries(frame, (reader, bytes) => reader.skip(bytes));
+    while (batch.nextConnection()) {
+      seqs.length = 0;
+      while (batch.nextDelivery()) seqs.push(batch.seq);
+      this.pushed += seqs.length;
+      writeSeqs(this.frame.reset().u8(OP.INBOX_ACKED).u32(0), batch.attachment, seqs);
+      this.acks.blob(this.frame.bytes, 0, this.frame.length);
     }
-    this.pushed += seqs.length;
-    writeSeqs(this.frame.reset().u8(OP.INBOX_ACKED).u32(0), push.attachment, seqs);
-    this.acks.blob(this.frame.bytes, 0, this.frame.length);
     return true;
   }
 

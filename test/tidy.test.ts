@@ -65,6 +65,7 @@ const PURE_PACKAGES: Readonly<Record<string, string>> = {
   'mqtt-packet': 'src/',
   flatbuffers: 'src/schema/',
   zod: 'src/',
+  'node:crypto': 'src/base/digest.ts',
 };
 
 /** Pure code gets these globals as an argument instead (`Env`). */

@@ -1,7 +1,8 @@
 import Benchmark from 'benchmark';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { OP } from '../../src/contract/contract.js';
-import { writePull, writeSeqs } from '../../src/contract/inbox-messages.js';
+import { writeSeqs } from '../../src/contract/inbox-messages.js';
+import { writePull } from '../../src/contract/inbox-push.js';
 import { attach, insertRequest, subscribe, subscribeRequest, to } from '../../test/inbox/inbox-calls.js';
 import { message, StoreHarness } from '../../test/kv/store-harness.js';
 import { page, setRequest } from '../../test/retain/retain-calls.js';

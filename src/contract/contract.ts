@@ -62,7 +62,7 @@ export const OP = {
   INBOX_RECEIVED: 27,
   INBOX_RELEASED: 28,
   INBOX_DELAYED_DELETE: 29,
-  /** The inbox pushes queued messages, within the granted credit, to the mqtt thread that owns the session. */
+  /** The inbox tells a connection that it has lost its session, or pushes messages in the format of release 0.4.0. */
   INBOX_MESSAGES: 30,
   /** The inbox asks any mqtt thread to publish a will. The reply comes once the will has been published. */
   INBOX_WILL: 31,
@@ -71,6 +71,10 @@ export const OP = {
   INBOX_HAS_MEMBER: 33,
   /** The inbox asks any mqtt thread to publish delayed messages (contract/delayed.ts). */
   INBOX_DELAYED_DUE: 34,
+  /** The inbox pushes queued messages, within the granted credits, to the connections of one mqtt thread. */
+  INBOX_BATCH: 35,
+  /** An mqtt thread asks for the content of messages that were pushed. */
+  INBOX_READ: 36,
 
   RETAIN_SET: 40,
   RETAIN_LOOKUP: 42,
@@ -145,6 +149,11 @@ export const OP = {
   KV_STATE: 80,
 } as const;
 export type Op = (typeof OP)[keyof typeof OP];
+
+/** Returns true for the requests of an mqtt thread to the inbox. */
+export function isInboxRequest(op: Op): boolean {
+  return (op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE) || op === OP.INBOX_READ;
+}
 
 /** The first byte of every reply body. */
 export const STATUS = {

@@ -1,23 +1,16 @@
-import { ByteReader, ByteWriter } from '../base/bytes.js';
-import { hashText } from '../base/hash.js';
+import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
 import { INSERT_RESULT, type InsertResult } from './inbox.js';
-import { Message, MessageHead, readMessage, writeMessage } from './message.js';
+import { type Message, MessageHead, writeMessage } from './message.js';
+import { type Target, writeTargetPart } from './queue-entry.js';
 import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
 
 /**
- * Encodes the frames of inbox.ts that carry messages and their acknowledgements: INBOX_INSERT, INBOX_PULL,
- * INBOX_MESSAGES, INBOX_ACKED, INBOX_RECEIVED and INBOX_RELEASED. Each message takes several of them, so they avoid
- * allocation: only addressees become objects, readers are reused, and names are decoded on demand.
- *
- * A queue entry is a Target without its client id, followed by the Message. A push carries the same bytes, so the inbox
- * copies them without decoding them. The exception is a returnable entry: it has the key of its shared group in front of
- * the Message, and a push omits the key.
+ * Encodes the requests of inbox.ts that carry messages and their acknowledgements: INBOX_INSERT, INBOX_ACKED,
+ * INBOX_RECEIVED and INBOX_RELEASED. Each message takes several of them, so they avoid allocation: only addressees
+ * become objects, readers are reused, and names are decoded on demand.
  */
-
-/** The flags of a queue entry. */
-const ENTRY = { RETAIN: 1, SHARED: 2, RETURNABLE: 4 } as const;
 
 // -- INBOX_INSERT ----------------------------------------------------------------------------------------------
 
@@ -40,16 +33,12 @@ export function writeInsert(
 }
 
 /** A receiver of a message in addition to the ordinary subscribers. */
-export interface Addressee {
+export interface Addressee extends Target {
   /** The receiver's client id, or '' for a stored member of `group` that is chosen with the seed `draw`. */
   readonly clientId: string;
   /** The key of the shared group through which the client gets the message, or '' if there is none. */
   readonly group: string;
   readonly draw: number;
-  readonly qos: number;
-  readonly retain: boolean;
-  /** The subscription identifiers, of which there are at most 255. */
-  readonly ids: readonly number[];
 }
 
 const NONE: readonly never[] = [];
@@ -95,35 +84,6 @@ export function readTarget(reader: ByteReader) {
   const count = reader.u8();
   const ids = count === 0 ? NONE : Array.from({ length: count }, () => reader.u32());
   return { clientId, group: '', draw: 0, qos, retain, ids };
-}
-
-/** Writes the fields that precede the Message in a queue entry. A `group` makes the entry returnable. */
-export function writeTargetPart(
-  writer: ByteWriter,
-  qos: number,
-  retain: boolean,
-  ids: readonly number[],
-  isShared = false,
-  group = '',
-): ByteWriter {
-  writer
-    .u8(qos)
-    .u8((retain ? ENTRY.RETAIN : 0) | (isShared ? ENTRY.SHARED : 0) | (group === '' ? 0 : ENTRY.RETURNABLE))
-    .u8(ids.length);
-  for (let i = 0; i < ids.length; i++) writer.u32(ids[i]!);
-  return group === '' ? writer : writer.text(group);
-}
-
-/** Returns the size of the queue entry of a message without properties. `group` is the key of a shared group, or empty. */
-export function queueEntryBytes(
-  ids: readonly number[],
-  group: string,
-  topic: Uint8Array,
-  payloadBytes: number,
-): number {
-  const writer = writeTargetPart(new ByteWriter(64), 1, false, ids, group !== '', group);
-  writeMessage(writer, Object.assign(new Message(), { topic }));
-  return writer.length + payloadBytes;
 }
 
 /** Reads INBOX_INSERT requests in place. One instance is reused for frame after frame. */
@@ -295,136 +255,7 @@ function textAt(reader: ByteReader, at: number): string {
   return text;
 }
 
-/** Skips the fields that precede the Message in a queue entry. */
-export function skipTarget(reader: ByteReader): void {
-  if (skipToGroup(reader)) skipText(reader);
-}
-
-/** Skips the start of a queue entry, and returns true if the key of a group follows. */
-function skipToGroup(reader: ByteReader): boolean {
-  reader.position++;
-  const flags = reader.u8();
-  const ids = reader.u8();
-  reader.position += ids * 4;
-  return (flags & ENTRY.RETURNABLE) !== 0;
-}
-
-const ENTRY_READER = new ByteReader();
-
-/** Returns the key of a returnable queue entry's shared group, or '' for any other entry. */
-export function groupOfEntry(entry: Uint8Array): string {
-  return skipToGroup(ENTRY_READER.over(entry)) ? ENTRY_READER.text() : '';
-}
-
-/** Returns a queue entry in the form that ranges below version 8 store, which is not returnable. */
-export function withoutGroup(entry: Uint8Array): Uint8Array {
-  const reader = ENTRY_READER.over(entry);
-  if (!skipToGroup(reader)) return entry;
-  const head = entry.subarray(0, reader.position);
-  skipText(reader);
-  const plain = Buffer.concat([head, entry.subarray(reader.position)]);
-  plain[1]! &= ~ENTRY.RETURNABLE;
-  return plain;
-}
-
-// -- INBOX_MESSAGES --------------------------------------------------------------------------------------------
-
-/**
- * Returns the digest of a tenant and a client id that a push carries as its call id. It is never 0, which older releases
- * send. An mqtt thread finds the connection by the attachment, and delivers the messages only if the digest is its own.
- */
-export function recipientOf(tenant: string, clientId: string): number {
-  return hashText(clientId, hashText(tenant, 0)) >>> 1 || 1;
-}
-
-/** Starts a push with a message count of 1, and returns the offset of the count. */
-export function writePush(writer: ByteWriter, attachment: number): number {
-  writer.u53(attachment).u32(1);
-  return writer.length - 4;
-}
-
-/** Writes a push without messages, which tells the connection that it has lost its session. */
-export function writeLost(writer: ByteWriter, attachment: number): void {
-  writer.u53(attachment).u32(0);
-}
-
-/** Increments the message count at offset `at` of a push. */
-export function countPushed({ bytes }: ByteWriter, at: number): void {
-  bytes.writeUInt32LE(bytes.readUInt32LE(at) + 1, at);
-}
-
-/** Writes a pushed message, given the bytes of its queue entry. */
-export function writeQueued(
-  writer: ByteWriter,
-  seq: number,
-  bytes: Uint8Array,
-  start = 0,
-  end = bytes.length,
-): void {
-  writer.u53(seq);
-  if ((bytes[start + 1]! & ENTRY.RETURNABLE) === 0) return void writer.raw(bytes, start, end);
-  const reader = ENTRY_READER.over(bytes, start, end);
-  skipToGroup(reader);
-  writer.raw(bytes, start, reader.position);
-  skipText(reader);
-  writer.raw(bytes, reader.position, end);
-}
-
-/** Reads INBOX_MESSAGES frames and their messages. One instance is reused for all of them. */
-export class PushReader {
-  attachment = 0;
-  count = 0;
-  seq = 0;
-  qos = 0;
-  retain = 0;
-  /** True if the session gets the message as a member of a shared group. */
-  isShared = false;
-  /** True if INBOX_ACKED can return the message to that group. */
-  isReturnable = false;
-  /** The subscription identifiers, in a new array for each message, or null if there are none. */
-  ids: number[] | null = null;
-  readonly message = new Message();
-
-  over(reader: ByteReader): this {
-    this.attachment = reader.u53();
-    this.count = reader.u32();
-    return this;
-  }
-
-  next(reader: ByteReader): void {
-    this.seq = reader.u53();
-    this.qos = reader.u8();
-    const flags = reader.u8();
-    this.retain = flags & ENTRY.RETAIN;
-    this.isShared = (flags & ENTRY.SHARED) !== 0;
-    this.isReturnable = (flags & ENTRY.RETURNABLE) !== 0;
-    const ids = reader.u8();
-    this.ids = null;
-    for (let i = 0; i < ids; i++) (this.ids ??= []).push(reader.u32());
-    readMessage(reader, this.message);
-  }
-}
-
-// -- INBOX_PULL ------------------------------------------------------------------------------------------------
-
-export function writePull(writer: ByteWriter, attachment: number, fromSeq: number, credit: number): void {
-  writer.u53(attachment).u53(fromSeq).u32(credit);
-}
-
-export class PullReader {
-  attachment = 0;
-  fromSeq = 0;
-  credit = 0;
-
-  over(reader: ByteReader): this {
-    this.attachment = reader.u53();
-    this.fromSeq = reader.u53();
-    this.credit = reader.u32();
-    return this;
-  }
-}
-
-// -- INBOX_ACKED, INBOX_RECEIVED, INBOX_RELEASED --------------------------------------------------------------
+// -- INBOX_ACKED, INBOX_RECEIVED, INBOX_READ, INBOX_RELEASED --------------------------------------------------
 
 export function writeSeqs(writer: ByteWriter, attachment: number, seqs: readonly number[]): void {
   writeSeqList(writer.u53(attachment), seqs);

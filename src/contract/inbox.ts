@@ -59,13 +59,26 @@
  *   cannot hear a refusal (inbox/service/waiting-inserts.ts). Empty lists of targets and groups may be omitted before it.
  *
  * INBOX_PULL
- *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit
- * - It grants credit for that many more messages, which are pushed as INBOX_MESSAGES now and as they arrive.
+ *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit, [u8 1]
+ * - It adds to the connection's credit, within which messages are pushed now and as they arrive. An entry takes one unit for
+ *   each CREDIT_BYTES that it begins (inbox-push.ts), or all that is left.
+ * - The last byte asks for INBOX_BATCH. Threads of release 0.4.0 omit it, and its stores ignore it.
  * - With 0 for both numbers, it says that the connection has ended while its DETACH waits for its messages.
  *
+ * INBOX_BATCH
+ *   push: u32 e, e × blob Entry (queue-entry.ts),
+ *         any number of (u53 attachment, u32 recipient, u32 credit used, u32 n, n × (u53 seq, u32 index of the Entry))
+ * - The recipient is the digest of the session's tenant and client id. A connection of another client is closed.
+ *
+ * INBOX_READ
+ *   request: u53 attachment, u32 n, n × u53 seq
+ *   reply:   u8 STATUS, n × blob Message, which is empty if the queue has dropped it
+ * - It reads messages of an INBOX_BATCH: those with a Reference, and those that the thread had no room for.
+ *
  * INBOX_MESSAGES
- *   push: u53 attachment, u32 n, n × Queued, in order
- * - Its call id is the digest of the session's tenant and client id, or 0. A connection of another client is closed.
+ *   push: u53 attachment, u32 n, n × (u53 seq, Entry with its Message and without its group's key), in order
+ * - It carries messages only to and from nodes of release 0.4.0 or older. Each takes one unit of credit.
+ * - Its call id is the recipient, or 0.
  * - A push with n = 0 means that the connection has lost its session.
  *
  * INBOX_ACKED
@@ -102,7 +115,6 @@
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
  * | Will | u32 delaySeconds, Message, [WillOrigin] |
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
- * | Queued | u53 seq, u8 effective QoS, u8 flags (bit 0: RETAIN; bit 1: for a shared group; bit 2: returnable), u8 s, s × u32 subscription id, Message |
  */
 
 import type { ByteReader, ByteWriter } from '../base/bytes.js';

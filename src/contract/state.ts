@@ -16,6 +16,8 @@ import { type Placement, readPlacement, writePlacement } from './placement.js';
  * | DELAYED | tenant, DelayedMessage (contract/delayed.ts); it belongs to the stream of sessions |
  * | ENTRY | text key, blob value: an entry of the cluster's map |
  *
+ * A queue entry may refer to a body, which then follows the first such entry of the stream (queue-entry.ts).
+ *
  * In a SESSION, detachedAtMs is 0 if the client was connected, and the will's dueMs is 0 if the client had no chance to
  * reconnect. Both timers then start at the import.
  */

@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import { OP, type Op } from './contract.js';
+import { isInboxRequest, OP, type Op } from './contract.js';
 import { MODULE } from './hosts.js';
 
 /**
@@ -46,7 +46,5 @@ export function readThreads(reader: ByteReader): number[] {
 
 /** Returns true if the op code of an mqtt thread's request belongs to the module. */
 export function isOf(module: number, op: Op): boolean {
-  return module === MODULE.INBOX
-    ? op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE
-    : op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
+  return module === MODULE.INBOX ? isInboxRequest(op) : op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
 }

@@ -18,6 +18,7 @@ import {
 } from '../kv/kv.js';
 import { BACKLOG_VERSION } from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
+import { BodyPins } from './state/body-pins.js';
 import { INBOX_COMMAND } from './state/commands.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
@@ -53,6 +54,8 @@ import { RangeTally } from './state/tallies.js';
  * | state/range-hints.ts, state/client-sample.ts | a range's size, and the key at which to split it |
  * | state/client-walk.ts | scans that skip queued messages |
  * | state/queue.ts | queued messages and QoS 2 state |
+ * | state/entry-builder.ts | the queue entries of one message |
+ * | state/bodies.ts, state/body-pins.ts | messages that are stored once for many queues, and their import |
  * | state/queue-lengths.ts | the index of the queues that are not empty |
  * | state/journal.ts, state/journal-record.ts, state/tail.ts | recent changes to queues, which have no keys yet |
  * | state/subscribers.ts, state/recent-matches.ts | the index of subscriptions |
@@ -75,6 +78,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/group-members.ts | drawing a stored member of a shared group from several ranges |
  * | service/note-sweep.ts | deleting the QoS 2 notes that no release has removed |
  * | service/dispatcher.ts, service/pull-server.ts | pushing queued messages to local connections and to other gateways |
+ * | service/push-batches.ts, service/message-reads.ts | the frames of those pushes, and the content that threads ask for |
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
  * | service/key-space-reports.ts | telling match threads whose range sets they need |
@@ -102,11 +106,10 @@ import { RangeTally } from './state/tallies.js';
  *
  * Limits: queueMessagesMax and queueBytesMax apply per session, with queueDropPolicy. An attached session without
  * limits of its own may exceed them within the `Allowance` of the log entry. An ended session is deleted
- * `COLLECT_MAX` entries at a time. A message for many sessions is written once to the journal. If it outlasts a
- * checkpoint, it is stored once per session: at common sizes (below 200 bytes) a reference would cost as much as the
- * copy, and removal would need reference counts. All subscriptions are held in memory, at about 100 bytes each, and are
- * read at start-up. One thread applies all ranges of a store, so the slowest node bounds the throughput of a store
- * group.
+ * `COLLECT_MAX` entries at a time. A message for many sessions is written once to the journal. From 256 bytes on it also
+ * stays single after a checkpoint; a smaller one is then stored once per session, because it costs little more than its
+ * key. All subscriptions are held in memory, at about 100 bytes each, and are read at start-up. One thread applies all
+ * ranges of a store, so the slowest node bounds the throughput of a store group.
  *
  * Differences from BifroMQ: BifroMQ serves an inbox through its range's leader and queues QoS 0 too. Here a node with a
  * replica serves its clients from that, live QoS 0 never touches the store, and packet ids are derived from sequence
@@ -122,6 +125,7 @@ export class InboxCoprocessor implements Coprocessor {
   private readonly queue: Queue;
   private readonly insertion: Insertion;
   readonly importProgress: ImportProgress;
+  readonly pins: BodyPins;
   private readonly importer: SessionImporter;
   private readonly applyListener: ApplyListener;
   private lastHints = NO_HINTS;
@@ -136,13 +140,20 @@ export class InboxCoprocessor implements Coprocessor {
     this.queue = new Queue(sessions, this.meta, this.publishers, applyListener);
     this.insertion = new Insertion(sessions, this.meta, this.publishers, this.queue);
     this.importProgress = new ImportProgress(SERVICE.SESSIONS, rangeId);
-    this.importer = new SessionImporter(sessions, this.meta, this.lifecycle, this.queue, this.importProgress);
+    this.pins = new BodyPins(rangeId, sessions.journal.bodies);
+    this.importer = new SessionImporter(
+      sessions,
+      this.meta,
+      this.lifecycle,
+      this.queue,
+      this.importProgress,
+      this.pins,
+    );
   }
 
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
     sessions.refresh(writer);
-    sessions.journal.endMessage();
     sessions.tallies.current = this.tally;
     this.apply(input, writer, output);
     sessions.tallies.current = undefined;
@@ -150,7 +161,8 @@ export class InboxCoprocessor implements Coprocessor {
 
   private apply(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { queue, insertion, lifecycle } = this;
-    switch (input.u8()) {
+    const kind = input.u8();
+    switch (kind) {
       case INBOX_COMMAND.INSERT:
         return insertion.insert(input, writer, output);
       case INBOX_COMMAND.INSERT_CHUNK:
@@ -183,10 +195,6 @@ export class InboxCoprocessor implements Coprocessor {
         return lifecycle.garbage.collect(input, writer);
       case INBOX_COMMAND.PLACE:
         return lifecycle.applyPlacement(input, writer);
-      case INBOX_COMMAND.ADD:
-        return this.importer.add(input, writer);
-      case INBOX_COMMAND.ADD_QUEUED:
-        return this.importer.addQueued(input, writer);
       case INBOX_COMMAND.INSERT_PART:
         return insertion.insertPart(input, writer, output);
       case INBOX_COMMAND.BEGIN:
@@ -209,8 +217,24 @@ export class InboxCoprocessor implements Coprocessor {
         return this.sessions.groupMessages.done(input, writer);
       case INBOX_COMMAND.DELAYED_DELETE:
         return this.sessions.delayed.delete(input, this.meta, writer, output);
+      default:
+        this.applyImport(kind, input, writer);
+    }
+  }
+
+  private applyImport(kind: number, input: ByteReader, writer: KvWriter): void {
+    switch (kind) {
+      case INBOX_COMMAND.ADD:
+        return this.importer.add(input, writer);
+      case INBOX_COMMAND.ADD_QUEUED:
+        return this.importer.addQueued(input, writer);
       case INBOX_COMMAND.ADD_DELAYED:
         return this.importer.addDelayed(input, writer);
+      case INBOX_COMMAND.PIN:
+        input.text();
+        return this.pins.pin(input.raw(input.remaining), writer);
+      case INBOX_COMMAND.UNPIN:
+        return this.pins.unpin(writer);
       case INBOX_COMMAND.REKEY:
         return rekey(this.sessions, this.meta, input.text(), writer);
       default:
@@ -272,6 +296,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.meta.reset(boundary, reader);
     this.publishers.reset(reader);
     this.importProgress.reset();
+    this.pins.reset(reader);
     this.sessions.tallies.recount(this.tally, boundary);
     if (isReshaped) return;
     this.applyListener.reset();
@@ -281,7 +306,6 @@ export class InboxCoprocessor implements Coprocessor {
   recover(nowMs: number, writer: KvWriter): void {
     const { sessions } = this;
     sessions.refresh(writer);
-    sessions.journal.endMessage();
     sessions.tallies.current = this.tally;
     this.meta.advanceTo(counterAfterLoss(nowMs));
     this.lifecycle.detachRange(nowMs, writer);
@@ -301,7 +325,7 @@ export class InboxCoprocessor implements Coprocessor {
 
   hints(): RangeHints {
     const { tally, lastHints } = this;
-    const hints = hintsOf(this.meta.boundary, tally, this.sessions.sample);
+    const hints = hintsOf(this.meta.boundary, tally, this.sessions.sample, this.applyListener.storedShare());
     const isSame = hints.bytes === lastHints.bytes && hints.sessions === lastHints.sessions;
     // Callers poll until they get the same object twice, so an unfinished count returns a new one.
     if (!tally.isExact || !isSame || compareKeys(lastHints.splitKey, hints.splitKey) !== 0)
@@ -326,11 +350,13 @@ export class InboxCoprocessor implements Coprocessor {
 
   split(split: RangeSplit, writer: KvWriter): void {
     this.publishers.split(split, writer);
+    this.pins.split(split.child, writer);
   }
 
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {
     this.meta.absorb(absorbed, writer);
     this.publishers.absorb(absorbed, writer);
+    this.pins.absorb(absorbed, writer);
   }
 }
 
@@ -338,4 +364,6 @@ export class InboxCoprocessor implements Coprocessor {
 export interface ApplyListener extends LifecycleListener, QueueListener {
   /** Reports that a range was reloaded from storage. Derived state must be dropped. */
   reset(): void;
+  /** Returns the part of the store's queued bytes that takes space, from 0 to 1. */
+  storedShare(): number;
 }

@@ -43,6 +43,12 @@ export function localPrefix(writer: ByteWriter, service: number, rangeId: number
   return rangeId < WIDE_RANGE_ID ? writer : ordered53(writer, rangeId);
 }
 
+/** Returns the kind of a {@link localKey} of `service`, or undefined for any other key. */
+export function localKindOf(key: Uint8Array, service: number): number | undefined {
+  if (key[0] !== LOCAL || key[1] !== service) return undefined;
+  return key[bufferOf(key).readUInt32BE(2) < WIDE_RANGE_ID ? 6 : 13];
+}
+
 /**
  * Writes the key of one of the store's own records, which no coprocessor sees. The layout is `LOCAL, 0x01, kind, range
  * id`, so records of one kind are contiguous. Log records append an index.

@@ -102,7 +102,7 @@ export interface StoreJournal {
   /** Runs last in every transaction. */
   finish(writer: KvWriter): void;
   /** Drops the changes to keys that the current transaction gives up for deletion. */
-  discard(span: Boundary): void;
+  discard(span: Boundary, writer: KvWriter): void;
   /**
    * Returns true if the keys of `span` in `snapshot` include all changes. Otherwise the journal starts to write them,
    * and the caller asks again with a later snapshot.
@@ -121,6 +121,32 @@ export interface StoreCache {
   release(span: Boundary, writer: KvWriter): boolean;
   /** Reports a failed transaction. All ranges are reset after it, except for the `kept` ones. */
   failed(kept: readonly Boundary[]): void;
+}
+
+/**
+ * Keeps data once for the whole store that the values of many keys refer to, and counts those references
+ * (inbox/state/bodies.ts). The store reports the values that come and go with whole replicas.
+ */
+export interface SharedValues {
+  /** Returns the encoder for one snapshot, which adds the shared data to the first value that refers to it. */
+  encoder(snapshot: KvReader): ValueEncoder;
+  /** Writes an encoded value. A snapshot's values come in their order, and must not change during the transaction. */
+  place(key: Uint8Array, value: Uint8Array, writer: KvWriter): void;
+  /** Reports a key that the current transaction deletes. It is called within a scan. */
+  removed(key: Uint8Array, value: Uint8Array): void;
+  /** Runs last in every transaction. */
+  finish(writer: KvWriter): void;
+  /** Rebuilds all in-memory state from `reader`, at start and after a failed transaction. */
+  reset(reader: KvReader): void;
+}
+
+export type ValueEncoder = (key: Uint8Array, value: Uint8Array) => Uint8Array;
+
+/** The parts of a store that serve all its ranges. A store without sessions needs none. */
+export interface StoreParts {
+  readonly journal?: StoreJournal | undefined;
+  readonly cache?: StoreCache | undefined;
+  readonly shared?: SharedValues | undefined;
 }
 
 export interface RangeSplit {

@@ -106,7 +106,7 @@ export class Shard {
   readonly bans = new BanCheck(TICKS_PER_ROUND);
   readonly willRights: WillRights;
   readonly closingSessions = new ClosingSessions();
-  readonly inboxConsumers = new InboxConsumers();
+  readonly inboxConsumers: InboxConsumers = new InboxConsumers(this);
   private readonly listeners = new Set<ListenerAccess>();
   private readonly frames: FrameDispatcher;
   private readonly paused = new PausedConnections();

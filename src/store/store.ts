@@ -1,7 +1,7 @@
 import { ByteReader } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
-import { OP, type Op, type Status } from '../contract/contract.js';
+import { isInboxRequest, OP, type Op, type Status } from '../contract/contract.js';
 import { BACKEND_STATE } from '../contract/store-proxy.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Marks } from '../contract/stores.js';
@@ -180,6 +180,7 @@ export class StoreRanges {
       sink: this.sink,
       journal: this.journal,
       cache: this.inbox.memory.loader,
+      shared: this.journal.bodies,
       reportsOutputsOf: ({ service }) => service === SERVICE.SESSIONS,
       ...tuning,
       coprocessors: (service, range) => this.coprocessorOf(service, range),
@@ -338,7 +339,7 @@ export class StoreRanges {
     if (op === OP.REPLY) return this.inbox.threads.answered(peer, callId, body.u8() as Status);
     if (op === OP.ROUTES_RANGE) return this.inbox.rangeFilters.handle(body);
     this.requests++;
-    if (this.inbox.requests.owns(op)) this.inbox.requests.handle(peer, op, callId, body);
+    if (isInboxRequest(op)) this.inbox.requests.handle(peer, op, callId, body);
     else if (this.retain.owns(op)) this.retain.handle(peer, op, callId, body);
   }
 

@@ -1,31 +1,214 @@
-import { expect, it } from 'vitest';
+import { describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
-import { message, StoreHarness } from '../kv/store-harness.js';
-import { attach, insertRequest, pull, pushed, subscribe, to } from './inbox-calls.js';
+import { writeSeqs } from '../../src/contract/inbox-messages.js';
+import { CREDIT_BYTES } from '../../src/contract/inbox-push.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { BODIES_VERSION } from '../../src/kv/replicated/records.js';
+import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
+import { cases, randomFor } from '../seed.js';
+import { bodyCounts } from './body-counts.js';
+import { GatewayCluster } from './gateway-cluster.js';
+import {
+  acked,
+  attach,
+  detach,
+  insert,
+  insertRequest,
+  payloads,
+  pull,
+  pushed,
+  REFERENCE,
+  readReadReply,
+  subscribe,
+  to,
+} from './inbox-calls.js';
 
-const MIB = 2 ** 20;
+const FIRMWARE = 'f'.repeat(20_000);
 
-function connect(store: StoreHarness, clientId: string): number {
-  const { attachment } = attach(store, { clientId });
-  subscribe(store, attachment, to('firmware'));
-  pull(store, attachment, 1, 1000);
-  return attachment;
+function fleet(store: StoreHarness, count: number): number[] {
+  return Array.from({ length: count }, (_, at) => {
+    const { attachment } = attach(store, { clientId: `device-${at}` });
+    subscribe(store, attachment, to('a/b'));
+    return attachment;
+  });
 }
 
-it.each([
-  [1, 200_000],
-  [50, 4000],
-])('pushes %i x %i bytes for a fleet in bounded turns, and nothing into a full ring', (count, bytes) => {
-  const store = new StoreHarness();
-  for (let at = 0; at < 30; at++) connect(store, `device-${at}`);
-  const sentBytes = () => store.sent.reduce((sum, { body }) => sum + body.length, 0);
-  for (let left = count; left > 0; left--)
-    store.ask(2, OP.INBOX_INSERT, insertRequest(message('firmware', 'x'.repeat(bytes))));
-  while (sentBytes() < bytes) store.turn();
-  store.congestedPeers.add(1);
-  store.settle();
-  expect(sentBytes()).toBeLessThan(2 * MIB);
-  store.congestedPeers.clear();
-  store.settle();
-  expect(pushed(store)).toHaveLength(30 * count);
+const sentBytes = (store: StoreHarness) => store.sent.reduce((sum, { body }) => sum + body.length, 0);
+const read = (store: StoreHarness, attachment: number, ...seqs: number[]) =>
+  readReadReply(store.call(1, OP.INBOX_READ, writer => writeSeqs(writer, attachment, seqs)));
+
+function countsOf(store: StoreHarness): number[] {
+  store.pass(1100);
+  store.checkpoint();
+  return bodyCounts(store.engine);
+}
+
+describe('the pushes of a broadcast', () => {
+  it.each([
+    [1, 200_000],
+    [250, 500],
+  ])('stop at a full ring if a thread of 0.4.0 needs copies (%i x %i bytes)', (count, bytes) => {
+    const store = new StoreHarness();
+    const payload = 'x'.repeat(bytes);
+    for (const attachment of fleet(store, 20))
+      store.tell(1, OP.INBOX_PULL, writer => writer.u53(attachment).u53(1).u32(1000));
+    store.settle();
+    for (let left = count; left > 0; left--)
+      store.ask(2, OP.INBOX_INSERT, insertRequest(message('a/b', payload)));
+    while (sentBytes(store) < bytes) store.turn();
+    store.congestedPeers.add(1);
+    store.settle();
+    expect(sentBytes(store)).toBeLessThan(1.5 * 2 ** 20);
+    store.congestedPeers.clear();
+    store.settle();
+    expect(store.take(OP.INBOX_BATCH)).toEqual([]);
+    expect(pushed(store).filter(one => one.payload === payload)).toHaveLength(20 * count);
+  });
+
+  it.each([
+    ['a small message once', 'x'.repeat(200), 'x'.repeat(200)],
+    ['only the reference of a large message', FIRMWARE, REFERENCE],
+  ])('carry %s', (_, payload, seen) => {
+    const store = new StoreHarness();
+    const attachments = fleet(store, 20);
+    for (const attachment of attachments) pull(store, attachment, 1, 10);
+    store.sent.length = 0;
+    insert(store, payload);
+    expect(sentBytes(store)).toBeLessThan(1000);
+    expect(payloads(store)).toEqual(Array(20).fill(`1:${seen}`));
+    expect(read(store, attachments[7], 1, 2)).toEqual([payload, undefined]);
+  });
+
+  it('use credit by their bytes', () => {
+    const store = new StoreHarness();
+    const [attachment] = fleet(store, 1);
+    for (let left = 6; left > 0; left--) insert(store, 'x'.repeat(3.5 * CREDIT_BYTES));
+    pull(store, attachment, 1, 9);
+    expect(pushed(store)).toHaveLength(3);
+    pull(store, attachment, 0, 1);
+    expect(pushed(store)).toHaveLength(1);
+  });
+});
+
+describe('the body of a broadcast', () => {
+  it('is stored once for all chunks, counts for each queue, and does not inflate the size of its range', () => {
+    const store = new StoreHarness({ chunkSessions: 3 });
+    fleet(store, 20);
+    insert(store, FIRMWARE);
+    expect(countsOf(store)).toEqual([20]);
+    const [range] = store.ranges.inbox.proposer.coprocessors;
+    expect(range.tally.total.bytes).toBeGreaterThan(20 * FIRMWARE.length);
+    expect(range.hints().bytes / FIRMWARE.length).toBeCloseTo(1.25, 1);
+  });
+
+  it('goes when the message expires', () => {
+    const store = new StoreHarness();
+    const attachments = fleet(store, 3);
+    insert(store, message('a/b', FIRMWARE, { expirySeconds: 2 }));
+    expect(countsOf(store)).toEqual([3]);
+    store.pass(2000);
+    for (const attachment of attachments) pull(store, attachment, 1, 10);
+    expect([payloads(store), countsOf(store)]).toEqual([[], []]);
+  });
+
+  it.each(Array.from({ length: cases(4) }, (_, at) => at))(
+    'lives exactly as long as a queue has it (history %i)',
+    at => {
+      const random = randomFor(`bodies ${at}`);
+      let store = new StoreHarness({
+        inbox: { queueMessagesMax: 4, queueDropPolicy: 'oldest' },
+        chunkSessions: random.pick([2, 1000]),
+        journalLimits: random.pick([{}, { tailsBytes: 1500 }]),
+      });
+      const open = (clientId: string, cleanStart = false) => {
+        const { attachment } = attach(store, { clientId, cleanStart });
+        subscribe(store, attachment, to('a/b', 1, random.below(3)));
+        return { clientId, attachment, nextSeq: 1, queue: new Map<number, string>() };
+      };
+      const devices = [...'abcde'].map(clientId => open(clientId));
+      const publish = () => {
+        const payload = `${random.below(20)}`.padEnd(random.pick([10, 300, 9000, 70_000]));
+        insert(store, payload);
+        for (const device of devices)
+          if (device.queue.set(device.nextSeq++, payload).size > 4)
+            device.queue.delete(Math.min(...device.queue.keys()));
+      };
+      const acknowledge = ({ attachment, queue }) => {
+        const seqs = [...queue.keys()].filter(seq => random.chance(0.6) && queue.delete(seq));
+        acked(store, attachment, ...seqs);
+      };
+      const crash = () => {
+        store = store.restarted();
+        for (const device of devices) device.attachment = open(device.clientId).attachment;
+      };
+      const steps = [
+        publish,
+        publish,
+        publish,
+        acknowledge,
+        acknowledge,
+        crash,
+        device => Object.assign(device, open(device.clientId, true)),
+        ({ clientId }) => store.split(SERVICE.SESSIONS, `${TENANT}/${clientId}`),
+        () => store.merge(SERVICE.SESSIONS),
+        () => store.pass(4000),
+      ];
+      for (let left = 30; left > 0; left--) {
+        random.pick(steps)(random.pick(devices));
+        store.pass(200);
+      }
+      for (const { attachment, queue } of devices)
+        expect(read(store, attachment, ...queue.keys())).toEqual([...queue.values()]);
+      countsOf(store);
+      for (const { attachment } of devices) detach(store, attachment, { expirySeconds: random.below(2) });
+      store.pass(2000);
+      expect([countsOf(store), store.ranges.journal.bodies.savedBytes]).toEqual([[], 0]);
+    },
+  );
+
+  it('moves once with a range, and leaves the store that has no entry left', () => {
+    const cluster = new GatewayCluster(2);
+    const [, , last] = ['a', 'b', 'x', 'y', 'z'].map(clientId => cluster.connect(clientId, 't'));
+    cluster.reply(cluster.publish('t', FIRMWARE));
+    expect(payloads(cluster.gateway)).toEqual(Array(5).fill(`1:${REFERENCE}`));
+    cluster.split('m');
+    let movedBytes = 0;
+    cluster.passes = (_, to, frame) => to !== 4 || (movedBytes += frame.length) > 0;
+    cluster.move('x', [1, 2, 4]);
+    expect(movedBytes).toBeLessThan(2 * FIRMWARE.length);
+    cluster.gossip();
+    cluster.pass(6000);
+    expect(cluster.stores.map(({ engine }) => bodyCounts(engine))).toEqual([[2], [5], [5], [], [3]]);
+    expect(readReadReply(cluster.call(OP.INBOX_READ, writer => writeSeqs(writer, last, [1])))).toEqual([
+      FIRMWARE,
+    ]);
+    // The store gives up the range while its journal has an added and a removed entry.
+    acked(cluster.gateway, last, 1);
+    cluster.reply(cluster.publish('t', `${FIRMWARE}2`));
+    cluster.move('x', [1, 2]);
+    cluster.pass(6000);
+    expect(cluster.stores.map(({ engine }) => bodyCounts(engine))).toEqual([[2, 2], [4, 5], [4, 5], [], []]);
+  });
+
+  it('is counted once although its transaction has failed', () => {
+    const cluster = new GatewayCluster();
+    for (const clientId of 'abc') cluster.connect(clientId, 't');
+    const { engine } = cluster.stores[(cluster.leaderOf('a') + 1) % 3];
+    cluster.reply(cluster.publish('t', FIRMWARE));
+    engine.full = true;
+    cluster.reply(cluster.publish('t', FIRMWARE));
+    cluster.pass(1500);
+    engine.full = false;
+    cluster.pass(12_000);
+    expect(bodyCounts(engine)).toEqual([6]);
+  });
+
+  it('does not exist, and no batch crosses nodes, while a store of 0.4.0 may run', () => {
+    const cluster = new GatewayCluster(1, BODIES_VERSION - 1);
+    for (const clientId of 'abc') cluster.connect(clientId, 't');
+    cluster.reply(cluster.publish('t', FIRMWARE));
+    cluster.pass(5000);
+    expect([bodyCounts(cluster.stores[0].engine), cluster.gateway.take(OP.INBOX_BATCH)]).toEqual([[], []]);
+    expect(payloads(cluster.gateway)).toEqual(Array(3).fill(`1:${FIRMWARE}`));
+  });
 });

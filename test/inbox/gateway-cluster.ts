@@ -28,8 +28,8 @@ export function holds(frame: Uint8Array, kind: number): boolean {
 export class GatewayCluster extends StoreCluster {
   private lastOrder = 0;
 
-  constructor(others = 1) {
-    super(3);
+  constructor(others = 1, version?: number) {
+    super(3, version);
     for (let left = others; left > 0; left--) this.add();
     this.gossip();
   }

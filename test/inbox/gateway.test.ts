@@ -2,7 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { ByteReader } from '../../src/base/bytes.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import { WAITS, writeDetach } from '../../src/contract/inbox.js';
-import { PushReader, writeInsert } from '../../src/contract/inbox-messages.js';
+import { writeInsert } from '../../src/contract/inbox-messages.js';
+import { readPushHead } from '../../src/contract/inbox-push.js';
 import { Source } from '../../src/inbox/service/pull-server.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
@@ -188,7 +189,12 @@ describe('a gateway without a replica', () => {
     cluster.cutOff.add(follower);
     const attachment = cluster.connect('ann', 't', 1);
     cluster.reply(cluster.publish('t', 'm1'));
-    store.ranges.inbox.pullServer.serve(new Source(cluster.replicaOf(follower, 'ann')), 1, attachment, 1, 1);
+    store.ranges.inbox.pullServer.serve(new Source(cluster.replicaOf(follower, 'ann')), 1, {
+      attachment,
+      cursor: 1,
+      credit: 1,
+      takesBatches: true,
+    });
     cluster.pass(300);
     cluster.cutOff.clear();
     cluster.pass(3000);
@@ -225,14 +231,14 @@ describe('a gateway without a replica', () => {
     heal(cluster);
     cluster.until(() => cluster.gateway.sent.some(({ op }) => op === OP.INBOX_MESSAGES));
     const [{ body }] = cluster.gateway.take(OP.INBOX_MESSAGES);
-    expect(new PushReader().over(new ByteReader(body))).toMatchObject({ attachment, count: 0 });
+    expect(readPushHead(new ByteReader(body))).toMatchObject({ attachment, count: 0 });
   });
 
   it('takes no more than a window of messages while its thread reads none', () => {
     const cluster = new GatewayCluster();
-    for (let at = 0; at < 8; at++) cluster.connect(`c${at}`, 't');
+    for (let at = 0; at < 8; at++) cluster.connect(`c${at}`, `t${at}`);
     cluster.gateway.congestedPeers.add(1);
-    for (let at = 0; at < 10; at++) cluster.reply(cluster.publish('t', 'x'.repeat(50_000)));
+    for (let at = 0; at < 80; at++) cluster.reply(cluster.publish(`t${at % 8}`, 'x'.repeat(50_000)));
     cluster.pass(1000);
     const first = payloads(cluster.gateway).length;
     expect(first).toBeLessThan(40);

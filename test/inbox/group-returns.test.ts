@@ -3,12 +3,8 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { DROP } from '../../src/base/metrics.js';
 import { TIMINGS } from '../../src/base/timings.js';
 import { OP } from '../../src/contract/contract.js';
-import {
-  groupOfEntry,
-  withoutGroup,
-  writeQueued,
-  writeTargetPart,
-} from '../../src/contract/inbox-messages.js';
+import { writePush } from '../../src/contract/inbox-push.js';
+import { groupOfEntry, withoutGroup, writeTargetPart } from '../../src/contract/queue-entry.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { StoredSubscriptions } from '../../src/routes/stored.js';
 import { message } from '../kv/store-harness.js';
@@ -104,9 +100,9 @@ it('omits the group of a queue entry for older nodes, which read pushes and impo
   expect([groupOfEntry(entry(GROUP)), groupOfEntry(entry(''))]).toEqual([GROUP, '']);
   expect(withoutGroup(entry(GROUP))).toEqual(entry(''));
   const push = new ByteWriter();
-  writeQueued(push, 1, entry(GROUP));
-  // The sequence number, the QoS and the flags take ten bytes.
-  expect(push.view().subarray(10)).toEqual(entry('').subarray(2));
+  writePush(push, 1, 1, entry(GROUP));
+  // The attachment, the count, the sequence number, the QoS and the flags take 22 bytes.
+  expect(push.view().subarray(22)).toEqual(entry('').subarray(2));
 });
 
 describe('the stored messages of a shared group', () => {

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
-import { OP } from '../../src/contract/contract.js';
+import { OP, STATUS } from '../../src/contract/contract.js';
 import { DELAYED_ADDRESS, writeEnvelope } from '../../src/contract/delayed.js';
 import {
   type Attached,
@@ -14,15 +14,15 @@ import {
 import {
   addressee,
   type Inserted,
-  PushReader,
   readInserted,
   writeAddressees,
   writeInsert,
-  writePull,
   writeReleased,
   writeSeqs,
 } from '../../src/contract/inbox-messages.js';
-import type { Message } from '../../src/contract/message.js';
+import { BatchReader, readPushHead, writePull } from '../../src/contract/inbox-push.js';
+import { Message, readMessage } from '../../src/contract/message.js';
+import { EntryHead, REFERENCE_BYTES } from '../../src/contract/queue-entry.js';
 import { type Subscription, writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
 import { type WillOrigin, writeWillOrigin } from '../../src/contract/will.js';
 import { message, type StoreHarness, TENANT } from '../kv/store-harness.js';
@@ -155,6 +155,7 @@ export function released(store: StoreHarness, attachment: number, packetId: numb
 export interface Pushed {
   readonly peer: number;
   readonly attachment: number;
+  readonly recipient: number;
   readonly seq: number;
   readonly qos: number;
   readonly retain: boolean;
@@ -162,21 +163,52 @@ export interface Pushed {
   readonly payload: string;
 }
 
-/** The messages that were pushed, in their order. */
+/** Stands for the payload of a push that has only the Reference of its message. */
+export const REFERENCE = '(reference)';
+
+function readEntry(reader: ByteReader, hasGroup: boolean) {
+  const { qos, retain, ids, isReference } = new EntryHead(reader, hasGroup);
+  if (isReference) reader.skip(REFERENCE_BYTES);
+  return {
+    qos,
+    retain: retain === 1,
+    ids: ids ?? [],
+    payload: isReference ? REFERENCE : readPayload(reader),
+  };
+}
+
+function readPayload(reader: ByteReader): string {
+  return Buffer.from(readMessage(reader, new Message()).payload).toString();
+}
+
+/** The messages that were pushed in either format. Those of one connection are in their order. */
 export function pushed(store: StoreHarness): Pushed[] {
   const out: Pushed[] = [];
-  for (const { peer, body } of store.take(OP.INBOX_MESSAGES)) {
+  for (const { peer, callId: recipient, body } of store.take(OP.INBOX_MESSAGES)) {
     const reader = new ByteReader(body);
-    const push = new PushReader().over(reader);
-    for (let left = push.count; left > 0; left--) {
-      push.next(reader);
-      const { attachment, seq, qos, ids } = push;
-      const payload = Buffer.from(push.message.payload).toString();
-      out.push({ peer, attachment, seq, qos, retain: push.retain === 1, ids: ids ?? [], payload });
-    }
+    const { attachment, count } = readPushHead(reader);
+    for (let left = count; left > 0; left--)
+      out.push({ peer, attachment, recipient, seq: reader.u53(), ...readEntry(reader, false) });
     if (reader.remaining !== 0) throw new Error('a push has more than it should');
   }
+  const batch = new BatchReader();
+  for (const { peer, body } of store.take(OP.INBOX_BATCH)) {
+    const entries = batch.entries(new ByteReader(body), reader => readEntry(reader, true));
+    while (batch.nextConnection())
+      while (batch.nextDelivery()) {
+        const { attachment, recipient, seq, index } = batch;
+        out.push({ peer, attachment, recipient, seq, ...entries[index]! });
+      }
+  }
   return out;
+}
+
+/** Returns the payloads in the reply to INBOX_READ, with undefined for a message that is gone. */
+export function readReadReply(reply: ByteReader): (string | undefined)[] {
+  if (reply.u8() !== STATUS.OK) throw new Error('the read has failed');
+  const found: (string | undefined)[] = [];
+  while (reply.remaining > 0) found.push(reply.u32() === 0 ? undefined : readPayload(reply));
+  return found;
 }
 
 /** Returns each pushed message as `seq:payload`. */

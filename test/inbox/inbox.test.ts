@@ -242,7 +242,7 @@ describe('inbox queue', () => {
         store.ask(2, OP.INBOX_INSERT, insertRequest(message('t', `${i}`), C));
       store.settle();
       expect(store.take(OP.REPLY)).toHaveLength(requests);
-      expect(store.sent.filter(({ op }) => op === OP.INBOX_MESSAGES)).toHaveLength(1);
+      expect(store.sent.filter(({ op }) => op === OP.INBOX_BATCH)).toHaveLength(1);
       expect(payloads(store)).toHaveLength(requests);
       return raft.commits - before;
     };

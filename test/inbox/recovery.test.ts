@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { PushReader, recipientOf } from '../../src/contract/inbox-messages.js';
+import { readPushHead, recipientOf } from '../../src/contract/inbox-push.js';
 import { counterAfterLoss } from '../../src/kv/kv.js';
 import { message, TENANT } from '../kv/store-harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
-import { insertRequest, payloads } from './inbox-calls.js';
+import { insertRequest, payloads, pushed } from './inbox-calls.js';
 
 /** Recovers the range of a client on the store 2, after the loss of the stores 0 and 1. */
 function recover(cluster: GatewayCluster, clientId: string, end?: Uint8Array): void {
@@ -21,9 +21,7 @@ function recover(cluster: GatewayCluster, clientId: string, end?: Uint8Array): v
 }
 
 function lostAttachments({ gateway }: GatewayCluster): number[] {
-  const pushes = gateway
-    .take(OP.INBOX_MESSAGES)
-    .map(({ body }) => new PushReader().over(new ByteReader(body)));
+  const pushes = gateway.take(OP.INBOX_MESSAGES).map(({ body }) => readPushHead(new ByteReader(body)));
   return pushes.filter(({ count }) => count === 0).map(({ attachment }) => attachment);
 }
 
@@ -37,7 +35,7 @@ describe('a range of sessions that has lost writes', () => {
     cluster.connect('bob', 't');
     cluster.reply(cluster.publish('t', 'm1'));
     cluster.pass(500);
-    const recipients = cluster.gateway.take(OP.INBOX_MESSAGES).map(({ callId }) => callId);
+    const recipients = pushed(cluster.gateway).map(({ recipient }) => recipient);
     expect(recipients.sort()).toEqual(['ann', 'bob'].map(id => recipientOf(TENANT, id)).sort());
   });
 

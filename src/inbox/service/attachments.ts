@@ -1,5 +1,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
+import { OP } from '../../contract/contract.js';
+import { BatchReader, readPushHead } from '../../contract/inbox-push.js';
 import type { RangeLocation } from '../../kv/client/range-cache.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import { SERVICE } from '../../kv/keys.js';
@@ -7,17 +9,20 @@ import { wholeService } from '../../kv/kv.js';
 import { GATEWAY_MESSAGE, type GatewayWire, writeSpan } from '../../kv/propose/gateway-wire.js';
 import { type RangeDirectory, unknownRange } from '../../kv/propose/range-directory.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
+import { BODIES_VERSION } from '../../kv/replicated/records.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { type Client, InboxKeys } from '../state/keys.js';
-import type { Dispatcher } from './dispatcher.js';
+import type { Dispatcher, Grant } from './dispatcher.js';
 import {
-  ATTACHMENT_AT,
+  BODY_AT,
   HEARTBEAT_MS,
   type PullServer,
   RELEASE,
   Source,
+  TAKES_BATCHES,
   WINDOW_BYTES,
 } from './pull-server.js';
+import { PushBatches, type PushTarget } from './push-batches.js';
 
 /** A connection of this gateway that owns a session. */
 export interface Connection extends Client {
@@ -27,8 +32,7 @@ export interface Connection extends Client {
   readonly expirySeconds: number;
 }
 
-interface Attachment extends Connection {
-  readonly peer: number;
+interface Attachment extends Connection, PushTarget {
   /** The pull that serves the connection, or undefined once nobody takes its messages. */
   pull: Pull | undefined;
   /** True once the thread has reported the end of the connection. */
@@ -36,6 +40,7 @@ interface Attachment extends Connection {
   /** The next sequence number and the remaining credit. While a local replica serves, the dispatcher has them. */
   cursor: number;
   credit: number;
+  takesBatches: boolean;
 }
 
 /** The attachments of one range, and the replica from which their messages come. */
@@ -106,6 +111,8 @@ export class Attachments {
   private hasGrants = false;
   private readonly keys = new InboxKeys();
   private readonly frame = new ByteReader();
+  private readonly batch = new BatchReader();
+  private readonly batches = new PushBatches();
 
   constructor(context: AttachmentsContext) {
     this.context = context;
@@ -129,6 +136,10 @@ export class Attachments {
     return known?.pull !== undefined && !known.hasEnded;
   }
 
+  isServedLocally(attachment: number): boolean {
+    return this.byNumber.get(attachment)?.pull?.source?.isValid === true;
+  }
+
   isLost(attachment: number): boolean {
     return this.lostUntilMs.has(attachment);
   }
@@ -148,6 +159,8 @@ export class Attachments {
       hasEnded: false,
       cursor: 1,
       credit: 0,
+      takesBatches: false,
+      deliveries: undefined,
     };
     this.byNumber.set(attachment, added);
     this.heard(connection, lastAttachment);
@@ -175,16 +188,18 @@ export class Attachments {
   }
 
   /** Handles INBOX_PULL, which grants a connection credit for more messages. */
-  grant(peer: number, attachment: number, fromSeq: number, credit: number): void {
+  grant(peer: number, grant: Grant): void {
+    const { attachment, cursor, credit } = grant;
     const granted = this.byNumber.get(attachment);
     const pull = granted?.pull;
     if (granted?.peer !== peer || pull === undefined) return;
-    granted.hasEnded ||= fromSeq === 0 && credit === 0;
+    granted.hasEnded ||= cursor === 0 && credit === 0;
+    granted.takesBatches = grant.takesBatches;
     const { dispatcher } = this.context;
-    if (pull.source !== undefined) return dispatcher.grant(dispatcher.ownerOf(attachment)!, fromSeq, credit);
+    if (pull.source !== undefined) return dispatcher.grant(dispatcher.ownerOf(attachment)!, grant);
     granted.credit += credit;
-    if (fromSeq !== 0) granted.cursor = fromSeq;
-    this.tell(pull, attachment, fromSeq, credit);
+    if (cursor !== 0) granted.cursor = cursor;
+    this.tell(pull, grant);
   }
 
   private get nowMs(): number {
@@ -231,12 +246,10 @@ export class Attachments {
   }
 
   private join(joining: Attachment): void {
-    const { peer, attachment, cursor, credit } = joining;
     const pull = (joining.pull = this.pullFor(joining));
     pull.attachments.add(joining);
-    if (pull.source !== undefined)
-      this.context.pullServer.serve(pull.source, peer, attachment, cursor, credit);
-    else if (pull.number !== 0) this.tell(pull, attachment, cursor, credit);
+    if (pull.source !== undefined) this.context.pullServer.serve(pull.source, joining.peer, joining);
+    else if (pull.number !== 0) this.tell(pull, joining);
     else if (pull.attachments.size === 1) this.start(pull);
   }
 
@@ -246,7 +259,8 @@ export class Attachments {
     leaving.pull = undefined;
     pull.attachments.delete(leaving);
     const owner = pull.source && this.context.dispatcher.detach(attachment);
-    if (owner === undefined) return this.tell(pull, attachment, 0, RELEASE);
+    if (owner === undefined)
+      return this.tell(pull, { attachment, cursor: 0, credit: RELEASE, takesBatches: false });
     leaving.cursor = owner.cursor;
     leaving.credit = owner.credit;
   }
@@ -284,8 +298,7 @@ export class Attachments {
     pull.sent = pull.received = pull.receivedBytes = pull.reportedBytes = 0;
     pull.heardMs = this.nowMs;
     this.open.set(pull.number, pull);
-    for (const { attachment, cursor, credit } of pull.attachments)
-      this.tell(pull, attachment, cursor, credit);
+    for (const attachment of pull.attachments) this.tell(pull, attachment);
   }
 
   /** Gives up a pull's number. The next tick starts it again, so a store that refuses is not asked without a pause. */
@@ -296,9 +309,13 @@ export class Attachments {
     pull.grants = undefined;
   }
 
-  private tell(pull: Pull, attachment: number, cursor: number, credit: number): void {
+  private tell(pull: Pull, { attachment, cursor, credit, takesBatches }: Grant): void {
     if (pull.number === 0) return;
-    const grants = (pull.grants ??= new ByteWriter(256)).u53(attachment).u53(cursor).u32(credit);
+    const flag = takesBatches && this.context.directory.version >= BODIES_VERSION ? TAKES_BATCHES : 0;
+    const grants = (pull.grants ??= new ByteWriter(256))
+      .u53(attachment)
+      .u53(cursor)
+      .u32(credit + flag);
     this.hasGrants = true;
     if (grants.length > GRANTS_BYTES_MAX) this.send(pull);
   }
@@ -339,16 +356,37 @@ export class Attachments {
   }
 
   private passOn(pull: Pull, cursor: number, frame: Uint8Array): void {
-    const reader = this.frame.over(frame, ATTACHMENT_AT);
-    const receiver = this.byNumber.get(reader.u53());
-    const count = reader.u32();
+    const reader = this.frame.over(frame, BODY_AT);
     pull.receivedBytes += frame.length;
+    if (frame[0] === OP.INBOX_BATCH) return this.passOnBatch(pull, reader);
+    const { attachment, count } = readPushHead(reader);
+    const receiver = this.byNumber.get(attachment);
     if (receiver?.pull !== pull) return;
     receiver.cursor = cursor;
     receiver.credit -= count;
-    this.context.send(receiver.peer, frame, 0, frame.length);
-    if (count === 0) this.lost(receiver.attachment);
-    else if (this.context.congested(receiver.peer)) pull.fullPeer = receiver.peer;
+    this.sendToThread(pull, receiver.peer, frame, 0, frame.length);
+    if (count === 0) this.lost(attachment);
+  }
+
+  /** Divides a batch among the threads of its connections. */
+  private passOnBatch(pull: Pull, body: ByteReader): void {
+    const { batch, batches } = this;
+    const entries = batch.entries(body, (reader, bytes) => reader.raw(bytes));
+    while (batch.nextConnection()) {
+      const receiver = this.byNumber.get(batch.attachment);
+      if (receiver?.pull !== pull) continue;
+      receiver.credit -= batch.credit;
+      for (let { credit } = batch; batch.nextDelivery(); credit = 0)
+        batches.add(receiver, batch.recipient, batch.seq, entries[batch.index]!, credit);
+      receiver.cursor = batch.seq + 1;
+    }
+    batches.sendAll((peer, bytes, start, end) => this.sendToThread(pull, peer, bytes, start, end));
+  }
+
+  private sendToThread(pull: Pull, peer: number, bytes: Uint8Array, start: number, end: number): boolean {
+    const isSent = this.context.send(peer, bytes, start, end);
+    if (this.context.congested(peer)) pull.fullPeer = peer;
+    return isSent;
   }
 
   /** True if `flush` has grants to send. */

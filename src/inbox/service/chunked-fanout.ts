@@ -21,6 +21,8 @@ interface FanoutJob {
   readonly body: Buffer;
   readonly tenant: string;
   readonly topic: string;
+  /** The approximate number of sessions in each chunk. */
+  readonly chunkSessions: number;
   /** True if the chunk with the open end marks a QoS 2 message as received, so that it must come last. */
   readonly isMarked: boolean;
   readonly total: InsertTotal;
@@ -60,6 +62,8 @@ interface Share extends Chunk {
 export interface ChunkedFanoutOptions {
   /** The approximate number of sessions per chunk. Only tests override the default. */
   readonly chunkSessions: number | undefined;
+  /** Returns true if all ranges store a large message once for its receivers. */
+  readonly hasBodies: () => boolean;
   readonly reads: () => RangeReads;
   /** Returns the boundaries of the ranges that overlap `span`, in key order. */
   readonly boundariesIn: (span: Boundary) => readonly Boundary[];
@@ -81,6 +85,11 @@ export interface ChunkedFanoutOptions {
  * smaller ones slow a wide message down.
  */
 const CHUNK_SESSIONS = 1000;
+/** Each chunk carries the message through the log, so a large message gets a session for so many bytes, up to a limit. */
+const LOGGED_BYTES_PER_SESSION = 256;
+const CHUNK_SESSIONS_MAX = 8000;
+/** A range below version 9 stores a copy for each session. The copies of one chunk take about this much. */
+const COPIED_BYTES_MAX = 8 * 1024 * 1024;
 /** New requests are refused while the waiting jobs exceed this size, as they are when the proposal queue is full. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -109,7 +118,6 @@ const KEYS = new InboxKeys();
  */
 export class ChunkedFanout {
   private readonly options: ChunkedFanoutOptions;
-  private readonly chunkSessions: number;
   /** The lines of each tenant, oldest first. */
   private readonly lines = new Map<string, Line[]>();
   /** The lines whose next chunk waits for its turn. */
@@ -125,7 +133,6 @@ export class ChunkedFanout {
 
   constructor(options: ChunkedFanoutOptions) {
     this.options = options;
-    this.chunkSessions = options.chunkSessions ?? CHUNK_SESSIONS;
   }
 
   get isFull(): boolean {
@@ -144,7 +151,8 @@ export class ChunkedFanout {
    * message on its topic is waiting, and it has few receivers.
    */
   take(peer: number, callId: number, body: ByteReader): boolean {
-    const { insert, reader, options, chunkSessions } = this;
+    const { insert, reader, options } = this;
+    const chunkSessions = options.chunkSessions ?? this.chunkSessionsFor(body.remaining);
     const { tenant, isForAll, packetId } = insert
       .over(reader.over(body.bytes, body.position, body.end))
       .readRest();
@@ -152,35 +160,42 @@ export class ChunkedFanout {
     // These cheap checks spare most messages a second match against the subscriptions.
     const mayBeWide =
       spans.length > 0
-        ? spans.some(span => this.isWide(span))
+        ? spans.some(({ weight }) => weight > chunkSessions)
         : options.sessions().subscribersOf(tenant)?.mayReach(chunkSessions) === true;
     if (!mayBeWide && this.lines.size === 0) return false;
     const { topic } = insert;
     const isBehind = this.lines.get(tenant)?.some(({ topics }) => topics.has(topic)) === true;
     if (!isBehind && !(mayBeWide && isForAll)) return false;
     let shares: readonly Share[] = [{ ...EVERYBODY, keys: undefined, bounds: isForAll ? undefined : NONE }];
-    if (isForAll && spans.length > 0) shares = this.sharesOf(tenant, spans);
+    if (isForAll && spans.length > 0) shares = this.sharesOf(tenant, spans, chunkSessions);
     else if (!isBehind) {
-      const bounds = this.localBounds(tenant, topic);
+      const bounds = this.localBounds(tenant, topic, chunkSessions);
       if (bounds.length === 0) return false;
       shares = [{ ...EVERYBODY, keys: undefined, bounds }];
     }
     const kept = duplicate(body.bytes.subarray(body.position, body.end));
     const state = { total: new InsertTotal(), open: shares.length, status: STATUS.OK, isTimedOut: false };
-    this.add({ peer, callId, body: kept, tenant, topic, isMarked: packetId !== 0, ...state }, shares);
+    this.add(
+      { peer, callId, body: kept, tenant, topic, chunkSessions, isMarked: packetId !== 0, ...state },
+      shares,
+    );
     return true;
   }
 
-  private isWide({ weight }: Span): boolean {
-    return weight > this.chunkSessions;
+  private chunkSessionsFor(bytes: number): number {
+    if (!this.options.hasBodies()) return Math.min(CHUNK_SESSIONS, Math.ceil(COPIED_BYTES_MAX / bytes));
+    return Math.min(
+      CHUNK_SESSIONS_MAX,
+      Math.max(CHUNK_SESSIONS, Math.ceil(bytes / LOGGED_BYTES_PER_SESSION)),
+    );
   }
 
-  private localBounds(tenant: string, topic: string): readonly string[] {
-    return this.options.sessions().subscribersOf(tenant)?.chunkBounds(topic, this.chunkSessions) ?? NONE;
+  private localBounds(tenant: string, topic: string, chunkSessions: number): readonly string[] {
+    return this.options.sessions().subscribersOf(tenant)?.chunkBounds(topic, chunkSessions) ?? NONE;
   }
 
   /** Divides a tenant's clients at the boundaries of its ranges, and returns the shares that overlap the spans. */
-  private sharesOf(tenant: string, spans: readonly Span[]): Share[] {
+  private sharesOf(tenant: string, spans: readonly Span[], chunkSessions: number): Share[] {
     const all = KEYS.ofTenant(tenant);
     const ranges = this.options.boundariesIn(all);
     const cuts = ranges.map(({ start }, at) => (at === 0 ? '' : boundAt(start)));
@@ -189,7 +204,7 @@ export class ChunkedFanout {
       if (chunk.from === cuts[at + 1]) return [];
       const keys = keysOfChunk(tenant, chunk, all);
       const wanted = spans.filter(span => overlap(span, keys));
-      const bounds = wanted.some(span => this.isWide(span)) ? undefined : NONE;
+      const bounds = wanted.some(({ weight }) => weight > chunkSessions) ? undefined : NONE;
       return wanted.length === 0 ? [] : [{ ...chunk, keys: intersection(range, all), bounds }];
     });
   }
@@ -237,7 +252,7 @@ export class ChunkedFanout {
     const section = line.sections.at(0)!;
     const { job, from, to, keys, chunksDone } = section;
     if (keys !== undefined && section.bounds === undefined) return this.readBounds(line, section, keys);
-    const bounds = (section.bounds ??= this.localBounds(job.tenant, job.topic));
+    const bounds = (section.bounds ??= this.localBounds(job.tenant, job.topic, job.chunkSessions));
     if (marksNext(section) && job.status !== STATUS.OK) {
       this.endSection(line, job.status);
       return this.resume(line);
@@ -247,8 +262,8 @@ export class ChunkedFanout {
   }
 
   private readBounds(line: Line, section: Section, span: Boundary): void {
-    const { tenant, topic } = section.job;
-    const body = new ByteWriter(64).text(tenant).text(topic).u32(this.chunkSessions).view();
+    const { tenant, topic, chunkSessions } = section.job;
+    const body = new ByteWriter(64).text(tenant).text(topic).u32(chunkSessions).view();
     this.options.reads().ask({ kind: READ.BOUNDS, span, body }, answer => {
       if (answer === undefined) return this.timeOut(line);
       const bounds: string[] = [];

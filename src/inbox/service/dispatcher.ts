@@ -1,21 +1,34 @@
-import { type ByteWriter, ByteReader as Reader } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
-import { countPushed, skipTarget, writeLost, writePush, writeQueued } from '../../contract/inbox-messages.js';
-import { Message, readMessage, remainingSeconds } from '../../contract/message.js';
+import { creditFor, writeLost, writePush } from '../../contract/inbox-push.js';
+import { remainingSeconds } from '../../contract/message.js';
+import { isReference, lifetimeOf } from '../../contract/queue-entry.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
+import { expanded } from '../state/bodies.js';
 import type { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
+import { type Deliveries, PushBatches, type PushTarget } from './push-batches.js';
+
+/** Gives a connection credit. A cursor of 0 continues after the last push. */
+export interface Grant {
+  readonly attachment: number;
+  readonly cursor: number;
+  readonly credit: number;
+  readonly takesBatches: boolean;
+}
 
 /** The delivery state of a connection that owns a session. */
-export class Owner {
+export class Owner implements PushTarget {
   /** The connection's mqtt thread, or a negative number for the pull of another gateway (pull-server.ts). */
   readonly peer: number;
   readonly attachment: number;
   /** The sequence number of the next message to push. */
   cursor: number;
-  /** The number of messages that the connection may still be sent. */
+  /** The units that the connection may still be sent (INBOX_PULL). */
   credit: number;
+  /** False if the connection's thread or gateway needs INBOX_MESSAGES. It never changes back to false. */
+  takesBatches: boolean;
+  deliveries: Deliveries | undefined;
   /** True while the connection is listed in `pumping`, waiting for messages to be read from storage. */
   isPumping = false;
   /** True if messages were pushed in this turn. The saved cursor and credit are restored if the transaction fails. */
@@ -23,7 +36,8 @@ export class Owner {
   savedCursor = 1;
   savedCredit = 0;
 
-  constructor(peer: number, attachment: number, cursor: number, credit: number) {
+  constructor(peer: number, { attachment, cursor, credit, takesBatches }: Grant) {
+    this.takesBatches = takesBatches;
     this.cursor = cursor;
     this.credit = credit;
     this.peer = peer;
@@ -56,7 +70,8 @@ export interface DispatcherOptions {
  * Pushes queued messages from the local replicas, to this node's connections and to other gateways. If a connection is caught up and has
  * credit, a message goes out straight from the log entry that brings it, at the end of the turn. Otherwise the message
  * waits for a PULL and is read back from storage. Each turn reads at most `PUMP_MESSAGES_MAX` messages per connection
- * and `PUMP_BYTES_MAX` in total, and none for a thread whose ring is full.
+ * and `PUMP_BYTES_MAX` in total, and none for a thread whose ring is full. Of a body (state/bodies.ts) only the
+ * Reference is pushed, and a thread that lacks the body asks for it (message-reads.ts).
  *
  * The dispatcher holds no durable state. A client that reconnects to another node is served there, from its first
  * unacknowledged message.
@@ -66,13 +81,9 @@ export class Dispatcher {
   private readonly owners = new Map<number, Owner>();
   private pumping: Owner[] = [];
   private touched: Owner[] = [];
+  private readonly batches = new PushBatches();
+  /** The INBOX_MESSAGES frames. */
   private readonly out = new FrameBatch();
-  /** The connection and the session of the batch's last frame, and the offset of that frame's count field. */
-  private lastPush: Owner | undefined;
-  private lastPushed: Session | undefined;
-  private lastPushCountAt = 0;
-  private readonly value = new Reader();
-  private readonly message = new Message();
   private readonly expiredSeqs: number[] = [];
   nowMs = 0;
 
@@ -80,10 +91,10 @@ export class Dispatcher {
     this.options = options;
   }
 
-  attach(peer: number, attachment: number, cursor: number, credit: number): Owner {
-    const owner = new Owner(peer, attachment, cursor, credit);
-    this.owners.set(attachment, owner);
-    if (credit > 0) this.pumpLater(owner);
+  attach(peer: number, grant: Grant): Owner {
+    const owner = new Owner(peer, grant);
+    this.owners.set(owner.attachment, owner);
+    if (owner.credit > 0) this.pumpLater(owner);
     return owner;
   }
 
@@ -98,48 +109,43 @@ export class Dispatcher {
     return this.owners.get(attachment);
   }
 
-  /** Adds to a connection's credit, and sets its cursor unless `fromSeq` is 0. */
-  grant(owner: Owner, fromSeq: number, credit: number): void {
+  grant(owner: Owner, { cursor, credit, takesBatches }: Grant): void {
     owner.credit += credit;
-    if (fromSeq !== 0) owner.cursor = fromSeq;
+    owner.takesBatches ||= takesBatches;
+    if (cursor !== 0) owner.cursor = cursor;
     this.pumpLater(owner);
   }
 
   /**
    * Pushes a newly queued message if its connection is caught up. The frame is sent only when the turn has committed.
    */
-  queued(session: Session, seq: number, bytes: Uint8Array, start: number, end: number): void {
+  queued(session: Session, seq: number, entry: Uint8Array): void {
     const owner = this.owners.get(session.attachment);
     if (owner === undefined || owner.credit === 0) return;
-    if (owner.cursor !== seq || owner.isPumping) return this.pumpLater(owner);
-    if (this.out.bytes > TURN_BYTES_MAX || this.options.congested(owner.peer)) return this.pumpLater(owner);
+    if (owner.cursor !== seq || this.bytes > TURN_BYTES_MAX || (!owner.takesBatches && isReference(entry)))
+      return this.pumpLater(owner);
     if (!owner.isTouched) {
+      if (this.options.congested(owner.peer)) return this.pumpLater(owner);
       owner.isTouched = true;
       owner.savedCursor = owner.cursor;
       owner.savedCredit = owner.credit;
       this.touched.push(owner);
     }
     owner.cursor++;
-    owner.credit--;
-    writeQueued(this.pushTo(owner, session), seq, bytes, start, end);
+    this.push(owner, session, seq, entry);
+  }
+
+  private push(owner: Owner, { recipient }: Session, seq: number, entry: Uint8Array): void {
+    const credit = owner.takesBatches ? Math.min(owner.credit, creditFor(entry.length)) : 1;
+    owner.credit -= credit;
+    if (owner.takesBatches) return this.batches.add(owner, recipient, seq, entry, credit);
+    writePush(this.out.begin(owner.peer, OP.INBOX_MESSAGES, recipient), owner.attachment, seq, entry);
     this.out.end();
   }
 
-  /**
-   * Returns the frame for a push to `owner`: the last frame if it goes to the same connection, and otherwise a new one.
-   */
-  private pushTo(owner: Owner, session: Session): ByteWriter {
-    const { out } = this;
-    if (this.lastPush === owner && this.lastPushed === session) {
-      const frame = out.reopen();
-      countPushed(frame, this.lastPushCountAt);
-      return frame;
-    }
-    const frame = out.begin(owner.peer, OP.INBOX_MESSAGES, session.recipient);
-    this.lastPush = owner;
-    this.lastPushed = session;
-    this.lastPushCountAt = writePush(frame, owner.attachment);
-    return frame;
+  /** The size of the pushes that have not been sent yet. */
+  private get bytes(): number {
+    return this.batches.bytes + this.out.bytes;
   }
 
   /** Makes the next turn look for stored messages. */
@@ -161,7 +167,7 @@ export class Dispatcher {
     }
     this.touched = [];
     this.out.clear();
-    this.lastPush = undefined;
+    this.batches.clear();
     for (const owner of this.owners.values()) this.pumpLater(owner);
   }
 
@@ -186,8 +192,8 @@ export class Dispatcher {
   }
 
   private send(): void {
-    this.lastPush = undefined;
     if (this.out.count > 0) this.out.sendAll(this.options.send);
+    this.batches.sendAll(this.options.send);
   }
 
   /** True if a connection waits for stored messages and its thread can take them now. */
@@ -199,7 +205,7 @@ export class Dispatcher {
     const waiting = this.pumping;
     this.pumping = [];
     for (const [i, owner] of waiting.entries()) {
-      if (this.out.bytes > PUMP_BYTES_MAX) {
+      if (this.bytes > PUMP_BYTES_MAX) {
         // The remaining connections are served first in the next turn.
         this.pumping = waiting.slice(i).concat(this.pumping);
         break;
@@ -215,33 +221,28 @@ export class Dispatcher {
 
   private pumpOne(owner: Owner, session: Session, { journal }: Sessions, reader: KvReader): void {
     const { nextSeq, sentSeq } = session;
-    const countMax = Math.min(owner.credit, PUMP_MESSAGES_MAX);
     let sent = 0;
     let last = nextSeq - 1;
     journal.scan(session, owner.cursor, reader, (seq, value) => {
-      if (sent === countMax || this.out.bytes > PUMP_BYTES_MAX) {
+      if (owner.credit === 0 || sent === PUMP_MESSAGES_MAX || this.bytes > PUMP_BYTES_MAX) {
         last = seq - 1;
         return false;
       }
       // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
       if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
       else {
-        writeQueued(this.pushTo(owner, session), seq, value);
-        this.out.end();
+        this.push(owner, session, seq, owner.takesBatches ? value : expanded(value, reader));
         sent++;
       }
       return true;
     });
     owner.cursor = last + 1;
-    owner.credit -= sent;
     if (this.expiredSeqs.length === 0) return;
     this.options.expired(session, this.expiredSeqs);
     this.expiredSeqs.length = 0;
   }
 
   private isExpired(value: Uint8Array): boolean {
-    const reader = this.value.over(value);
-    skipTarget(reader);
-    return remainingSeconds(readMessage(reader, this.message), this.nowMs) === 0;
+    return remainingSeconds(lifetimeOf(value), this.nowMs) === 0;
   }
 }

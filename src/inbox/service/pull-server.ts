@@ -1,5 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
+import { OP } from '../../contract/contract.js';
 import { GATEWAY_MESSAGE, type GatewayWire, readSpan } from '../../kv/propose/gateway-wire.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
@@ -8,16 +9,18 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Sessions } from '../state/sessions.js';
-import type { Dispatcher, Owner } from './dispatcher.js';
+import type { Dispatcher, Grant, Owner } from './dispatcher.js';
 
 /** The credit with which a gateway takes an attachment out of a pull. */
 export const RELEASE = 0xffff_ffff;
+/** A gateway adds this to a credit to ask for INBOX_BATCH, from range version 9 on. */
+export const TAKES_BATCHES = 0x8000_0000;
 /** At most about this many bytes are pushed beyond those that the gateway has passed on. */
 export const WINDOW_BYTES = 1024 * 1024;
 /** Both ends of a pull speak at least this often, so that a lost last message shows as a gap. */
 export const HEARTBEAT_MS = 2 * TIMINGS.raftHeartbeatMs;
-/** The offset of the attachment in an INBOX_MESSAGES frame. */
-export const ATTACHMENT_AT = 5;
+/** The offset of the body in a frame of the dispatcher. */
+export const BODY_AT = 5;
 
 /** A replica at one epoch and with one state. A snapshot or a failed transaction replaces the state. */
 export class Source {
@@ -87,7 +90,7 @@ export interface PullServerContext {
  * | message | layout |
  * | --- | --- |
  * | PULL | u53 pull, u53 index, u53 range, u53 epoch, span, u53 bytes passed on, any number of (u53 attachment, u53 cursor or 0 to continue, u32 credit to add or RELEASE) |
- * | PUSH | u53 pull, u32 nonce, u53 index, u53 the range's newest number, any number of (u53 cursor after this PUSH, blob INBOX_MESSAGES frame) |
+ * | PUSH | u53 pull, u32 nonce, u53 index, u53 the range's newest number, any number of (u53 cursor after this PUSH, blob INBOX_MESSAGES frame) or (u53 0, blob INBOX_BATCH frame) |
  * | PULL_ENDED | u53 pull |
  *
  * The nonce tells two streams apart that a repeated first PULL has opened. A replica may lag behind the ATTACH of which
@@ -111,9 +114,9 @@ export class PullServer {
   }
 
   /** Starts to push a session's messages to `peer`, which is a local thread or a stream. */
-  serve(source: Source, peer: number, attachment: number, cursor: number, credit: number): void {
-    const owner = this.context.dispatcher.attach(peer, attachment, cursor, credit);
-    if (!owner.fits(this.context.sessions().attached.get(attachment))) this.verify(owner, source);
+  serve(source: Source, peer: number, grant: Grant): void {
+    const owner = this.context.dispatcher.attach(peer, grant);
+    if (!owner.fits(this.context.sessions().attached.get(grant.attachment))) this.verify(owner, source);
   }
 
   private verify(owner: Owner, source: Source): void {
@@ -163,14 +166,20 @@ export class PullServer {
   private grant(stream: Stream, attachment: number, cursor: number, credit: number): void {
     const { dispatcher } = this.context;
     const owner = dispatcher.ownerOf(attachment);
+    const grant = {
+      attachment,
+      cursor,
+      credit: credit & ~TAKES_BATCHES,
+      takesBatches: credit >= TAKES_BATCHES,
+    };
     if (credit === RELEASE) {
       stream.attachments.delete(attachment);
       if (owner?.peer === stream.peer) dispatcher.detach(attachment);
-    } else if (owner?.peer === stream.peer) dispatcher.grant(owner, cursor, credit);
+    } else if (owner?.peer === stream.peer) dispatcher.grant(owner, grant);
     // After a split, a late PULL from the parent must not take an attachment back from the child.
     else if (cursor !== 0 && (this.byPeer.get(owner?.peer ?? 0)?.pull ?? 0) < stream.pull) {
       stream.attachments.add(attachment);
-      this.serve(stream.source, stream.peer, attachment, cursor, credit);
+      this.serve(stream.source, stream.peer, grant);
     }
   }
 
@@ -206,12 +215,13 @@ export class PullServer {
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const stream = this.byPeer.get(peer);
     if (stream === undefined) return false;
-    const attachment = this.reader.over(bytes, start + ATTACHMENT_AT, end).u53();
-    const owner = this.context.dispatcher.ownerOf(attachment);
-    if (owner === undefined) stream.attachments.delete(attachment);
-    this.pushOf(stream)
-      .u53(owner?.cursor ?? 0)
-      .blob(bytes, start, end);
+    let cursor = 0;
+    if (bytes[start] === OP.INBOX_MESSAGES) {
+      const attachment = this.reader.over(bytes, start + BODY_AT, end).u53();
+      cursor = this.context.dispatcher.ownerOf(attachment)?.cursor ?? 0;
+      if (cursor === 0) stream.attachments.delete(attachment);
+    }
+    this.pushOf(stream).u53(cursor).blob(bytes, start, end);
     stream.sentBytes += end - start;
     return true;
   }
@@ -220,7 +230,7 @@ export class PullServer {
     if (stream.push !== undefined) return stream.push;
     const { newest } = (stream.source.replica.state!.coprocessor as InboxCoprocessor).meta;
     this.written.push(stream);
-    stream.push = this.spare.pop()?.reset() ?? new ByteWriter(4096);
+    stream.push = this.spare.pop() ?? new ByteWriter(4096);
     return stream.push
       .u53(stream.pull)
       .u32(stream.nonce)
@@ -234,7 +244,7 @@ export class PullServer {
     const { store, wire } = this.context;
     for (const stream of this.written) {
       wire.send(stream.gateway, GATEWAY_MESSAGE.PUSH, stream.push!);
-      this.spare.push(stream.push!);
+      this.spare.push(stream.push!.reset());
       stream.push = undefined;
       stream.sentMs = store.env.clock.monotonicMs();
     }

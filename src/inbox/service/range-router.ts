@@ -116,6 +116,8 @@ export class RangeRouter {
           writer.raw(command, 0, contains(range, key) ? command.length : STEP_END),
         );
       }
+      case INBOX_COMMAND.PIN:
+        return proposer.scatter(routed, this.spanOf(body.text()), writer => writer.raw(command));
       default:
         proposer.scatter(routed, ALL, writer => writer.raw(command));
     }

@@ -6,6 +6,8 @@ export const READ = {
   WILL_PUBLISHED: 2,
   /** Asks for the sessions of a store's earlier incarnations (restart.ts). Body: u53 incarnation [u8 any, u8 isAlone]. */
   EARLIER: 3,
+  /** Reads queued messages (message-reads.ts). Layout: that of INBOX_READ [its reply]. */
+  MESSAGES: 4,
   /** Waits until all nodes have filters of the range. Layout: tenant and filters, or nothing for all filters. */
   ANNOUNCE: 10,
   /** Asks the range's leader who it is [RangeSetId]. */

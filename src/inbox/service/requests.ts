@@ -3,7 +3,7 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
-import { PullReader } from '../../contract/inbox-messages.js';
+import { PullReader } from '../../contract/inbox-push.js';
 import { readSubscriptions } from '../../contract/subscription.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { DELAYED_REFUSALS_MAX, type DelayedRefusal } from '../../kv/coprocessor/placements.js';
@@ -11,7 +11,7 @@ import { copyOf } from '../../kv/keys.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { DELAYED_VERSION } from '../../kv/replicated/records.js';
+import { BODIES_VERSION, DELAYED_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../state/commands.js';
@@ -21,6 +21,7 @@ import type { Attachments, Connection } from './attachments.js';
 import { ChunkedFanout } from './chunked-fanout.js';
 import { Claims } from './claims.js';
 import { FullRanges } from './full-ranges.js';
+import { MessageReads } from './message-reads.js';
 import type { RangeFilters } from './range-filters.js';
 import { RangeRouter } from './range-router.js';
 import type { InboxServiceOptions } from './service.js';
@@ -53,6 +54,7 @@ export class InboxRequests implements RangeProposerOwner {
   /** These are set by `open`, because the proposer needs this object as its owner. */
   claims!: Claims;
   router!: RangeRouter;
+  private messageReads!: MessageReads;
   private numbers!: AttachmentNumbers;
   private proposer!: RangeProposer<InboxCoprocessor>;
   private attachments!: Attachments;
@@ -72,6 +74,7 @@ export class InboxRequests implements RangeProposerOwner {
     this.out = out;
     this.fanout = new ChunkedFanout({
       chunkSessions: options.chunkSessions,
+      hasBodies: () => this.proposer.directory.version >= BODIES_VERSION,
       propose: (number, from, to, body) => {
         this.proposer.begin(SELF, number).u8(INBOX_COMMAND.INSERT_CHUNK).text(from).text(to).raw(body);
         this.proposer.end();
@@ -92,6 +95,8 @@ export class InboxRequests implements RangeProposerOwner {
     this.proposer = proposer;
     this.attachments = attachments;
     this.numbers = new AttachmentNumbers(proposer, store.env.random, options.isOnlyStore);
+    const reply = this.replyWith.bind(this);
+    this.messageReads = new MessageReads({ engine: options.engine, reads, attachments, sessions, reply });
     this.claims = new Claims({
       ...options,
       rangeFilters,
@@ -100,7 +105,7 @@ export class InboxRequests implements RangeProposerOwner {
       reads,
       attachments,
       sessions,
-      reply: (peer, callId, body) => this.replyWith(peer, callId, body),
+      reply,
       detachOrphan: (connection, will) => this.detachOrphan(connection, will),
     });
     const sweeps = (replica: Replica) => sweeper.sweeps(replica);
@@ -110,16 +115,10 @@ export class InboxRequests implements RangeProposerOwner {
 
   // -- Requests ------------------------------------------------------------------------------------------------
 
-  owns(op: Op): boolean {
-    return op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE;
-  }
-
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
   handle(peer: number, op: Op, callId: number, body: ByteReader): void {
-    if (op === OP.INBOX_PULL) {
-      const { attachment, fromSeq, credit } = this.pull.over(body);
-      return this.attachments.grant(peer, attachment, fromSeq, credit);
-    }
+    if (op === OP.INBOX_PULL) return this.attachments.grant(peer, this.pull.over(body));
+    if (op === OP.INBOX_READ) return this.messageReads.handle(peer, callId, body.raw(body.remaining));
     const kind = COMMAND_OF[op]!;
     if (kind === INBOX_COMMAND.INSERT && this.fullRanges.refuses(body))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));

@@ -251,9 +251,21 @@ export class InboxService implements ApplyListener {
 
   // -- Events of the local replicas ----------------------------------------------------------------------------
 
-  readonly queued = (session: Session, seq: number, bytes: Uint8Array, start: number, end: number): void => {
-    this.dispatcher.queued(session, seq, bytes, start, end);
+  readonly queued = (session: Session, seq: number, entry: Uint8Array): void => {
+    this.dispatcher.queued(session, seq, entry);
   };
+
+  /** A range that is being counted makes the share too low, which only postpones a split. */
+  storedShare(): number {
+    const { savedBytes } = this.options.journal.bodies;
+    if (savedBytes === 0) return 1;
+    let queuedBytes = 0;
+    for (const { state } of this.proposer.directory.replicas) {
+      const { tally } = state!.coprocessor as InboxCoprocessor;
+      if (tally.isExact) queuedBytes += tally.total.bytes;
+    }
+    return Math.max(0, 1 - savedBytes / queuedBytes);
+  }
 
   sessionLost(attachment: number): void {
     this.lost.push(attachment);

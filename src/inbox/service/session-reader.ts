@@ -25,13 +25,14 @@ import {
   type SubscriptionScan,
 } from '../../clients/questions.js';
 import { type ClientKey, type ClientSource, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
-import { skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { EntryHead } from '../../contract/queue-entry.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, kindAt, prefixEnd, SERVICE, tenantOf } from '../../kv/keys.js';
 import { type Boundary, contains, entriesIn, intersection, onlyKey, overlap } from '../../kv/kv.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
+import { expanded } from '../state/bodies.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
 import type { QueueJournal } from '../state/journal.js';
 import { DATA, type DataKind, InboxKeys, KIND } from '../state/keys.js';
@@ -179,7 +180,7 @@ export class SessionReader implements Responder<StoreKind> {
     let next: string | undefined;
     this.options.journal.scan(session, fromSeq, this.options.engine, (seq, value) => {
       if (views.isFull) next = String(seq);
-      else views.add(readQueued(this.reader.over(value), message));
+      else views.add(readQueued(this.reader.over(expanded(value, this.options.engine)), message));
       return next === undefined;
     });
     return { items: views.items, next };
@@ -268,10 +269,6 @@ export class SessionReader implements Responder<StoreKind> {
 
 /** Reads a queued message (state/keys.ts) with the QoS and the RETAIN flag that its receiver gets. */
 function readQueued(reader: ByteReader, into: Message): Message {
-  const { position } = reader;
-  const qos = reader.u8();
-  const retain = (reader.u8() & 1) === 1;
-  reader.position = position;
-  skipTarget(reader);
-  return Object.assign(readMessage(reader, into), { qos, retain });
+  const { qos, retain } = new EntryHead(reader);
+  return Object.assign(readMessage(reader, into), { qos, retain: retain === 1 });
 }

@@ -103,6 +103,9 @@ export class Sweeper {
         proposer.submitTo(span.start, new ByteWriter(64).u8(INBOX_COMMAND.REKEY).text(tenant).view());
     }
     this.detachGone(sessions, nowMs);
+    for (const replica of directory.replicas)
+      if (this.sweeps(replica) && (replica.state!.coprocessor as InboxCoprocessor).pins.second())
+        proposer.submitIn(replica.heldBoundary!, Uint8Array.of(INBOX_COMMAND.UNPIN));
   }
 
   /** Returns true if this store takes care of an entry. Only garbage is deleted after its tenant has moved out. */

@@ -97,6 +97,13 @@ export const INBOX_COMMAND = {
   DELAYED_DELETE: 32,
   /** Imports a delayed message, as a step like ADD. Layout: tenant, text DELAYED_ADDRESS, DelayedMessage. */
   ADD_DELAYED: 33,
+
+  // The commands for the bodies of an import (body-pins.ts) exist from range version 9 on.
+
+  /** Pins a body in all ranges of its tenant. It is no step. Layout: tenant, Entry with a Reference, Message. */
+  PIN: 34,
+  /** Removes some of the range's pins. */
+  UNPIN: 35,
 } as const;
 export type CommandKind = (typeof INBOX_COMMAND)[keyof typeof INBOX_COMMAND];
 

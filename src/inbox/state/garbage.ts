@@ -1,8 +1,9 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { DROP } from '../../base/metrics.js';
+import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53, tenantOf } from '../../kv/keys.js';
-import { entriesIn } from '../../kv/kv.js';
+import { removeSome } from '../../kv/replicated/spans.js';
 import { returnableTo } from './group-messages.js';
 import { DATA, KIND } from './keys.js';
 import type { DropSink } from './queue.js';
@@ -52,9 +53,8 @@ export class Garbage {
   /** Deletes some entries of the session with the given `g` entry. Returns true when none is left. */
   private step(key: Uint8Array, value: Uint8Array, writer: KvWriter): boolean {
     if (value.length > 0) return this.stepWithGroups(key, new ByteReader(value), writer);
-    const found = entriesIn(writer, this.sessions.keys.dataBeside(key), COLLECT_MAX);
-    for (const [one] of found) writer.remove(one);
-    return found.length < COLLECT_MAX;
+    const { keys, journal } = this.sessions;
+    return removeSome(writer, keys.dataBeside(key), COLLECT_MAX, journal.bodies) < COLLECT_MAX;
   }
 
   private stepWithGroups(garbage: Uint8Array, value: ByteReader, writer: KvWriter): boolean {
@@ -66,7 +66,7 @@ export class Garbage {
     let bytes = 0;
     let isLast = true;
     writer.scan(start, end, (key, entry) => {
-      bytes += entry.length;
+      bytes += key[start.length] === DATA.QUEUED ? entryBytes(entry) : entry.length;
       isLast = found.push([copyOf(key), copyOf(entry)]) < RETURN_ENTRIES_MAX && bytes < RETURN_BYTES_MAX;
       return isLast;
     });
@@ -74,6 +74,7 @@ export class Garbage {
     for (const [key, entry] of found) {
       writer.remove(key);
       if (key[start.length] !== DATA.QUEUED) continue;
+      sessions.journal.bodies.count(entry, -1);
       if (returnableTo(entry, readOrdered53(key, start.length + 1), sentSeq) === '') lost++;
       else sessions.groupMessages.add(client, { number: meta.nextNumber(), entry }, writer);
     }

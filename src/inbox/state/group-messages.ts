@@ -1,8 +1,10 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { groupOfEntry, readSeq, readSeqCount } from '../../contract/inbox-messages.js';
+import { readSeq, readSeqCount } from '../../contract/inbox-messages.js';
+import { groupOfEntry } from '../../contract/queue-entry.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
 import { isEmpty } from '../../kv/kv.js';
+import { expanded } from './bodies.js';
 import { type Client, InboxKeys, NUMBER_BYTES, nameOf } from './keys.js';
 import type { Session } from './session.js';
 
@@ -52,7 +54,7 @@ export class GroupMessages {
   }
 
   add(client: Client, { number, entry }: ReturnedMessage, writer: KvWriter): void {
-    writer.put(this.keys.returned(client, number), entry);
+    writer.put(this.keys.returned(client, number), expanded(entry, writer));
     this.addReturner(client);
     this.onReturned?.(client);
   }

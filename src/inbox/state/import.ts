@@ -1,13 +1,15 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
-import { groupOfEntry, skipTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { groupOfEntry } from '../../contract/queue-entry.js';
 import { readSubscriptions, type Subscription, writeSubscriptions } from '../../contract/subscription.js';
-import { type ImportProgress, peekSource } from '../../kv/coprocessor/import-progress.js';
-import type { KvWriter } from '../../kv/engine/engine.js';
+import { behindStep, type ImportProgress, peekSource } from '../../kv/coprocessor/import-progress.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { messageOf } from './bodies.js';
+import type { BodyPins } from './body-pins.js';
 import { bytesOf, type DeliveredSet, readDeliveredSet } from './delivered-set.js';
 import { DATA } from './keys.js';
 import type { SessionLifecycle } from './lifecycle.js';
@@ -131,6 +133,7 @@ export class SessionImporter {
   private readonly lifecycle: SessionLifecycle;
   private readonly queue: Queue;
   private readonly progress: ImportProgress;
+  private readonly pins: BodyPins;
   private readonly message = new Message();
 
   constructor(
@@ -139,7 +142,9 @@ export class SessionImporter {
     lifecycle: SessionLifecycle,
     queue: Queue,
     progress: ImportProgress,
+    pins: BodyPins,
   ) {
+    this.pins = pins;
     this.meta = meta;
     this.sessions = sessions;
     this.lifecycle = lifecycle;
@@ -147,10 +152,20 @@ export class SessionImporter {
     this.progress = progress;
   }
 
+  /** Like `acceptStep`, but a step whose bodies are no longer pinned is ignored until the import is repeated. */
+  private accept(input: ByteReader, entries: readonly QueuedEntry[], reader: KvReader): boolean {
+    this.pins.renew();
+    return (
+      entries.every(({ value }) => this.pins.covers(value, reader)) && this.progress.acceptStep(input, reader)
+    );
+  }
+
   add(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    if (!this.progress.acceptStep(input, writer) || input.remaining === 0) return;
-    const exported = readSessionExport(input);
+    const body = behindStep(input);
+    if (body.remaining === 0) return void this.accept(input, [], writer);
+    const exported = readSessionExport(body);
+    if (!this.accept(input, exported.queue, writer)) return;
     const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = exported;
     if (!this.meta.placements.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
@@ -196,10 +211,13 @@ export class SessionImporter {
 
   addQueued(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    if (!this.progress.acceptStep(input, writer) || input.remaining === 0) return;
-    const session = this.sessions.load(input.text(), input.text(), writer);
+    const body = behindStep(input);
+    if (body.remaining === 0) return void this.accept(input, [], writer);
+    const [tenant, clientId, entries] = [body.text(), body.text(), readEntries(body)];
+    if (!this.accept(input, entries, writer)) return;
+    const session = this.sessions.load(tenant, clientId, writer);
     if (session !== undefined && this.meta.placements.admits(session.tenant, source))
-      this.takeQueue(session, source, readEntries(input), writer);
+      this.takeQueue(session, source, entries, writer);
   }
 
   /** Imports a delayed message. It was accepted before, so the limits do not apply. */
@@ -228,15 +246,14 @@ export class SessionImporter {
         this.queue.markGroupMessages(session);
       if (isSameSource && (!session.isAttached || seq <= session.sentSeq))
         this.queue.put(session, seq, value, writer);
-      else if (isSameSource || this.isWanted(value, subscriptions)) this.queue.append(session, value, writer);
+      else if (isSameSource || this.isWanted(messageOf(value, writer), subscriptions))
+        this.queue.append(session, value, writer);
     }
     this.sessions.touch(session);
   }
 
-  private isWanted(value: Uint8Array, subscriptions: readonly Subscription[]): boolean {
-    const reader = this.sessions.reader.over(value);
-    skipTarget(reader);
-    const { topic } = readMessage(reader, this.message);
+  private isWanted(message: Uint8Array, subscriptions: readonly Subscription[]): boolean {
+    const { topic } = readMessage(this.sessions.reader.over(message), this.message);
     const name = Buffer.from(topic).toString('utf8');
     return subscriptions.some(({ filter }) => {
       const parsed = parseFilter(filter, PROTOCOL_TOPIC_LIMITS);

@@ -3,10 +3,12 @@ import { STATUS } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import { type Addressee, InsertOutcome, InsertReader, isToBeDrawn } from '../../contract/inbox-messages.js';
+import { isReturnedId } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
-import { DELAYED_VERSION } from '../../kv/replicated/records.js';
+import { DELAYED_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { type DeliveredSet, hasServed, join, memberName, NO_RECEIVERS, unserved } from './delivered-set.js';
+import { EntryBuilder } from './entry-builder.js';
 import {
   addMembers,
   deliveredIn,
@@ -31,6 +33,7 @@ export class Insertion {
   private readonly publishers: PublisherDedup;
   private readonly queue: Queue;
   private readonly request = new InsertReader();
+  private readonly entries: EntryBuilder;
   private readonly outcome = new InsertOutcome();
 
   constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, queue: Queue) {
@@ -38,6 +41,7 @@ export class Insertion {
     this.meta = meta;
     this.publishers = publishers;
     this.queue = queue;
+    this.entries = new EntryBuilder(this.request, meta, sessions.journal);
   }
 
   /**
@@ -196,24 +200,44 @@ export class Insertion {
     const { request } = this;
     const hasCopies = !this.meta.replay;
     const matched = this.sessions.subscribersOf(tenant)?.match(request, chunk, hasCopies, clientFilter);
-    for (const wanted of matched ?? NONE) {
+    if (matched === undefined) return;
+    // A chunk may be small, but its message has many receivers.
+    this.entries.begin(chunk.from === '' && chunk.to === '' ? matched.length : Number.POSITIVE_INFINITY);
+    for (const wanted of matched) {
       if (wanted.session?.isCached !== true)
         wanted.session = this.sessions.load(tenant, wanted.clientId, writer);
-      const result = this.queue.enqueue(wanted.session, wanted, request, writer);
-      if (result !== INSERT_RESULT.GONE) this.outcome.add(wanted.clientId, result);
+      if (wanted.session === undefined) continue;
+      const entry = this.entries.entryFor(wanted, writer);
+      this.outcome.add(wanted.clientId, this.queue.enqueue(wanted.session, entry, writer));
     }
   }
 
   private toAddressees(tenant: string, all: readonly Addressee[], writer: KvWriter): void {
+    this.entries.begin(all.length);
     for (const one of all) this.outcome.add(one.clientId, this.toAddressee(tenant, one, writer));
   }
 
   private toAddressee(tenant: string, one: Addressee, writer: KvWriter): InsertResult {
     const { request } = this;
     if (one.clientId !== DELAYED_ADDRESS || this.meta.version < DELAYED_VERSION)
-      return this.queue.enqueueFor(tenant, one, request, writer);
+      return this.toClient(tenant, one, writer);
     const { payloadStart, payloadEnd } = request.message;
     return this.sessions.delayed.insert(tenant, request.bytes.subarray(payloadStart, payloadEnd), writer);
+  }
+
+  private toClient(tenant: string, one: Addressee, writer: KvWriter): InsertResult {
+    const { clientId, group } = one;
+    const { entries, meta, queue } = this;
+    const isMember = group !== '' && clientId !== '' && !meta.replay;
+    if (isMember && meta.version >= RETURNS_VERSION) {
+      const entry = entries.memberEntryFor(one, group, writer);
+      const isReturned = isReturnedId(this.request.deduplicationId);
+      return queue.enqueueReturnable({ tenant, clientId }, entry, isReturned, writer);
+    }
+    const session = this.sessions.load(tenant, clientId, writer);
+    if (session === undefined) return INSERT_RESULT.GONE;
+    const entry = isMember ? entries.memberEntryFor(one, '', writer) : entries.entryFor(one, writer);
+    return queue.enqueue(session, entry, writer);
   }
 
   /** Returns the set of clients to which the current request has delivered the message. */

@@ -1,12 +1,13 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import { messageOffset } from '../../contract/queue-entry.js';
 import { Tail } from './tail.js';
 
 /** A record of the journal (journal.ts) is a sequence of lines. Each starts with its kind, and `tail` is a u32 id. */
 const LINE = {
   /** Layout: tail, tenant, client id, u53 instance, u8 isByClient, u53 nextSeq, u32 messages, u53 bytes. */
   OPEN: 1,
-  /** Sets the Message for the lines that follow in the record. Layout: blob. */
+  /** Sets the Message, or its Reference, for the lines that follow in the record. Layout: blob. */
   MESSAGE: 2,
   /** Sets the part of a queued value that precedes the Message: QoS, flags and subscription ids. Layout: blob. */
   TARGET: 3,
@@ -23,7 +24,9 @@ const LINE = {
 
 /** A record counts as at least this large, which bounds the number of records. */
 const RECORD_BYTES_MIN = 512;
-const SLAB_BYTES = 64 * 1024;
+/** A larger value bypasses the journal, because it fills pages of its own anyway. */
+export const VALUE_BYTES_MAX = 64 * 1024;
+const SLAB_BYTES = VALUE_BYTES_MAX;
 
 /** Receives the lines of a record that is replayed. */
 export interface LineVisitor {
@@ -68,19 +71,16 @@ export class JournalRecord {
     this.value = undefined;
   }
 
-  /** Notes an appended value, whose Message starts at `messageAt`. Returns a copy that stays valid. */
-  append(id: number, source: ByteWriter, messageAt: number): Uint8Array {
-    const { bytes, length } = source;
+  /** Notes an appended value, which `newValue` has returned. */
+  append(id: number, value: Uint8Array): void {
     const { lines } = this;
-    let { value } = this;
-    if (value === undefined) lines.u8(LINE.MESSAGE).blob(bytes, messageAt, length);
-    if (value?.length !== length || !startsAlike(value, bytes, messageAt)) {
-      lines.u8(LINE.TARGET).blob(bytes, 0, messageAt);
-      this.value = value = this.allocate(length);
-      value.set(source.view());
+    if (value !== this.value) {
+      const messageAt = messageOffset(value);
+      if (this.value === undefined) lines.u8(LINE.MESSAGE).blob(value, messageAt);
+      lines.u8(LINE.TARGET).blob(value, 0, messageAt);
+      this.value = value;
     }
     lines.u8(LINE.APPEND).u32(id);
-    return value;
   }
 
   remove(id: number, seq: number, valueBytes: number): void {
@@ -99,9 +99,18 @@ export class JournalRecord {
     this.lines.u8(LINE.CLOSE).u32(id);
   }
 
+  /** Joins the parts of a value in memory that is never reused. */
+  newValue(target: Uint8Array, message: Uint8Array): Uint8Array {
+    const value = this.allocate(target.length + message.length);
+    value.set(target);
+    value.set(message, target.length);
+    return value;
+  }
+
   private allocate(length: number): Uint8Array {
+    if (length > VALUE_BYTES_MAX) return Buffer.allocUnsafeSlow(length);
     if (this.slabUsed + length > this.slab.length) {
-      this.slab = Buffer.allocUnsafeSlow(Math.max(length, SLAB_BYTES));
+      this.slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
       this.slabUsed = 0;
     }
     this.copiedBytes += length;
@@ -118,12 +127,8 @@ export class JournalRecord {
       if (kind === LINE.APPEND) visitor.append(reader.u32(), value);
       else if (kind === LINE.REMOVE) visitor.remove(reader.u32(), reader.u53(), reader.u32());
       else if (kind === LINE.MESSAGE) message = reader.blob();
-      else if (kind === LINE.TARGET) {
-        const target = reader.blob();
-        value = this.allocate(target.length + message.length);
-        value.set(target);
-        value.set(message, target.length);
-      } else if (kind === LINE.OPEN) visitor.open(readTail(reader));
+      else if (kind === LINE.TARGET) value = this.newValue(reader.blob(), message);
+      else if (kind === LINE.OPEN) visitor.open(readTail(reader));
       else if (kind === LINE.ADD_RECEIPT) visitor.addReceipt(reader.u32(), reader.u53());
       else if (kind === LINE.REMOVE_RECEIPT) visitor.removeReceipt(reader.u32(), reader.u53());
       else if (kind === LINE.CLOSE) visitor.close(reader.u32());
@@ -149,9 +154,4 @@ function readTail(reader: ByteReader): Tail {
     queueMessages: reader.u32(),
     queueBytes: reader.u53(),
   });
-}
-
-function startsAlike(one: Uint8Array, other: Uint8Array, count: number): boolean {
-  for (let at = 0; at < count; at++) if (one[at] !== other[at]) return false;
-  return true;
 }

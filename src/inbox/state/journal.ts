@@ -4,10 +4,11 @@ import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, isEmpty, overlap, type StoreJournal, wholeService } from '../../kv/kv.js';
 import { RECORD } from '../../kv/replicated/records.js';
-import { JournalRecord, type LineVisitor } from './journal-record.js';
+import { Bodies } from './bodies.js';
+import { JournalRecord, type LineVisitor, VALUE_BYTES_MAX } from './journal-record.js';
 import { DATA, InboxKeys } from './keys.js';
 import { Session } from './session.js';
-import { copyCounters, type QueueOwner, type QueueVisitor, scanKeys, Tail } from './tail.js';
+import { copyCounters, getKeyed, type QueueOwner, type QueueVisitor, scanKeys, Tail } from './tail.js';
 
 export interface JournalLimits {
   /** A checkpoint starts when the records or the tails reach these sizes. At twice either, queues write through. */
@@ -35,8 +36,6 @@ export function journalLimitsFor(memoryBytes: number): Partial<JournalLimits> {
   return { recordsBytes: share * JOURNAL_LIMITS.recordsBytes, tailsBytes: share * JOURNAL_LIMITS.tailsBytes };
 }
 
-/** A larger message is written through, because it fills pages of its own anyway. */
-const VALUE_BYTES_MAX = 64 * 1024;
 /** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
 const TAIL_SEQS_MAX = 8192;
 /** Further receipts get keys, because a tail searches its receipts one by one. */
@@ -75,6 +74,7 @@ const ALL = wholeService(SERVICE.SESSIONS);
 export class QueueJournal implements StoreJournal {
   /** The number of completed checkpoints. */
   checkpoints = 0;
+  readonly bodies = new Bodies();
   private readonly limits: JournalLimits;
   private readonly tails = new Map<string, Map<string, Tail>>();
   private tailsBytes = 0;
@@ -133,11 +133,14 @@ export class QueueJournal implements StoreJournal {
     return oldest;
   }
 
-  /** Returns a queued message, or undefined if the queue does not hold it. The bytes are valid until the next read. */
+  /**
+   * Returns a queue's entry, or undefined if it is gone. An entry that holds its Message is valid until the next read,
+   * and one with a Reference for good.
+   */
   get(owner: QueueOwner, seq: number, reader: KvReader): Uint8Array | undefined {
     const { keys } = this;
     const tail = this.tailOf(owner);
-    return tail === undefined ? reader.get(keys.seq(owner, DATA.QUEUED, seq)) : tail.get(seq, keys, reader);
+    return tail === undefined ? getKeyed(owner, seq, keys, reader) : tail.get(seq, keys, reader);
   }
 
   // -- Changing queues -----------------------------------------------------------------------------------------
@@ -147,14 +150,20 @@ export class QueueJournal implements StoreJournal {
     this.record.endMessage();
   }
 
+  /** Joins the parts of an entry in memory that the journal may keep. */
+  newEntry(target: Uint8Array, message: Uint8Array = NO_BYTES): Uint8Array {
+    return this.record.newValue(target, message);
+  }
+
   /**
-   * Appends a value whose Message starts at `messageAt`, before the owner's counters change. If this method or `remove`
-   * returns false, the caller must call `writeTail` and change the keys itself.
+   * Appends an entry from `newEntry`, before the owner's counters change. If this method or `remove` returns false, the
+   * caller must call `writeTail` and change the keys itself.
    */
-  append(owner: QueueOwner, value: ByteWriter, messageAt: number): boolean {
+  append(owner: QueueOwner, value: Uint8Array): boolean {
     const tail = value.length > VALUE_BYTES_MAX ? undefined : this.tailToChange(owner);
     if (tail === undefined) return false;
-    this.tailsBytes += tail.append(this.record.append(tail.id, value, messageAt));
+    this.record.append(tail.id, value);
+    this.tailsBytes += tail.append(value);
     return true;
   }
 
@@ -234,9 +243,15 @@ export class QueueJournal implements StoreJournal {
     this.close(tail);
   }
 
-  discard(span: Boundary): void {
+  discard(span: Boundary, writer: KvWriter): void {
     if (!overlap(span, ALL)) return;
-    for (const tail of this.allTails()) if (contains(span, this.keys.session(tail))) this.close(tail);
+    for (const tail of this.allTails()) {
+      if (!contains(span, this.keys.session(tail))) continue;
+      // The deletion of the span releases the body of each key, so the keys must be exactly the entries that count.
+      for (const seq of tail.removed ?? []) writer.remove(this.keys.seq(tail, DATA.QUEUED, seq));
+      for (const entry of tail.appended) if (entry !== undefined) this.bodies.count(entry, -1);
+      this.close(tail);
+    }
   }
 
   private close(tail: Tail): void {
@@ -266,8 +281,7 @@ export class QueueJournal implements StoreJournal {
 
   finish(writer: KvWriter): void {
     const { record, recordSizes } = this;
-    if (record.lines.length === 0) return;
-    if (recordSizes.length > 0 || this.tails.size > 0) {
+    if (record.lines.length > 0 && (recordSizes.length > 0 || this.tails.size > 0)) {
       if (recordSizes.length === 0) writer.setHasJournal?.(true);
       writer.put(this.keyOf(this.firstRecord + recordSizes.length), record.lines.view());
       this.countRecord(record.bytes);

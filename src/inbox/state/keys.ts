@@ -2,6 +2,8 @@ import { ByteWriter } from '../../base/bytes.js';
 import { DELAYED_ADDRESS, type DelayedId } from '../../contract/delayed.js';
 import {
   KIND_CLIENT,
+  kindAt,
+  localKindOf,
   ordered53,
   prefixEnd,
   rawText,
@@ -19,7 +21,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | --- | --- | --- |
  * | s | Session (session.ts) | the session's record |
  * | d instance f filter | u8 options, u32 subscription id | a subscription |
- * | d instance q seq | u8 QoS, u8 flags, u8 s, s × u32 subscription ids, [text group], Message | a queued or in-flight message |
+ * | d instance q seq | Entry (contract/queue-entry.ts) | a queued or in-flight message |
  * | d instance o seq | empty | PUBREC has arrived, and PUBREL is owed |
  * | d instance r packet id | empty | a QoS 2 publish was received, and its PUBREL was not |
  * | d instance r packet id | Progress (progress.ts) | a partial mark: not all receivers have the QoS 2 message yet |
@@ -29,7 +31,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | x due instance | client id | the time at which the session expires |
  * | g 0 instance | empty | entries under `d instance` remain to be deleted |
  * | g 0 instance | text client id, u53 sentSeq | the same, and messages of shared groups among them to be returned |
- * | h number | as `q` | a message that was returned to its shared group (group-messages.ts) |
+ * | h number | Entry with its Message | a message that was returned to its shared group (group-messages.ts) |
  *
  * A tenant's delayed messages follow the prefix of `DELAYED_ADDRESS`, and so read as entries of an empty client id.
  *
@@ -221,6 +223,17 @@ export class InboxKeys {
       ? this.received(address, receipt)
       : this.seq(address, DATA.OWED, receipt - OWED_FROM);
   }
+}
+
+/** The kind of a range's own keys that pin bodies (body-pins.ts). */
+export const KIND_PIN = 0x62;
+
+/** Returns true if the value of a key, which may belong to any service, is an entry that can refer to a body. */
+export function holdsEntry(key: Uint8Array): boolean {
+  if (key[0] !== SERVICE.SESSIONS) return localKindOf(key, SERVICE.SESSIONS) === KIND_PIN;
+  let at = kindAt(key);
+  if (key[at] === KIND.CLIENTS) at = key.indexOf(0, at) + 1;
+  return key[at] === KIND.DATA && key[at + 1 + NUMBER_BYTES] === DATA.QUEUED;
 }
 
 /** Returns the deadline in a key that `InboxKeys.due` or `InboxKeys.delayed` built. */

@@ -3,15 +3,8 @@ import { DROP, type Drop } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, type QueueLimits } from '../../contract/inbox.js';
-import {
-  type Addressee,
-  type InsertReader,
-  readReleased,
-  readSeq,
-  readSeqCount,
-  writeTargetPart,
-} from '../../contract/inbox-messages.js';
-import { isReturnedId } from '../../contract/will.js';
+import { readReleased, readSeq, readSeqCount } from '../../contract/inbox-messages.js';
+import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { BACKLOG_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
@@ -43,14 +36,8 @@ export function allowanceBytesOf(session: Session, allowance: Allowance): number
   return session.isStalled ? allowance.stalledBytes : allowance.readingBytes;
 }
 
-/** Receives each message that is queued for an attached session. The bytes are valid only during the call. */
-export type QueuedSink = (
-  session: Session,
-  seq: number,
-  bytes: Uint8Array,
-  start: number,
-  end: number,
-) => void;
+/** Receives each message that is queued for an attached session. Sessions with the same options share the entry. */
+export type QueuedSink = (session: Session, seq: number, entry: Uint8Array) => void;
 
 /** Is told of accepted messages that a client does not get, and that no reply reports. */
 export type DropSink = (client: Client, reason: Drop, messages: number) => void;
@@ -103,41 +90,18 @@ export class Queue {
     if (input.u8() === 1) this.sessions.journal.addReceipt(session, packetId, writer);
   }
 
-  /** Appends a message to the queue of a session, if that exists, and returns one of INSERT_RESULT. */
-  enqueue(
-    session: Session | undefined,
-    { qos, retain, ids }: Omit<Addressee, 'group' | 'draw'>,
-    { messageAt, messageEnd, bytes }: InsertReader,
-    writer: KvWriter,
-  ): InsertResult {
-    if (session === undefined) return INSERT_RESULT.GONE;
-    const value = writeTargetPart(this.sessions.value.reset(), qos, retain, ids);
-    const targetBytes = value.length;
-    value.raw(bytes, messageAt, messageEnd);
-    return this.appendValue(session, writer, targetBytes);
-  }
-
-  /** Like `enqueue`, for a client that is addressed by name. A member whose session has ended returns the message. */
-  enqueueFor(tenant: string, addressee: Addressee, request: InsertReader, writer: KvWriter): InsertResult {
-    const { clientId, group, qos, retain, ids } = addressee;
-    const { sessions, meta } = this;
-    const session = sessions.load(tenant, clientId, writer);
-    if (group === '' || clientId === '' || meta.replay)
-      return this.enqueue(session, addressee, request, writer);
-    const isReturnable = meta.version >= RETURNS_VERSION;
-    const value = writeTargetPart(sessions.value.reset(), qos, retain, ids, true, isReturnable ? group : '');
-    const targetBytes = value.length;
-    value.raw(request.bytes, request.messageAt, request.messageEnd);
-    if (session !== undefined) {
-      if (isReturnable) this.markGroupMessages(session);
-      // A returned message was accepted before and takes no new space, so the queue limits do not drop it.
-      if (!isReturnable || !isReturnedId(request.deduplicationId))
-        return this.appendValue(session, writer, targetBytes);
-      this.store(session, writer, targetBytes);
-      return INSERT_RESULT.QUEUED;
+  /**
+   * Appends a message for a member of a shared group, and returns one of INSERT_RESULT. A member whose session has ended
+   * returns the message. One that `isReturned` was accepted before and takes no new space, so no limit drops it.
+   */
+  enqueueReturnable(client: Client, entry: Uint8Array, isReturned: boolean, writer: KvWriter): InsertResult {
+    const session = this.sessions.load(client.tenant, client.clientId, writer);
+    if (session === undefined) this.addReturned(client, entry, writer);
+    else {
+      this.markGroupMessages(session);
+      if (!isReturned) return this.enqueue(session, entry, writer);
+      this.store(session, entry, entryBytes(entry), writer);
     }
-    if (!isReturnable) return INSERT_RESULT.GONE;
-    this.addReturned({ tenant, clientId }, value.view(), writer);
     return INSERT_RESULT.QUEUED;
   }
 
@@ -148,18 +112,19 @@ export class Queue {
     this.sessions.groupMessages.track(session);
   }
 
-  /** Appends an encoded message to a session's queue, subject to the queue limits. */
+  /** Appends an imported entry to a session's queue, subject to the queue limits. */
   append(session: Session, value: Uint8Array, writer: KvWriter): void {
-    this.sessions.value.reset().raw(value);
-    if (this.appendValue(session, writer) !== INSERT_RESULT.QUEUED)
+    const { journal } = this.sessions;
+    journal.endMessage();
+    if (this.enqueue(session, journal.newEntry(value), writer) !== INSERT_RESULT.QUEUED)
       this.listener.dropped(session, DROP.QUEUE_FULL, 1);
   }
 
-  /** Appends the value in `sessions.value`. It bypasses the journal unless the offset of its Message is given. */
-  private appendValue(session: Session, writer: KvWriter, messageAt?: number): InsertResult {
+  /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
+  enqueue(session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
     const limits = session.queueLimits ?? this.limits;
     const allowanceBytes = allowanceBytesOf(session, this.allowance);
-    const bytes = this.sessions.value.length;
+    const bytes = entryBytes(entry);
     let result: InsertResult = INSERT_RESULT.QUEUED;
     for (;;) {
       const admission = admissionOf(limits, session.queueMessages, session.queueBytes, bytes, allowanceBytes);
@@ -173,26 +138,30 @@ export class Queue {
       if (admission === 'refused' || !this.dropOldest(session, writer)) return INSERT_RESULT.DROPPED_NEWEST;
       result = INSERT_RESULT.DROPPED_OLDEST;
     }
-    this.store(session, writer, messageAt);
+    this.store(session, entry, bytes, writer);
     return result;
   }
 
-  /** Like `appendValue`, but without the queue limits. */
-  private store(session: Session, writer: KvWriter, messageAt: number | undefined): void {
-    const { value, journal } = this.sessions;
-    const bytes = value.length;
-    const isInJournal = messageAt !== undefined && journal.append(session, value, messageAt);
+  /** Like `enqueue`, but without the queue limits. */
+  private store(session: Session, entry: Uint8Array, bytes: number, writer: KvWriter): void {
+    const isInJournal = this.sessions.journal.append(session, entry);
     const seq = session.nextSeq++;
-    if (isInJournal) this.sessions.countQueued(session, 1, bytes);
-    else this.put(session, seq, value.view(), writer);
-    if (session.isAttached) this.listener.queued(session, seq, value.bytes, 0, bytes);
+    if (!isInJournal) this.writeKey(session, seq, entry, writer);
+    this.sessions.countQueued(session, 1, bytes);
+    this.sessions.journal.bodies.count(entry, 1);
+    if (session.isAttached) this.listener.queued(session, seq, entry);
   }
 
-  /** Stores an encoded message in a session's queue under the given sequence number. */
-  put(session: Session, seq: number, value: Uint8Array, writer: KvWriter): void {
+  /** Stores an imported entry in a session's queue under the given sequence number. */
+  put(session: Session, seq: number, entry: Uint8Array, writer: KvWriter): void {
+    this.writeKey(session, seq, entry, writer);
+    this.sessions.countQueued(session, 1, entryBytes(entry));
+    if (isReference(entry)) this.sessions.journal.bodies.count(copyOf(entry), 1);
+  }
+
+  private writeKey(session: Session, seq: number, entry: Uint8Array, writer: KvWriter): void {
     this.sessions.writeThrough(session, writer);
-    this.sessions.countQueued(session, 1, value.length);
-    writer.put(this.sessions.keys.seq(session, DATA.QUEUED, seq), value);
+    writer.put(this.sessions.keys.seq(session, DATA.QUEUED, seq), entry);
   }
 
   private dropOldest(session: Session, writer: KvWriter): boolean {
@@ -203,8 +172,10 @@ export class Queue {
   /** Removes a message from a session's queue. Returns false if the message is not there. */
   private unqueue(session: Session, seq: number, writer: KvWriter): boolean {
     const { sessions } = this;
-    const bytes = sessions.journal.get(session, seq, writer)?.length;
-    if (bytes === undefined) return false;
+    const entry = sessions.journal.get(session, seq, writer);
+    if (entry === undefined) return false;
+    const bytes = entryBytes(entry);
+    sessions.journal.bodies.count(entry, -1);
     if (!sessions.journal.remove(session, seq, bytes)) {
       sessions.writeThrough(session, writer);
       writer.remove(sessions.keys.seq(session, DATA.QUEUED, seq));

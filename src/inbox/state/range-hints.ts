@@ -13,13 +13,20 @@ const KEYS = new InboxKeys();
 
 /**
  * Returns a range's size and proposes a split key. A key between two tenants is preferred, because a tenant in one
- * range needs fewer commands for QoS 2. Failing that, the key is that of the median client.
+ * range needs fewer commands for QoS 2. Failing that, the key is that of the median client. `storedShare` is the part of
+ * the queued bytes that takes space, because queues share bodies.
  */
-export function hintsOf(boundary: Boundary, tally: RangeTally, clients: ClientSample): RangeHints {
+export function hintsOf(
+  boundary: Boundary,
+  tally: RangeTally,
+  clients: ClientSample,
+  storedShare: number,
+): RangeHints {
   const { total, byTenant, isExact } = tally;
-  const hints = { ...NO_HINTS, bytes: bytesOf(total), sessions: total.sessions };
+  const bytes = bytesOf(total) - Math.round(total.bytes * (1 - storedShare));
+  const hints = { ...NO_HINTS, bytes, sessions: total.sessions };
   if (!isExact) return hints;
-  const splitKey = betweenTenants(byTenant, hints.bytes) ?? clients.medianOf(boundary);
+  const splitKey = betweenTenants(byTenant, bytesOf(total)) ?? clients.medianOf(boundary);
   return splitKey === undefined ? hints : { ...hints, splitKey };
 }
 

@@ -1,6 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
-import { recipientOf } from '../../contract/inbox-messages.js';
+import { recipientOf } from '../../contract/inbox-push.js';
 import type { Tail } from './tail.js';
 
 /** The record of a persistent session in its range. All times are milliseconds since 1970. */

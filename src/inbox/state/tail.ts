@@ -1,3 +1,4 @@
+import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
 import { DATA, type InboxKeys, NUMBER_BYTES, type SessionAddress } from './keys.js';
@@ -81,7 +82,7 @@ export class Tail implements SessionAddress, QueueCounters {
     this.appended.push(value);
     this.nextSeq++;
     this.queueMessages++;
-    this.queueBytes += value.length;
+    this.queueBytes += entryBytes(value);
     return this.grow(this.keyBytes + value.length);
   }
 
@@ -94,9 +95,10 @@ export class Tail implements SessionAddress, QueueCounters {
       return this.grow(this.keyBytes);
     }
     const { appended } = this;
+    const { length } = appended[seq - this.firstSeq]!;
     appended[seq - this.firstSeq] = undefined;
     while (appended.length > 0 && appended[0] === undefined) appended.shift();
-    return this.grow(-this.keyBytes - valueBytes);
+    return this.grow(-this.keyBytes - length);
   }
 
   /** Adds a receipt, and returns the growth of `bytes`. */
@@ -118,10 +120,10 @@ export class Tail implements SessionAddress, QueueCounters {
     return bytes;
   }
 
-  /** Returns a message of the queue, or undefined if it is gone. The bytes are valid until the next read. */
+  /** Returns a message of the queue, or undefined if it is gone. It is valid as `QueueJournal.get` says. */
   get(seq: number, keys: InboxKeys, reader: KvReader): Uint8Array | undefined {
     if (seq >= this.storedBelow) return seq < this.firstSeq ? undefined : this.appended[seq - this.firstSeq];
-    return this.removed?.has(seq) ? undefined : reader.get(keys.seq(this, DATA.QUEUED, seq));
+    return this.removed?.has(seq) ? undefined : getKeyed(this, seq, keys, reader);
   }
 
   /** Visits the messages of the queue from `fromSeq` on, first those with keys and then the appended ones. */
@@ -135,6 +137,17 @@ export class Tail implements SessionAddress, QueueCounters {
       if (value !== undefined && !visit(firstSeq + at, value)) return;
     }
   }
+}
+
+/** Returns a message that has a key. An entry with a Reference is copied, so that it outlasts the next read. */
+export function getKeyed(
+  address: SessionAddress,
+  seq: number,
+  keys: InboxKeys,
+  reader: KvReader,
+): Uint8Array | undefined {
+  const entry = reader.get(keys.seq(address, DATA.QUEUED, seq));
+  return entry !== undefined && isReference(entry) ? copyOf(entry) : entry;
 }
 
 /** Visits the messages in [fromSeq, toSeq) that have keys. Returns false if `visit` has ended the scan. */

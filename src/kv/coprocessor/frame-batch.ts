@@ -43,14 +43,6 @@ export class FrameBatch {
     this.end();
   }
 
-  /** Reopens the last frame and returns its writer, so that the caller can append to it. */
-  reopen(): ByteWriter {
-    assert(!this.open && this.ends.length > 0, 'there is a last frame');
-    this.open = true;
-    this.ends.pop();
-    return this.writer;
-  }
-
   /** Sends all frames in order and empties the batch. */
   sendAll(send: FrameSender): void {
     const { bytes } = this.writer;

@@ -72,6 +72,11 @@ export class ImportProgress {
   }
 }
 
+/** Returns a reader for the fields behind the step header at the position of `input`. */
+export function behindStep({ bytes, position, end }: ByteReader): ByteReader {
+  return new Reader(bytes, position + STEP_END - 1, end);
+}
+
 /** Returns the source id of the step header at the reader's position, without advancing the reader. */
 export function peekSource(input: ByteReader): number {
   const at = input.position;

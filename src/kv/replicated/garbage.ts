@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan } from '../keys.js';
-import { overlap, type StoreCache } from '../kv.js';
+import { overlap, type StoreParts } from '../kv.js';
 import { readVersion } from './log-records.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span } from './spans.js';
@@ -50,12 +50,13 @@ export class Garbage {
   }
 
   /** Deletes as many keys as one turn may. */
-  step(writer: KvWriter, cache?: StoreCache): void {
+  step(writer: KvWriter, { cache, shared }: StoreParts = {}): void {
     let left = GARBAGE_KEYS_MAX;
     for (const [rangeId, spans] of this.byRange) {
       const count = spans.length;
       while (spans.length > 0 && left > 0) {
-        const gone = cache?.release(spans[0]!, writer) === false ? left : removeSome(writer, spans[0]!, left);
+        const gone =
+          cache?.release(spans[0]!, writer) === false ? left : removeSome(writer, spans[0]!, left, shared);
         if (gone < left) spans.shift();
         left -= gone;
       }

@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { KEY_BYTES_MAX, type KvReader, type KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, recordKey } from '../keys.js';
-import { overlap, type StoreCache } from '../kv.js';
+import { overlap, type SharedValues, type StoreParts } from '../kv.js';
 import type { SnapshotMeta } from '../raft/ready.js';
 import { type Descriptor, descriptorFault, readDescriptor, writeDescriptor } from './descriptor.js';
 import { readRangeVersion, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
@@ -174,13 +174,13 @@ export class Install {
   }
 
   /** Performs one step of the installation, and returns true when the snapshot is fully installed. */
-  step(turn: Turn, cache?: StoreCache): boolean {
+  step(turn: Turn, { cache, shared }: StoreParts = {}): boolean {
     const { writer } = turn;
     if (this.phase === PHASE.CLEARING) {
       let left = CLEAR_KEYS_MAX;
       while (this.clear.length > 0 && left > 0) {
         const span = this.clear[0]!;
-        const gone = cache?.release(span, writer) === false ? left : removeSome(writer, span, left);
+        const gone = cache?.release(span, writer) === false ? left : removeSome(writer, span, left, shared);
         if (gone < left) this.clear.shift();
         left -= gone;
       }
@@ -188,7 +188,7 @@ export class Install {
       this.save(writer);
       if (left === 0) return false;
     }
-    for (let at = 0; at < PLACE_CHUNKS_MAX && this.placed < this.total; at++) this.place(writer);
+    for (let at = 0; at < PLACE_CHUNKS_MAX && this.placed < this.total; at++) this.place(writer, shared);
     if (this.placed < this.total || cache?.load(this.head!.descriptor.boundary, writer) === false) {
       this.save(writer);
       return false;
@@ -199,7 +199,7 @@ export class Install {
     return true;
   }
 
-  private place(writer: KvWriter): void {
+  private place(writer: KvWriter, shared: SharedValues | undefined): void {
     const key = this.chunkKey(this.placed);
     const stored = writer.get(key);
     assert(stored !== undefined, 'a received chunk is in the staging area');
@@ -209,7 +209,8 @@ export class Install {
     while (reader.remaining > 0) {
       const at = reader.blob();
       assert(isWithin(at, spans), 'a snapshot holds only keys of its range');
-      writer.put(at, reader.blob());
+      if (shared === undefined) writer.put(at, reader.blob());
+      else shared.place(at, reader.blob(), writer);
     }
     writer.remove(this.chunkKey(this.placed++));
   }

@@ -5,7 +5,8 @@ import type { Env } from '../../base/env.js';
 import { isStorageFull } from '../../base/errors.js';
 import { VarintReader } from '../../base/varint.js';
 import type { KvWriter, SnapshotEngine } from '../engine/engine.js';
-import { type Boundary, overlap, type StoreCache, type StoreJournal } from '../kv.js';
+import type { StoreParts } from '../kv.js';
+import { type Boundary, overlap } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
 import { RAFT_LIMITS, RAFT_TIMING, type RaftLimits, type RaftTiming } from '../raft/settings.js';
@@ -77,8 +78,7 @@ export class RaftStore implements ReplicaHost {
   readonly limits: ReplicaLimits;
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
-  readonly journal: StoreJournal | undefined;
-  readonly cache: StoreCache | undefined;
+  readonly parts: StoreParts;
   readonly identity: StoreIdentity;
   readonly pacer: CommitPacer;
   readonly applied = { entries: 0, commands: 0, ms: 0 };
@@ -121,8 +121,7 @@ export class RaftStore implements ReplicaHost {
     this.nowMs = options.nowMs ?? (() => env.clock.wallMs());
     this.outer = sink;
     this.reportsOutputsOf = options.reportsOutputsOf ?? (() => false);
-    this.journal = options.journal;
-    this.cache = options.cache;
+    this.parts = { journal: options.journal, cache: options.cache, shared: options.shared };
     this.timing = { ...RAFT_TIMING, ...options.timing };
     this.raftLimits = { ...RAFT_LIMITS, applyBytesMax: APPLY_BYTES_MAX, ...options.raftLimits };
     this.limits = { ...REPLICA_LIMITS, ...options.limits };
@@ -138,7 +137,7 @@ export class RaftStore implements ReplicaHost {
     this.table = new ReplicaTable(this.id, engine, this, options.coprocessors);
     this.unflushed = new Unflushed(engine, this.table, this);
     const snapshotLimits = { ...SNAPSHOT_LIMITS, ...options.snapshots };
-    this.sender = new SnapshotSender(engine, env, this.frames, snapshotLimits, this.journal);
+    this.sender = new SnapshotSender(engine, env, this.frames, snapshotLimits, this.parts);
     this.messageDispatch = new MessageDispatch(this.id, this.table, this.frames, this.sender, {
       touched: replica => this.touch(replica),
       destroy: (replica, target) => this.toDestroy.push({ replica, target }),
@@ -155,7 +154,8 @@ export class RaftStore implements ReplicaHost {
     this.reconfigurer = new Reconfigurer(session, RECONFIGURER_TIMING, this.table, replica =>
       this.touch(replica),
     );
-    this.journal?.replay(engine, false);
+    this.parts.journal?.replay(engine, false);
+    this.parts.shared?.reset(engine);
     this.table.open();
     for (const replica of this.table.byRange.values()) this.start(replica);
   }
@@ -188,7 +188,7 @@ export class RaftStore implements ReplicaHost {
       this.unflushed.isDue ||
       this.history.isDue ||
       !this.table.garbage.isEmpty ||
-      this.journal?.hasWork === true
+      this.parts.journal?.hasWork === true
     );
   }
 
@@ -491,7 +491,7 @@ export class RaftStore implements ReplicaHost {
     this.toDestroy = [];
     this.toCreate = [];
     this.batch = batch;
-    if (this.history.isDue || this.journal?.hasWork || !this.unflushed.hold(batch)) return true;
+    if (this.history.isDue || this.parts.journal?.hasWork || !this.unflushed.hold(batch)) return true;
     if (this.batch !== undefined) this.settleBatch();
     return false;
   }
@@ -517,15 +517,17 @@ export class RaftStore implements ReplicaHost {
   }
 
   private writeAll({ active, toDestroy, toCreate }: TurnBatch): void {
-    const { current, table, journal } = this;
+    const { current, table, parts } = this;
+    const { journal, shared } = parts;
     if (journal?.hasWork) journal.step(current.writer);
-    table.garbage.step(current.writer, this.cache);
+    table.garbage.step(current.writer, parts);
     for (const { replica, target } of toDestroy) table.destroy(replica, current.writer, target);
     for (const range of toCreate)
       if (this.replica(range.descriptor.id) === undefined) this.start(table.bootstrap(current.writer, range));
     for (const replica of active) if (!replica.isDestroyed) replica.write(current);
     current.end();
     journal?.finish(current.writer);
+    shared?.finish(current.writer);
     this.history.write(current.writer, this.peers?.size !== 0);
   }
 
@@ -612,8 +614,9 @@ export class RaftStore implements ReplicaHost {
     this.dirty.clear();
     this.awake.clear();
     this.driven.clear();
-    this.journal?.replay(this.engine, true);
-    this.cache?.failed([...kept].map(({ descriptor }) => descriptor!.boundary));
+    this.parts.journal?.replay(this.engine, true);
+    this.parts.shared?.reset(this.engine);
+    this.parts.cache?.failed([...kept].map(({ descriptor }) => descriptor!.boundary));
     this.table.open(kept);
     for (const replica of this.replicas) {
       if (kept.has(replica)) continue;

@@ -21,6 +21,8 @@ export const RECORD = {
   GARBAGE: 0x67,
   /** The records of the queue journal, keyed by their numbers in place of a range id (inbox/state/journal.ts). */
   JOURNAL: 0x6a,
+  /** The messages that many queues share, with their reference counts (inbox/state/bodies.ts). */
+  BODY: 0x62,
   /** The store's identity, kept under range id 0. */
   IDENTITY: 0x69,
   /** The store's recent runs and its restored ranges, kept under range id 0 (run-history.ts). */
@@ -46,10 +48,13 @@ export const RECORDS_VERSION = 2;
  *   8  the queue of a connected session may exceed the queue limits (inbox/service/backlog-budget.ts),
  *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts), and
  *      a range stores delayed messages (inbox/state/delayed-messages.ts)
+ *   9  a queue entry may refer to a message that is stored once (inbox/state/bodies.ts), and
+ *      a replica pushes a message once for all connections of another gateway (inbox/service/pull-server.ts)
  */
-export const RANGE_VERSION = 8;
+export const RANGE_VERSION = 9;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;
+export const BODIES_VERSION = 9;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

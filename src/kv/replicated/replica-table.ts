@@ -266,7 +266,7 @@ export class ReplicaTable implements TransitionHost {
       if (held !== undefined) spans.push(...stateSpans(held));
       this.remove(other, turn.writer, { floor: FINAL_FLOOR, target: rangeId }, ownSpans(range), descriptor);
     }
-    for (const span of spans) this.host.journal?.discard(span);
+    for (const span of spans) this.host.parts.journal?.discard(span, turn.writer);
     return spans;
   }
 
@@ -290,7 +290,7 @@ export class ReplicaTable implements TransitionHost {
   }
 
   private addGarbage(writer: KvWriter, rangeId: number, spans: readonly Span[]): void {
-    for (const span of spans) this.host.journal?.discard(span);
+    for (const span of spans) this.host.parts.journal?.discard(span, writer);
     this.garbage.add(writer, rangeId, spans);
   }
 

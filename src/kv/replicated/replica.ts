@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import type { Engine } from '../engine/engine.js';
-import type { Boundary, StoreCache, StoreJournal } from '../kv.js';
+import type { Boundary, StoreParts } from '../kv.js';
 import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { FEED } from '../raft/progress.js';
 import { Raft } from '../raft/raft.js';
@@ -54,8 +54,7 @@ export interface ReplicaHost {
   readonly limits: ReplicaLimits;
   readonly sink: RangeSink;
   readonly table: ReplicaTable;
-  readonly journal: StoreJournal | undefined;
-  readonly cache: StoreCache | undefined;
+  readonly parts: StoreParts;
   /** The totals of what all replicas have applied since the store opened. */
   readonly applied: { entries: number; commands: number; ms: number };
   /** The ranges whose replicas have not caught up since a restore. */
@@ -277,7 +276,7 @@ export class Replica {
     if (install.isUnwanted) {
       if (install.discard(turn.writer)) this.install = undefined;
     } else if (!install.isCommitted) install.stage(turn.writer);
-    else if (install.step(turn, this.host.cache)) {
+    else if (install.step(turn, this.host.parts)) {
       this.install = undefined;
       this.state = this.host.table.openState(this.rangeId, this.log);
     }

@@ -4,7 +4,7 @@ import { VarintReader, VarintWriter } from '../../base/varint.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { EngineSnapshot, SnapshotEngine } from '../engine/engine.js';
 import { copyOf } from '../keys.js';
-import type { StoreJournal } from '../kv.js';
+import type { StoreParts, ValueEncoder } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
 import { getDescriptor } from './descriptor.js';
 import { type Frames, ITEM } from './frames.js';
@@ -116,6 +116,7 @@ interface Transfer {
   readonly id: number;
   readonly index: number;
   readonly snapshot: EngineSnapshot;
+  readonly encode: ValueEncoder | undefined;
   readonly spans: readonly Span[];
   spanAt: number;
   /** The first key that has not been sent yet. */
@@ -143,7 +144,7 @@ export class SnapshotSender {
   private readonly random: Random;
   private readonly frames: Frames;
   private readonly limits: SnapshotLimits;
-  private readonly journal: StoreJournal | undefined;
+  private readonly parts: StoreParts;
   private transfers: Transfer[] = [];
   private readonly body = new VarintWriter(4096);
   private readonly records = new ByteWriter(4096);
@@ -155,9 +156,9 @@ export class SnapshotSender {
     env: { readonly clock: Clock; readonly random: Random },
     frames: Frames,
     limits: SnapshotLimits,
-    journal?: StoreJournal,
+    parts: StoreParts = {},
   ) {
-    this.journal = journal;
+    this.parts = parts;
     this.engine = engine;
     this.clock = env.clock;
     this.random = env.random;
@@ -187,7 +188,7 @@ export class SnapshotSender {
     if (
       log === undefined ||
       descriptor === undefined ||
-      this.journal?.isComplete(descriptor.boundary, snapshot) === false
+      this.parts.journal?.isComplete(descriptor.boundary, snapshot) === false
     ) {
       snapshot.close();
       replica.raft.snapshotSent(to, 0, false);
@@ -205,6 +206,7 @@ export class SnapshotSender {
       store,
       index,
       snapshot,
+      encode: this.parts.shared?.encoder(snapshot),
       spans,
       spanAt: 0,
       next: spans[0]!.start,
@@ -303,7 +305,7 @@ export class SnapshotSender {
           isCut = true;
           return false;
         }
-        records.blob(key).blob(value);
+        records.blob(key).blob(transfer.encode?.(key, value) ?? value);
         return true;
       });
       if (isCut) return records.take();

@@ -1,6 +1,7 @@
 import { ByteWriter } from '../../base/bytes.js';
 import type { KvWriter } from '../engine/engine.js';
 import { copyOf, localPrefix, recordKey } from '../keys.js';
+import type { SharedValues } from '../kv.js';
 import type { Descriptor } from './descriptor.js';
 import { sessionSpan } from './proposal-dedup.js';
 import { RECORD } from './records.js';
@@ -41,9 +42,15 @@ export function ownSpans(rangeId: number): readonly Span[] {
 /**
  * Deletes up to `keysMax` keys of the span and returns their number. A lower number means that the span is now empty.
  */
-export function removeSome(writer: KvWriter, { start, end }: Span, keysMax: number): number {
+export function removeSome(
+  writer: KvWriter,
+  { start, end }: Span,
+  keysMax: number,
+  shared?: SharedValues,
+): number {
   const keys: Uint8Array[] = [];
-  writer.scan(start, end, key => {
+  writer.scan(start, end, (key, value) => {
+    shared?.removed(key, value);
     keys.push(copyOf(key));
     return keys.length < keysMax;
   });

@@ -1,7 +1,7 @@
 import type { Env } from '../../base/env.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { SnapshotEngine } from '../engine/engine.js';
-import type { StoreCache, StoreJournal } from '../kv.js';
+import type { StoreParts } from '../kv.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
 import type { Descriptor } from './descriptor.js';
 import type { StoreSender } from './frames.js';
@@ -10,15 +10,13 @@ import type { RangeSink, ReplicaLimits } from './replica.js';
 import type { CoprocessorFactory } from './replica-table.js';
 import type { SnapshotLimits } from './snapshot.js';
 
-export interface RaftStoreOptions {
+export interface RaftStoreOptions extends StoreParts {
   readonly engine: SnapshotEngine;
   readonly env: Env;
   /** Returns the cluster's time, which a recovery records. The default is the machine's clock. */
   readonly nowMs?: () => number;
   readonly sink: RangeSink;
   readonly coprocessors: CoprocessorFactory;
-  readonly journal?: StoreJournal;
-  readonly cache?: StoreCache;
   /** Returns true if the sink also gets the outputs of a range's entries from other stores' proposal queues. */
   readonly reportsOutputsOf?: (range: Descriptor) => boolean;
   /** Sends a frame to another store; see `RaftStore.step`. */

@@ -220,7 +220,8 @@ function meets({ connection, identity, clientId, inboxConsumer }: Session, filte
 
 function delayMsOf({ shard, connection, sendQueue, inboxConsumer }: Session): number {
   const nowMs = shard.wallMs();
-  const waiting = inboxConsumer === null ? sendQueue?.at(0)?.publication : inboxConsumer.nextToSend;
+  const waiting =
+    inboxConsumer === null ? sendQueue?.at(0)?.publication : inboxConsumer.nextToSend?.entry.message;
   const sinceMs = Math.min(
     waiting?.publishedAtMs ?? nowMs,
     connection.backlog !== null ? connection.blockedAtMs : nowMs,

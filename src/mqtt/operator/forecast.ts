@@ -17,7 +17,7 @@ import {
 } from '../../clients/forecast.js';
 import { counted, quote } from '../../clients/words.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
-import { queueEntryBytes } from '../../contract/inbox-messages.js';
+import { queueEntryBytes } from '../../contract/queue-entry.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';

@@ -2,7 +2,6 @@ import { ByteReader } from '../../base/bytes.js';
 import { TAKEOVERS } from '../../base/metrics.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { MODULE } from '../../contract/hosts.js';
-import { PushReader } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { KICK } from '../../contract/session-dict.js';
 import { readPublishTenant } from '../../contract/shard.js';
@@ -27,7 +26,6 @@ export class FrameDispatcher {
   private readonly ingress: Ingress | null;
   private readonly reader = new ByteReader();
   private readonly message = new Message();
-  private readonly push = new PushReader();
 
   constructor(shard: Shard, ingress: Ingress | null) {
     this.shard = shard;
@@ -58,8 +56,10 @@ export class FrameDispatcher {
         if (reader.remaining === 0) break;
         this.shard.flusher.onRequest(peer, callId, reader.u8());
         return this.shard.endTurn();
+      case OP.INBOX_BATCH:
+        return this.shard.inboxConsumers.onBatch(peer, reader);
       case OP.INBOX_MESSAGES:
-        return this.onMessages(peer, callId, reader);
+        return this.shard.inboxConsumers.onMessages(peer, callId, reader);
       case OP.ROUTES_CHANGED:
         return this.router.cache.onChanged(callId, reader);
       case OP.SHARD_SHARED:
@@ -85,21 +85,6 @@ export class FrameDispatcher {
         );
     }
     this.shard.log.error({ op, peer }, 'dropped a malformed or unknown frame');
-  }
-
-  private onMessages(store: number, recipient: number, reader: ByteReader): void {
-    const { push } = this;
-    const inboxConsumer = this.shard.inboxConsumers.find(store, push.over(reader).attachment);
-    if (inboxConsumer === undefined) return;
-    const { session } = inboxConsumer;
-    if (push.count === 0) return session.onStoreLost();
-    if (recipient === inboxConsumer.recipient || recipient === 0)
-      return inboxConsumer.onMessages(push, reader);
-    this.shard.log.error(
-      { tenant: session.tenant.name, clientId: session.clientId, attachment: push.attachment },
-      "the store sent this connection another client's messages; they stay queued, and the connection is closed",
-    );
-    session.onStoreLost();
   }
 
   private onKick(peer: number, callId: number, reader: ByteReader): void {

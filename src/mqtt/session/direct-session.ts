@@ -13,7 +13,7 @@ export interface DirectReceiver {
   receive(publication: Publication, packetId: number, seq: number, isRedelivery: boolean): void;
 }
 
-/** Prefetched messages are not bounded by bytes, so their number stays small even if the in-flight limit is large. */
+/** The credit stays small even if the in-flight limit is large, because the receiver is bounded by bytes. */
 const PREFETCH_MAX = 256;
 
 /**

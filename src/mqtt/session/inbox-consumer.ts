@@ -1,29 +1,26 @@
-import type { ByteReader } from '../../base/bytes.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
-import {
-  type PushReader,
-  recipientOf,
-  writePull,
-  writeReleased,
-  writeSeq,
-  writeSeqList,
-  writeSeqs,
-} from '../../contract/inbox-messages.js';
+import { writeReleased, writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
+import { recipientOf, writePull } from '../../contract/inbox-push.js';
+import type { EntryHead } from '../../contract/queue-entry.js';
 import { writeSubscriptions } from '../../contract/subscription.js';
 import { matches } from '../../topic/topic.js';
 import { countDenied, subscriptionsTo } from '../auth/read-acl.js';
 import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { REPLY_TIMEOUT_MS } from '../peers/egress.js';
-import { Publication } from '../publish/publication.js';
+import type { Publication } from '../publish/publication.js';
 import type { CopyBalance } from './copy-balance.js';
 import { AWAITING, InflightOut } from './inflight-out.js';
+import type { MessageCache } from './message-cache.js';
 import { onStrayAck } from './publish-out.js';
 import type { Session } from './session.js';
+import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
 
-/** The messages requested beyond the in-flight limit, so that the next one is always at hand. */
+/** The credit beyond the in-flight limit, so that the next message is always at hand. */
 const CREDIT_AHEAD = 64;
+/** Near the memory limit, a connection gets only this credit, and only when it has sent all that it has. */
+const CREDIT_MIN = 8;
 const NAMED_MS = 1000;
 /** A connection remembers this many of the shared groups that it has left. */
 const LEFT_GROUPS_MAX = 256;
@@ -36,27 +33,6 @@ export interface QueueMark {
   readonly lastSeq: number;
   /** From this monotonic time on, a message that has not arrived is taken to have expired in the queue. */
   readonly dueMs: number;
-}
-
-/** A message from the inbox that waits for a free in-flight slot. */
-class Waiting {
-  readonly seq: number;
-  readonly qos: number;
-  readonly retain: number;
-  readonly ids: readonly number[] | null;
-  readonly isShared: boolean;
-  readonly isReturnable: boolean;
-  readonly publication: Publication;
-
-  constructor({ seq, qos, retain, ids, isShared, isReturnable, message }: PushReader) {
-    this.seq = seq;
-    this.qos = qos;
-    this.retain = retain;
-    this.ids = ids;
-    this.isShared = isShared;
-    this.isReturnable = isReturnable;
-    this.publication = Publication.of(message);
-  }
 }
 
 /**
@@ -80,8 +56,13 @@ export class InboxConsumer {
   sentSeq: number;
   private readonly redeliverTo: number;
   readonly session: Session;
-  private waiting: Waiting[] = [];
+  private readonly cache: MessageCache;
+  private waiting: StoredDelivery[] = [];
   private head = 0;
+  /** The size of the waiting deliveries in units of credit. */
+  private waitingCredit = 0;
+  /** True while the consumer waits for the content of a message (message-reader.ts). */
+  isReading = false;
   private credit = 0;
   /** The shared-group messages for this session whose INBOX_INSERT is still unanswered. */
   pendingShared = 0;
@@ -105,6 +86,7 @@ export class InboxConsumer {
 
   constructor(session: Session, store: number, attachment: number, sentSeq: number, limit: number) {
     this.session = session;
+    this.cache = session.shard.inboxConsumers.cache;
     this.store = store;
     this.attachment = attachment;
     this.recipient = recipientOf(session.tenant.name, session.clientId);
@@ -114,9 +96,9 @@ export class InboxConsumer {
     this.creditMax = Math.min(limit, session.prefetchMax) + CREDIT_AHEAD;
   }
 
-  /** The oldest message that waits for a free in-flight slot or for the socket. */
-  get nextToSend(): Publication | undefined {
-    return this.waiting[this.head]?.publication;
+  /** The oldest message that has been pushed and not sent. */
+  get nextToSend(): StoredDelivery | undefined {
+    return this.waiting[this.head];
   }
 
   get hasCapacity(): boolean {
@@ -167,10 +149,13 @@ export class InboxConsumer {
     this.pull(1);
   }
 
+  /** Renews the credit when half of it is used, unless too many messages wait. */
   private pull(fromSeq: number): void {
-    const { router } = this.session.shard;
-    const grant = this.creditMax - this.credit;
-    this.credit = this.creditMax;
+    const { router, mayReadAhead } = this.session.shard;
+    const credit = mayReadAhead ? this.creditMax : CREDIT_MIN;
+    if (this.credit > credit >> 1 || this.waitingCredit >= (mayReadAhead ? CREDIT_AHEAD : 1)) return;
+    const grant = credit - this.credit;
+    this.credit = credit;
     writePull(router.caller.begin(OP.INBOX_PULL, null), this.attachment, fromSeq, grant);
     router.caller.send(this.store);
   }
@@ -182,35 +167,77 @@ export class InboxConsumer {
     caller.send(this.store);
   }
 
-  /** Queues the messages of an INBOX_MESSAGES frame and sends as many as possible. */
-  onMessages(push: PushReader, body: ByteReader): void {
-    if (this.pendingNamed > 0) this.pendingNamed = Math.max(0, this.pendingNamed - push.count);
-    for (let left = push.count; left > 0; left--) {
-      push.next(body);
-      this.credit--;
-      const next = new Waiting(push);
-      if (this.left === null || !this.returnIfLeft(next)) this.waiting.push(next);
-    }
+  /** Adds a pushed message. `onPushed` follows after the last one of a push. */
+  add(seq: number, entry: PushedEntry): void {
+    if (this.pendingNamed > 0) this.pendingNamed--;
+    this.cache.hold(entry.message);
+    this.waitingCredit += entry.credit;
+    this.waiting.push(new StoredDelivery(seq, entry));
+  }
+
+  onPushed(usedCredit: number): void {
+    this.credit -= usedCredit;
+    this.resume();
+  }
+
+  onRead(): void {
+    this.isReading = false;
+    if (!this.session.ended) this.resume();
+  }
+
+  private resume(): void {
+    if (this.left !== null) this.returnLeft();
     this.pump();
+  }
+
+  private read(deliveries: readonly StoredDelivery[], from: number, countMax: number): void {
+    if (this.isReading) return;
+    const { inboxConsumers, mayReadAhead } = this.session.shard;
+    this.isReading = true;
+    inboxConsumers.reader.read(
+      this,
+      deliveries,
+      from,
+      Math.min(deliveries.length, from + (mayReadAhead ? countMax : 1)),
+    );
+  }
+
+  private forget({ entry }: StoredDelivery): void {
+    this.waitingCredit -= entry.credit;
+    this.cache.release(entry.message);
+  }
+
+  /** Gives up the unsent messages of a connection that has ended. They stay in the inbox. */
+  releaseWaiting(): void {
+    while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
   }
 
   /** Returns the unsent messages of a shared group to it, now and as they arrive from the inbox. */
   leaveGroup(filter: string): void {
     const { filters } = (this.left ??= { filters: [], seqs: [] });
     if (!filters.includes(filter) && filters.push(filter) > LEFT_GROUPS_MAX) filters.shift();
-    this.waiting = this.waiting.slice(this.head).filter(one => !this.returnIfLeft(one));
-    this.head = 0;
-    this.pump();
+    this.resume();
   }
 
-  /** A push does not name its group, so a message stays if any shared subscription of the session still matches it. */
-  private returnIfLeft({ isReturnable, qos, seq, publication }: Waiting): boolean {
-    if (!isReturnable || (qos === 2 && seq <= this.redeliverTo)) return false;
+  private returnLeft(): void {
+    const unread: StoredDelivery[] = [];
+    this.waiting = this.waiting.slice(this.head).filter(one => {
+      const { head, message } = one.entry;
+      if (one.isDropped || !head.isReturnable || (head.qos === 2 && one.seq <= this.redeliverTo)) return true;
+      if (message.topic === undefined && this.cache.get(message) === null) return unread.push(one) > 0;
+      return !this.returnIfLeft(one, message.topic!);
+    });
+    this.head = 0;
+    if (unread.length > 0) this.read(unread, 0, unread.length);
+  }
+
+  /** A message stays if any shared subscription of the session still matches it. */
+  private returnIfLeft(delivery: StoredDelivery, topic: string): boolean {
     const { filters, seqs } = this.left!;
-    const topic = publication.topicBytes.toString('utf8');
     if (!filters.some(filter => matches(filter, topic))) return false;
     if (subscriptionsTo(this.session, topic).some(({ group }) => group !== null)) return false;
-    if (seqs.push(seq) === 1) this.session.shard.reportFinished(this);
+    if (seqs.push(delivery.seq) === 1) this.session.shard.reportFinished(this);
+    this.forget(delivery);
     return true;
   }
 
@@ -220,23 +247,9 @@ export class InboxConsumer {
     if (this.isPaused) return;
     while (this.head < waiting.length && this.inflight.count < this.limit && session.canWrite()) {
       const next = waiting[this.head]!;
-      const mayRead = session.readAcl === null || session.readAcl.allowsQueued(next);
-      if (mayRead === undefined) break;
-      const state = next.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC;
-      const id = this.take(next.seq, state) ? idOf(next.seq) : this.takeOtherId(next);
-      if (id === 0) break;
-      this.head++;
-      const dup = next.seq <= this.redeliverTo ? 1 : 0;
-      if (next.seq > this.sentSeq) this.sentSeq = next.seq;
-      // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
-      const isNeedless = !this.isNews(next) && dup === 0;
-      if (!isNeedless && !mayRead) countDenied(session, next.publication);
-      if (
-        isNeedless ||
-        !mayRead ||
-        !session.write(next.publication, next.qos, id, dup, next.retain, next.ids)
-      )
-        this.finish(id);
+      if (next.isDropped) this.head++;
+      else if (!this.send(next)) break;
+      this.forget(next);
     }
     if (this.head === waiting.length) {
       empty(waiting);
@@ -249,12 +262,37 @@ export class InboxConsumer {
         this.head = 0;
       }
     }
-    const backlog = waiting.length - this.head;
-    if (this.credit <= this.creditMax >> 1 && backlog < CREDIT_AHEAD) this.pull(0);
+    if (!session.ended) this.pull(0);
+  }
+
+  /** Sends the oldest waiting message, or finishes it unsent. Returns false if it must go on waiting. */
+  private send({ seq, entry: { head, message } }: StoredDelivery): boolean {
+    const { session } = this;
+    const { qos, retain, ids, isShared } = head;
+    const publication = this.cache.get(message);
+    if (publication === null) {
+      this.read(this.waiting, this.head, this.limit - this.inflight.count);
+      return false;
+    }
+    const mayRead =
+      session.readAcl === null || session.readAcl.allowsQueued({ publication, qos, ids, isShared, seq });
+    if (mayRead === undefined) return false;
+    const id = this.take(seq, qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC)
+      ? idOf(seq)
+      : this.takeOtherId(seq, qos);
+    if (id === 0) return false;
+    this.head++;
+    const dup = seq <= this.redeliverTo ? 1 : 0;
+    if (seq > this.sentSeq) this.sentSeq = seq;
+    // A redelivery is sent even if it is superseded, because the client may have begun to receive it.
+    const isNeedless = !this.isNews(publication, head, seq) && dup === 0;
+    if (!isNeedless && !mayRead) countDenied(session, publication);
+    if (isNeedless || !mayRead || !session.write(publication, qos, id, dup, retain, ids)) this.finish(id);
+    return true;
   }
 
   /** Returns false if the client already has this message, or a newer one in place of a retained message. */
-  private isNews({ publication, retain, ids, seq, isShared }: Waiting): boolean {
+  private isNews(publication: Publication, { retain, ids, isShared }: EntryHead, seq: number): boolean {
     // A shared group's copy has no live counterpart.
     if (!isShared && this.copyBalance?.admitsStored(publication, ids) === false) return false;
     return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
@@ -273,7 +311,7 @@ export class InboxConsumer {
    * Returns 0 for a message whose id is still used by the one 65,535 earlier, because a client needs the same id at each
    * redelivery. A receiver inside the broker does not, and may keep one message for a long time.
    */
-  private takeOtherId({ seq, qos }: Waiting): number {
+  private takeOtherId(seq: number, qos: number): number {
     if (qos !== 1 || this.session.connection.remote.bridge?.receiver === undefined) return 0;
     const id = this.takeSpareId(0);
     (this.otherSeqs ??= new Map()).set(id, seq);

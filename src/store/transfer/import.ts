@@ -1,8 +1,16 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { DELAYED_ADDRESS, readDelayedId } from '../../contract/delayed.js';
-import { skipTarget, withoutGroup } from '../../contract/inbox-messages.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
+import {
+  bodyId,
+  isReference,
+  messageOffset,
+  REFERENCE_BYTES,
+  skipTarget,
+  splitBody,
+  withoutGroup,
+} from '../../contract/queue-entry.js';
 import {
   type ImportStatus,
   RECORD,
@@ -12,6 +20,7 @@ import {
   type TransferState,
 } from '../../contract/state.js';
 import { readWillOrigin } from '../../contract/will.js';
+import { referenceTo } from '../../inbox/state/bodies.js';
 import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import {
   type QueuedEntry,
@@ -26,7 +35,7 @@ import { STOP_GRACE_MS } from '../../inbox/state/lifecycle.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
-import { DELAYED_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { BODIES_VERSION, DELAYED_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_FAULT, topicNameFault } from '../../topic/topic.js';
 import type { StoreRanges } from '../store.js';
 
@@ -142,7 +151,7 @@ export class StateImport {
         parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid',
         'a subscription has a valid filter',
       );
-    const queue = this.storable(session.queue);
+    const queue = this.storable(tenant, session.queue);
     if (will !== undefined) this.check(will.value, reader => reader.text(), readWillOrigin);
     const nowMs = this.nowMs();
     const detachedAtMs = session.detachedAtMs || nowMs;
@@ -159,7 +168,7 @@ export class StateImport {
     entries: readonly QueuedEntry[],
     step: number,
   ): void {
-    const queue = this.storable(entries);
+    const queue = this.storable(session.tenant, entries);
     if (this.isSkipped) return this.skipStep(step);
     this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, queue));
   }
@@ -177,10 +186,32 @@ export class StateImport {
   }
 
   /** Checks queued messages, and returns them in a form that all replicas can read. */
-  private storable(entries: readonly QueuedEntry[]): readonly QueuedEntry[] {
-    for (const { value } of entries) this.check(value, skipTarget);
-    if (this.ranges.inbox.proposer.directory.version >= RETURNS_VERSION) return entries;
-    return entries.map(({ seq, value }) => ({ seq, value: withoutGroup(value) }));
+  private storable(tenant: string, entries: readonly QueuedEntry[]): readonly QueuedEntry[] {
+    const { version } = this.ranges.inbox.proposer.directory;
+    return entries.map(({ seq, value }) => {
+      if (isReference(value)) return { seq, value: this.takeReference(tenant, value) };
+      this.check(value, skipTarget);
+      return { seq, value: version >= RETURNS_VERSION ? value : withoutGroup(value) };
+    });
+  }
+
+  /**
+   * Pins the body behind a Reference, if there is one, and returns the entry without it. Later steps need the body even
+   * if this step is skipped.
+   */
+  private takeReference(tenant: string, value: Uint8Array): Uint8Array {
+    const { requests, proposer } = this.ranges.inbox;
+    const [entry, body] = splitBody(value);
+    assert(proposer.directory.version >= BODIES_VERSION, 'the ranges know references');
+    assert(entry.length === messageOffset(entry) + REFERENCE_BYTES, 'a reference is whole');
+    if (body.length === 0) return entry;
+    this.check(value, reader => reader.skip(entry.length));
+    assert(
+      isName(tenant) && bodyId(referenceTo(tenant, body)) === bodyId(entry),
+      'a body matches its reference',
+    );
+    requests.submit(command => command.u8(INBOX_COMMAND.PIN).text(tenant).raw(value));
+    return entry;
   }
 
   /** Asserts that `value` holds exactly one valid message after the prefix that `skip` reads. */

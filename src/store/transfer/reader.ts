@@ -1,7 +1,9 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { entryBytes } from '../../contract/queue-entry.js';
 import type { Subscription } from '../../contract/subscription.js';
+import { entryEncoder } from '../../inbox/state/bodies.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
 import type { DeliveredSet } from '../../inbox/state/delivered-set.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/state/import.js';
@@ -83,6 +85,8 @@ export class StoredState {
   private readonly reader = new ByteReader();
   private readonly keys: InboxKeys;
   private readonly part: StatePart | undefined;
+  /** Parts of queues are cut by the sizes of their messages, so they are the same whichever entries carry the bodies. */
+  private encode!: (entry: Uint8Array) => Uint8Array;
 
   constructor(engine: KvReader, layout: StateLayout, part?: StatePart) {
     this.engine = engine;
@@ -184,6 +188,7 @@ export class StoredState {
     nowMs: number,
   ): Generator<{ readonly session: SessionExport; readonly more: Iterable<readonly QueuedEntry[]> }> {
     const { sessions } = this.layout;
+    this.encode = entryEncoder(this.engine);
     for (const tenant of this.tenants(sessions))
       for (const [address, value] of this.recordsOf(tenant)) yield this.sessionOf(address, value, nowMs);
   }
@@ -269,8 +274,8 @@ export class StoredState {
       else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
       else if (kind === DATA.QUEUED) {
-        queue.push({ seq: readOrdered53(key, at), value: copyOf(value) });
-        bytes += value.length;
+        queue.push({ seq: readOrdered53(key, at), value: this.encode(copyOf(value)) });
+        bytes += entryBytes(value);
       }
       return next === undefined;
     };
@@ -284,8 +289,8 @@ export class StoredState {
     let part: QueuedEntry[] = [];
     let bytes = 0;
     for (const [key, value] of this.entries(start, endOfQueue(start))) {
-      part.push({ seq: readOrdered53(key, key.length - SEQ_BYTES), value });
-      bytes += value.length;
+      part.push({ seq: readOrdered53(key, key.length - SEQ_BYTES), value: this.encode(value) });
+      bytes += entryBytes(value);
       if (bytes <= QUEUE_BYTES_MAX) continue;
       yield part;
       part = [];

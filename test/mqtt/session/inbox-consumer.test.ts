@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { recipientOf } from '../../../src/contract/inbox-messages.js';
+import { recipientOf } from '../../../src/contract/inbox-push.js';
 import { REASON } from '../../../src/mqtt/codec/packet.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

@@ -35,7 +35,9 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
   }
   if (cmd === 'publish') {
     const { topic, text: payload, retain, via } = packet;
-    return { cmd, messageId, qos, topic, payload, retain, properties: { contentType: `${via}` } };
+    // Some messages are large enough to be stored as bodies when they take several chunks.
+    const contentType = `${via}`.padEnd(/[147]$/.test(payload!) ? 256 : 0);
+    return { cmd, messageId, qos, topic, payload, retain, properties: { contentType } };
   }
   if (cmd === 'subscribe')
     return { cmd, messageId, subscriptions: [{ topic: filter, qos, rh: NO_RETAINED }] };

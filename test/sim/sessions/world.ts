@@ -1,6 +1,8 @@
 import type { Session } from '../../../src/inbox/state/session.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
-import { SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
+import { recordSpan, SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
+import { isEmpty } from '../../../src/kv/kv.js';
+import { RECORD } from '../../../src/kv/replicated/records.js';
 import { stateSpans } from '../../../src/kv/replicated/spans.js';
 import type { StoreTuning } from '../../../src/store/store.js';
 import { LAN, type LinkSettings, Network } from '../network.js';
@@ -226,6 +228,7 @@ export class SessionWorld {
       if (sessions.groupMessages.returners.size > 0) return 'returned messages wait';
       if (sessions.delayed.totals.size > 0) return 'delayed messages wait';
       if (sessions.messages !== 0) return `${sessions.messages} messages wait`;
+      if (!isEmpty(store.disk, recordSpan(RECORD.BODY))) return `${store.node.label} has bodies left`;
     }
     return undefined;
   }

@@ -1,6 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
+import { OP } from '../../../src/contract/contract.js';
+import { writeSeqs } from '../../../src/contract/inbox-messages.js';
 import { RecordReader, writeRecord } from '../../../src/contract/state.js';
+import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { readSessionExport } from '../../../src/inbox/state/import.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { assertComplete, newestRanges } from '../../../src/node/migrate/stored-ranges.js';
@@ -12,7 +15,9 @@ import {
   type Stores,
 } from '../../../src/ops/storage/store-requests.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
+import { bodyCounts } from '../../inbox/body-counts.js';
 import { GatewayCluster } from '../../inbox/gateway-cluster.js';
+import { readReadReply } from '../../inbox/inbox-calls.js';
 import { answerOf } from './answers.js';
 
 const PAUSES_MAX = 100;
@@ -60,10 +65,10 @@ class Halves extends GatewayCluster implements Stores {
   }
 }
 
-function filled(): Halves {
+function filled(payload = 'text'): Halves {
   const cluster = new Halves();
   for (const clientId of IDS) cluster.connect(clientId, 't', 0);
-  cluster.reply(cluster.publish('t', 'text'));
+  cluster.reply(cluster.publish('t', payload));
   return cluster;
 }
 
@@ -95,6 +100,42 @@ describe('sessions of which no store has all', () => {
       expect(await ask('')).toMatchObject({ state: 'taken', held: IDS.length, steps: IDS.length });
     }
     expect(queuesOf(await target.export())).toEqual(WHOLE);
+  });
+
+  it('keep a broadcast single through an export, and through an import that is interrupted', {
+    tags: ['long'],
+  }, async () => {
+    const firmware = 'f'.repeat(20_000);
+    const records = await filled(firmware).export();
+    const streamOf = some => some.reduce(writeRecord, new ByteWriter()).view();
+    // Each of the two parts of the export has the body.
+    expect(Math.floor(streamOf(records).length / firmware.length)).toBe(2);
+    const target = new Halves();
+    const ask = async (piece: Buffer, at = 0) => {
+      const request = { service: 'sessions', source: 7, at, piece: piece.toString('base64') };
+      const { body } = await importState(target as never, request);
+      target.pass(500);
+      return body;
+    };
+    const countsWithoutPins = () => {
+      for (const { ranges } of target.stores)
+        for (const { state } of ranges.inbox.proposer.directory.replicas)
+          state.coprocessor.pins.idleSeconds = PINNED_SECONDS;
+      target.pass(5000);
+      return [0, 5].map(at => bodyCounts(target.stores[at].engine));
+    };
+    const { taken } = await ask(streamOf(records.slice(0, 1)));
+    target.split('z');
+    expect(countsWithoutPins()).toEqual([[1], []]);
+    await ask(streamOf(records.slice(1, 2)), taken);
+    expect(await ask(streamOf([]))).toMatchObject({ steps: 1 });
+    await ask(streamOf(records));
+    expect(await ask(streamOf([]))).toMatchObject({ held: IDS.length, steps: IDS.length });
+    const lower = IDS.filter(clientId => clientId < 'm').length;
+    expect(countsWithoutPins()).toEqual([[lower], [IDS.length - lower]]);
+    const attachment = target.connect(IDS.at(-1), 't');
+    const reply = target.call(OP.INBOX_READ, writer => writeSeqs(writer, attachment, [1]));
+    expect(readReadReply(reply)).toEqual([firmware]);
   });
 
   it('are read from stopped stores only if these have all ranges', () => {

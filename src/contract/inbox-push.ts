@@ -1,0 +1,138 @@
+import { type ByteReader, ByteWriter } from '../base/bytes.js';
+import { hashText } from '../base/hash.js';
+import { OP } from './contract.js';
+import { writeWithoutGroup } from './queue-entry.js';
+
+/** Encodes the frames of inbox.ts that bring queued messages to their connections: INBOX_PULL and both kinds of pushes. */
+
+/**
+ * Returns the digest of a tenant and a client id that a push carries. It is never 0, which older releases send. An mqtt
+ * thread finds the connection by the attachment, and delivers the messages only if the digest is its own.
+ */
+export function recipientOf(tenant: string, clientId: string): number {
+  return hashText(clientId, hashText(tenant, 0)) >>> 1 || 1;
+}
+
+// -- INBOX_PULL ------------------------------------------------------------------------------------------------
+
+/** One unit of credit stands for a pushed entry of up to this size. */
+export const CREDIT_BYTES = 4096;
+
+export function creditFor(entryBytes: number): number {
+  return Math.ceil(entryBytes / CREDIT_BYTES);
+}
+
+export function writePull(writer: ByteWriter, attachment: number, fromSeq: number, credit: number): void {
+  writer.u53(attachment).u53(fromSeq).u32(credit).u8(1);
+}
+
+export class PullReader {
+  attachment = 0;
+  cursor = 0;
+  credit = 0;
+  /** False for a thread of release 0.4.0 or older, which does not know INBOX_BATCH. */
+  takesBatches = false;
+
+  over(reader: ByteReader): this {
+    this.attachment = reader.u53();
+    this.cursor = reader.u53();
+    this.credit = reader.u32();
+    this.takesBatches = reader.remaining > 0;
+    return this;
+  }
+}
+
+// -- INBOX_BATCH -----------------------------------------------------------------------------------------------
+
+/** The size of one delivery: its sequence number, and the index of its entry. */
+export const DELIVERY_BYTES = 12;
+const ENTRY_COUNT_AT = 5;
+
+/** Builds an INBOX_BATCH frame. All entries must be added before the first connection. */
+export class BatchWriter {
+  readonly frame = new ByteWriter(4096);
+  private entries = 0;
+
+  constructor() {
+    this.reset();
+  }
+
+  reset(): void {
+    this.frame.reset().u8(OP.INBOX_BATCH).u32(0).u32(0);
+    this.entries = 0;
+  }
+
+  /** Adds an entry, and returns its index. */
+  entry(entry: Uint8Array): number {
+    this.frame.blob(entry).bytes.writeUInt32LE(this.entries + 1, ENTRY_COUNT_AT);
+    return this.entries++;
+  }
+
+  /** Starts the part of a connection. The caller adds `count` deliveries. */
+  connection(attachment: number, recipient: number, credit: number, count: number): void {
+    this.frame.u53(attachment).u32(recipient).u32(credit).u32(count);
+  }
+
+  delivery(seq: number, index: number): void {
+    this.frame.u53(seq).u32(index);
+  }
+}
+
+/** Reads the body of an INBOX_BATCH frame. One instance is reused for all of them. */
+export class BatchReader {
+  attachment = 0;
+  recipient = 0;
+  /** The credit that the connection's deliveries have used. */
+  credit = 0;
+  seq = 0;
+  index = 0;
+  private left = 0;
+  private reader!: ByteReader;
+
+  /** Reads the entries. `read` gets the reader at the start of each, and its size. */
+  entries<Entry>(reader: ByteReader, read: (reader: ByteReader, bytes: number) => Entry): Entry[] {
+    const entries: Entry[] = [];
+    for (let left = reader.u32(); left > 0; left--) entries.push(read(reader, reader.u32()));
+    this.reader = reader;
+    this.left = 0;
+    return entries;
+  }
+
+  /** Moves to the next connection, and returns false if there is none. */
+  nextConnection(): boolean {
+    const { reader } = this;
+    reader.skip(this.left * DELIVERY_BYTES);
+    if (reader.remaining === 0) return false;
+    this.attachment = reader.u53();
+    this.recipient = reader.u32();
+    this.credit = reader.u32();
+    this.left = reader.u32();
+    return true;
+  }
+
+  /** Moves to the connection's next delivery, and returns false if there is none. */
+  nextDelivery(): boolean {
+    if (this.left === 0) return false;
+    this.left--;
+    this.seq = this.reader.u53();
+    this.index = this.reader.u32();
+    return true;
+  }
+}
+
+// -- INBOX_MESSAGES --------------------------------------------------------------------------------------------
+
+/** Writes a push of one entry, which must hold its Message. */
+export function writePush(writer: ByteWriter, attachment: number, seq: number, entry: Uint8Array): void {
+  writeWithoutGroup(writer.u53(attachment).u32(1).u53(seq), entry);
+}
+
+/** Writes a push without messages, which tells the connection that it has lost its session. */
+export function writeLost(writer: ByteWriter, attachment: number): void {
+  writer.u53(attachment).u32(0);
+}
+
+/** Reads the fields that precede the messages of a push. */
+export function readPushHead(reader: ByteReader): { readonly attachment: number; readonly count: number } {
+  return { attachment: reader.u53(), count: reader.u32() };
+}

@@ -1,0 +1,82 @@
+import { ByteWriter } from '../../base/bytes.js';
+import type { InsertReader } from '../../contract/inbox-messages.js';
+import { type Target, writeReference, writeTargetPart } from '../../contract/queue-entry.js';
+import type { KvWriter } from '../../kv/engine/engine.js';
+import { BODIES_VERSION } from '../../kv/replicated/records.js';
+import { referenceTo } from './bodies.js';
+import type { QueueJournal } from './journal.js';
+import type { RangeMeta } from './range-meta.js';
+
+/**
+ * A Message becomes a body (bodies.ts) if it has this size, and its further copies would take that much. Below them, a
+ * digest and two keys cost more than the copies. All replicas must decide alike, so a change needs a new range version.
+ */
+const BODY_BYTES_MIN = 256;
+const SAVED_BYTES_MIN = 16 * 1024;
+
+/** Builds the queue entries of the message that is being inserted. Receivers with the same options share one object. */
+export class EntryBuilder {
+  private readonly request: InsertReader;
+  private readonly meta: RangeMeta;
+  private readonly journal: QueueJournal;
+  private readonly head = new ByteWriter(128);
+  private isBody = false;
+  private reference: Uint8Array | undefined;
+  private last: Uint8Array | undefined;
+  private lastTarget: Target | undefined;
+
+  constructor(request: InsertReader, meta: RangeMeta, journal: QueueJournal) {
+    this.request = request;
+    this.meta = meta;
+    this.journal = journal;
+  }
+
+  /** Starts on the request's message, which goes to that many sessions. */
+  begin(receivers: number): void {
+    const bytes = this.request.messageEnd - this.request.messageAt;
+    this.isBody =
+      bytes >= BODY_BYTES_MIN &&
+      bytes * (receivers - 1) >= SAVED_BYTES_MIN &&
+      this.meta.version >= BODIES_VERSION;
+    this.reference = this.last = this.lastTarget = undefined;
+    this.journal.endMessage();
+  }
+
+  /** Returns the entry for a session that does not get the message through a shared group. */
+  entryFor(target: Target, writer: KvWriter): Uint8Array {
+    if (this.lastTarget === undefined || !isSame(target, this.lastTarget)) {
+      this.lastTarget = target;
+      this.last = this.build(target, false, '', writer);
+    }
+    return this.last!;
+  }
+
+  /** Returns the entry for a member of a shared group. It is returnable unless `group` is empty. */
+  memberEntryFor(target: Target, group: string, writer: KvWriter): Uint8Array {
+    return this.build(target, true, group, writer);
+  }
+
+  private build(
+    { qos, retain, ids }: Target,
+    isShared: boolean,
+    group: string,
+    writer: KvWriter,
+  ): Uint8Array {
+    const { request, journal } = this;
+    const head = writeTargetPart(this.head.reset(), qos, retain, ids, isShared, group);
+    const message = request.bytes.subarray(request.messageAt, request.messageEnd);
+    if (!this.isBody) return journal.newEntry(head.view(), message);
+    const isFirst = this.reference === undefined;
+    this.reference ??= referenceTo(request.tenant, message);
+    const entry = journal.newEntry(writeReference(head, this.reference).view());
+    if (isFirst) journal.bodies.add(entry, message, writer);
+    return entry;
+  }
+}
+
+function isSame(one: Target, other: Target): boolean {
+  if (one.qos !== other.qos || one.retain !== other.retain || one.ids.length !== other.ids.length)
+    return false;
+  for (let at = 0; at < one.ids.length; at++) if (one.ids[at] !== other.ids[at]) return false;
+  return true;
+}

@@ -234,6 +234,24 @@ describe('a gateway without a replica', () => {
     expect(readPushHead(new ByteReader(body))).toMatchObject({ attachment, count: 0 });
   });
 
+  it('does not let a clean start that was held up end the session that its client has begun elsewhere', () => {
+    const cluster = new GatewayCluster();
+    const cleanStartAt = store =>
+      store.ask(1, OP.INBOX_ATTACH, attachRequest({ clientId: 'ann', cleanStart: true, nowMs: store.nowMs }));
+    cluster.cutOff.add(GATEWAY);
+    const abandoned = cleanStartAt(cluster.gateway);
+    cluster.pass(2000);
+    const other = cluster.stores[0];
+    const call = cleanStartAt(other);
+    cluster.pass(500);
+    const { attachment } = readAttachReply(other.reply(call));
+    cluster.cutOff.clear();
+    const { status } = readAttachReply(cluster.reply(abandoned));
+    cluster.pass(500);
+    expect([...other.ranges.inbox.localSessions.attached.keys()]).toEqual([attachment]);
+    expect(status).toBe(STATUS.UNAVAILABLE);
+  });
+
   it('takes no more than a window of messages while its thread reads none', () => {
     const cluster = new GatewayCluster();
     for (let at = 0; at < 8; at++) cluster.connect(`c${at}`, `t${at}`);
@@ -417,6 +435,37 @@ describe('a range without a majority', { tags: 'long' }, () => {
       0,
       ['1:passes'],
       false,
+    ]);
+  });
+});
+
+describe('a gateway with a replica', () => {
+  it.each([
+    ['the log', 0],
+    ['a snapshot', 2],
+  ])('tells a client that only listens of a detachment that it learns from %s', (_source, writes) => {
+    const cluster = new GatewayCluster();
+    cluster.move('ann', [0, 1, 2, GATEWAY]);
+    cluster.gossip();
+    const attachment = cluster.connect('ann', 't');
+    // The leader keeps its log until the transfer of the gateway's first snapshot has ended.
+    cluster.until(() => cluster.replicaOf(cluster.leaderOf('ann'), 'ann').snapshotsInFlight.size === 0);
+    const { state } = cluster.replicaOf(GATEWAY, 'ann');
+    cluster.cutOff.add(GATEWAY);
+    cluster.gossip();
+    const other = cluster.stores[cluster.leaderOf('ann')];
+    cluster.until(() => other.ranges.inbox.localSessions.attached.size === 0);
+    for (let left = writes; left > 0; left--) {
+      other.ask(1, OP.INBOX_INSERT, toOne('ann', 'x'.repeat(3000)));
+      cluster.pass(100);
+    }
+    cluster.cutOff.clear();
+    cluster.gossip();
+    cluster.pass(3000);
+    expect(cluster.replicaOf(GATEWAY, 'ann').state !== state, 'a snapshot was installed').toBe(writes > 0);
+    const pushes = cluster.gateway.take(OP.INBOX_MESSAGES);
+    expect(pushes.map(({ body }) => new PushReader().over(new ByteReader(body)))).toMatchObject([
+      { attachment, count: 0 },
     ]);
   });
 });

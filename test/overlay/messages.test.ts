@@ -53,6 +53,26 @@ describe('messages', () => {
     expect(() => agents[0]!.multicast('nobody', 'peer', NONE)).toThrow('is a member of this host');
   });
 
+  it('for a host do not reach its successor at the same address', () => {
+    const { cluster, hosts, agents } = start(2);
+    const [sender, former] = hosts;
+    const held: Sent[] = [];
+    cluster.fault = sent => carriesData(sent) && held.push(sent) > 0;
+    cluster.act(sender, () => sendText(agents[0], former, 'old'));
+    cluster.runUntil(() => held.length > 0, 1_000);
+    cluster.stop(former);
+    const successor = cluster.start('successor', undefined, former.address);
+    const agent = successor.overlay.host('raft');
+    cluster.act(successor, () => agent.register('peer', NONE));
+    cluster.runFor(5_000);
+    cluster.fault = () => false;
+    cluster.repeat({ ...held[0], to: successor }, 0);
+    cluster.runFor(100);
+    cluster.act(sender, () => sendText(agents[0], successor, 'new'));
+    cluster.runFor(100);
+    expect(successor.texts('peer')).toEqual(['new']);
+  });
+
   it('arrive once and in order over a network that loses and doubles half of everything', () => {
     const { cluster, hosts, agents } = start(2, SEED);
     const random = () => cluster.random.u32() / 2 ** 32;

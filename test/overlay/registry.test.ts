@@ -212,6 +212,14 @@ describe('an entry that this host registers', () => {
     expect(told).toHaveLength(1);
   });
 
+  it('stays visible when the other half of a partition has removed it, also after a later one was withdrawn', () => {
+    registry.set('m', 'k', text('mine'), true);
+    registry.set('m', 'later', text('withdrawn'), true);
+    registry.delete('m', 'later');
+    goes(OWN, 1);
+    expect(told.filter(line => line.startsWith('m/k'))).toEqual(['m/k: - > mine']);
+  });
+
   it('is given up when a later write has taken its place', () => {
     registry.set('m', 'k', text('mine'), true);
     const { stamp } = registry.get('m', 'k')!;

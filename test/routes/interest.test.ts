@@ -270,6 +270,23 @@ describe('a subscription', () => {
     expect(a.interest.overdue).toBe(0);
   });
 
+  it('waits only 1.5 s for a silent match thread whose greeting came between the two notices of its start', () => {
+    join();
+    const successor = new Machine(2);
+    a.others.set(HOST_PEER + 2, successor);
+    // Each of the two links between the nodes reports the replacement.
+    a.interest.reset(HOST_PEER + 2);
+    successor.meet(a);
+    carry(a, successor);
+    a.interest.reset(HOST_PEER + 2);
+    carry(a, successor);
+    const asked = subscribe('t');
+    pass(1500, a);
+    expect(asked.isInEffect).toBe(false);
+    pass(500, a);
+    expect(asked.isInEffect).toBe(true);
+  });
+
   it('waits for nobody longer than 5 s', () => {
     join();
     b.unclean = [];

@@ -6,7 +6,7 @@
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { isAbsolute, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { compileFunction } from 'node:vm';
 import type { Edit } from './mutation.js';
 import type { Playable } from './playable.js';
@@ -35,30 +35,41 @@ export function applyEdits(edits: readonly Edit[]): Map<string, string> {
   return sources;
 }
 
-/** Loads the scenarios of a suite, with the edits applied to the source. */
-export async function loadSuite(suite: string, edits: readonly Edit[] = []): Promise<readonly Playable[]> {
-  const folder = `test/sim/${suite === 'kv' ? 'raft' : suite}`;
+/** Compiles the file `entry` and all project files that it imports into one script, with the edits applied. */
+export async function bundle(entry: string, edits: readonly Edit[], format: 'cjs' | 'esm'): Promise<string> {
   const edited = applyEdits(edits);
+  const load = (path: string) =>
+    (edited.get(path) ?? readFileSync(path, 'utf8')).replaceAll(
+      'import.meta.url',
+      JSON.stringify(pathToFileURL(path)),
+    );
   const { rolldown } = await import('rolldown');
   const build = await rolldown({
-    input: pathOf(`${folder}/suite`),
+    input: pathOf(entry),
     cwd: ROOT,
     platform: 'node',
     external: id => !id.startsWith('.') && !isAbsolute(id),
     treeshake: false,
     logLevel: 'silent',
-    plugins: [{ name: 'mutation', load: id => edited.get(id) }],
+    plugins: [{ name: 'mutation', load: id => (isAbsolute(id) ? load(id) : undefined) }],
   });
   try {
-    const [chunk] = (await build.generate({ format: 'cjs', strict: true })).output;
+    const [chunk] = (await build.generate({ format, strict: true })).output;
     const unused = [...edited.keys()].find(path => !chunk.moduleIds.includes(path));
-    if (unused !== undefined) throw new Error(`the suite ${suite} does not import ${unused}`);
-    const filename = join(ROOT, folder, 'bundled-suite.cjs');
-    const exports = {};
-    const script = compileFunction(chunk.code, ['exports', 'require', '__filename'], { filename });
-    script(exports, createRequire(filename), filename);
-    return (exports as { SUITE: readonly Playable[] }).SUITE;
+    if (unused !== undefined) throw new Error(`${entry}.ts does not import ${unused}`);
+    return chunk.code;
   } finally {
     await build.close();
   }
+}
+
+/** Loads the scenarios of a suite, with the edits applied to the source. */
+export async function loadSuite(suite: string, edits: readonly Edit[] = []): Promise<readonly Playable[]> {
+  const folder = `test/sim/${suite === 'kv' ? 'raft' : suite}`;
+  const code = await bundle(`${folder}/suite`, edits, 'cjs');
+  const filename = join(ROOT, folder, 'bundled-suite.cjs');
+  const exports = {};
+  const script = compileFunction(code, ['exports', 'require', '__filename'], { filename });
+  script(exports, createRequire(filename), filename);
+  return (exports as { SUITE: readonly Playable[] }).SUITE;
 }

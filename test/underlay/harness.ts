@@ -1,6 +1,6 @@
-import type { Address, HostId, HostRecord, Message, Path } from '../../src/underlay/message.js';
+import type { Address, Claim, HostId, HostRecord, Message, Path } from '../../src/underlay/message.js';
 import { DEFAULT_TIMING } from '../../src/underlay/timing.js';
-import { type HostEvent, Underlay } from '../../src/underlay/underlay.js';
+import { type HostEvent, Underlay, type UnderlayOptions } from '../../src/underlay/underlay.js';
 import { environmentHash } from '../../src/underlay/wire/environment.js';
 import { type LogLine, seededRandom } from './loop.js';
 import { newsWords } from './words.js';
@@ -67,8 +67,10 @@ export class Harness {
   private events: string[] = [];
   /** Where messages about the host map went. */
   readonly compared = new Set<Address>();
+  /** The claims that the packets of other hosts carry, by host name. */
+  readonly claims = new Map<string, Claim>();
 
-  constructor(seed = 1, environment = 'test') {
+  constructor(seed = 1, environment = 'test', stored: Pick<UnderlayOptions, 'data' | 'remembered'> = {}) {
     const log = {
       debug: () => {},
       info: () => {},
@@ -76,7 +78,15 @@ export class Harness {
       warn: (fields: object, message: string) => this.warnings.push({ fields, message }),
     };
     this.machine = new Underlay(
-      { id: 1, name: 'a', address: 'a:4800', version: '1.0.0', environment, timing: DEFAULT_TIMING },
+      {
+        id: 1,
+        name: 'a',
+        address: 'a:4800',
+        version: '1.0.0',
+        environment,
+        timing: DEFAULT_TIMING,
+        ...stored,
+      },
       {
         clock: { wallMs: () => WALL_MS + this.nowMs, monotonicMs: () => this.nowMs },
         random: seededRandom(seed),
@@ -105,6 +115,7 @@ export class Harness {
         incarnation: sender.incarnation,
         hlc: 0,
         wallMs: WALL_MS + this.nowMs,
+        claim: this.claims.get(sender.name),
         messages,
       },
       from,

@@ -105,6 +105,21 @@ describe('a range of three voters', () => {
     expect(cluster.hosts[index]!.store.replica(RANGE)!.log.snapshot.index).toBe(1);
   });
 
+  it('replaces the entries of a former leader with entries that the same message commits', () => {
+    const cluster = new Cluster();
+    cluster.found(RANGE);
+    const former = cluster.leaderOf(RANGE)!;
+    const { log } = former.store.replica(RANGE)!;
+    cluster.cut(cluster.hosts.indexOf(former));
+    former.store.propose(RANGE, 1, 78, 1, put('lost', '1'));
+    cluster.until(() => cluster.leaderOf(RANGE) !== former);
+    expect(log.lastIndex).toBe(log.applied + 1);
+    cluster.put(RANGE, 'kept', '2');
+    cluster.cuts.clear();
+    cluster.run(3000);
+    expect(cluster.held(former)).toEqual(['kept=2']);
+  });
+
   it('elects a new leader when the old one is gone, also if the group was quiescent', () => {
     const cluster = new Cluster();
     cluster.found(RANGE);

@@ -97,6 +97,31 @@ describe('the match thread', () => {
     broker.release(broker.matchPeer);
   });
 
+  test('must renew the lease before a thread that has paused uses the answer to an earlier lookup', () => {
+    open();
+    const [publisher, reader] = [broker.connect(), broker.connect()];
+    reader.subscribe('t');
+    router().cacheLease.watch(() => broker.monotonicMs);
+    broker.advance(250);
+    expect(router().cacheLease.isCurrent).toBe(true);
+    broker.hold(broker.matchPeer);
+    publisher.publish('t', 'x');
+    // The answer waits in the ring while the mqtt thread pauses.
+    const [mqttPeer] = router().links.shards;
+    broker.hold(mqttPeer);
+    broker.release(broker.matchPeer);
+    broker.pump();
+    broker.hold(broker.matchPeer);
+    broker.monotonicMs += 2000;
+    broker.shards[0].beginTurn();
+    broker.release(mqttPeer);
+    broker.pump();
+    expect([router().cache.size, reader.payloads()]).toEqual([1, []]);
+    broker.release(broker.matchPeer);
+    broker.pump();
+    expect(reader.payloads()).toEqual(['x']);
+  });
+
   test('is asked for a topic that very many unusual filters match', () => {
     open({ shards: 2 });
     const [publisher, far] = [broker.connect(), broker.connect({ shard: 1 })];

@@ -50,19 +50,27 @@ function lossOfNodes(world: DisasterWorld): void {
     live(world, 2 + random.below(5));
   }
   world.endanger(victims);
-  const lostData = victims.map(dataOf);
-  for (const victim of victims) victim.crash();
+  const bringBack = lose(world, victims);
   if (!laggard!.node.isUp) laggard!.start();
   if (random.chance(0.3)) forgetAll(world);
   if (random.chance(0.7)) return;
   repair(world);
-  const keptData = world.running.flatMap(dataOf);
-  for (const [at, victim] of victims.entries()) {
-    if (victim.node.isUp) continue;
-    // The underlay keeps nodes with different data apart, and the simulated gossip would not.
-    if (isOtherData(lostData[at]!, keptData, false)) startEmpty(world, victim);
-    else victim.start();
-  }
+  bringBack();
+}
+
+/** Crashes the victims, and returns a function that restarts those that are still down. */
+export function lose(world: DisasterWorld, victims: readonly StoreNode[]): () => void {
+  const lostData = victims.map(dataOf);
+  for (const victim of victims) victim.crash();
+  return () => {
+    const keptData = world.running.flatMap(dataOf);
+    for (const [at, victim] of victims.entries()) {
+      if (victim.node.isUp) continue;
+      // The underlay keeps nodes with different data apart, and the simulated gossip would not.
+      if (isOtherData(lostData[at]!, keptData, false)) startEmpty(world, victim);
+      else victim.start();
+    }
+  };
 }
 
 function dataOf({ replicas }: StoreNode): KeySpace[] {

@@ -151,6 +151,20 @@ describe('the time-out of a suspicion (Lifeguard, section 4.2)', () => {
     );
   });
 
+  it('from a partition is refuted if the suspect becomes reachable just before the end', () => {
+    // Among so many hosts, the round of probes does not reach the suspect in time.
+    const suspecting = () =>
+      new Harness()
+        .know(...'bcdefghijklmnopqrstuvwxyz')
+        .hear('d', suspect(0, 20), suspect(0, 21), suspect(0, 22));
+    const endMs = suspecting().runUntil('notice b').nowMs;
+    const harness = suspecting().run(endMs - 1_000);
+    harness.take();
+    expect(harness.run(900).take()).toContain('b -> ping b suspected@0');
+    harness.hear('b', alive({ incarnation: 1 })).run(200);
+    expect(harness.view().split(' ')).toContain('b@1');
+  });
+
   it('is confirmed by a host whose reminder gets no answer', () => {
     const others = 'cdefghijklmno'.split('');
     const harness = new Harness(2).know('b', ...others);
@@ -217,6 +231,14 @@ describe('a host that is gone', () => {
     const harness = known();
     harness.hear('d', gone(0, 'left')).take();
     harness.hear('c', suspect());
+    expect(harness.take()).toContain('c -> gone b@0 left by a');
+  });
+
+  it('is reported as gone to a host that has missed its leave and asks for a probe', () => {
+    const harness = known();
+    harness.hear('d', gone(0, 'left')).take();
+    const { address } = record('b');
+    harness.hear('c', { kind: 'ping-request', sequence: 5, target: B, address, nackAfterMs: 400 });
     expect(harness.take()).toContain('c -> gone b@0 left by a');
   });
 

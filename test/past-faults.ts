@@ -1,0 +1,200 @@
+/** The faults that simulations have found, each with the scripted test that catches it. past-faults.test.ts puts them back. */
+import { type Edit, edit } from './sim/mutation.js';
+
+export interface Fault {
+  readonly about: string;
+  /** The test file's path from the root of the repository, without `.ts`. */
+  readonly file: string;
+  /** A part of the test's title that no other title in the file has. */
+  readonly test: string;
+  /** The edits that put the fault back. */
+  readonly edits: readonly Edit[];
+}
+
+const OF_PRODUCT: readonly Fault[] = [
+  {
+    about:
+      'a clean start that had waited for a hung store ended the session that its client had begun elsewhere',
+    file: 'test/inbox/gateway.test',
+    test: 'does not let a clean start that was held up',
+    edits: [
+      edit('src/inbox/service/claims', 'context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS', 'false'),
+    ],
+  },
+  {
+    about: 'a client that only listened was not told that its session had been detached during a partition',
+    file: 'test/inbox/gateway.test',
+    test: 'a detachment that it learns from the log',
+    edits: [edit('src/inbox/service/service', 'this.dispatcher.notifyLost(owner);', '')],
+  },
+  {
+    about: 'a client that only listened was not told of a detachment that came with a snapshot',
+    file: 'test/inbox/gateway.test',
+    test: 'a detachment that it learns from a snapshot',
+    edits: [edit('src/inbox/service/pull-server', 'else context.lost(attachment);', '')],
+  },
+  {
+    about: 'a SUBACK waited 5 s for a replaced match thread that had fallen silent',
+    file: 'test/routes/interest.test',
+    test: 'whose greeting came between the two notices',
+    edits: [
+      edit(
+        'src/routes/interest',
+        '{ quietTicks, hasSentFrame }: HostStream',
+        '{ quietTicks, isGreeted: hasSentFrame }: HostStream',
+      ),
+    ],
+  },
+  {
+    about: 'a thread that paused while it looked up the receivers of a topic used the outdated answer',
+    file: 'test/mqtt/routing/route-cache.test',
+    test: 'must renew the lease before a thread that has paused',
+    edits: [edit('src/mqtt/publish/publisher', 'if (!this.router.cacheLease.isCurrent)', 'if (false)')],
+  },
+  {
+    about: 'a host that had missed a leave was not told of it by the hosts that it asked',
+    file: 'test/underlay/view/view.test',
+    test: 'has missed its leave and asks for a probe',
+    edits: [edit('src/underlay/reception', 'joins.correct(message.target, 0, by, to);', '')],
+  },
+  {
+    about: 'a host that was suspected during a partition was not asked to refute that afterwards',
+    file: 'test/underlay/view/view.test',
+    test: 'from a partition is refuted',
+    edits: [edit('src/underlay/view/view', 'if (isAsked) remind(member);', '')],
+  },
+  {
+    about: 'the hosts with the data yielded to their emptied seed',
+    file: 'test/underlay/admission/conflicts.test',
+    test: 'yields only if its own data has no replicas',
+    edits: [edit('src/underlay/admission/conflicts', "kind === 'data' && identity.isReplicated", 'false')],
+  },
+  {
+    about: 'the hosts with the data never found each other without their seed',
+    file: 'test/underlay/admission/conflicts.test',
+    test: 'asks the members that it remembers',
+    edits: [edit('src/underlay/joins/missing-stores', ', ...this.someOf(this.remembered)', '')],
+  },
+  {
+    about: 'a message for a host reached its successor at the same address',
+    file: 'test/overlay/messages.test',
+    test: 'do not reach its successor',
+    edits: [edit('src/overlay/overlay', 'message.target === this.context.own', 'true')],
+  },
+  {
+    about: 'a host lost sight of its own registrations while two halves were joined',
+    file: 'test/overlay/registry.test',
+    test: 'stays visible when the other half',
+    edits: [
+      edit(
+        'src/overlay/registry',
+        'return this.registrations.get(name)?.stamp === stamp;',
+        'return !this.withdrawals.recent.some(one => one.stamp >= stamp);',
+      ),
+    ],
+  },
+  {
+    about: 'a leader forgot a follower whose window was full of lost appends, once the log was compacted',
+    file: 'test/kv/raft/golden.test',
+    test: 'compacted-window.txt',
+    edits: [edit('src/kv/raft/replication', 'wantSnapshot(core, follower); return;', 'return;')],
+  },
+  {
+    about: 'entries counted as applied when the message that replaced them also committed their indexes',
+    file: 'test/kv/replicated/raft-store.test',
+    test: 'replaces the entries of a former leader',
+    edits: [
+      edit('src/kv/replicated/replica', 'Math.min(appliedTo, kept)', 'Math.min(appliedTo, log.lastIndex)'),
+    ],
+  },
+  {
+    about: 'nobody retired a replica that was removed while its range was changing',
+    file: 'test/kv/balance/balance.test',
+    test: 'retires a replica that the leader no longer counts',
+    edits: [edit('src/kv/balance/redundant', 'leader.changing ||', 'replica.changing ||')],
+  },
+  {
+    about:
+      'a node that had seen only empty ranges restarted behind a partition, and bootstrapped a second one',
+    file: 'test/store/relay/relay.test',
+    test: 'lists every service ever seen bootstrapped',
+    edits: [edit('src/kv/balance/bootstrap', '!pristine || members.length > 1', '!pristine')],
+  },
+  {
+    about: 'a store that had just started detached the clients of a peer whose host it had not seen yet',
+    file: 'test/kv/balance/store-statuses.test',
+    test: 'whose status arrives before its host',
+    edits: [edit('src/kv/balance/store-statuses', '&& known.seenHost === known.store.host', '')],
+  },
+  {
+    about: 'the new half of a split waited for an election time-out',
+    file: 'test/kv/replicated/transitions.test',
+    test: 'needs no election time-out',
+    edits: [edit('src/kv/replicated/raft-store', 'this.repeatFirstCampaigns(nowMs);', '')],
+  },
+  {
+    about: 'the new half of a split never got a leader, because most of its voters had skipped the split',
+    file: 'test/kv/replicated/transitions.test',
+    test: 'a majority of its voters has skipped the split',
+    edits: [
+      edit(
+        'src/kv/replicated/dispatch',
+        'message.kind === MESSAGE.PRE_VOTE && !this.host.wasRestored()',
+        'false',
+      ),
+    ],
+  },
+];
+
+const OF_SIMULATOR: readonly Fault[] = [
+  {
+    about: 'the simulator did not split a datagram whose estimated size was too small',
+    file: 'test/sim/underlay/world.test',
+    test: 'splits a datagram',
+    edits: [edit('test/sim/underlay/host', 'bytes > bytesMax && messages.length > 1', 'false')],
+  },
+  {
+    about: 'the checker declared convergence while a host map still had the record of a dead host',
+    file: 'test/sim/underlay/world.test',
+    test: 'waits until no host map',
+    edits: [edit('test/sim/underlay/world', '&& lagging().length === 0', '')],
+  },
+  {
+    about: 'the checker counted a line that a sole voter had applied in a transaction which then failed',
+    file: 'test/sim/ranges/ledger.test',
+    test: 'forgets the lines of a sole voter',
+    edits: [edit('test/sim/ranges/ledger', 'this.#truth.rollBack(this.#store, reader);', '')],
+  },
+  {
+    about: 'the checker did not let an abandoned CONNECT at another node take the session',
+    file: 'test/sim/sessions/front.test',
+    test: 'lets only an abandoned CONNECT',
+    edits: [edit('test/sim/sessions/front', '&& !isContested', '')],
+  },
+  {
+    about: 'simulated nodes returned with their sessions after a survivor had recreated all of them',
+    file: 'test/sim/disasters/scenarios.test',
+    test: 'returns with its disk only if',
+    edits: [edit('test/sim/disasters/scenarios', 'isOtherData(lostData[at]!, keptData, false)', 'false')],
+  },
+  {
+    about: 'the checker did not add a slow link to a pause when it judged five seconds of silence',
+    file: 'test/sim/interest/world.test',
+    test: 'adds the delay of a slow link',
+    edits: [edit('test/sim/interest/world', 'untilMs + this.slowestMs', 'untilMs')],
+  },
+  {
+    about: "at the end of a pause, the simulator let the notice of a store's death overtake its frames",
+    file: 'test/sim/interest/world.test',
+    test: 'keeps the order of a source',
+    edits: [
+      edit(
+        'test/sim/interest/thread',
+        'if (waiting !== undefined)',
+        'if (waiting !== undefined && this.isPaused)',
+      ),
+    ],
+  },
+];
+
+export const FAULTS = [...OF_PRODUCT, ...OF_SIMULATOR];

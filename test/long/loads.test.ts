@@ -3,16 +3,17 @@ import { describe, it } from 'vitest';
 import { type Broker, useBroker } from '../e2e/broker.js';
 import { TRANSPORTS } from '../e2e/client/wire.js';
 import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
-import { drawLoad, MEMORY_BYTES_MAX, PACKET_BYTES_MAX } from '../model/loads/load.js';
+import { drawLoad, FIXED_LOADS, MEMORY_BYTES_MAX, PACKET_BYTES_MAX } from '../model/loads/load.js';
 import { playLoad } from '../model/loads/play.js';
 import { cases, randomFor } from '../seed.js';
 
 const SETTINGS = { 'node.memoryBytesMax': MEMORY_BYTES_MAX, 'limits.packetBytesMax': PACKET_BYTES_MAX };
 
 function playLoads(prefix: string, count: number, nodeCount: number, nodes: () => readonly Broker[]): void {
-  for (let number = 0; number < count; number++) {
-    const name = `${prefix}-${String(number).padStart(3, '0')}`;
-    const load = drawLoad(randomFor(name), nodeCount);
+  const numbers = Array.from({ length: count }, (_, number) => String(number).padStart(3, '0'));
+  for (const key of [...numbers, ...Object.keys(FIXED_LOADS)]) {
+    const name = `${prefix}-${key}`;
+    const load = FIXED_LOADS[key] ?? drawLoad(randomFor(name), nodeCount);
     it(`${name} ${JSON.stringify(load)}`, async ({ annotate }) => {
       const peakBytes = await playLoad(nodes(), name, load);
       await annotate(`peak: ${Math.round(peakBytes / 2 ** 20)} MiB`);

@@ -167,6 +167,11 @@ export class Bridge {
     this.usesBridgeFlag = settings.bridgeFlag && isFlagNeeded;
   }
 
+  /** True while the local broker should keep further stored messages. */
+  get isFull(): boolean {
+    return this.local?.flow.holdsEnough === true;
+  }
+
   get status(): BridgeStatus {
     const { reporter, settings, contexts } = this;
     return { ...reporter.status, tenant: settings.tenant, in: contexts.in.counts, out: contexts.out.counts };

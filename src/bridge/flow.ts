@@ -52,6 +52,8 @@ interface Sent {
 /** A flow is full when its waiting messages have this many bytes, each counted with the overhead of its objects. */
 const WAITING_BYTES_MAX = 16 * 1024 * 1024;
 const MESSAGE_BYTES = 512;
+/** The bound of the waiting and the unacknowledged messages together. QoS 0 messages alone do not reach it. */
+const HELD_BYTES_MAX = 2 * WAITING_BYTES_MAX;
 /** No message is written to a stream that has this many bytes pending. */
 const PENDING_BYTES_MAX = 1024 * 1024;
 /** The flow pings when unconfirmed QoS 0 messages have this many bytes, and stops at `WAITING_BYTES_MAX`. */
@@ -76,6 +78,7 @@ export class Flow {
   waitingBytes = 0;
   /** The messages that the target has not finished, by packet id. An id has null from the target's PUBREC on. */
   private readonly inflight = new Map<number, Sent | null>();
+  private inflightBytes = 0;
   /** The QoS 0 messages whose arrival matters, because they are retained or on trial. */
   private readonly unconfirmed = new Fifo<Sent>();
   private unconfirmedBytes = 0;
@@ -93,6 +96,10 @@ export class Flow {
 
   get isFull(): boolean {
     return this.waitingBytes > WAITING_BYTES_MAX;
+  }
+
+  get holdsEnough(): boolean {
+    return this.waitingBytes + this.inflightBytes > HELD_BYTES_MAX;
   }
 
   get isStarted(): boolean {
@@ -147,6 +154,8 @@ export class Flow {
       this.source.send(encodeAck(PUBCOMP, packetId));
     else if (target === undefined) this.earlyReleases.add(packetId);
     else {
+      const sent = this.inflight.get(packetId);
+      if (sent) this.inflightBytes -= costOf(sent.message);
       this.inflight.set(packetId, null);
       target.client.send(encodeAck(PUBREL, packetId));
     }
@@ -164,6 +173,7 @@ export class Flow {
       }
     } else if (sent) {
       const { message } = sent;
+      this.inflightBytes -= costOf(message);
       // A refused message must not be sent again [MQTT-4.4.0-2].
       const isRefused = reasonCode >= 0x80;
       if (isRefused) context.onDropped('refused', message.topic, reasonText(reasonCode));
@@ -293,7 +303,10 @@ export class Flow {
     client.publish(packet, qos);
     context.suspects.onSent(message);
     if (qos === 2) context.unreleased.add(packetId);
-    if (qos > 0) return void this.inflight.set(packetId, sent);
+    if (qos > 0) {
+      this.inflightBytes += costOf(message);
+      return void this.inflight.set(packetId, sent);
+    }
     this.count(message);
     this.finish(message);
     const { isInTrial } = context.suspects;

@@ -222,6 +222,14 @@ describe('a bridge', () => {
     expect([remote.isPaused, local.take().length]).toEqual([false, 300]);
   });
 
+  it('is full while its unacknowledged messages take 32 MiB', { tags: 'long' }, () => {
+    const { bridge, local, remote } = new Rig().open();
+    for (let id = 1; id <= 34; id++) local.publish(id, 1, { payload: Buffer.alloc(1_000_000) });
+    expect(bridge.isFull).toBe(true);
+    remote.send({ cmd: 'puback', messageId: 1 });
+    expect(bridge.isFull).toBe(false);
+  });
+
   it('backs off up to the maximum, tries its addresses in turn, and hides their queries', () => {
     const rig = new Rig({ url: ['ws://one/?token=secret', 'ws://two/?token=secret'], reconnectMaxMs: 8_000 });
     rig.openLocal();

@@ -103,7 +103,11 @@ export class BridgeRunner {
       });
     const { tenant } = settings;
     const session = () => shard.sessions.get({ tenant, clientId: BRIDGE_ID_PREFIX + name });
-    const local: LocalBridge = { ...settings, forecast: (...message) => bridge.forecast(...message) };
+    const local: LocalBridge = {
+      ...settings,
+      forecast: (...message) => bridge.forecast(...message),
+      isFull: () => bridge.isFull,
+    };
     const bridge = new Bridge({
       name,
       settings,

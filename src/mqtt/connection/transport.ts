@@ -205,6 +205,8 @@ export interface LocalBridge extends QueueLimits {
   readonly tenant: string;
   /** Says what the bridge would do with a message that it got now. */
   forecast(topic: string, qos: number, payloadBytes: number): Forecast;
+  /** While this returns true, stored messages wait (session/bridge-session.ts). */
+  isFull?(): boolean;
   /** Takes the session's messages in place of the connection (session/direct-session.ts). */
   readonly receiver?: DirectReceiver;
 }

@@ -27,6 +27,7 @@ import { interceptWill, Stopped } from '../publish/intercept.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { NONE } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
+import { BridgeSession } from './bridge-session.js';
 import { DirectSession } from './direct-session.js';
 import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
 import { InboxConsumer } from './inbox-consumer.js';
@@ -244,7 +245,9 @@ export class SessionOpener {
     }
 
     const tenant = shard.router.tenant(identity.tenant);
-    const Kind = connection.remote.bridge?.receiver === undefined ? Session : DirectSession;
+    const { bridge } = connection.remote;
+    const Kind =
+      bridge === undefined ? Session : bridge.receiver === undefined ? BridgeSession : DirectSession;
     const session = new Kind(shard, connection, tenant, identity, packet.receiveMax);
     session.expirySeconds = this.expirySeconds;
     session.will = this.will ?? packet.will;

@@ -49,12 +49,31 @@ const STORED_BYTES_MAX = 100 * MB;
 const QUEUE_BYTES = 15 * MB;
 const QUEUE_MESSAGES = 250;
 
-const FIRMWARE: Load = { payloadBytes: MB, qos: 1, retain: false, isPersistent: true, transport: 'tcp', publishers: 1, receivers: 300, topics: 1, messages: 1, habits: ['fast'] };
+const FIRMWARE: Load = {
+  payloadBytes: MB,
+  qos: 1,
+  retain: false,
+  isPersistent: true,
+  transport: 'tcp',
+  publishers: 1,
+  receivers: 300,
+  topics: 1,
+  messages: 1,
+  habits: ['fast'],
+};
 
 /** Loads that have killed a thread or exceeded the memory. Each run plays them, because few draws are as extreme. */
 export const FIXED_LOADS: Readonly<Record<string, Load>> = {
   firmware: FIRMWARE,
-  uploads: { ...FIRMWARE, payloadBytes: 4 * MB, qos: 0, publishers: 120, receivers: 8, topics: 8, messages: 15 },
+  uploads: {
+    ...FIRMWARE,
+    payloadBytes: 4 * MB,
+    qos: 0,
+    publishers: 120,
+    receivers: 8,
+    topics: 8,
+    messages: 15,
+  },
 };
 
 export function drawLoad(random: SeededRandom, nodes: number): Load {

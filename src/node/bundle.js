@@ -9,7 +9,7 @@
  *
  * The dashboard is bundled for browsers, with its packages and their licences, into dist/bundle/dashboard.
  */
-import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { rolldown } from 'rolldown';
 
@@ -22,7 +22,16 @@ const ENTRIES = {
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'));
 const external = Object.keys(dependencies).filter(name => name !== 'zod');
 const licence = `/*! Of zod, which is part of this file:\n\n${readFileSync('node_modules/zod/LICENSE', 'utf8')}*/`;
-const hasZod = ({ moduleIds }) => moduleIds.some(id => /node_modules.zod/.test(id));
+const hasZod = ({ moduleIds }) => moduleIds?.some(id => /node_modules.zod/.test(id));
+
+/** Loads the compiler's source maps, so that the bundle's maps lead to TypeScript. Only `node --enable-source-maps` reads them. */
+const compiledMaps = {
+  name: 'compiled-maps',
+  load: id =>
+    existsSync(`${id}.map`)
+      ? { code: readFileSync(id, 'utf8'), map: readFileSync(`${id}.map`, 'utf8') }
+      : null,
+};
 
 rmSync('dist/bundle', { recursive: true, force: true });
 for (const [folder, names] of Object.entries(ENTRIES)) {
@@ -31,6 +40,7 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     input,
     platform: 'node',
     external,
+    plugins: [compiledMaps],
     checks: { ineffectiveDynamicImport: false },
   });
   const { output } = await bundle.write({
@@ -45,6 +55,8 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     dir: `dist/bundle/${folder}`,
     // pool.ts looks for the workers from two folders below the root, also when a worker starts another one.
     chunkFileNames: ({ name }) => (folder === 'workers' && name === 'pool' ? 'node/pool.js' : '[name].js'),
+    sourcemap: true,
+    sourcemapExcludeSources: true,
     banner: chunk => (hasZod(chunk) ? licence : ''),
   });
   if (folder === 'workers' && output.some(hasZod))

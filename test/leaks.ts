@@ -7,6 +7,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import type { Worker } from 'node:worker_threads';
 import { afterAll, beforeAll, expect } from 'vitest';
+import { HAS_PROC } from './requirements.js';
 
 const TIMEOUT_MS = 4000;
 const LOOK_MS = 20;
@@ -26,7 +27,7 @@ type Held = ReadonlyMap<string, number>;
 function held(): Held {
   const counts = new Map<string, number>();
   for (const name of process.getActiveResourcesInfo()) counts.set(name, (counts.get(name) ?? 0) + 1);
-  counts.set('child process', childPids().length);
+  if (HAS_PROC) counts.set('child process', childPids().length);
   counts.set('worker thread', workers.size);
   return counts;
 }

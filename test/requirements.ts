@@ -4,8 +4,13 @@
  *
  *     describe.skipIf(lacksProgram('mosquitto_pub', 'mosquitto_sub'))('real clients', () => { ... });
  */
-import { accessSync, constants } from 'node:fs';
+import { accessSync, constants, existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
+
+export const SKIP_NOTICE = 'Tests are skipped';
+
+/** Only Linux has /proc, which lists the threads, the files and the children of a process. */
+export const HAS_PROC = existsSync('/proc/self/task');
 
 /** Debian installs servers where only root's PATH looks. */
 const FOLDERS = [...(process.env.PATH ?? '').split(delimiter), '/usr/sbin', '/sbin'];
@@ -26,8 +31,12 @@ export function findProgram(name: string): string | undefined {
 export function lacks(reason: string | undefined): boolean {
   if (reason === undefined) return false;
   if (process.env.SHOALMQ_NO_SKIPS === '1') throw new Error(`SHOALMQ_NO_SKIPS forbids this skip: ${reason}`);
-  console.warn(`Tests are skipped: ${reason}`);
+  console.warn(`${SKIP_NOTICE}: ${reason}`);
   return true;
+}
+
+export function lacksProc(): boolean {
+  return lacks(HAS_PROC ? undefined : 'they need /proc');
 }
 
 export function lacksProgram(...names: readonly string[]): boolean {

@@ -1,12 +1,12 @@
 /** Runs before every test file: seeds the property tests, and makes a failed test print how to repeat it. */
 import fc from 'fast-check';
 import { beforeEach } from 'vitest';
-import { cases, SEED } from './seed.js';
+import { CASES, cases, SEED } from './seed.js';
 
 fc.configureGlobal({ seed: SEED, numRuns: cases(100) });
 
 beforeEach(({ onTestFailed }) => {
   onTestFailed(() =>
-    console.error(`Set SHOALMQ_SEED=${SEED} to repeat this test with the same random numbers.`),
+    console.error(`Set SHOALMQ_SEED=${SEED} SHOALMQ_CASES=${CASES} to repeat this test with the same cases.`),
   );
 });

@@ -1,7 +1,10 @@
 import { execFileSync } from 'node:child_process';
+import { existsSync, statSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { METRICS } from '../src/base/metrics.js';
 import { configLeaves } from '../src/config/keys.js';
+import { filesIn } from './project-files.js';
+import { lacks } from './requirements.js';
 import {
   comments,
   filesNamed,
@@ -123,7 +126,6 @@ const isEntry = (path: string) =>
 
 const product = readSources(['src', 'workers']);
 const everything = [...product, ...readSources(['perf', 'test'])];
-const tracked = execFileSync('git', ['ls-files'], { encoding: 'utf8' }).trim().split('\n');
 const byPath = new Map(everything.map(file => [file.path, file]));
 const component = (path: string) => /^src\/([^/]+)\//.exec(path)?.[1];
 const components = [
@@ -237,7 +239,12 @@ describe('promises to the operator', () => {
 });
 
 describe('files', () => {
-  it('has at the top level what belongs there', () => {
+  const lacksGit = lacks(
+    existsSync('.git') ? undefined : 'they need a clone, to tell which files are committed',
+  );
+
+  it.skipIf(lacksGit)('has at the top level what belongs there', () => {
+    const tracked = execFileSync('git', ['ls-files'], { encoding: 'utf8' }).trim().split('\n');
     const top = new Set(tracked.map(path => path.split('/', 1)[0]!).filter(name => !name.startsWith('.')));
     expect([...top].filter(name => !TOP_LEVEL.has(name))).toEqual([]);
   });
@@ -298,7 +305,9 @@ describe('words', () => {
   });
 
   it('names only files that exist in comments', () => {
-    const paths = tracked.map(path => `/${path}`);
+    const paths = [...TOP_LEVEL]
+      .flatMap(name => (statSync(name).isDirectory() ? filesIn(name) : name))
+      .map(path => `/${path}`);
     const faults = offenders(everything, function* (file) {
       for (const { text, line } of comments(file))
         for (const name of filesNamed(text))

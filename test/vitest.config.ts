@@ -1,9 +1,8 @@
-/** The projects that the tiers are made of; docs/testing.md describes both. */
+/** The projects that the test commands are made of; docs/testing.md describes both. */
+import { availableParallelism } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { defineConfig, type Plugin } from 'vitest/config';
 import { HUNG_MS } from './hung.js';
-// Fixes the seed before the workers start.
-import './seed.js';
 
 const COMMON = {
   root: new URL('..', import.meta.url).pathname,
@@ -15,18 +14,17 @@ const COMMON = {
   testTimeout: HUNG_MS,
   hookTimeout: HUNG_MS,
   tags: [
-    { name: 'long', description: 'Only `npm run test:long` runs it.' },
-    { name: 'smoke', description: 'It is in a file of the long tier, and `npm run test:smoke` runs it too.' },
+    { name: 'long', description: '`npm test` and CI leave it to `npm run test:release`.' },
+    { name: 'smoke', description: 'It is in test/long, and CI runs it too.' },
   ],
 } as const;
 
 /**
- * These unit tests measure the heap or use the process's own state, so each gets a process of its own. All others
+ * These unit tests measure the heap, read the whole source or use the process's own state, so each gets a process of its own. All others
  * share a few processes, which load and warm up the source only once.
  */
 const ISOLATED = [
-  'test/{cli,embed}/**/*.test.ts',
-  'test/mqtt/routing/topic-cache.test.ts',
+  'test/tidy.test.ts',
   'test/topic/memory.test.ts',
   'test/{rpc,underlay}/io/hostile.test.ts',
   'test/mqtt/codec/decoder.fuzz.test.ts',
@@ -40,11 +38,14 @@ const WITH_MOCKS = [
   'test/node/process/garbage.test.ts',
 ];
 
-/** These suites run the command or an embedded broker, many times each. */
-const COMMANDS = ['test/cli/{start,import,cluster}.test.ts', 'test/embed/broker.test.ts'];
+/** These tests use real sockets, files and clocks, so they wait more than they compute. */
+const WITH_IO = ['test/**/io/**/*.test.ts'];
 
-/** These suites share their brokers. All others in test/e2e start their own. */
-const ON_SHARED_BROKERS = ['test/e2e/{protocol,protocol-threads,three-nodes}.test.ts'];
+/** These suites run the command or an embedded broker. */
+const COMMANDS = ['test/{cli,embed}/*.test.ts'];
+
+/** `npm test` runs only these suites of test/e2e, which need one broker and one cluster of three. */
+const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
@@ -53,8 +54,14 @@ const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_CA_CERTS: '' });
 
 const SHARED = { isolate: false, restoreMocks: true };
+const ON_ALL_CORES = { maxWorkers: Math.min(availableParallelism(), 8) };
+/** Node.js 20 spends a fifth of the unit tests' CPU time on optimising code that runs briefly. Later versions lack this flag. */
+const OPTIMISE_LATE = { execArgv: process.version.startsWith('v20.') ? ['--interrupt-budget=2000000'] : [] };
 const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED };
-const OWN_CLUSTERS = { maxWorkers: Number(process.env.SHOALMQ_JOBS ?? 1), globalSetup: ['test/programs.ts'] };
+const ownClusters = (jobs: number) => ({
+  maxWorkers: Number(process.env.SHOALMQ_JOBS ?? jobs),
+  globalSetup: ['test/programs.ts'],
+});
 
 /**
  * Resolves the product's modules to the build in dist, which Node.js loads itself. Vitest would transform each module, and
@@ -72,7 +79,7 @@ const BUILT_PRODUCT: Plugin = {
 
 const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
 
-/** Projects of different groups never run at the same time, so a simulation never starves a real cluster. */
+/** Projects of different groups never run at the same time, so a simulation never starves nodes with short timings. */
 const project = (name: string, groupOrder: number, options: object) => ({
   plugins: [BUILT_PRODUCT],
   test: { ...COMMON, name, sequence: { groupOrder }, env: env('1'), ...options },
@@ -82,21 +89,33 @@ export default defineConfig({
   test: {
     root: COMMON.root,
     maxWorkers: 3,
+    globalSetup: ['test/runner/watch.ts'],
+    // Vitest does not see which tests depend on a source file, because they import its build.
+    forceRerunTriggers: [join(COMMON.root, '{src,workers}/**')],
+    coverage: {
+      include: ['src/**/*.ts'],
+      exclude: ['src/schema/gen/**'],
+      reporter: ['text-summary', 'html'],
+      reportsDirectory: 'test/results/coverage',
+    },
     projects: [
       project('unit', 1, {
         include: ['test/**/*.test.ts'],
-        exclude: [...inFolder('{e2e,sim,cluster,long}'), ...ISOLATED, ...WITH_MOCKS],
+        exclude: [...inFolder('{e2e,sim,cluster,long}'), ...WITH_IO, ...ISOLATED, ...WITH_MOCKS, ...COMMANDS],
         ...SHARED,
+        ...ON_ALL_CORES,
+        ...OPTIMISE_LATE,
       }),
-      project('isolated', 1, { include: ISOLATED, exclude: COMMANDS }),
-      { ...project('mocks', 1, { include: WITH_MOCKS }), plugins: [] },
-      project('sim', 1, { include: inFolder('sim'), exclude: inFolder('sim/long'), ...SHARED }),
-      project('e2e', 2, { include: ON_SHARED_BROKERS, ...WITH_BROKERS }),
+      project('e2e', 1, { include: ON_SHARED_BROKERS, ...WITH_BROKERS, ...ON_ALL_CORES }),
+      project('sim', 1, { include: inFolder('sim'), ...SHARED, ...ON_ALL_CORES }),
+      project('io', 2, { include: WITH_IO, exclude: [...ISOLATED, ...WITH_MOCKS], ...SHARED }),
+      project('isolated', 2, { include: ISOLATED }),
+      { ...project('mocks', 2, { include: WITH_MOCKS }), plugins: [] },
       project('process', 2, { include: inFolder('e2e'), exclude: ON_SHARED_BROKERS, ...WITH_BROKERS }),
       project('commands', 2, { include: COMMANDS }),
-      project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...OWN_CLUSTERS }),
-      project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...OWN_CLUSTERS }),
-      project('long-sim', 5, { include: inFolder('sim/long'), maxWorkers: 2 }),
+      project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ownClusters(2) }),
+      // At production timing a cluster tolerates busy neighbours, so other files can use the time in which it waits.
+      project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...ownClusters(3) }),
     ],
   },
 });

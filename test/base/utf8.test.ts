@@ -13,7 +13,9 @@ function expected(bytes: Uint8Array): boolean {
   return isUtf8(bytes) && !bytes.includes(0);
 }
 
-test('agrees with Node on every sequence of one and two bytes, and on all edges of three and four', () => {
+test('agrees with Node on every sequence of one and two bytes, and on all edges of three and four', {
+  tags: 'long',
+}, () => {
   for (let lead = 0; lead < 256; lead++) {
     const one = Uint8Array.of(lead);
     if (valid(one) !== expected(one)) expect.fail(`byte ${lead}`);

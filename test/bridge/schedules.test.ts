@@ -24,7 +24,7 @@ const simpleWorld = (settings: object = {}) =>
 const payloads = ({ heard }: ModelBroker) => heard.map(({ payload }) => payload);
 
 describe('messages', () => {
-  it('arrive in order through cuts, restarts and kills, and once at QoS 2', () => {
+  it('arrive in order through cuts, restarts and kills, and once at QoS 2', { tags: 'long' }, () => {
     forEachCase('faults', 20, (random, label) => {
       const world = anyWorld(random);
       const { near, far } = world;
@@ -49,7 +49,9 @@ describe('messages', () => {
     });
   });
 
-  it('on which a broker closes the connection are named, counted and skipped, and all others arrive', () => {
+  it('on which a broker closes the connection are named, counted and skipped, and all others arrive', {
+    tags: 'long',
+  }, () => {
     forEachCase('poison', 20, (random, label) => {
       const world = anyWorld(random);
       const direction = random.pick(['out', 'in'] as const);
@@ -74,7 +76,9 @@ describe('messages', () => {
     });
   });
 
-  it('that are retained stay skipped while the replays of their trials are worked off', () => {
+  it('that are retained stay skipped while the replays of their trials are worked off', {
+    tags: 'long',
+  }, () => {
     const world = simpleWorld({ inflightMax: 1 });
     world.far.latencyMs = 200;
     world.near.closesOn = ({ payload }) => payload === 'poison';
@@ -83,7 +87,7 @@ describe('messages', () => {
     expect(world.run(120_000).bridge!.status).toMatchObject({ state: 'connected', connects });
   });
 
-  it('are not skipped when the link keeps breaking under them', () => {
+  it('are not skipped when the link keeps breaking under them', { tags: 'long' }, () => {
     forEachCase('flapping', 10, (random, label) => {
       const world = anyWorld(random, { keepAliveSeconds: 30 });
       const { near, far } = world;
@@ -140,7 +144,9 @@ describe('messages', () => {
 });
 
 describe('retained messages', () => {
-  it('end with the last value at both brokers, whichever side changed them during an outage', () => {
+  it('end with the last value at both brokers, whichever side changed them during an outage', {
+    tags: 'long',
+  }, () => {
     forEachCase('retained', 25, (random, label) => {
       const world = anyWorld(random, { cleanStart: random.chance(0.25) });
       const { near, far } = world;

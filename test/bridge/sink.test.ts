@@ -166,7 +166,7 @@ describe('a sink', () => {
     }
   });
 
-  it('finds a bad record and the size limit of a target with few requests', () => {
+  it('finds a bad record and the size limit of a target with few requests', { tags: 'long' }, () => {
     const world = new World(randomFor('few requests'));
     world.answer = judge;
     for (let at = 0; at < 1_000; at++) world.store(at === 777 ? 'bad' : String(at).padEnd(30));

@@ -6,6 +6,7 @@ import {
   expectReplicated,
   expectSessionDictionary,
   expectWhole,
+  PRODUCTION_TIMING,
   useCluster,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
@@ -14,7 +15,8 @@ const DEVICES = 24;
 /** A node copies a will to another node within two ticks of its client's CONNECT. Nothing shows when that has happened. */
 const BACKUP_MS = 500;
 
-const hosts = useCluster();
+// Clients must reconnect before their wills are due, and short timings would leave them only a second.
+const hosts = useCluster({}, PRODUCTION_TIMING);
 
 afterEach(async () => {
   for (const { broker } of hosts) if (broker.process === undefined) await broker.launch();

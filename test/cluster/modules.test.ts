@@ -131,7 +131,7 @@ describe('the death', () => {
       expiry: 600,
     }));
     for (const { at, ...options } of sessions) await (await client(at, options)).subscribe(topic, { qos: 1 });
-    // The long tier kills all three in turn.
+    // The search kills all three in turn.
     for (const victim of randomFor('victims').sample(backends, cases(1))) {
       await victim.broker.kill9();
       const writer = await reconnect(0, { clientId: unique('writer') });

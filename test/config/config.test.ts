@@ -166,7 +166,7 @@ describe('loadConfig', () => {
 });
 
 describe('configTable', () => {
-  it('describes every key, and each default is accepted by its own key', () => {
+  it('describes every key, and each default is accepted by its own key', { tags: 'long' }, () => {
     const rows = configTable();
     expect(rows.length).toBeGreaterThan(80);
     for (const row of rows) {

@@ -55,7 +55,7 @@ describe('no secret is printed', () => {
     ...[...'*!&|>@%"[{', '!!', '!a!', '"\\U'].map(sign => (line: string) => line.replace(': ', `: ${sign}`)),
   ];
 
-  it('whatever slip a file has', () => {
+  it('whatever slip a file has', { tags: 'long' }, () => {
     const lines = stringify(WHOLE).split('\n');
     expect(printed({ file: fileWith(lines.join('\n')) })).toContain('"keepAliveSeconds":9');
     const slip = fc.tuple(fc.nat(lines.length - 1), fc.constantFrom(...SLIPS));

@@ -118,7 +118,7 @@ describe('Replicator.receive', () => {
     );
   });
 
-  it('grows nothing beyond its limits under a flood from hosts unknown', () => {
+  it('grows nothing beyond its limits under a flood from hosts unknown', { tags: 'long' }, () => {
     const node = victim();
     const random = new SeededRandom(SEED);
     for (let i = 0; i < 20_000; i++) {

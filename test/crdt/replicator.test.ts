@@ -48,7 +48,7 @@ function settled(seed: number, count: number, options: Partial<ReplicatorOptions
 const seeds = (count: number) => Array.from({ length: cases(count) }, (_, at) => SEED + at);
 
 describe('Replicator on a bad network', () => {
-  it.each(seeds(6))('converges, over a cut and its healing, seed %i', seed => {
+  it.each(seeds(6))('converges, over a cut and its healing, seed %i', { tags: 'long' }, seed => {
     const network = new Network(seed);
     const count = 2 + network.random.below(14);
     const options = seed % 3 === 0 ? TIGHT : {};
@@ -90,23 +90,29 @@ describe('Replicator on a bad network', () => {
     for (const id of ids) expect(contents(network.nodes.get(id)!.map)).toEqual(contents(whole));
   });
 
-  it.each(seeds(1))('never shows a key gone that is only being overwritten, seed %i', seed => {
-    const network = new Network(seed);
-    const ids = Array.from({ length: 9 }, () => network.add());
-    network.act(ids[0]!, node => {
-      for (let i = 0; i < 6; i++) node.set(`key ${i}`, bytes('first'));
-    });
-    network.mesh();
-    network.converge(30_000);
-    network.weather = { loss: 0.2, duplication: 0.2, latencyMinMs: 1, latencyMaxMs: 400 };
-    network.onStep = (_, { map }) => expect(map.size).toBe(6);
-    for (let i = 0; i < 600; i++) {
-      const node = ids[network.random.below(ids.length)]!;
-      network.act(node, replicator => replicator.set(`key ${network.random.below(6)}`, new Uint8Array(150)));
-      if (network.random.chance(0.3)) network.run(network.random.below(80));
-    }
-    network.converge(60_000);
-  });
+  it.each(seeds(1))(
+    'never shows a key gone that is only being overwritten, seed %i',
+    { tags: 'long' },
+    seed => {
+      const network = new Network(seed);
+      const ids = Array.from({ length: 9 }, () => network.add());
+      network.act(ids[0]!, node => {
+        for (let i = 0; i < 6; i++) node.set(`key ${i}`, bytes('first'));
+      });
+      network.mesh();
+      network.converge(30_000);
+      network.weather = { loss: 0.2, duplication: 0.2, latencyMinMs: 1, latencyMaxMs: 400 };
+      network.onStep = (_, { map }) => expect(map.size).toBe(6);
+      for (let i = 0; i < 600; i++) {
+        const node = ids[network.random.below(ids.length)]!;
+        network.act(node, replicator =>
+          replicator.set(`key ${network.random.below(6)}`, new Uint8Array(150)),
+        );
+        if (network.random.chance(0.3)) network.run(network.random.below(80));
+      }
+      network.converge(60_000);
+    },
+  );
 });
 
 describe('Replicator in quiet times', () => {

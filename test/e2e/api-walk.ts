@@ -28,7 +28,7 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     api = new ApiClient(brokerOf());
     const operations = operationsOf((await api.send('GET /api/v1/openapi.json')).body);
     expect(operations.map(nameOf).sort()).toEqual(ROUTES.map(nameOf).sort());
-    // The routes of store groups repeat those of the default group, so only the long tier walks them.
+    // The routes of store groups repeat those of the default group, so only the search walks them.
     const walked = operations.filter(({ path }) => cases(1) > 1 || !path.startsWith('/groups/'));
     all = walked.map(operation => ({
       operation,

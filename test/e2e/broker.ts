@@ -10,6 +10,8 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect } from 'vitest';
+import { HAS_PROC } from '../requirements.js';
+import { withSourceFrames } from '../source-frames.js';
 import { type Certificates, makeCertificates, removeCertificates } from './certificates.js';
 import { cutAllClients, sleep } from './client/client.js';
 import type { Target, Transport } from './client/wire.js';
@@ -265,7 +267,7 @@ export class Broker implements Target {
   }
 
   log(): string {
-    return this.lines.map(line => `  | ${line}`).join('\n');
+    return this.lines.map(line => `  | ${withSourceFrames(line)}`).join('\n');
   }
 
   clearLog(): void {
@@ -334,7 +336,9 @@ interface Resources {
   readonly threads: number;
 }
 
+/** Counts nothing on a system without /proc, where only the broker's metrics show a leak. */
 function resourcesOf(pid: number): Resources {
+  if (!HAS_PROC) return { sockets: 0, files: 0, threads: 0 };
   let sockets = 0;
   const descriptors = readdirSync(`/proc/${pid}/fd`);
   for (const descriptor of descriptors) {

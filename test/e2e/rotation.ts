@@ -1,6 +1,6 @@
 import { randomFor } from '../seed.js';
 
-/** The options of a test or suite that decide whether `npm test` runs it. */
+/** The options of a test or suite that decide whether `npm test` and CI run it. */
 export interface Tier {
   readonly tags?: 'long';
 }
@@ -10,7 +10,7 @@ export const LONG: Tier = { tags: 'long' };
 export const SMOKE = { tags: 'smoke' } as const;
 
 /**
- * Pairs each variant of a slow test with its test options. The seed picks one variant for `npm test`, and the others get
+ * Pairs each variant of a slow test with its test options. The seed picks one variant for CI, and the others get
  * the tag `long`. Each `name` makes an independent pick.
  *
  *     for (const [transport, tier] of rotate('slow consumer', TRANSPORTS)) it(`over ${transport}`, tier, ...);

@@ -68,7 +68,7 @@ describe('SIGTERM', () => {
     },
   );
 
-  // test/cli covers both signals in `npm test`.
+  // test/cli covers both signals in CI.
   it('SIGINT does the same', LONG, async () => {
     const broker = await start();
     await connect(broker);
@@ -157,7 +157,7 @@ describe('the wills of connected clients at a stop', () => {
   }
 });
 
-// test/cli/start.test.ts covers the common refusals in `npm test`.
+// test/cli/start.test.ts covers the common refusals in CI.
 describe('a broker that cannot start prints one line and exits with 1', LONG, () => {
   const broker = useBroker();
 

@@ -59,7 +59,7 @@ describe('a delayed message', () => {
     broker.close();
   });
 
-  it('is ordered by its time, and then as it was published', () => {
+  it('is ordered by its time, and then as it was published', { tags: 'long' }, () => {
     const broker = new Broker({ shards: 2 });
     const receivers = [listen(broker, { shard: 1 }), listen(broker, stored('s'))];
     const publisher = broker.connect();
@@ -260,7 +260,7 @@ describe('a delayed message at QoS 2 arrives once, whenever the process dies', (
     return [broker.connect(stored('s')).receive(), topicsOf(broker)];
   };
 
-  it('while it is being stored', () => {
+  it('while it is being stored', { tags: 'long' }, () => {
     const wasStored = new Set<number>();
     for (let turns = SEED % STEP; turns < 40; turns += STEP) {
       const broker = new Broker({ pollFramesMax: 1 });
@@ -276,7 +276,7 @@ describe('a delayed message at QoS 2 arrives once, whenever the process dies', (
     expect(wasStored.size).toBe(2);
   });
 
-  it('while it is being published', () => {
+  it('while it is being published', { tags: 'long' }, () => {
     const wasDeleted = new Set<number>();
     for (let turns = SEED % STEP; turns < 80; turns += STEP) {
       const broker = new Broker({ pollFramesMax: 1 });

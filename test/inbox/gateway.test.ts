@@ -33,7 +33,7 @@ const heal = cluster => (cluster.passes = () => true);
 const numbered = count => Array.from({ length: count }, (_, at) => `${at + 1}:m${at + 1}`);
 
 describe('a gateway without a replica', () => {
-  it('refuses the messages for a range while one of its voters has a full disk', () => {
+  it('refuses the messages for a range while one of its voters has a full disk', { tags: 'long' }, () => {
     const cluster = new GatewayCluster(2);
     cluster.connect('ann', 't');
     cluster.connect('zoe', 't');
@@ -252,7 +252,7 @@ describe('a gateway without a replica', () => {
     expect(status).toBe(STATUS.UNAVAILABLE);
   });
 
-  it('takes no more than a window of messages while its thread reads none', () => {
+  it('takes no more than a window of messages while its thread reads none', { tags: 'long' }, () => {
     const cluster = new GatewayCluster();
     for (let at = 0; at < 8; at++) cluster.connect(`c${at}`, `t${at}`);
     cluster.gateway.congestedPeers.add(1);

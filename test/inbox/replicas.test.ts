@@ -150,6 +150,7 @@ class Play {
 describe('the sessions and retained messages of a cluster', () => {
   it.each(Array.from({ length: cases(1) }, (_, at) => SEED + at))(
     'are identical in all stores, byte for byte, whatever happens (seed %i)',
+    { tags: 'long' },
     seed => {
       const play = new Play(seed);
       const { cluster } = play;

@@ -8,7 +8,7 @@ const PUBLISHER = { clientId: 'publisher', expiry: 1000, clean: false } as const
 const PLAIN = { clientId: 'plain', expiry: 1000, clean: false } as const;
 /** This is more turns than a QoS 2 PUBLISH takes until its PUBREC. */
 const TURNS = 60;
-/** `npm test` crashes after every fourth turn, from an offset that the seed picks. The long tier tries every turn. */
+/** `npm test` crashes after every fourth turn, from an offset that the seed picks. The search tries every turn. */
 const STEP = Math.ceil(4 / cases(1));
 
 function opened(memberStays: boolean): { broker: Broker; publisher: TestClient } {
@@ -33,7 +33,7 @@ describe('a QoS 2 message of a persistent publisher to a persistent member of a 
   it.each([
     ['offline', false],
     ['online', true],
-  ])('comes once, whenever the process dies (%s)', (_what, memberStays) => {
+  ])('comes once, whenever the process dies (%s)', { tags: 'long' }, (_what, memberStays) => {
     const repeated: boolean[] = [];
     for (let turns = SEED % STEP; turns < TURNS; turns += STEP) {
       const { broker, publisher } = opened(memberStays);

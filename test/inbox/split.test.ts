@@ -116,7 +116,9 @@ describe('a tenant in several ranges', () => {
     expect(insert(store, once('y'), from).receivers).toBe(2);
   });
 
-  it('refuses a delayed message from the previous connection of a publisher in all ranges', () => {
+  it('refuses a delayed message from the previous connection of a publisher in all ranges', {
+    tags: 'long',
+  }, () => {
     const cluster = new StoreCluster(3);
     const [old, young] = cluster.stores;
     for (const store of [old, young]) {
@@ -227,7 +229,9 @@ describe('a range of sessions', () => {
     expect(store.starts(SESSIONS)).toEqual(['']);
   });
 
-  it('converts the keys of an older release without loss, and splits only afterwards', () => {
+  it('converts the keys of an older release without loss, and splits only afterwards', {
+    tags: 'long',
+  }, () => {
     const cluster = new StoreCluster(1, 2);
     let [store] = cluster.stores;
     for (let at = 100; at < 200; at++) {

@@ -32,13 +32,13 @@ function afterPowerCut() {
 }
 
 describe('a session whose gateway has no status', () => {
-  it('gets its will and expires', () => {
+  it('gets its will and expires', { tags: 'long' }, () => {
     const { published, sessions } = afterPowerCut();
     expect([published(20), sessions().count]).toEqual([1, 1]);
     expect([published(30), sessions().count]).toEqual([0, 0]);
   });
 
-  it('stays attached if the status is only late', () => {
+  it('stays attached if the status is only late', { tags: 'long' }, () => {
     const { cluster, published, sessions } = afterPowerCut();
     expect(published(8)).toBe(0);
     cluster.cutOff.clear();

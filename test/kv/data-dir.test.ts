@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ShoalError } from '../../src/base/errors.js';
 import { DataDir, STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
+import { lacksProc } from '../requirements.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-dir-'));
 let made = 0;
@@ -31,7 +32,7 @@ describe('DataDir', () => {
     expect(codeOf(path)).toBe('none');
   });
 
-  it('takes over from a process that was killed', async () => {
+  it.skipIf(lacksProc())('takes over from a process that was killed', async () => {
     const path = fresh();
     new DataDir(path).close();
     const child = spawn(process.execPath, ['-e', 'process.stdin.resume()']);
@@ -47,7 +48,7 @@ describe('DataDir', () => {
     expect(codeOf(path)).toBe('none');
   });
 
-  it('is not fooled by another process with the same number', () => {
+  it.skipIf(lacksProc())('is not fooled by another process with the same number', () => {
     const path = fresh();
     const held = new DataDir(path);
     const mark = JSON.parse(readFileSync(join(path, 'lock'), 'utf8'));
@@ -121,13 +122,10 @@ describe('DataDir', () => {
     expect(codeOf(join(path, 'below'))).toBe('SHOAL_DATA_DIR_UNUSABLE');
   });
 
-  it.skipIf(process.platform !== 'linux')(
-    'says so, too, where nothing can be made, and does not try for ever',
-    () => {
-      expect(codeOf('/proc/x')).toBe('SHOAL_DATA_DIR_UNUSABLE');
-      expect(codeOf('/proc/x/y')).toBe('SHOAL_DATA_DIR_UNUSABLE');
-    },
-  );
+  it.skipIf(lacksProc())('says so, too, where nothing can be made, and does not try for ever', () => {
+    expect(codeOf('/proc/x')).toBe('SHOAL_DATA_DIR_UNUSABLE');
+    expect(codeOf('/proc/x/y')).toBe('SHOAL_DATA_DIR_UNUSABLE');
+  });
 
   it('is created with its parent directories', () => {
     const path = fresh();

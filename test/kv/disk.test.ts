@@ -10,6 +10,7 @@ import {
   releaseReserve,
   reserveBytesOf,
 } from '../../src/kv/io/disk.js';
+import { lacksProc } from '../requirements.js';
 
 const MOUNTS = `22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 40 22 0:35 / /srv rw,relatime shared:20 - ext4 /dev/sdb1 rw
@@ -42,7 +43,7 @@ it('file systems of several machines are told from those of one', () => {
   expect(isRemote('/image')).toBe(false);
 });
 
-it('the disk of a real directory is found, and space is reserved on it', () => {
+it.skipIf(lacksProc())('the disk of a real directory is found, and space is reserved on it', () => {
   const path = mkdtempSync(join(tmpdir(), 'shoal-disk-'));
   try {
     expect(readFileSync('/proc/self/mounts', 'utf8')).toContain(diskOf(path)!.type);

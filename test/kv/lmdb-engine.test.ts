@@ -158,7 +158,7 @@ describe('LmdbEngine', () => {
     expect(reported).toBeGreaterThan(runs / 50);
   });
 
-  it('reports a page of zeros and a stale page', async () => {
+  it('reports a page of zeros and a stale page', { tags: 'long' }, async () => {
     const path = await sample();
     const file = join(path, 'data.mdb');
     const bytes = readFileSync(file);

@@ -35,7 +35,7 @@ const seeds = (count: number) => Array.from({ length: cases(count) }, (_, at) =>
 const resets = (threads: readonly Thread[]) => threads.reduce((sum, thread) => sum + thread.resets, 0);
 
 describe('links between the threads of nodes', () => {
-  it('deliver everything once and in order, and return answers to the requester', () => {
+  it('deliver everything once and in order, and return answers to the requester', { tags: 'long' }, () => {
     const world = new World(new SeededRandom(1), ['a', 'b', 'c'], 2);
     world.run(3_000, () => sendAll(world, 0.5));
     world.run(500);
@@ -52,28 +52,32 @@ describe('links between the threads of nodes', () => {
     );
   });
 
-  it.each(seeds(2))('lose nothing by broken and half-open connections, cuts and stalls (seed %i)', seed => {
-    const random = new SeededRandom(seed);
-    const world = new World(random, ['a', 'b', 'c'], 2);
-    world.run(12_000, () => {
-      sendAll(world, 0.1);
-      const thread = world.threads[random.u32() % world.threads.length]!;
-      if (random.chance(0.01)) world.break(thread);
-      if (random.chance(0.002)) thread.isFrozen = true;
-      if (random.chance(0.01)) for (const each of world.threads) each.isFrozen = false;
-      const [a, b] = [world.hosts[random.u32() % 3]!, world.hosts[random.u32() % 3]!];
-      if (a !== b && random.chance(0.001)) world.cuts.add(pair(a, b));
-      if (random.chance(0.002)) world.cuts.clear();
-    });
-    world.cuts.clear();
-    for (const thread of world.threads) thread.isFrozen = false;
-    world.run(8_000);
-    expect(resets(world.threads)).toBe(0);
-    expectAll(world);
-    expect(world.addedSeen).toBe(world.added);
-  });
+  it.each(seeds(2))(
+    'lose nothing by broken and half-open connections, cuts and stalls (seed %i)',
+    { tags: 'long' },
+    seed => {
+      const random = new SeededRandom(seed);
+      const world = new World(random, ['a', 'b', 'c'], 2);
+      world.run(12_000, () => {
+        sendAll(world, 0.1);
+        const thread = world.threads[random.u32() % world.threads.length]!;
+        if (random.chance(0.01)) world.break(thread);
+        if (random.chance(0.002)) thread.isFrozen = true;
+        if (random.chance(0.01)) for (const each of world.threads) each.isFrozen = false;
+        const [a, b] = [world.hosts[random.u32() % 3]!, world.hosts[random.u32() % 3]!];
+        if (a !== b && random.chance(0.001)) world.cuts.add(pair(a, b));
+        if (random.chance(0.002)) world.cuts.clear();
+      });
+      world.cuts.clear();
+      for (const thread of world.threads) thread.isFrozen = false;
+      world.run(8_000);
+      expect(resets(world.threads)).toBe(0);
+      expectAll(world);
+      expect(world.addedSeen).toBe(world.added);
+    },
+  );
 
-  it.each(seeds(1))('begin anew when a thread is replaced, and say so (seed %i)', seed => {
+  it.each(seeds(1))('begin anew when a thread is replaced, and say so (seed %i)', { tags: 'long' }, seed => {
     const random = new SeededRandom(seed);
     const world = new World(random, ['a', 'b', 'c'], 2);
     world.run(1_000, () => sendAll(world, 0.1));

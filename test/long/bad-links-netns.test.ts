@@ -29,6 +29,8 @@ describe.skipIf(await lacksNamespaces())('five nodes in network namespaces stay 
   const measured = useMeasurements('bad links in network namespaces');
   let startMs = 0;
   beforeEach(() => {
+    // A node that other tests starve of CPU would rightly be given up.
+    for (const node of nodes) node.raisePriority();
     startMs = Date.now();
   });
   afterEach(async () => {

@@ -21,11 +21,19 @@ const FIGHT_MS = Number(process.env.SHOALMQ_FIGHT_MS ?? 5_000);
 /** The fight over stored sessions pauses after each of this many rounds. */
 const ROUNDS = 4;
 const PUBLISHED_TOGETHER = 8;
+const SERVER_UNAVAILABLE = 0x88;
+const SERVER_BUSY = 0x89;
 
 const hosts = useCluster();
 
 function client(at: number, options: ConnectOptions = {}): Promise<TestClient> {
   return connect(hosts[at]!.broker, { version: 5, ...options });
+}
+
+/** A node that stalls may refuse or close even the newest connection, whose client must then connect again (guarantees.md). */
+function asksToReconnect(packet: Received): boolean {
+  if (packet.cmd === 'connack') return packet.reasonCode === SERVER_UNAVAILABLE;
+  return packet.cmd === 'disconnect' && packet.reasonCode === SERVER_BUSY;
 }
 
 describe('ids that are fought over from all nodes', () => {
@@ -34,19 +42,35 @@ describe('ids that are fought over from all nodes', () => {
     const ids = Array.from({ length: FIGHTERS }, () => unique('fighter'));
     const all = new Map(ids.map(clientId => [clientId, [] as TestClient[]]));
     let connects = 0;
+    const latest = new Map(ids.map(clientId => [clientId, [] as TestClient[]]));
+    const enter = async (clientId: string, at: number) => {
+      const fighter = await open(hosts[at]!.broker, { version: 5 });
+      all.get(clientId)!.push(fighter);
+      latest.get(clientId)![at] = fighter;
+      fighter.sendConnect({ clientId });
+      connects++;
+      return fighter;
+    };
     const fight = async (clientId: string, at: number) => {
       while (performance.now() < untilMs) {
-        const fighter = await open(hosts[at]!.broker, { version: 5 });
-        all.get(clientId)!.push(fighter);
-        fighter.sendConnect({ clientId });
-        connects++;
+        const fighter = await enter(clientId, at);
         await fighter.ended(Math.max(1, untilMs - performance.now())).catch(() => undefined);
       }
     };
     await Promise.all(ids.flatMap(clientId => hosts.map((_, at) => fight(clientId, at))));
     const openCount = (clientId: string) =>
       all.get(clientId)!.filter(({ closed }) => closed === undefined).length;
-    await eventually(() => expect(ids.map(openCount)).toEqual(ids.map(() => 1)));
+    await eventually(async () => {
+      for (const clientId of ids) {
+        const at = latest.get(clientId)!.findIndex(({ unread }) => unread.some(asksToReconnect));
+        if (at >= 0 && openCount(clientId) === 0) await enter(clientId, at);
+      }
+      expect(ids.map(openCount)).toEqual(ids.map(() => 1));
+      const unanswered = [...latest.values()]
+        .flat()
+        .filter(one => one.closed === undefined && one.unread.length === 0);
+      expect(unanswered.length, 'connections without a CONNACK').toBe(0);
+    });
     // An id must not lose its last connection to a kick that is still in flight.
     await Promise.all(
       [...all.values()]
@@ -80,6 +104,7 @@ class Contested {
   readonly received = new Set<string>();
   readonly acknowledged: string[] = [];
   private readonly connections: (TestClient | undefined)[] = [];
+  private readonly askedToReconnect = new WeakSet<TestClient>();
   connects = 0;
   /** The number of CONNACKs that reported no session. */
   lost = 0;
@@ -92,17 +117,28 @@ class Contested {
 
   async fight(at: number, untilMs: number): Promise<void> {
     while (performance.now() < untilMs) {
-      const connection = await open(hosts[at]!.broker, { version: 5 });
-      this.connections[at] = connection;
-      connection.handler = packet => this.take(connection, packet);
-      connection.sendConnect(this.options);
-      this.connects++;
+      const connection = await this.enter(at);
       await connection.ended(Math.max(1, untilMs - performance.now())).catch(() => undefined);
     }
   }
 
+  async reconnectIfAsked(): Promise<void> {
+    const at = this.connections.findIndex(one => one !== undefined && this.askedToReconnect.has(one));
+    if (at >= 0 && this.openConnections === 0) await this.enter(at);
+  }
+
+  private async enter(at: number): Promise<TestClient> {
+    const connection = await open(hosts[at]!.broker, { version: 5 });
+    this.connections[at] = connection;
+    connection.handler = packet => this.take(connection, packet);
+    connection.sendConnect(this.options);
+    this.connects++;
+    return connection;
+  }
+
   private take(connection: TestClient, packet: Received): void {
     if (packet.cmd === 'connack' && packet.reasonCode === 0 && !packet.sessionPresent) this.lost++;
+    if (asksToReconnect(packet)) this.askedToReconnect.add(connection);
     if (packet.cmd !== 'publish') return;
     this.received.add(packet.payload.toString());
     connection.send({ cmd: 'puback', messageId: packet.messageId! });
@@ -158,6 +194,7 @@ describe('stored sessions that are fought over from all nodes', () => {
       const fights = sessions.flatMap(session => hosts.map((_, at) => session.fight(at, untilMs)));
       await Promise.all([...fights, ...publishers.map(publisher => publish(publisher, untilMs))]);
       await eventually(async () => {
+        await Promise.all(sessions.map(session => session.reconnectIfAsked()));
         expect(sessions.map(({ openConnections }) => openConnections)).toEqual(sessions.map(() => 1));
         expect(sessions.flatMap(({ missing }) => missing)).toEqual([]);
       });

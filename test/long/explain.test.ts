@@ -1,4 +1,4 @@
-/** Explain is compared with a real publish in 500 generated situations on one node, and in 150 on three. */
+/** Explain is compared with a real publish in generated situations, on one node and on three. */
 import { describe, expect, it } from 'vitest';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { useCluster } from '../e2e/cluster-host.js';

@@ -8,9 +8,10 @@ import { type ConnectOptions, connect, type TestClient, unique } from '../e2e/cl
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
 import { Operator } from '../e2e/operator.js';
+import { sized } from '../seed.js';
 
-const DEVICES = 15_000;
-const ROUNDS = 10;
+const DEVICES = sized(3_000, 15_000);
+const ROUNDS = sized(3, 10);
 const STALLED = 1000;
 const BUDGET_BYTES = 32 * 2 ** 20;
 const PERSISTENT: ConnectOptions = { clean: false };
@@ -52,7 +53,7 @@ async function reader(
 
 function fleetSuite(brokers: () => readonly Broker[]): void {
   it.each(BACKENDS)(
-    '15,000 devices report at once, ten times, to $name',
+    `${DEVICES} devices report at once, ${ROUNDS} times, to $name`,
     async ({ count, options }) => {
       const at = (n: number) => brokers()[n % brokers().length];
       const topic = unique('meters');

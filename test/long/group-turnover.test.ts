@@ -8,9 +8,9 @@ import { expectReplicated, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 import { splitTenant } from '../model/split.js';
-import { randomFor } from '../seed.js';
+import { randomFor, sized } from '../seed.js';
 
-const RUN_MS = 1000 * Number(process.env.SHOALMQ_TURNOVER_SECONDS ?? 60);
+const RUN_MS = 1000 * Number(process.env.SHOALMQ_TURNOVER_SECONDS ?? sized(15, 60));
 const GROUP = '$share/backend/reports/#';
 const PUBLISH_EVERY_MS = 40;
 /** A client that a dying node leaves without an answer tries another one after this time. */

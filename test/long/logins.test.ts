@@ -10,7 +10,7 @@ import { ApiClient } from '../e2e/api-client.js';
 import { Broker, runCli, type Settings } from '../e2e/broker.js';
 import { attempt, connackCode, connect, cutAllClients, sleep } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { blocks } from '../markdown.js';
 import { $, fileWith, serve } from '../plugin/chain/rig.js';
 
@@ -78,7 +78,11 @@ describe('a standalone node', () => {
     let isHanging = false;
     const server = await serve(() => (isHanging ? undefined : sleep(50).then(() => 204)));
     const login = [{ kind: 'http', url: server.url, body: { username: $('username') }, timeoutMs: 10_000 }];
-    const broker = await started({ 'auth.login': JSON.stringify(login) });
+    // Only the login server's own time limit may end a login here.
+    const broker = await started({
+      'auth.login': JSON.stringify(login),
+      'limits.connectTimeoutMs': DEADLINE_MS,
+    });
     const talker = await connect(broker, { version: 5, username: 'talker' });
     await talker.subscribe(['t'], { qos: 1 });
     const storm = () => Array.from({ length: 1_000 }, (_, at) => codeFor(broker, `user-${at}`, 'x'));

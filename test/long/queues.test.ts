@@ -16,11 +16,11 @@ import {
 import { expectReplicated, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
-import { randomFor } from '../seed.js';
+import { randomFor, sized } from '../seed.js';
 import { openAlone, run, scratchFolder } from './backups.js';
 import { Fleet } from './queue-workers.js';
 
-const RUN_MS = 1000 * Number(process.env.SHOALMQ_QUEUE_SECONDS ?? 45);
+const RUN_MS = 1000 * Number(process.env.SHOALMQ_QUEUE_SECONDS ?? sized(15, 45));
 
 const hosts = useCluster({
   'threads.mqtt': 2,

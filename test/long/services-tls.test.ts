@@ -91,11 +91,13 @@ describe('a node with certificates of another authority', () => {
         }),
       );
     });
-    expect(await healths(a)).toEqual([
-      ['a', 0],
-      ['b', 0],
-      ['stranger', null],
-    ]);
+    await eventually(async () =>
+      expect(await healths(a)).toEqual([
+        ['a', 0],
+        ['b', 0],
+        ['stranger', null],
+      ]),
+    );
     // The node cannot call the others either.
     await eventually(async () => {
       const seen = (await stranger.findings()).map(({ what }) => what);

@@ -11,12 +11,12 @@ import { sleep } from '../e2e/client/client.js';
 import { expectReplicated, LARGE_QUEUES } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
-import { randomFor } from '../seed.js';
+import { randomFor, sized } from '../seed.js';
 import { causeFaults } from './netns/faults.js';
 import { Reshaper, spreadSessions } from './spread.js';
 
 /** New faults begin for this long. */
-const DURATION_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? 75) * 1000;
+const DURATION_MS = Number(process.env.SHOALMQ_FAULTS_SECONDS ?? sized(20, 75)) * 1000;
 const PAUSE_MS_MAX = 2_000;
 /** These ids separate the publishers, the subscribers, the members of the shared group and the clients with wills. */
 const SPLIT_IDS = ['b', 'flow/1', 'flow/3', 'g', 'reader-flow-1', 's', 'x'];

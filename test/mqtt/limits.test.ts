@@ -72,7 +72,7 @@ describe('a client that does not read', () => {
     expect(slow.payloads()).toEqual(['again']);
   });
 
-  it('is not read from either when its own packets fill the way back', () => {
+  it('is not read from either when its own packets fill the way back', { tags: 'long' }, () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const client = broker.connect();
     client.peer.stalled = true;
@@ -98,7 +98,7 @@ describe('a client that does not read', () => {
     expect(client.peer.packets.splice(0)).toHaveLength((100 * 8192) / 2);
   });
 
-  it('and never reads again is ended by its keep-alive', () => {
+  it('and never reads again is ended by its keep-alive', { tags: 'long' }, () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const client = broker.connect({ keepalive: 10 });
     client.peer.stalled = true;
@@ -178,7 +178,9 @@ describe('settings of a session', () => {
   });
 
   for (const expiry of [undefined, 100]) {
-    it(`say how many filters are handled together, not how many a packet may have (expiry ${expiry})`, () => {
+    it(`say how many filters are handled together, not how many a packet may have (expiry ${expiry})`, {
+      tags: 'long',
+    }, () => {
       open({ limits: { subscriptionsPerSessionMax: 2999, filtersPerSubscribeMax: 100 } });
       const client = broker.connect({ expiry });
       const filters = Array.from({ length: 3000 }, (_, i) => `f/${i}`);

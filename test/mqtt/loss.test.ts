@@ -105,6 +105,7 @@ describe('when the store has no quorum', () => {
     ['retained', 1, true],
   ] as const)(
     'MQTT 5 publishers to "%s" (QoS %i) are told 0x97 after ten seconds, older ones nothing until it is kept',
+    { tags: 'long' },
     (topic, qos, retain) => {
       const persistent = withhold();
       const cmd = qos === 1 ? 'puback' : 'pubrec';

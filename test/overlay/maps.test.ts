@@ -113,7 +113,7 @@ describe('shared maps', () => {
     for (const host of hosts) expect(host.take('map-changed')).toHaveLength(2);
   });
 
-  it('withdraw many entries at once', () => {
+  it('withdraw many entries at once', { tags: 'long' }, () => {
     const { cluster, hosts, maps } = start(3);
     const keys = Array.from({ length: 500 }, (_, at) => `range-${at}`);
     cluster.act(hosts[0]!, () => {

@@ -161,7 +161,7 @@ describe('messages', () => {
     expect(cluster.runUntil(() => hosts[1]!.texts('peer').length === 1, 10_000)).toBeLessThan(150);
   });
 
-  it('count the empty ones, too', () => {
+  it('count the empty ones, too', { tags: 'long' }, () => {
     const { cluster, hosts, agents } = start(2);
     cluster.fault = carriesData;
     let taken = 0;

@@ -65,7 +65,7 @@ afterEach(async () => {
 });
 
 describe('the overlay on real sockets', () => {
-  it('is driven by the driver of the underlay', async () => {
+  it('is driven by the driver of the underlay', { tags: 'long' }, async () => {
     const ports = await Promise.all([0, 1, 2].map(() => freePort('127.0.0.1')));
     hosts = ports.map((port, at) => new SocketHost(port, at === 0 ? [] : [`127.0.0.1:${ports[0]}`]));
     for (const { driver } of hosts) await driver.start();

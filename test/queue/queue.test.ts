@@ -323,7 +323,9 @@ class Schedule {
   }
 }
 
-it('finishes every job once, by an acknowledgement or after all its attempts, under any schedule', () => {
+it('finishes every job once, by an acknowledgement or after all its attempts, under any schedule', {
+  tags: 'long',
+}, () => {
   const total = noQueueCounts();
   for (let round = 0; round < cases(60); round++) {
     const schedule = new Schedule(randomFor(`queue schedule ${round}`));

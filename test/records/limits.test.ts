@@ -21,6 +21,7 @@ it.each([
   [banKey('acme'), [banKey('other')]],
 ])(
   'tenants that fill %s leave room for a suspension, a key and a ban of the operator',
+  { tags: 'long' },
   async (full, refused) => {
     const record = { text: '1', isLocal: true };
     const initial = new Map(

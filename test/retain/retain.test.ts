@@ -144,7 +144,7 @@ describe('retained messages', () => {
     expect(scan(store.restarted(), '$SYS/#')).toEqual([]);
   });
 
-  it('are scanned in bounded pages that skip topics which cannot match', () => {
+  it('are scanned in bounded pages that skip topics which cannot match', { tags: 'long' }, () => {
     const store = new StoreHarness();
     for (let i = 0; i < 3000; i++)
       for (const last of ['temperature/now', 'z'])

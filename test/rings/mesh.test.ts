@@ -296,7 +296,7 @@ describe('memory', () => {
     [24, 512],
     [64, 128],
     [65, 64],
-  ])('stays under 512 MiB for %i threads, with rings of %i KiB', (threads, kibibytes) => {
+  ])('stays under 512 MiB for %i threads, with rings of %i KiB', { tags: 'long' }, (threads, kibibytes) => {
     const { capacityBytes, memory } = createMesh(threads).link(0, 1).outgoing;
     expect(capacityBytes).toBe(kibibytes * 1024);
     expect(threads * (threads - 1) * memory.byteLength).toBeLessThan(512 * 2 ** 20);

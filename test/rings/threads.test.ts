@@ -52,7 +52,7 @@ describe('between threads, no frame is lost, torn, repeated or out of order', ()
     return results;
   }
 
-  it('two threads, many frames each way, up to three rings long', async () => {
+  it('two threads, many frames each way, up to three rings long', { tags: 'long' }, async () => {
     const results = await stress(2, 1 << 16, { frames: cases(150_000), largest: 200_000, pauses: true });
     for (const { kind, stalls, wakes } of results) {
       expect(kind).toBe('done');
@@ -67,7 +67,7 @@ describe('between threads, no frame is lost, torn, repeated or out of order', ()
     expect(results.map(result => result.kind)).toEqual(['done', 'done']);
   });
 
-  it('four threads, all to all', async () => {
+  it('four threads, all to all', { tags: 'long' }, async () => {
     const results = await stress(4, 1 << 14, { frames: cases(10_000), largest: 60_000, pauses: true });
     expect(results.map(result => result.kind)).toEqual(['done', 'done', 'done', 'done']);
   });
@@ -110,7 +110,7 @@ describe('wake-ups', () => {
 });
 
 describe('a thread that is killed', () => {
-  it('is replaced while the others go on undisturbed', async () => {
+  it('is replaced while the others go on undisturbed', { tags: 'long' }, async () => {
     const memory = createMesh(3, 4096);
     const victim = start(memory, 1, { kind: 'echo', spin: 0 });
     const bystander = start(memory, 2, { kind: 'echo', spin: 0 });

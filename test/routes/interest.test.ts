@@ -185,7 +185,7 @@ describe('filters of other nodes', () => {
     expect(a.routes.size).toBe(0);
   });
 
-  it('of thousands come in parts, while they change', () => {
+  it('of thousands come in parts, while they change', { tags: 'long' }, () => {
     const names = Array.from({ length: 30_000 }, (_, i) => `device/${i}/command`);
     for (let at = 0; at < names.length; at += 1000)
       a.add(...names.slice(at, at + 1000).map(name => shardRoute(name, 0)));

@@ -113,7 +113,7 @@ const FIXED_SEED = 1;
 const runs = (...examples) => ({ numRuns: examples.length + cases(1), examples });
 
 describe('under breaks, crashes, drains and refusals', () => {
-  it('every unary call is answered once, by its deadline, with the truth', () => {
+  it('every unary call is answered once, by its deadline, with the truth', { tags: 'long' }, () => {
     fc.assert(
       fc.property(seeds, fc.boolean(), (seed, isIdempotent) => {
         const chaos = new Chaos(seed);

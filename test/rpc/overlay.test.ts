@@ -159,7 +159,7 @@ describe('on the real overlay', () => {
     expect(nodes.until(answers('acme-1', 'server-not-found'), 5_000)).toBeLessThan(2_000);
   });
 
-  it('a directive gets about although one packet of five is lost', () => {
+  it('a directive gets about although one packet of five is lost', { tags: 'long' }, () => {
     const nodes = new Nodes();
     nodes.start(6);
     nodes.serve(0, 'red', ['red']);

@@ -173,7 +173,7 @@ describe('failures', () => {
     expect(calls).toHaveLength(1);
   });
 
-  it('refuses what is beyond the bound of bytes while a server takes nothing', () => {
+  it('refuses what is beyond the bound of bytes while a server takes nothing', { tags: 'long' }, () => {
     const request = 'x'.repeat(2_000_000);
     const taken = Math.floor(CALL_BYTES_MAX / 2_000_002) + 1;
     const world = new World(13);
@@ -245,7 +245,7 @@ describe('a server that disappears', () => {
     return { world, nodes, calls, client, servers };
   };
 
-  it('by a crash: idempotent calls notice nothing, others are told the truth', () => {
+  it('by a crash: idempotent calls notice nothing, others are told the truth', { tags: 'long' }, () => {
     const { world, nodes, calls, client } = setUp(5);
     const turns = collect<string>();
     const pays = collect<null>();

@@ -1,59 +1,96 @@
-import { relative } from 'node:path';
-import type { Reporter, TestModule, TestSpecification } from 'vitest/node';
-import { LONG_FILES } from './long-files.js';
-import type { Results } from './results.js';
+import { appendFileSync, mkdirSync, rmSync } from 'node:fs';
+import { dirname, join, relative } from 'node:path';
+import { stripVTControlCharacters } from 'node:util';
+import type { SerializedError, UserConsoleLog } from 'vitest';
+import type { Reporter, TestCase, TestModule, TestSpecification, Vitest } from 'vitest/node';
+import { SKIP_NOTICE } from '../requirements.js';
+import type { Result } from './results.js';
 
-/** The time that is assumed for a file outside the table of slow files. */
-const OTHER_FILE_SECONDS = 2;
+export const pathOf = ({ moduleId }: { readonly moduleId: string }): string => relative('.', moduleId);
 
-const secondsOf = (path: string): number => LONG_FILES[path]?.seconds ?? OTHER_FILE_SECONDS;
+function format({ name, message, diff, stack, stacks, cause }: SerializedError): string {
+  const frames = stacks?.map(({ method, file, line }) => `    at ${method} (${file}:${line})`) ?? [stack];
+  const causes = cause === undefined ? [] : [`Caused by ${format(cause)}`];
+  return [`${name}: ${message}`, diff, ...frames, ...causes].filter(Boolean).join('\n');
+}
 
-/** Saves the result of each file, and prints how far the run has come. */
+/** Prints a line for each test file, reports its result, and writes its output and its errors to a log as they occur. */
 export class Progress implements Reporter {
-  private readonly results: Results | undefined;
+  private readonly folder: string;
+  private readonly onResult: (result: Result) => void;
   private readonly startMs = performance.now();
   private readonly begunMs = new Map<string, number>();
+  private readonly failed = new Set<string>();
+  private vitest!: Vitest;
   private total = 0;
   private finished = 0;
-  private failed = 0;
-  private secondsLeft = 0;
 
-  constructor(results: Results | undefined) {
-    this.results = results;
+  constructor(folder: string, onResult: (result: Result) => void) {
+    this.folder = folder;
+    this.onResult = onResult;
+  }
+
+  logOf(path: string): string {
+    return join(this.folder, relative('test', path).replace(/\.test\.ts$/, '.log'));
+  }
+
+  onInit(vitest: Vitest): void {
+    this.vitest = vitest;
   }
 
   onTestRunStart(files: readonly TestSpecification[]): void {
     this.total = files.length;
-    this.secondsLeft = files.reduce((sum, { moduleId }) => sum + secondsOf(relative('.', moduleId)), 0);
   }
 
-  onTestModuleQueued({ moduleId }: TestModule): void {
-    const path = relative('.', moduleId);
+  onTestModuleQueued(module: TestModule): void {
+    const path = pathOf(module);
     this.begunMs.set(path, performance.now());
-    if (path in LONG_FILES) console.log(`Starting ${path}, which takes about ${secondsOf(path)} s.`);
+    rmSync(this.logOf(path), { force: true });
+    // A file whose process dies never ends, and must not keep an earlier pass.
+    this.onResult({ path, hasPassed: false, seconds: 0 });
+  }
+
+  onUserConsoleLog({ taskId, content }: UserConsoleLog): void {
+    const file = this.vitest.state.idMap.get(taskId ?? '')?.file;
+    if (file !== undefined) this.write(relative('.', file.filepath), content);
+    if (file === undefined || content.includes(SKIP_NOTICE)) console.log(content.trimEnd());
+  }
+
+  onTestCaseResult(test: TestCase): void {
+    const { state, errors } = test.result();
+    if (state === 'failed') this.fail(pathOf(test.module), test.fullName, errors);
+  }
+
+  /** Fails the file from which an exception or a rejection has escaped. Vitest itself fails only the run. */
+  onUnhandledError(error: SerializedError): void {
+    const file = error.VITEST_TEST_PATH;
+    if (typeof file === 'string') this.fail(relative('.', file), 'an unhandled error', [error]);
+    else console.log(`FAILED outside the tests: ${format(error)}`);
   }
 
   onTestModuleEnd(module: TestModule): void {
-    const path = relative('.', module.moduleId);
+    const path = pathOf(module);
+    const errors = [module, ...module.children.allSuites()].flatMap(suite => suite.errors());
+    if (errors.length > 0) this.fail(path, 'an import or a hook', errors);
+    const hasPassed = ['passed', 'skipped'].includes(module.state()) && !this.failed.has(path);
     const nowMs = performance.now();
-    const hasPassed = module.state() === 'passed' || module.state() === 'skipped';
     const seconds = Math.round((nowMs - (this.begunMs.get(path) ?? nowMs)) / 1000);
-    this.results?.add({ path, hasPassed, seconds });
-    this.finished++;
-    this.secondsLeft -= secondsOf(path);
-    // Vitest prints errors only at its end, which a stopped run does not reach.
-    if (!hasPassed) this.printErrors(module);
-    if (!hasPassed) this.failed++;
-    const [passed, left] = [(nowMs - this.startMs) / 60_000, this.secondsLeft / 60].map(Math.round);
-    console.log(
-      `[${this.finished}/${this.total}] ${this.failed} failed after ${passed} min; about ${left} min left`,
-    );
+    this.onResult({ path, hasPassed, seconds });
+    const minutes = ((nowMs - this.startMs) / 60_000).toFixed(1);
+    const run = `${++this.finished}/${this.total}, ${this.failed.size} failed, ${minutes} min`;
+    console.log(`[${run}] ${hasPassed ? module.state() : 'FAILED'} ${path} in ${seconds} s`);
   }
 
-  private printErrors(module: TestModule): void {
-    const ofSuites = [module, ...module.children.allSuites()].flatMap(suite => suite.errors());
-    const ofTests = [...module.children.allTests('failed')].flatMap(test => test.result().errors ?? []);
-    for (const { stack, message, diff } of [...ofSuites, ...ofTests])
-      console.log(`${stack ?? message}\n${diff ?? ''}`);
+  private fail(path: string, what: string, errors: readonly SerializedError[]): void {
+    this.failed.add(path);
+    this.onResult({ path, hasPassed: false, seconds: 0 });
+    this.write(path, `FAILED ${what}\n${errors.map(format).join('\n')}\n\n`);
+    const reason = String(errors[0]?.message).split('\n', 1)[0];
+    console.log(`FAILED ${path}: ${what}\n  ${reason}\n  The output is in ${this.logOf(path)}.`);
+  }
+
+  private write(path: string, text: string): void {
+    mkdirSync(dirname(this.logOf(path)), { recursive: true });
+    appendFileSync(this.logOf(path), stripVTControlCharacters(text));
   }
 }

@@ -1,60 +1,77 @@
-import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { SeededRandom } from '../sim/random.js';
-import { chooseFiles } from './choice.js';
-import { LONG_FILES } from './long-files.js';
+import { fingerprintsOf } from './fingerprints.js';
+import { runLogged } from './logged-command.js';
 import { Results } from './results.js';
+import { type Job, search } from './search.js';
 
-describe('the table of slow files', () => {
-  it('lists every file of the long tier, and no other', () => {
-    const files = ['test/long', 'test/sim/long'].flatMap(folder =>
-      readdirSync(folder, { recursive: true }).map(name => `${folder}/${name}`),
-    );
-    expect(Object.keys(LONG_FILES).sort()).toEqual(files.filter(path => path.endsWith('.test.ts')).sort());
-  });
-
-  it('names only folders that exist', () => {
-    const folders = Object.values(LONG_FILES).flatMap(({ covers }) => covers);
-    expect(folders.filter(folder => !existsSync(folder))).toEqual([]);
-  });
-});
-
-describe('the choice of files', () => {
-  const files = {
-    kv: { seconds: 30, covers: ['src/kv'] },
-    both: { seconds: 30, covers: ['src/kv', 'src/api'] },
-    api: { seconds: 30, covers: ['src/api'] },
-    endless: { seconds: 500, covers: ['src/kv'] },
-  };
-  const choices = (changed: string[], seconds: number) => {
-    const choose = (seed: number) => chooseFiles(files, changed, seconds, new SeededRandom(seed));
-    return [...new Set(Array.from({ length: 100 }, (_, seed) => choose(seed).sort().join()))].sort();
-  };
-
-  it('takes those that cover a change first, and fills the remaining time', () => {
-    expect(choices(['src/kv/kv.ts'], 60)).toEqual(['both,kv']);
-    expect(choices(['src/kv/kv.ts'], 100)).toEqual(['api,both,kv']);
-    expect(choices(['api', 'src/kv-other/a.ts'], 30)).toEqual(['api']);
-  });
-
-  it('varies with the seed if not all of them fit', () => {
-    expect(choices(['src/api/table.ts'], 59)).toEqual(['api', 'both']);
-  });
-});
-
-it('a later run finds the latest results of its own version only', () => {
+function temporaryFile(): string {
   const folder = mkdtempSync(join(tmpdir(), 'shoalmq-results-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));
-  const file = join(folder, 'results/long.jsonl');
-  const first = new Results(file, 'one');
-  first.add({ path: 'a', hasPassed: true, seconds: 60 });
-  first.add({ path: 'b', hasPassed: true, seconds: 60 });
-  first.add({ path: 'b', hasPassed: false, seconds: 60 });
-  const passed = (version: string) =>
-    ['a', 'b', 'c'].filter(path => new Results(file, version).hasPassed(path));
-  expect([passed('one'), passed('two')]).toEqual([['a'], []]);
-  first.clear();
-  expect(passed('one')).toEqual([]);
+  return join(folder, 'results/file');
+}
+
+describe('a change repeats', () => {
+  const [PLAIN, READER, TIDY] = ['test/kv/plain.test.ts', 'test/kv/reader.test.ts', 'test/tidy.test.ts'];
+  const sources = { [PLAIN]: '', [READER]: "read('docs/kv.md')", [TIDY]: '' };
+  const repeated = (changes: Record<string, string>, env = {}) => {
+    const before = fingerprintsOf(new Map(Object.entries(sources)), {});
+    const after = fingerprintsOf(new Map(Object.entries({ ...sources, ...changes })), env);
+    return [...after.keys()].filter(path => after.get(path) !== before.get(path));
+  };
+
+  it.each([
+    [PLAIN, [PLAIN, TIDY]],
+    ['docs/kv.md', [READER, TIDY]],
+    ['src/kv/kv.ts', [PLAIN, READER, TIDY]],
+    ['test/kv/harness.ts', [PLAIN, READER, TIDY]],
+  ])('the tests that depend on %s', (path, tests) => {
+    expect(repeated({ [path]: 'changed' })).toEqual(tests);
+  });
+
+  it('all tests for another seed, and none for another number of jobs', () => {
+    expect(repeated({}, { SHOALMQ_SEED: '2' })).toEqual([PLAIN, READER, TIDY]);
+    expect(repeated({}, { SHOALMQ_JOBS: '2', TERM: 'dumb' })).toEqual([]);
+  });
+});
+
+it('a later run finds the latest result of each file, and knows whether it still holds', () => {
+  const [file, paths] = [temporaryFile(), ['same', 'changed', 'failed', 'new']];
+  const fingerprints = new Map(paths.map(path => [path, 'one']));
+  const first = new Results(file, fingerprints);
+  for (const path of paths.slice(0, 3)) first.add({ path, hasPassed: true, seconds: 1 });
+  first.add({ path: 'failed', hasPassed: false, seconds: 1 });
+  const later = new Results(file, fingerprints.set('changed', 'two'));
+  expect(paths.map(path => later.statusOf(path))).toEqual(['passed', 'outdated', 'open', 'open']);
+});
+
+it('only a command that fails leaves its output', async () => {
+  const log = temporaryFile();
+  expect(await runLogged('echo out; echo error >&2; exit 3', log)).toBe(false);
+  expect(readFileSync(log, 'utf8')).toBe('out\nerror\n');
+  expect([await runLogged('echo out', log), existsSync(log)]).toEqual([true, false]);
+});
+
+describe('a search', () => {
+  const job = (kind: string, name: string): Job => ({ kind, name, command: seed => `${name} ${seed}` });
+  const commandsOf = async (jobs: number, forMs?: number) => {
+    const all = [job('slow', 'a'), job('quick', 'b'), job('quick', 'c')];
+    const commands: string[] = [];
+    let nowMs = 0;
+    await search(all, { seed: 7, jobs, forMs, nowMs: () => nowMs }, async ({ kind, command }, seed) => {
+      commands.push(command(seed));
+      nowMs += kind === 'slow' ? 4 : 1;
+    });
+    return commands.sort();
+  };
+
+  it('without a time plays each job once', async () => {
+    expect(await commandsOf(2)).toEqual(['a 7', 'b 7', 'c 7']);
+  });
+
+  it('gives each kind the same time, and each round a new seed', async () => {
+    expect(await commandsOf(1, 8)).toEqual(['a 7', 'b 1007', 'b 7', 'c 1007', 'c 7']);
+  });
 });

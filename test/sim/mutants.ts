@@ -28,7 +28,7 @@ export const SEARCH_SEEDS = 100;
 
 export const mutationsOf = (suite: string) => SUITES[suite]!.mutations;
 
-export interface Finding extends Run {
+interface Finding extends Run {
   readonly failure: string;
 }
 
@@ -48,11 +48,11 @@ async function mustHoldUnmutated(suite: string, run: Run): Promise<void> {
 }
 
 /** Plays the mutant with up to `seeds` seeds from `firstSeed` on, until a run fails. Returns undefined if none does. */
-export async function catchMutant(
+async function catchMutant(
   suite: string,
   { scenario, edits }: Mutation,
   firstSeed: number,
-  seeds = SEARCH_SEEDS,
+  seeds: number,
 ): Promise<Finding | undefined> {
   const mutated = await loadSuite(suite, edits);
   for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {

@@ -1,26 +1,26 @@
-/** The runs that the tests play of each suite. tiers.ts explains how the tiers use a plan. */
+/** The runs that the tests (tiers.ts) and `npm run fuzz` (runner/jobs.ts) play of each suite. */
 import type { Playable, Run } from './playable.js';
 
 /** A scenario with its settings. */
 export interface Variant extends Omit<Run, 'seed'> {
-  /** The number of seeds that the long tier plays. */
+  /** The number of seeds in one job of the search. */
   readonly seeds: number;
-  /** Settings that make the run cheaper in a round than in the long tier. */
+  /** Settings that make the run cheaper in the tests than in the search. */
   readonly brief?: Pick<Run, 'hosts' | 'forMs'>;
-  /** Keeps an expensive variant out of the rounds. */
+  /** Keeps an expensive variant out of the tests. */
   readonly isLong?: boolean;
 }
 
 /** A run that once found a fault. */
 export interface Regression extends Run {
   readonly fault: string;
-  /** Only the long tier plays it. */
+  /** CI leaves it to the release tests. */
   readonly isLong?: boolean;
 }
 
 export interface Plan {
   readonly variants: (scenarios: readonly Playable[]) => readonly Variant[];
-  readonly runsPerRound: number;
+  readonly briefRuns: number;
   readonly regressions: readonly Regression[];
   /** The run that is played twice, to show that the seed decides everything. */
   readonly repeated: Omit<Regression, 'seed' | 'fault'>;
@@ -35,7 +35,7 @@ const UNDERLAY: Plan = {
         seeds: name === 'chaos' ? 7 : 1,
       })),
     ),
-  runsPerRound: 3,
+  briefRuns: 3,
   regressions: [
     {
       scenario: 'leave',
@@ -67,7 +67,7 @@ const UNDERLAY: Plan = {
   repeated: { scenario: 'chaos', hosts: 5 },
 };
 
-/** Only `npm run sim` plays the other scenarios of the overlay. */
+/** The search plays the other scenarios of the overlay too, at their default sizes. */
 const OVERLAY_SCENARIOS = [
   'registration',
   'kill-tenth',
@@ -84,7 +84,7 @@ const OVERLAY_SCENARIOS = [
 const OVERLAY: Plan = {
   variants: () =>
     OVERLAY_SCENARIOS.map(scenario => ({ scenario, hosts: 6, seeds: scenario === 'chaos' ? 4 : 1 })),
-  runsPerRound: 1,
+  briefRuns: 1,
   regressions: [
     {
       scenario: 'kill',
@@ -107,7 +107,7 @@ const OVERLAY: Plan = {
 const KV: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({ scenario: name, seeds: { calm: 2, chaos: 30 }[name] ?? 6 })),
-  runsPerRound: 1,
+  briefRuns: 1,
   regressions: [
     {
       scenario: 'partitions',
@@ -126,12 +126,11 @@ const RANGES: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({
       scenario: name,
-      // `range-disks` has not been run on enough seeds for new ones in CI.
-      seeds: name === 'range-disks' ? 0 : 1,
+      seeds: 1,
       brief: name === 'range-spread' ? {} : { hosts: 3, forMs: BRIEF_RANGES_MS },
       isLong: ['range-recovery', 'range-disks', 'range-spread'].includes(name),
     })),
-  runsPerRound: 1,
+  briefRuns: 1,
   regressions: [
     {
       scenario: 'range-chaos',
@@ -162,7 +161,7 @@ const SESSIONS: Plan = {
       seeds: name.endsWith('-squall') ? 60 : 1,
       brief: { forMs: 15_000 },
     })),
-  runsPerRound: 1,
+  briefRuns: 1,
   regressions: [
     {
       scenario: 'session-parts',
@@ -218,7 +217,7 @@ const DISASTERS: Plan = {
     { scenario: 'disaster-numbers', seeds: 5, isLong: true },
     { scenario: 'disasters', seeds: 15, isLong: true },
   ],
-  runsPerRound: 1,
+  briefRuns: 1,
   regressions: [
     {
       scenario: 'disaster',
@@ -235,7 +234,7 @@ const INTEREST: Plan = {
     scenarios
       .filter(({ name }) => name !== 'interest-wide')
       .map(({ name }) => ({ scenario: name, forMs: 12_000, seeds: 23 })),
-  runsPerRound: 2,
+  briefRuns: 2,
   regressions: [
     {
       scenario: 'interest-returns',

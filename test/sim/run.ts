@@ -6,17 +6,11 @@ import { randomInt } from 'node:crypto';
 import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { formatTime } from '../../perf/progress.js';
-import { IDS_SCENARIOS, playIds } from './client-ids/scenarios.js';
-import { SUITE as DISASTERS } from './disasters/suite.js';
-import { SUITE as INTEREST } from './interest/suite.js';
+import { duration, whole } from '../runner/arguments.js';
 import { MUTABLE_SUITES, printMutants, SEARCH_SEEDS } from './mutants.js';
-import { SUITE as OVERLAY } from './overlay/suite.js';
 import { flagsOf, type Playable, type Run } from './playable.js';
 import type { Outcome } from './played.js';
-import { SUITE as KV } from './raft/suite.js';
-import { SUITE as RANGES } from './ranges/suite.js';
-import { SUITE as SESSIONS } from './sessions/suite.js';
-import { SUITE as UNDERLAY } from './underlay/suite.js';
+import { SUITES } from './suites.js';
 import { table, tablePlays } from './underlay/table.js';
 
 const TRACE_LINES_MAX = 300;
@@ -24,20 +18,6 @@ const TRACE_LINES_MAX = 300;
 const FAILURES_MAX = 20;
 /** `--for` reports its progress at this interval. */
 const REPORT_MS = 60_000;
-
-const SUITES: Readonly<Record<string, readonly Playable[]>> = {
-  underlay: UNDERLAY,
-  overlay: OVERLAY,
-  kv: KV,
-  ranges: RANGES,
-  sessions: SESSIONS,
-  disasters: DISASTERS,
-  interest: INTEREST,
-  'client-ids': IDS_SCENARIOS.map(one => ({
-    ...one,
-    play: (settings, follow) => playIds(one, settings, follow),
-  })),
-};
 
 interface Options {
   readonly suite: string;
@@ -54,22 +34,6 @@ interface Options {
   readonly codec?: boolean;
   readonly thorough?: true;
   readonly mutants?: true | readonly string[];
-}
-
-function whole(min: number, max: number): (text: string) => number {
-  return text => {
-    const value = Number(text);
-    if (Number.isInteger(value) && value >= min && value <= max) return value;
-    throw new InvalidArgumentError(`expected a whole number from ${min} to ${max}.`);
-  };
-}
-
-/** Converts `90s`, `45m` or `8h` to milliseconds. */
-function duration(text: string): number {
-  const [, count, unit] = /^([1-9]\d{0,5})([smh])$/.exec(text) ?? [];
-  if (count === undefined)
-    throw new InvalidArgumentError('expected seconds, minutes or hours: 90s, 45m, 8h.');
-  return Number(count) * { s: 1000, m: 60_000, h: 3_600_000 }[unit as 's' | 'm' | 'h'];
 }
 
 function isScenario(name: string): boolean {
@@ -91,22 +55,22 @@ function listOf(scenarios: readonly Playable[]): string {
 
 const HELP = `
 The suite underlay plays hosts that join, fail and return:
-${listOf(UNDERLAY)}
+${listOf(SUITES.underlay!)}
 
 The suite overlay plays the same scenarios with applications that register, share maps and send messages. It adds:
-${listOf(OVERLAY.filter(({ name }) => !UNDERLAY.some(one => one.name === name)))}
+${listOf(SUITES.overlay!.filter(({ name }) => !SUITES.underlay!.some(one => one.name === name)))}
 
 The suite kv plays Raft groups on stores with disks, and checks the answers that clients get:
-${listOf(KV)}
+${listOf(SUITES.kv!)}
 
 The suite ranges plays whole stores whose ranges split, move and merge, and clients that look the ranges up:
-${listOf(RANGES)}
+${listOf(SUITES.ranges!)}
 
 The suite sessions plays MQTT clients with sessions, queues and retained messages on nodes that fail:
-${listOf(SESSIONS)}
+${listOf(SUITES.sessions!)}
 
 The suite interest plays clients that subscribe and publish on several nodes, whose threads pause and restart:
-${listOf(INTEREST)}
+${listOf(SUITES.interest!)}
 
 The suite client-ids plays clients that use the same client id on several nodes:
 ${listOf(SUITES['client-ids']!)}

@@ -261,7 +261,7 @@ describe('a store with a full disk', () => {
     expect(store.restarted().ranges.retain.messages).toBe(1);
   });
 
-  it('records a DETACH even while its backlog is too large for other requests', () => {
+  it('records a DETACH even while its backlog is too large for other requests', { tags: 'long' }, () => {
     const { engine, store, attachment } = opened();
     const large = insertRequest(message('nobody', 'x'.repeat(4 * 1024 * 1024)));
     for (let i = 0; i < 20; i++) store.tell(1, OP.INBOX_INSERT, large);
@@ -274,7 +274,7 @@ describe('a store with a full disk', () => {
     expect(attach(store, { clientId: 'c' }).sessionPresent).toBe(false);
   });
 
-  it('keeps an imported retained message pending for as long as the disk is full', () => {
+  it('keeps an imported retained message pending for as long as the disk is full', { tags: 'long' }, () => {
     const { engine, store } = opened();
     const old = new ByteWriter(64);
     writeMessage(old, message('old', 'x'));

@@ -31,7 +31,7 @@ test('spreads topics that differ little over the buckets of a table', () => {
   }
 });
 
-test('topics that collide under one seed do not under another', () => {
+test('topics that collide under one seed do not under another', { tags: 'long' }, () => {
   const one = hashKeys(5);
   const two = hashKeys(6);
   const seen = new Map<number, Buffer>();

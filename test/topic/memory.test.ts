@@ -37,14 +37,18 @@ test.each([
   ['sensors/<i>/+', 110, (i: number) => `sensors/${i}/+`],
   ['sensors/<i>/#', 65, (i: number) => `sensors/${i}/#`],
   ['devices/<36 characters>/temp', 160, (i: number) => `devices/${String(i).padStart(36, '0')}/temp`],
-] as const)('a filter like %s costs at most %i bytes, its text included', (_, bytesMax, filterOf) => {
-  const [bytes, trie] = bytesEach(COUNT, () => filled(filterOf));
-  expect(trie.sizeFilters).toBe(COUNT);
-  expect(bytes).toBeLessThan(bytesMax);
-  expect(bytes).toBeGreaterThan(8);
-});
+] as const)(
+  'a filter like %s costs at most %i bytes, its text included',
+  { tags: 'long' },
+  (_, bytesMax, filterOf) => {
+    const [bytes, trie] = bytesEach(COUNT, () => filled(filterOf));
+    expect(trie.sizeFilters).toBe(COUNT);
+    expect(bytes).toBeLessThan(bytesMax);
+    expect(bytes).toBeGreaterThan(8);
+  },
+);
 
-test('an emptied trie gives its memory back', () => {
+test('an emptied trie gives its memory back', { tags: 'long' }, () => {
   const [bytes, trie] = bytesEach(COUNT, () => {
     const emptied = filled(i => `sensors/${i}/temp`);
     for (let i = 0; i < COUNT; i++) emptied.remove(`sensors/${i}/temp`, i);
@@ -54,7 +58,7 @@ test('an emptied trie gives its memory back', () => {
   expect(bytes).toBeLessThan(8);
 });
 
-test('a removed and re-added half does not grow the trie', () => {
+test('a removed and re-added half does not grow the trie', { tags: 'long' }, () => {
   const trie = filled(i => `devices/${String(i).padStart(36, '0')}/temp`);
   const before = usedBytes();
   for (let round = 0; round < 3; round++) {
@@ -77,7 +81,9 @@ test('small tries are small: a tenant with ten filters', () => {
   expect(bytes).toBeLessThan(4000);
 });
 
-test('a filter of any length costs at most 35 bytes in a table, which gives them back', () => {
+test('a filter of any length costs at most 35 bytes in a table, which gives them back', {
+  tags: 'long',
+}, () => {
   const filterOf = (i: number) => `devices/${String(i).padStart(36, '0')}/+`;
   const table = new FilterTable(keys);
   const [added] = bytesEach(COUNT, () => {

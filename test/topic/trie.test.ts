@@ -79,7 +79,9 @@ describe('TopicTrie', () => {
     );
   });
 
-  test('removal prunes: an emptied trie holds no node, and a partly emptied one only what is needed', () => {
+  test('removal prunes: an emptied trie holds no node, and a partly emptied one only what is needed', {
+    tags: 'long',
+  }, () => {
     const trie = new TopicTrie<number>(keys);
     const filters = Array.from(
       { length: 3000 },
@@ -113,7 +115,7 @@ describe('TopicTrie', () => {
     expect(trie.nodeCount).toBe(1);
   });
 
-  test('65,535 bytes of separators, and 65,535 bytes in one level', () => {
+  test('65,535 bytes of separators, and 65,535 bytes in one level', { tags: 'long' }, () => {
     const deep = '/'.repeat(65_535);
     const wide = 'é'.repeat(32_767);
     const plus = Array.from({ length: 32_768 }, () => '+').join('/');
@@ -157,7 +159,9 @@ describe('TopicTrie', () => {
     expect(found(trie, 'a/b')).toEqual([3]);
   });
 
-  test('100,000 filters under one parent: all found after growth, none after removal', () => {
+  test('100,000 filters under one parent: all found after growth, none after removal', {
+    tags: 'long',
+  }, () => {
     const trie = new TopicTrie<number>(keys);
     for (let i = 0; i < 100_000; i++) trie.add(`sensors/${i}/temp`, i);
     for (let i = 0; i < 100_000; i += 97) expect(found(trie, `sensors/${i}/temp`)).toEqual([i]);
@@ -165,7 +169,9 @@ describe('TopicTrie', () => {
     for (let i = 0; i < 100_000; i += 97) expect(found(trie, `sensors/${i}/temp`)).toEqual(i % 2 ? [i] : []);
   });
 
-  test('long levels of every size keep their bytes, also when their memory is used again', () => {
+  test('long levels of every size keep their bytes, also when their memory is used again', {
+    tags: 'long',
+  }, () => {
     const trie = new TopicTrie<number>(keys);
     const filterAt = (i: number, round: number): string =>
       `${String(i * 7919 + round).padStart(9 + ((i * 37) % 3000), '.')}/end`;

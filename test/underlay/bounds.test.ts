@@ -19,7 +19,7 @@ function hear(harness: Harness, messages: readonly Message[], from = 2): void {
 }
 
 describe('nothing grows without bound', () => {
-  it('with any number of hosts reported alive, suspect or gone', () => {
+  it('with any number of hosts reported alive, suspect or gone', { tags: 'long' }, () => {
     const harness = new Harness().know('b');
     for (let at = 0; at < MEMBERS_MAX + 500; at++) hear(harness, [{ kind: 'alive', record: other(at) }]);
     let entries = harness.machine.entries();
@@ -48,7 +48,7 @@ describe('nothing grows without bound', () => {
     expect(harness.machine.entries()).toMatchObject({ members: 1, lost: 1, tombstones: 1 });
   });
 
-  it('with any number of ping-requests, unknown senders and refused joins', () => {
+  it('with any number of ping-requests, unknown senders and refused joins', { tags: 'long' }, () => {
     const harness = new Harness().know('b');
     for (let at = 0; at < 3_000; at++) {
       const id = 50_000 + at;

@@ -5,7 +5,7 @@ import { cases, SEED } from '../seed.js';
 import { cluster, Loop, seeEachOther } from './loop.js';
 
 describe('a cluster', () => {
-  it('forms through one seed, with one event for each host', () => {
+  it('forms through one seed, with one event for each host', { tags: 'long' }, () => {
     const loop = new Loop();
     for (let at = 0; at < 10; at++) loop.start(`h${at}`, {}, ['h0:4800']);
     loop.runUntil(() => seeEachOther(loop.hosts), 5_000);
@@ -78,7 +78,7 @@ describe('a cluster', () => {
     }
   });
 
-  it('heals after a cut, and loses nobody on the way', () => {
+  it('heals after a cut, and loses nobody on the way', { tags: 'long' }, () => {
     const loop = cluster(10);
     const [left, right] = [loop.hosts.slice(0, 5), loop.hosts.slice(5)];
     loop.fault = (from, to) => left.includes(from) !== left.includes(to);

@@ -2,12 +2,14 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
+import { constants, setPriority } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import type { Finding } from '../../../src/control/finding.js';
 import type { MembersReport } from '../../../src/ops/members/report.js';
 import type { Settings } from '../../e2e/broker.js';
 import type { AdminTarget } from '../../e2e/cluster-host.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
+import { withSourceFrames } from '../../source-frames.js';
 import type { Network, Place } from './network.js';
 
 const CLI = resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js');
@@ -81,6 +83,11 @@ export class NetnsNode implements AdminTarget {
     return this.child !== undefined;
   }
 
+  /** Lets the main thread, which answers probes, run before the other work of this machine until the node ends. */
+  raisePriority(): void {
+    setPriority(this.child!.pid!, constants.priority.PRIORITY_HIGH);
+  }
+
   /** Resolves when the node has opened its ports. */
   async start(): Promise<void> {
     const args = ['netns', 'exec', this.place.namespace, process.execPath, CLI, 'start', ...this.settings];
@@ -145,7 +152,7 @@ export class NetnsNode implements AdminTarget {
   }
 
   log(): string {
-    return this.lines.map(line => `  | ${line}`).join('\n');
+    return this.lines.map(line => `  | ${withSourceFrames(line)}`).join('\n');
   }
 
   members(): Promise<MembersReport> {

@@ -1,5 +1,5 @@
 import { PEER } from '../../e2e/broker.js';
-import { lacks } from '../../requirements.js';
+import { lacks, SKIP_NOTICE } from '../../requirements.js';
 import { whyNoNamespaces } from './network.js';
 
 /**
@@ -13,6 +13,6 @@ export async function lacksNamespaces(): Promise<boolean> {
   if (process.env.SHOALMQ_REQUIRE_NETNS === '1')
     throw new Error(`SHOALMQ_REQUIRE_NETNS forbids this skip: ${reason}`);
   if (process.env.SHOALMQ_NO_SKIPS !== '1') return lacks(reason);
-  console.warn(`Tests are skipped: ${reason}`);
+  console.warn(`${SKIP_NOTICE}: ${reason}`);
   return true;
 }

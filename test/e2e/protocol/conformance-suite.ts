@@ -14,7 +14,7 @@ function noise(length: number): Buffer {
   return bytes;
 }
 
-/** `npm test` runs one version on each transport, and the tests with much data on only one of the transports. */
+/** CI runs one version on each transport, and the tests with much data on only one of the transports. */
 const combinations = rotate('conformance with much data', TRANSPORTS).flatMap(([transport, muchData]) =>
   rotate(`conformance over ${transport}`, VERSIONS).map(([version, tier]) => ({
     transport,

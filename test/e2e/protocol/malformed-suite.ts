@@ -1,5 +1,5 @@
 import { describe, it } from 'vitest';
-import { randomFor } from '../../seed.js';
+import { cases, randomFor } from '../../seed.js';
 import type { Broker } from '../broker.js';
 import { field, packet, properties, u8, u16 } from '../client/bytes.js';
 import { connect, open, sleep, type TestClient, unique } from '../client/client.js';
@@ -27,7 +27,7 @@ interface Case {
 }
 
 /** The body of a PUBLISH, SUBSCRIBE and so on differs by the property block of MQTT 5. */
-function cases(version: 4 | 5): Case[] {
+function casesOf(version: 4 | 5): Case[] {
   const block = version === 5 ? properties() : none;
   const malformed = [0x81];
   const either = [0x81, 0x82];
@@ -147,7 +147,7 @@ export function malformedSuite(broker: Broker): void {
   describe.each([4, 5] as const)(
     'a malformed packet, protocol level %i, is refused and disturbs nobody',
     version => {
-      it.each(cases(version).map(item => [item.name, item] as const))('%s', async (_name, item) => {
+      it.each(casesOf(version).map(item => [item.name, item] as const))('%s', async (_name, item) => {
         await undisturbed(broker, async () => {
           const client = await connect(broker, { version });
           client.sendBytes(item.bytes);
@@ -179,10 +179,10 @@ export function malformedSuite(broker: Broker): void {
 
   for (const [transport, tier] of rotate('noise', TRANSPORTS))
     describe(`noise over ${transport}`, tier, () => {
-      it('a hundred connections of random bytes disturb nobody', async () => {
+      it('connections of random bytes disturb nobody', async () => {
         await undisturbed(broker, async () => {
           const random = randomFor(`noise over ${transport}`);
-          for (let round = 0; round < 100; round++) {
+          for (let round = 0; round < cases(100); round++) {
             const client =
               round % 2 === 0 ? await open(broker, { transport }) : await connect(broker, { transport });
             const noise = Buffer.from(Array.from({ length: 1 + random.below(300) }, () => random.below(256)));
@@ -205,7 +205,8 @@ export function malformedSuite(broker: Broker): void {
             ),
             packet(0x82, u16(8), properties(u8(0x0b), u8(3)), field('flip/+'), u8(1)),
           ]);
-          for (let bit = 0; bit < bytes.length * 8; bit += transport === 'tcp' ? 1 : 7) {
+          const stride = transport === 'tcp' ? Math.ceil(5 / cases(5)) : 7;
+          for (let bit = 0; bit < bytes.length * 8; bit += stride) {
             const client = await connect(broker, { transport, version: 5 });
             const flipped = Buffer.from(bytes);
             flipped[bit >>> 3] = flipped[bit >>> 3]! ^ (1 << (bit & 7));

@@ -68,7 +68,7 @@ function will(delaySeconds: number, isConnected: boolean): Preparation {
   };
 }
 
-/** `tierOf` returns the options of a test, which decide whether `npm test` runs it. */
+/** `tierOf` returns the options of a test, which decide whether CI runs it. */
 export function restartSuite(broker: Broker, tierOf: (test: 'stop' | 'kill') => Tier): void {
   it('a restart keeps sessions, retained messages and delayed wills', tierOf('stop'), async () => {
     const checks = [await sessions(broker), await retainedMessages(broker), await will(3, false)(broker)];

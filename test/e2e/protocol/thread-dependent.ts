@@ -10,7 +10,7 @@ import { sessionSuite } from './session-suite.js';
 import { sharedSubscriptionSuite } from './shared-subscription-suite.js';
 import { takeoverSuite } from './takeover-suite.js';
 
-/** Returns the suites that run both with one mqtt thread and with three. `npm test` runs each slow one with only one count. */
+/** Returns the suites that run both with one mqtt thread and with three. CI runs each slow one with only one count. */
 export function threadDependentSuites(threads: 1 | 3): Record<string, (broker: Broker) => void> {
   const tierOf = (name: string) => new Map(rotate(name, [1, 3])).get(threads)!;
   const restarts = new Map(rotate('restart', ['stop 1', 'stop 3', 'kill 1', 'kill 3']));

@@ -44,7 +44,9 @@ function queues(store: StoreHarness): string[][] {
 }
 
 describe('a message for very many sessions', () => {
-  it('reaches each session once and in topic order, while other requests run between its chunks', () => {
+  it('reaches each session once and in topic order, while other requests run between its chunks', {
+    tags: 'long',
+  }, () => {
     const [store, whole] = [storeOf(4), storeOf(1000)];
     for (const each of [store, whole]) {
       const chunked = [insert(each, 'news', 'one'), insert(each, 'news', 'two')];

@@ -10,7 +10,6 @@ import { localSpan } from '../../../src/kv/replicated/spans.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';
-import { SEED } from '../../seed.js';
 import {
   attach,
   detach,
@@ -56,33 +55,34 @@ const LAYOUTS = [
 ];
 
 describe.each(LAYOUTS)('in ranges split at "%s", then at "%s"', (before, after) => {
-  // The seed picks one layout for `npm test`, and the long tier plays the others.
-  const [pickedBefore, pickedAfter] = LAYOUTS[SEED % LAYOUTS.length];
-  const tags = before === pickedBefore && after === pickedAfter ? [] : ['long'];
-
-  it.each(['QoS 2', 'a will'])('%s in chunks arrives once, whenever its node dies', { tags }, what => {
-    const from = store =>
-      what === 'a will'
-        ? { will: WILL }
-        : { source: attach(store, { clientId: 'bob' }).attachment, packetId: 7 };
-    const counts = new Set<number>();
-    for (let turns = 0; !counts.has(CLIENTS.length); turns++) {
-      const first = new StoreHarness({ chunkSessions: 3 });
-      reshape(first, SESSIONS, before);
-      for (const clientId of CLIENTS) subscribe(first, attach(first, { clientId }).attachment, to('a/b', 2));
-      first.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), from(first)));
-      for (let i = 0; i < turns; i++) first.turn();
-      const store = first.restarted();
-      reshape(store, SESSIONS, after);
-      counts.add(store.ranges.inbox.memory.messages);
-      if (attach(store, { clientId: 'bob' }).received.length === 0) insert(store, once('x'), from(store));
-      const next = what === 'a will' ? { will: WILL + 1 } : from(store);
-      if (what === 'QoS 2') released(store, next.source, 7);
-      insert(store, once('y'), next);
-      expect(CLIENTS.map(one => waiting(store, one))).toEqual(CLIENTS.map(() => ['1:x', '2:y']));
-    }
-    expect(counts.size).toBeGreaterThan(4);
-  });
+  it.each(['QoS 2', 'a will'])(
+    '%s in chunks arrives once, whenever its node dies',
+    { tags: 'long' },
+    what => {
+      const from = store =>
+        what === 'a will'
+          ? { will: WILL }
+          : { source: attach(store, { clientId: 'bob' }).attachment, packetId: 7 };
+      const counts = new Set<number>();
+      for (let turns = 0; !counts.has(CLIENTS.length); turns++) {
+        const first = new StoreHarness({ chunkSessions: 3 });
+        reshape(first, SESSIONS, before);
+        for (const clientId of CLIENTS)
+          subscribe(first, attach(first, { clientId }).attachment, to('a/b', 2));
+        first.ask(1, OP.INBOX_INSERT, insertRequest(once('x'), from(first)));
+        for (let i = 0; i < turns; i++) first.turn();
+        const store = first.restarted();
+        reshape(store, SESSIONS, after);
+        counts.add(store.ranges.inbox.memory.messages);
+        if (attach(store, { clientId: 'bob' }).received.length === 0) insert(store, once('x'), from(store));
+        const next = what === 'a will' ? { will: WILL + 1 } : from(store);
+        if (what === 'QoS 2') released(store, next.source, 7);
+        insert(store, once('y'), next);
+        expect(CLIENTS.map(one => waiting(store, one))).toEqual(CLIENTS.map(() => ['1:x', '2:y']));
+      }
+      expect(counts.size).toBeGreaterThan(4);
+    },
+  );
 
   it('a repeated will does not replace a message that its client has retained since', () => {
     const store = new StoreHarness();

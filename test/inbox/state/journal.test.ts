@@ -203,6 +203,7 @@ class Twins {
 describe('a store with a queue journal', () => {
   it.each(Array.from({ length: cases(1) }, (_, at) => at))(
     'equals one that writes through, and so does a crash after any commit (case %i)',
+    { tags: 'long' },
     at => {
       const random = randomFor(`journal ${at}`);
       const twins = new Twins(random, {
@@ -432,7 +433,7 @@ describe('the queue journals of a cluster', () => {
     for (const other of others) expect(other).toBe(first);
   }
 
-  it('are written before a snapshot is sent, and dropped where it is installed', () => {
+  it('are written before a snapshot is sent, and dropped where it is installed', { tags: 'long' }, () => {
     const { cluster, follower, replica, publish, work } = clusterWithTails();
     const { ranges } = cluster.stores[follower]!;
     postponeCheckpoint(cluster.stores[follower]!);

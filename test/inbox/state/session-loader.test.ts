@@ -34,7 +34,9 @@ function turnsOf({ engine }: StoreHarness, step: (writer) => boolean): number {
 }
 
 describe('the sessions in memory', () => {
-  it('are forgotten and read by boundary in slices, and the rest of their tenant stays', () => {
+  it('are forgotten and read by boundary in slices, and the rest of their tenant stays', {
+    tags: 'long',
+  }, () => {
     const store = new StoreHarness();
     const { loader } = store.ranges.inbox.memory;
     for (let at = 0; at < 2_500; at++)

@@ -16,7 +16,9 @@ function insertOf(topic: string) {
   return { bytes, topic, publisher: '', message: { qos: 2, topicStart: 0, topicEnd: bytes.length } };
 }
 
-it('matches the current subscribers in each chunk, although subscriptions change between chunks', () => {
+it('matches the current subscribers in each chunk, although subscriptions change between chunks', {
+  tags: 'long',
+}, () => {
   const random = randomFor('subscriber chunks');
   const subscribers = new Subscribers(hashKeys(1));
   const change = (kind: 'add' | 'remove') => {

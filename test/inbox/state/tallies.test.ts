@@ -35,7 +35,7 @@ describe('the tally of a range', () => {
     expect(totalsOf(store.restarted())).toMatchObject([{ sessions: 3, subscriptions: 4, messages: 2 }]);
   });
 
-  it('is exact although sessions change while it is counted', () => {
+  it('is exact although sessions change while it is counted', { tags: 'long' }, () => {
     const store = new StoreHarness();
     const create = (clientId: string) =>
       store.ask(1, OP.INBOX_ATTACH, attachRequest({ clientId, nowMs: store.nowMs }));

@@ -120,7 +120,9 @@ describe('a sample of keys', () => {
     );
   });
 
-  it('estimates the middle and the size of many keys, across overwrites and removals', () => {
+  it('estimates the middle and the size of many keys, across overwrites and removals', {
+    tags: 'long',
+  }, () => {
     const sampled = new Sampled();
     sampled.put(numbered(30_000));
     expectFair(sampled, sampled.settled());

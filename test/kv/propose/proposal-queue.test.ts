@@ -170,7 +170,9 @@ describe('a proposal queue', () => {
     expect(logOf(cluster)).toEqual(['s10:1', 's10:2']);
   });
 
-  it('applies commands once and in order despite loss, duplication, partitions and crashes', () => {
+  it('applies commands once and in order despite loss, duplication, partitions and crashes', {
+    tags: 'long',
+  }, () => {
     for (let seed = SEED; seed < SEED + cases(2); seed++) {
       const cluster = begin();
       let random = Math.imul(seed, 7919) >>> 0;

@@ -73,17 +73,21 @@ describe('CommitPacer', () => {
     expect(play(large, 1000)).toEqual(play(large, 1000, 0));
   });
 
-  it.each([1, 2, 8, 15, 24])('does not slow %i clients that wait for their acknowledgements', clients => {
-    for (const roundTripMs of [0.1, 0.5, 1.5]) {
-      const requestsWith = (delayMs: number) => {
-        const random = randomFor('round trips');
-        const replyMs = () => roundTripMs * random.between(0.9, 1.1);
-        return play({ arrivalsMs: Array.from({ length: clients }, replyMs), replyMs }, 1000, delayMs)
-          .requests;
-      };
-      expect(requestsWith(DELAY_MS) / requestsWith(0), `${roundTripMs} ms`).toBeGreaterThan(0.95);
-    }
-  });
+  it.each([1, 2, 8, 15, 24])(
+    'does not slow %i clients that wait for their acknowledgements',
+    { tags: 'long' },
+    clients => {
+      for (const roundTripMs of [0.1, 0.5, 1.5]) {
+        const requestsWith = (delayMs: number) => {
+          const random = randomFor('round trips');
+          const replyMs = () => roundTripMs * random.between(0.9, 1.1);
+          return play({ arrivalsMs: Array.from({ length: clients }, replyMs), replyMs }, 1000, delayMs)
+            .requests;
+        };
+        expect(requestsWith(DELAY_MS) / requestsWith(0), `${roundTripMs} ms`).toBeGreaterThan(0.95);
+      }
+    },
+  );
 
   it('begins to pause within two seconds when independent publishers follow a time of useless pauses', () => {
     const pairs = Array.from({ length: 1000 }, (_, at) => 10 * Math.floor(at / 2) + (at % 2));
@@ -112,7 +116,7 @@ describe('three stores that pace their commits', () => {
     stores.flatMap(store => store.take(OP.REPLY).map(({ body }) => body[0]));
   const ALL_OK = Array.from({ length: MESSAGES }, () => STATUS.OK);
 
-  it('share one commit among the messages of all gateways, and answer each', () => {
+  it('share one commit among the messages of all gateways, and answer each', { tags: 'long' }, () => {
     const cluster = new StoreCluster(3, RANGE_VERSION, DELAY_MS);
     expect(Math.max(...publish(cluster))).toBeLessThan(MESSAGES / 6);
     for (let hops = 0; hops < 2; hops++) {

@@ -43,7 +43,9 @@ describe('a split and a merge', () => {
     [1, true],
     [2, false],
   ] as const)
-    it(`lose and duplicate nothing when store ${victim} crashes at any transaction, ${isDurable ? 'with' : 'without'} it`, () => {
+    it(`lose and duplicate nothing when store ${victim} crashes at any transaction, ${isDurable ? 'with' : 'without'} it`, {
+      tags: 'long',
+    }, () => {
       expect(writes[victim]!).toBeGreaterThan(20);
       for (const cutAt of cutPoints(FIRST_CUT, writes[victim]!)) {
         const cluster = new Cluster({ engines: () => new CutEngine() });

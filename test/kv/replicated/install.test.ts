@@ -26,7 +26,9 @@ function story(index: number, prepare: (engine: CutEngine) => void): Cluster {
 
 describe('a snapshot that is being received', () => {
   for (const isDurable of [true, false])
-    it(`is complete or not yet in force after a crash at any transaction, ${isDurable ? 'with' : 'without'} it`, () => {
+    it(`is complete or not yet in force after a crash at any transaction, ${isDurable ? 'with' : 'without'} it`, {
+      tags: 'long',
+    }, () => {
       const index = 2;
       let first = 0;
       const whole = story(index, engine => {

@@ -85,7 +85,7 @@ describe('applied sequence numbers', () => {
     expect(sessions.lookup(1, 4 * RUNS_MAX + 1)).toBe(SEQUENCE_STATE.NEW);
   });
 
-  it('below the lowest unanswered one are forgotten, and do not count as new', () => {
+  it('below the lowest unanswered one are forgotten, and do not count as new', { tags: 'long' }, () => {
     const engine = new MemoryEngine();
     const sessions = new ProposalDedup(4);
     const key = recordKey(new ByteWriter(32), RECORD.SESSIONS, 4).copy();

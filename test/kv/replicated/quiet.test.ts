@@ -20,7 +20,9 @@ function awake(cluster: Cluster): number {
 }
 
 describe('quiet ranges', () => {
-  it('fall quiet though an answer takes longer than the time between two heartbeats', () => {
+  it('fall quiet though an answer takes longer than the time between two heartbeats', {
+    tags: 'long',
+  }, () => {
     for (const delayMs of [0, 200, 400, 600]) {
       const cluster = delayed(delayMs);
       cluster.run(12_000);

@@ -147,7 +147,9 @@ describe('a range of three voters', () => {
 });
 
 describe('a store of many ranges', () => {
-  it('does nothing for those that are quiet, and sends one frame a heartbeat to each store', () => {
+  it('does nothing for those that are quiet, and sends one frame a heartbeat to each store', {
+    tags: 'long',
+  }, () => {
     const cluster = new Cluster();
     for (let i = 0; i < 50; i++) {
       const descriptor = cluster.descriptor(i + 1, `${1000 + i}`, `${1001 + i}`);

@@ -62,7 +62,9 @@ describe('a store that is put back to an older copy', () => {
     expectAllToHold(cluster, 'first', 'second', 'third');
   });
 
-  it('replaces a learner that has applied the entries which a restored majority has lost', () => {
+  it('replaces a learner that has applied the entries which a restored majority has lost', {
+    tags: 'long',
+  }, () => {
     const cluster = new Cluster({ stores: 4 });
     cluster.found(RANGE, '', '\x7f', cluster.hosts.slice(0, 3));
     const roles = [ROLE.VOTER, ROLE.VOTER, ROLE.VOTER, ROLE.LEARNER];

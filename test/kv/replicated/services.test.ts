@@ -98,7 +98,7 @@ describe.each(SUBJECTS)('a range of $name that is split and merged', subject => 
     expect(writes).toBeGreaterThan(30);
   });
 
-  it('holds that data even if a store crashes at any transaction', () => {
+  it('holds that data even if a store crashes at any transaction', { tags: 'long' }, () => {
     for (const cutAt of cutPoints(FIRST_CUT, writes)) {
       const cluster = clusterOf(subject);
       const engine = engineOf(cluster.hosts[cutAt % 3]!);

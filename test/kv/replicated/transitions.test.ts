@@ -107,7 +107,7 @@ describe('a split', () => {
     expect(cluster.put(child, 'n0', 'x')).toBe('0');
   });
 
-  it('takes no vote from a store that lacks the new half because of a restore', () => {
+  it('takes no vote from a store that lacks the new half because of a restore', { tags: 'long' }, () => {
     const { cluster, child, founder, skipper, other } = skippedSplit();
     const copy = copyInto(new MemoryEngine(), cluster.hosts[skipper]!.engine);
     // The other store gets the new half, and then misses a write that only the founder and the skipper have.

@@ -44,7 +44,7 @@ describe('a snapshot that is sent during writes', () => {
     expect(first!.store.replica(RANGE)!.log.storedBytes).toBeLessThan(1100);
   });
 
-  it('is given up as soon as the log behind it is too long to be kept', () => {
+  it('is given up as soon as the log behind it is too long to be kept', { tags: 'long' }, () => {
     const { cluster, transfers } = travels(1000);
     expect(transfers.size).toBeGreaterThan(1);
     const [first, second] = cluster.hosts;

@@ -148,7 +148,7 @@ describe('a user who is taken out of the file', () => {
 });
 
 describe('a subscription that is wider than the permissions', () => {
-  it('is refused or, as in mosquitto, delivers only the permitted topics', () => {
+  it('is refused or, as in mosquitto, delivers only the permitted topics', { tags: 'long' }, () => {
     expect(broker.connect({ username: 'ann' }).subscribe('#')).toEqual([0x87]);
     broker.close();
     start(true);

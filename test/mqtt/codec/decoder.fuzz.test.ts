@@ -139,7 +139,7 @@ describe.each(VERSIONS)('version %i', version => {
     for (const bytes of encoded(version).slice(0, 20)) check(version, bytes);
     for (const bytes of connects(version).slice(0, 5)) check(0, bytes);
   };
-  it('survives a sample of single flipped bits', () => flipBits(13));
+  it('survives a sample of single flipped bits', { tags: 'long' }, () => flipBits(13));
   it('survives every single flipped bit', { tags: 'long' }, () => flipBits(1));
 
   it('survives packets spliced from others', () => {

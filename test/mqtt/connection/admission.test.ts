@@ -45,7 +45,7 @@ describe('slots', () => {
     expect([each[0]!.take(), each[0]!.take(), each[0]!.take()]).toEqual([1, 1, 2]);
   });
 
-  it('are never more than the limit, however many threads ask at once', async () => {
+  it('are never more than the limit, however many threads ask at once', { tags: 'long' }, async () => {
     const memory = admissionMemory(2);
     const source = `
       const { workerData: { memory, thread, built }, parentPort } = require('node:worker_threads');

@@ -72,7 +72,7 @@ describe('receive memory', () => {
     expect(seen.size).toBe(32 + 24); // of 32 no more than eight were left
   });
 
-  it('uses slabs again whose loans have ended, but none that is lent or kept', () => {
+  it('uses slabs again whose loans have ended, but none that is lent or kept', { tags: 'long' }, () => {
     const memory = new ReceiveMemory();
     const seen = new Set<Buffer>();
     const open = [];

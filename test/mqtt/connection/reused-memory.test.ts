@@ -51,7 +51,9 @@ describe('messages that arrive in parts', () => {
     { maxLength: 60, size: 'max' },
   );
 
-  it('stay intact in queues, groups, stores, slow sockets and before a plugin', async () => {
+  it('stay intact in queues, groups, stores, slow sockets and before a plugin', {
+    tags: 'long',
+  }, async () => {
     const property = fc.asyncProperty(lengths, reads, fc.boolean(), async (lengths, reads, isAsked) => {
       const decide = (_: unknown, action: string) => action !== 'publish' || Promise.resolve(true);
       const observed: string[] = [];

@@ -55,7 +55,7 @@ describe('a shared port', () => {
   });
 
   for (const implementation of ['handle', 'net'] as const) {
-    it(`outlives the threads that accept on it (${implementation})`, async () => {
+    it(`outlives the threads that accept on it (${implementation})`, { tags: 'long' }, async () => {
       shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
       const a = await start('a', implementation);
       await start('b', implementation);

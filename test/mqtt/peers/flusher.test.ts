@@ -87,7 +87,7 @@ describe('the end of a publisher’s connection', () => {
   });
 });
 
-it('flushes the cluster through every thread of another node', () => {
+it('flushes the cluster through every thread of another node', { tags: 'long' }, () => {
   const { a, b, there, carry } = open();
   there.peers = [B];
   let isFlushed = false;

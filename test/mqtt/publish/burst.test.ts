@@ -94,7 +94,7 @@ const tight = fc.constantFrom(
   { inflightOutboundMax: 2 },
 );
 
-it('clients and counters cannot tell a burst from single packets', () => {
+it('clients and counters cannot tell a burst from single packets', { tags: 'long' }, () => {
   const versions = fc.constantFrom<4 | 5>(4, 5);
   const same = fc.property(versions, fc.array(burst), tight, fc.nat(), (version, bursts, limits, cut) => {
     const packets = bursts.flatMap(({ topic, qos, sizes, more }) =>
@@ -135,22 +135,26 @@ it.each([
   expect(broker.shards[0]!.counters.values[DROPS + DROP.NO_RECEIVER]).toBe(0);
 });
 
-it.each([0, 1] as const)('a burst of QoS %i for another node is routed once, and arrives whole', qos => {
-  const { a, publisher, clients, router, carry } = open(5);
-  const far = clients.filter(({ broker }) => broker !== a);
-  for (const client of far) client.messages();
-  const dispatch = vi.spyOn(router, 'dispatch');
-  publisher.peer.send(Buffer.concat(packetsOf(5, 'far/a', qos, [1, 0, 130, 2])));
-  a.pump();
-  expect(dispatch).toHaveBeenCalledOnce();
-  const acknowledged = () =>
-    publisher.peer.packets.filter(({ cmd }) => cmd === 'puback').map(({ messageId }) => messageId);
-  expect(acknowledged()).toEqual([]);
-  carry();
-  expect(acknowledged()).toEqual(qos === 1 ? [1, 2, 3, 4] : []);
-  for (const client of far)
-    expect(client.messages().map(({ payload }) => payload.length)).toEqual([1, 0, 130, 2]);
-});
+it.each([0, 1] as const)(
+  'a burst of QoS %i for another node is routed once, and arrives whole',
+  { tags: 'long' },
+  qos => {
+    const { a, publisher, clients, router, carry } = open(5);
+    const far = clients.filter(({ broker }) => broker !== a);
+    for (const client of far) client.messages();
+    const dispatch = vi.spyOn(router, 'dispatch');
+    publisher.peer.send(Buffer.concat(packetsOf(5, 'far/a', qos, [1, 0, 130, 2])));
+    a.pump();
+    expect(dispatch).toHaveBeenCalledOnce();
+    const acknowledged = () =>
+      publisher.peer.packets.filter(({ cmd }) => cmd === 'puback').map(({ messageId }) => messageId);
+    expect(acknowledged()).toEqual([]);
+    carry();
+    expect(acknowledged()).toEqual(qos === 1 ? [1, 2, 3, 4] : []);
+    for (const client of far)
+      expect(client.messages().map(({ payload }) => payload.length)).toEqual([1, 0, 130, 2]);
+  },
+);
 
 it.each([4, 5] as const)(
   'QoS 1 for one local subscriber is routed once for its window, in MQTT level %i',

@@ -37,6 +37,7 @@ const inserts = ({ asked }: Broker) => asked.get(OP.INBOX_INSERT) ?? 0;
 describe('a message for stored sessions', () => {
   it.each([1, 2] as const)(
     'is handed to the store once at QoS %i, however many they are and wherever',
+    { tags: 'long' },
     qos => {
       const broker = open({ shards: 3 });
       const clientIds = sleepers(broker, 20, 't/+');

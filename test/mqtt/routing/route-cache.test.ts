@@ -122,7 +122,7 @@ describe('the match thread', () => {
     expect(reader.payloads()).toEqual(['x']);
   });
 
-  test('is asked for a topic that very many unusual filters match', () => {
+  test('is asked for a topic that very many unusual filters match', { tags: 'long' }, () => {
     open({ shards: 2 });
     const [publisher, far] = [broker.connect(), broker.connect({ shard: 1 })];
     const filterOf = (plus: number) =>
@@ -243,53 +243,62 @@ test.each([
   ['hardly any receivers remembered', 1024, hashKeys(1)],
   ['a hash of four bits', 64 * MIB, weakKeys(1)],
   ['one hash for all levels and tenants', 64 * MIB, new Int32Array(256)],
-])('with %s, a message goes to those who subscribe now (property)', (_, topicCacheBytesMax, keys) => {
-  const authenticate = ({ userName = '' }) => ({ kind: 'accept', tenant: userName, user: '' }) as const;
-  const play = fc.property(STEPS, steps => {
-    open({ shards: 2, keys, limits: { topicCacheBytesMax }, authenticator: { ...acceptAll, authenticate } });
-    // Every other session persists. The last clients are of the second tenant.
-    const tenantOf = (who: number) => (who < 32 ? 0 : 1);
-    const join = (who: number) =>
-      broker.connect({
-        clientId: `c${who}`,
-        username: TENANTS[tenantOf(who)],
-        shard: (who >> 1) & 1,
-        expiry: who & 1 ? 1000 : undefined,
+])(
+  'with %s, a message goes to those who subscribe now (property)',
+  { tags: 'long' },
+  (_, topicCacheBytesMax, keys) => {
+    const authenticate = ({ userName = '' }) => ({ kind: 'accept', tenant: userName, user: '' }) as const;
+    const play = fc.property(STEPS, steps => {
+      open({
+        shards: 2,
+        keys,
+        limits: { topicCacheBytesMax },
+        authenticator: { ...acceptAll, authenticate },
       });
-    const publishers = TENANTS.map(username => broker.connect({ username }));
-    const clients = numbers(CLIENTS).map(join);
-    const filters = clients.map(() => new Set<string>());
-    /** The filters of each client's shared group, which has no other member. */
-    const groups = clients.map(() => new Set<string>());
-    const subscribe = (who: number, filter: string) => {
-      clients[who]!.subscribe(filter, { qos: 1 });
-      filters[who]!.add(filter);
-    };
-    const copiesFor = (who: number, topic: string) => {
-      const isMatch = (filter: string) => matches(filter, topic);
-      return Number([...filters[who]!].some(isMatch)) + [...groups[who]!].filter(isMatch).length;
-    };
-    for (let who = 0; who < 32; who++) subscribe(who, who < 30 ? 'a/#' : '#');
-    for (const { act, who, filter, topic } of steps) {
-      if (act === 'subscribe') subscribe(who, filter);
-      else if (act === 'share') {
-        clients[who]!.subscribe(`$share/g${who}/${filter}`, { qos: 1 });
-        groups[who]!.add(filter);
-      } else if (act === 'unsubscribe') {
-        clients[who]!.unsubscribe(filter);
-        filters[who]!.delete(filter);
-      } else if (act === 'end') {
-        clients[who]!.cut();
-        clients[who] = join(who);
-        filters[who]!.clear();
-        groups[who]!.clear();
-      } else {
-        publishers[tenantOf(who)]!.publish(topic, topic, { qos: 1 });
-        const due = clients.map((_each, to) => (tenantOf(to) === tenantOf(who) ? copiesFor(to, topic) : 0));
-        expect(clients.map(client => client.receive().length)).toEqual(due);
+      // Every other session persists. The last clients are of the second tenant.
+      const tenantOf = (who: number) => (who < 32 ? 0 : 1);
+      const join = (who: number) =>
+        broker.connect({
+          clientId: `c${who}`,
+          username: TENANTS[tenantOf(who)],
+          shard: (who >> 1) & 1,
+          expiry: who & 1 ? 1000 : undefined,
+        });
+      const publishers = TENANTS.map(username => broker.connect({ username }));
+      const clients = numbers(CLIENTS).map(join);
+      const filters = clients.map(() => new Set<string>());
+      /** The filters of each client's shared group, which has no other member. */
+      const groups = clients.map(() => new Set<string>());
+      const subscribe = (who: number, filter: string) => {
+        clients[who]!.subscribe(filter, { qos: 1 });
+        filters[who]!.add(filter);
+      };
+      const copiesFor = (who: number, topic: string) => {
+        const isMatch = (filter: string) => matches(filter, topic);
+        return Number([...filters[who]!].some(isMatch)) + [...groups[who]!].filter(isMatch).length;
+      };
+      for (let who = 0; who < 32; who++) subscribe(who, who < 30 ? 'a/#' : '#');
+      for (const { act, who, filter, topic } of steps) {
+        if (act === 'subscribe') subscribe(who, filter);
+        else if (act === 'share') {
+          clients[who]!.subscribe(`$share/g${who}/${filter}`, { qos: 1 });
+          groups[who]!.add(filter);
+        } else if (act === 'unsubscribe') {
+          clients[who]!.unsubscribe(filter);
+          filters[who]!.delete(filter);
+        } else if (act === 'end') {
+          clients[who]!.cut();
+          clients[who] = join(who);
+          filters[who]!.clear();
+          groups[who]!.clear();
+        } else {
+          publishers[tenantOf(who)]!.publish(topic, topic, { qos: 1 });
+          const due = clients.map((_each, to) => (tenantOf(to) === tenantOf(who) ? copiesFor(to, topic) : 0));
+          expect(clients.map(client => client.receive().length)).toEqual(due);
+        }
       }
-    }
-    broker.close();
-  });
-  fc.assert(play, { numRuns: cases(2) });
-});
+      broker.close();
+    });
+    fc.assert(play, { numRuns: cases(2) });
+  },
+);

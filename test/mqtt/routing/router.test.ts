@@ -132,7 +132,9 @@ describe('routing', () => {
     expect(asked).toBe(1);
   });
 
-  it('keeps up to 255 identifiers for a persistent session, however many filters match', () => {
+  it('keeps up to 255 identifiers for a persistent session, however many filters match', {
+    tags: 'long',
+  }, () => {
     open({ features: { copyPerSubscription: false } });
     const client = broker.connect({ expiry: 10 });
     const levels = 9;

@@ -61,6 +61,7 @@ describe('a shared group', () => {
     ['another', 2, 1],
   ])(
     'counts what is on its way to a persistent member against its capacity, on %s shard',
+    { tags: 'long' },
     (_name, shards, shard) => {
       for (const qos of [1, 2] as const) {
         for (const expiry of [undefined, 100]) {

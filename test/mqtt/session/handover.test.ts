@@ -86,22 +86,26 @@ describe('a persistent session that changes its subscriptions while messages flo
   });
 
   const forms = [0, 1].flatMap(qos => [undefined, 1, 2].map(id => ({ qos, id })));
-  it.each([undefined, 1])('gets every QoS 1 copy of an unchanged filter with the identifier %s', keptId => {
-    broker = new Broker({ shards: 2, pollFramesMax: 1 });
-    let seed = SEED;
-    for (const from of forms)
-      for (const to of forms.filter(({ qos }) => qos !== from.qos))
-        for (let left = cases(1); left > 0; left--) {
-          const before = [wide(1, keptId), exact(from.qos, from.id)];
-          const after = keptId === undefined && to.id === undefined ? [1] : [to.qos, 1];
-          const { sent, received } = race(++seed, [before, [exact(to.qos, to.id)], after], String);
-          const kept = received.filter(
-            ({ qos, properties }) => qos === 1 && properties?.subscriptionIdentifier === keptId,
-          );
-          const payloads = new Set(kept.map(({ payload }) => `${payload}`));
-          expect([...payloads], JSON.stringify({ seed, from, to })).toEqual(sent);
-        }
-  });
+  it.each([undefined, 1])(
+    'gets every QoS 1 copy of an unchanged filter with the identifier %s',
+    { tags: 'long' },
+    keptId => {
+      broker = new Broker({ shards: 2, pollFramesMax: 1 });
+      let seed = SEED;
+      for (const from of forms)
+        for (const to of forms.filter(({ qos }) => qos !== from.qos))
+          for (let left = cases(1); left > 0; left--) {
+            const before = [wide(1, keptId), exact(from.qos, from.id)];
+            const after = keptId === undefined && to.id === undefined ? [1] : [to.qos, 1];
+            const { sent, received } = race(++seed, [before, [exact(to.qos, to.id)], after], String);
+            const kept = received.filter(
+              ({ qos, properties }) => qos === 1 && properties?.subscriptionIdentifier === keptId,
+            );
+            const payloads = new Set(kept.map(({ payload }) => `${payload}`));
+            expect([...payloads], JSON.stringify({ seed, from, to })).toEqual(sent);
+          }
+    },
+  );
 
   it('gets the copy for its shared group as well', () => {
     broker = new Broker({ shards: 2, pollFramesMax: 1 });

@@ -41,15 +41,19 @@ describe.each([
   ['clean', {}],
   ['persistent', { expiry: 600, clean: false }],
 ])('a %s session with a connection', (_, kind) => {
-  it.each([0, 1])('gets a burst far above the default of 1,000 messages, on thread %i', shard => {
-    open({ shards: 2 });
-    const backend = subscriber('t', { ...kind, shard });
-    expect(publish('t', 2000)).toBe(0);
-    expect(backend.receive().map(Number)).toEqual(numbers(2000));
-    expect([drops(), usedBytes()]).toEqual([0, 0]);
-  });
+  it.each([0, 1])(
+    'gets a burst far above the default of 1,000 messages, on thread %i',
+    { tags: 'long' },
+    shard => {
+      open({ shards: 2 });
+      const backend = subscriber('t', { ...kind, shard });
+      expect(publish('t', 2000)).toBe(0);
+      expect(backend.receive().map(Number)).toEqual(numbers(2000));
+      expect([drops(), usedBytes()]).toEqual([0, 0]);
+    },
+  );
 
-  it('gets its part of a burst as a member of a group', () => {
+  it('gets its part of a burst as a member of a group', { tags: 'long' }, () => {
     open({ shards: 2 });
     const members = [0, 1, 1].map(shard => subscriber('$share/g/t', { ...kind, shard }));
     expect(publish('t', 4500)).toBe(0);
@@ -70,7 +74,9 @@ describe.each([
     ]);
   });
 
-  it('loses nothing beside sessions that have stopped reading and have used up the budget', () => {
+  it('loses nothing beside sessions that have stopped reading and have used up the budget', {
+    tags: 'long',
+  }, () => {
     open({ limits: { connectedQueuesBytesMax: MIB, queueMessagesMax: 5, inflightOutboundMax: 1 } });
     for (const n of numbers(10)) subscriber(`stalled/${n}`, kind);
     const reader = subscriber('read', { ...kind, clientId: 'reader' });

@@ -38,7 +38,9 @@ describe('retained messages', () => {
 
   for (const qos of [0, 1, 2] as const) {
     for (const expiry of [undefined, 100]) {
-      it(`come all, at QoS ${qos}, to a ${expiry ? 'persistent' : 'transient'} session with small buffers`, () => {
+      it(`come all, at QoS ${qos}, to a ${expiry ? 'persistent' : 'transient'} session with small buffers`, {
+        tags: 'long',
+      }, () => {
         open({
           limits: { queueMessagesMax: 8, inflightOutboundMax: 3, connectionBufferBytesMax: 16 * 1024 },
         });
@@ -107,7 +109,9 @@ describe('retained messages', () => {
   });
 
   for (const expiry of [undefined, 100]) {
-    it(`are looked up for many filters together, each filter's with its own identifier (expiry ${expiry})`, () => {
+    it(`are looked up for many filters together, each filter's with its own identifier (expiry ${expiry})`, {
+      tags: 'long',
+    }, () => {
       open();
       const topics = fill(40, 1);
       const client = broker.connect({ expiry });

@@ -7,7 +7,7 @@ const kept = (clientId: string, more = {}) => ({ clientId, expiry: 1000, clean: 
 const WILL = { topic: 'state', payload: 'offline', qos: 2, retain: true };
 /** Every scenario here completes within this many turns. */
 const TURNS = 100;
-/** The long tier injects the fault after every turn, and `npm test` after every sixth, starting at one that the seed picks. */
+/** The search injects the fault after every turn, and other runs after every sixth, starting at one that the seed picks. */
 const STRIDE = Math.ceil(TURNS / cases(17));
 const FAULT_TURNS = Array.from({ length: TURNS }, (_, turns) => turns).filter(
   turns => turns % STRIDE === SEED % STRIDE,
@@ -33,7 +33,7 @@ function loseMajority({ store }: Broker) {
 }
 
 describe('the will of a persistent session', () => {
-  it('comes once to stored sessions and groups of them, whenever the process dies', () => {
+  it('comes once to stored sessions and groups of them, whenever the process dies', { tags: 'long' }, () => {
     for (const turns of FAULT_TURNS) {
       const broker = open();
       subscriber(broker, 'state', kept('plain'));
@@ -48,7 +48,9 @@ describe('the will of a persistent session', () => {
     }
   });
 
-  it('comes once to clients of another thread, also to one that subscribes after its own thread has died', () => {
+  it('comes once to clients of another thread, also to one that subscribes after its own thread has died', {
+    tags: 'long',
+  }, () => {
     for (const turns of FAULT_TURNS) {
       const broker = open();
       const early = subscriber(broker, 'state');
@@ -106,7 +108,7 @@ describe('the will of a persistent session', () => {
 });
 
 describe('a persistent member of a shared group on another thread', () => {
-  it('gets QoS 2 of a persistent publisher once, whenever the process dies', () => {
+  it('gets QoS 2 of a persistent publisher once, whenever the process dies', { tags: 'long' }, () => {
     const answered = FAULT_TURNS.map(turns => {
       const broker = open();
       subscriber(broker, '$share/g/t', kept('member'));

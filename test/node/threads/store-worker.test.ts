@@ -28,6 +28,7 @@ import { TurnLoop } from '../../../src/rings/io/loop.js';
 import { createMesh, Mesh } from '../../../src/rings/mesh.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import { Cluster } from '../../kv/replicated/cluster.js';
+import { lacksProc } from '../../requirements.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-worker-'));
 afterAll(() => rmSync(root, { recursive: true, force: true }));
@@ -164,7 +165,9 @@ function retained(topic: string, payload: string): Message {
 }
 
 describe('store workers', () => {
-  it('resume an interrupted snapshot install at the start, and send its frames', async () => {
+  it('resume an interrupted snapshot install at the start, and send its frames', {
+    tags: 'long',
+  }, async () => {
     await leaveHalfPlaced(join(root, 'half-placed'));
     const node = new Node(join(root, 'half-placed'));
     await node.next(APPLY, OP.KV_FRAME);
@@ -249,7 +252,7 @@ describe('store workers', () => {
     port2.close();
   });
 
-  it('lets go of its database when the store cannot be opened from it', async () => {
+  it.skipIf(lacksProc())('lets go of its database when the store cannot be opened from it', async () => {
     const dataDir = join(root, 'torn');
     const path = join(dataDir, 'ranges');
     await new Node(dataDir).stop();

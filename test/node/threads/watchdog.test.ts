@@ -5,6 +5,7 @@ import { CounterBlock, KERNEL_THREAD } from '../../../src/base/metrics.js';
 import { readSchedulerState, type SchedulerState, Watchdog } from '../../../src/node/threads/watchdog.js';
 import { kernelThreadId } from '../../../src/rings/io/pin.js';
 import { eventually } from '../../e2e/deadline.js';
+import { lacksProc } from '../../requirements.js';
 
 const CHECKS = 5;
 
@@ -70,7 +71,7 @@ describe('the watchdog', () => {
   });
 });
 
-it('the kernel tells a thread that sleeps from one that lives', async () => {
+it.skipIf(lacksProc())('the kernel tells a thread that sleeps from one that lives', async () => {
   expect(readSchedulerState(kernelThreadId())?.isAsleep).toBe(false);
   expect(readSchedulerState(2 ** 30)).toBeUndefined();
   const source = `const { parentPort } = require('node:worker_threads');

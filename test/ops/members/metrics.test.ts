@@ -23,7 +23,7 @@ async function hostOn(port: number, seed: number): Promise<Cluster> {
 }
 
 describe('shoalmq_cluster_*', () => {
-  it('show the cluster beside the counters of the threads', async () => {
+  it('show the cluster beside the counters of the threads', { tags: 'long' }, async () => {
     const [port, other] = [await freePort(), await freePort()];
     const cluster = await hostOn(port, port);
     await hostOn(other, port);

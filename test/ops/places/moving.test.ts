@@ -193,7 +193,7 @@ describe('a tenant that is moved', () => {
     expect(young.store.take(OP.INBOX_WILL)).toHaveLength(1);
   });
 
-  it('takes its delayed messages along, which do not fall due on the way', async () => {
+  it('takes its delayed messages along, which do not fall due on the way', { tags: 'long' }, async () => {
     const cluster = new Cluster();
     const { old, young } = cluster;
     for (const { store } of [old, young]) {
@@ -228,6 +228,7 @@ describe('a tenant that is moved', () => {
   const seeds = Array.from({ length: cases(2) }, (_, at) => SEED + at);
   it.each(seeds)(
     'loses nothing although stores restart, ranges split and merge, and nodes freeze during the move (seed %i)',
+    { tags: 'long' },
     async seed => {
       const numbers = new SeededRandom(seed);
       const random = () => numbers.fraction();
@@ -284,7 +285,7 @@ describe('a tenant that is moved', () => {
 });
 
 describe('a directive', () => {
-  it('spreads the tenants of its prefix by weight, and no others', async () => {
+  it('spreads the tenants of its prefix by weight, and no others', { tags: 'long' }, async () => {
     const cluster = new Cluster();
     for (let at = 0; at < 300; at++) set(cluster.old.store, 'r', 'x', {}, `${TENANT}${at}`);
     set(cluster.old.store, 'r', 'x', {}, 'other');

@@ -100,7 +100,9 @@ async function ranges(): Promise<RangesReport['ranges']> {
 const range = RANGE.toString(36);
 
 describe('orders', () => {
-  it('are sent to the leader, and are done when the cluster view shows their effect', async () => {
+  it('are sent to the leader, and are done when the cluster view shows their effect', {
+    tags: 'long',
+  }, async () => {
     const [row] = await ranges();
     const heir = row!.members.find(({ name }) => name !== row!.leader!.name)!;
     expect(await ask('POST /kv/transfer', { range, to: heir.name })).toEqual({

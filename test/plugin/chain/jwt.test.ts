@@ -179,7 +179,7 @@ describe('a token', () => {
 });
 
 describe('keys', () => {
-  it('follow their file, and a public key never serves as a secret', async () => {
+  it('follow their file, and a public key never serves as a secret', { tags: 'long' }, async () => {
     const [first, second] = [keyPair(), keyPair()];
     const pemOf = ({ publicKey }: typeof first) => String(publicKey.export({ type: 'spki', format: 'pem' }));
     const publicKeyFile = fileWith(pemOf(first));
@@ -273,7 +273,9 @@ describe('a key set', () => {
     ]);
   });
 
-  it('is fetched with the password of its URL from a server that its caFile vouches for', async () => {
+  it('is fetched with the password of its URL from a server that its caFile vouches for', {
+    tags: 'long',
+  }, async () => {
     const certificates = makeCertificates();
     const { certFile, keyFile, caFile } = certificates;
     const expected = `/keys?v=1 Basic ${Buffer.from('me:p@ss').toString('base64')}`;

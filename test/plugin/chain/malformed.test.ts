@@ -102,7 +102,7 @@ async function expectNoWiderGrant(whole: Tree, login: (statements: Tree) => Retu
 }
 
 describe('what is malformed never grants', () => {
-  it('in the answer of a login server', async () => {
+  it('in the answer of a login server', { tags: 'long' }, async () => {
     let answer: Tree = {};
     const { url } = await serve(() => answer);
     const rig = await startRig({ login: [{ kind: 'http', url }] });
@@ -113,7 +113,7 @@ describe('what is malformed never grants', () => {
     });
   });
 
-  it('in a token', async () => {
+  it('in a token', { tags: 'long' }, async () => {
     const link = { kind: 'jwt', secretFile: fileWith(SECRET), tenantClaim: 'tenant', aclClaim: 'app.acl' };
     const rig = await startRig({ login: [link] });
     await expectNoWiderGrant(statements('exp'), one => grantOf(rig, tokenOf(one)));

@@ -76,7 +76,7 @@ describe('openAuth', () => {
     });
   });
 
-  it('follows a password file that "passwd" edits', async () => {
+  it('follows a password file that "passwd" edits', { tags: 'long' }, async () => {
     const passwordFile = join(directory, 'passwords');
     await setPassword(passwordFile, 'alice', 'one', 'argon2');
     await using({ passwordFile }, async auth => {

@@ -154,7 +154,7 @@ function endOf(session: ClientHttp2Session, sent: Record<string, string>, body: 
 }
 
 describe('a server is not disturbed by', () => {
-  it('random bytes, other protocols and truncated frames', async () => {
+  it('random bytes, other protocols and truncated frames', { tags: 'long' }, async () => {
     await usePings();
     const openings = [
       seededBytes(100),
@@ -315,7 +315,7 @@ describe('a server is not disturbed by', () => {
     isFrugal();
   });
 
-  it('floods: headers without end, resets, pings, settings', async () => {
+  it('floods: headers without end, resets, pings, settings', { tags: 'long' }, async () => {
     const block = h2.headerBlock(UNARY_PATH, TO);
     const continued = dial(h2.opening());
     continued.write(h2.frame(h2.HEADERS, 0, 1, block));
@@ -344,7 +344,9 @@ describe('a server is not disturbed by', () => {
     expect(world.server.counters.calls).toBeLessThan(5_000);
   });
 
-  it('very many messages that never end: the connection is closed that has most of them', async () => {
+  it('very many messages that never end: the connection is closed that has most of them', {
+    tags: 'long',
+  }, async () => {
     const stranger = dialHttp2();
     const modest = dialHttp2();
     const begin = (session: ClientHttp2Session, path: string, sent: number): void => {
@@ -361,7 +363,7 @@ describe('a server is not disturbed by', () => {
     expect(modest.destroyed).toBe(false);
   });
 
-  it('callers who ask for much and read nothing', async () => {
+  it('callers who ask for much and read nothing', { tags: 'long' }, async () => {
     const stranger = dialHttp2(0);
     for (let at = 0; at < 60; at++) {
       const call = stranger.request(headers(UNARY_PATH));
@@ -429,7 +431,7 @@ describe('a server bounds what it holds for slow readers', () => {
     expect(world.server.callsRunning).toBe(1);
   });
 
-  it('on a connection whose other calls go on', async () => {
+  it('on a connection whose other calls go on', { tags: 'long' }, async () => {
     const slow = Array.from({ length: 30 }, () => new Hearing());
     const calls = slow.map(each => honest.stream('s/flood', CONTEXT, each));
     for (const call of calls) {
@@ -452,7 +454,7 @@ describe('a server bounds what it holds for slow readers', () => {
 });
 
 describe('a server with mutual TLS is not disturbed by', () => {
-  it('handshakes that stall, fail or are malformed', async () => {
+  it('handshakes that stall, fail or are malformed', { tags: 'long' }, async () => {
     const one = authority('one');
     const tls = { ...one.issue('host'), ca: one.ca };
     await world.close();

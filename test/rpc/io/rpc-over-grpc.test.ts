@@ -201,7 +201,9 @@ describe('calls over gRPC', () => {
     expect(heard).toEqual(['one', 'two', 'ended']);
   });
 
-  it('fail over when a server dies under load: none fails, and none waits for a timer', async () => {
+  it('fail over when a server dies under load: none fails, and none waits for a timer', {
+    tags: 'long',
+  }, async () => {
     const [a, b, c] = (await cluster(3)) as [Node, Node, Node];
     b.serve('b');
     c.serve('c');
@@ -215,7 +217,7 @@ describe('calls over gRPC', () => {
     expect(loads.flatMap(load => load.failures)).toEqual([]);
   });
 
-  it('do not notice servers that go one after another and come back', async () => {
+  it('do not notice servers that go one after another and come back', { tags: 'long' }, async () => {
     const [a, b, c] = (await cluster(3)) as [Node, Node, Node];
     b.serve('b');
     c.serve('c');

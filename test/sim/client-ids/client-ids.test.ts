@@ -7,11 +7,11 @@ import { SEED } from '../../seed.js';
 import { mustHold, mustRepeat } from '../replay.js';
 import { IDS_SCENARIOS, playIds } from './scenarios.js';
 
-/** The number of further seeds that the long tier plays of a scenario, if it is more than one. */
+/** The number of further seeds that the release tests play of a scenario, if it is more than one. */
 const LONG_SEEDS: Readonly<Record<string, number>> = { 'ids-chaos': 20 };
 /** Mutants play the fixed seeds 1 to this, because not every seed exposes every mutant. */
 const SEEDS_OF_A_MUTANT = 12;
-/** These scenarios take seconds each, so only the long tier plays them. */
+/** These scenarios take seconds each, so only the release tests play them. */
 const EXPENSIVE: ReadonlySet<string> = new Set(['race', 'ids-split']);
 
 function scenario(name: string) {

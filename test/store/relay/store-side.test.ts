@@ -64,7 +64,7 @@ describe('a store thread by itself', () => {
     });
   });
 
-  it('makes no range before it has found its cluster', () => {
+  it('makes no range before it has found its cluster', { tags: 'long' }, () => {
     const { nodes, run } = bound(world(1));
     const [node] = nodes as [ThreadNode];
     node.standing(false, [101]);
@@ -75,7 +75,7 @@ describe('a store thread by itself', () => {
     expect([...node.ranges.raft.replicas]).toHaveLength(3);
   });
 
-  it('has no timer but its manager’s once its ranges are at rest', () => {
+  it('has no timer but its manager’s once its ranges are at rest', { tags: 'long' }, () => {
     const one = world(1, { isLone: true });
     const [node] = one.nodes as [ThreadNode];
     one.meet();
@@ -122,7 +122,7 @@ describe('a store thread by itself', () => {
 });
 
 describe('store threads of three nodes', () => {
-  it('make a range with three voters, and serve callers beside the broker', () => {
+  it('make a range with three voters, and serve callers beside the broker', { tags: 'long' }, () => {
     const three = world(3);
     const leader = three.form(3);
     const puts = ['a', 'b', 'c'].map(key => three.put(leader, 1, key, `of ${key}`));
@@ -140,7 +140,7 @@ describe('store threads of three nodes', () => {
     expect(mapAnswer(other, 3, astray)).toMatchObject({ kind: 'found' });
   });
 
-  it('measure the load and size of their ranges', () => {
+  it('measure the load and size of their ranges', { tags: 'long' }, () => {
     const three = world(3);
     const leader = three.form(3);
     for (let at = 0; at < 80; at++) {
@@ -156,7 +156,9 @@ describe('store threads of three nodes', () => {
     expect(load.queriesPerSecond).toBeGreaterThan(1);
   });
 
-  it('refuse after ten seconds what no majority has taken, and go on when there is one', () => {
+  it('refuse after ten seconds what no majority has taken, and go on when there is one', {
+    tags: 'long',
+  }, () => {
     const three = world(3);
     const leader = three.form(3);
     for (const at of three.nodes.keys()) three.cut.add(at);
@@ -178,7 +180,7 @@ describe('store threads of three nodes', () => {
     expect(three.nodes.map((node, at) => node.statusOf(set[at]!))).toEqual([STATUS.OK, STATUS.OK, STATUS.OK]);
   });
 
-  it('go on where they were after a restart', () => {
+  it('go on where they were after a restart', { tags: 'long' }, () => {
     const three = world(3);
     const engines = three.nodes.map(({ ranges }) => ranges.raft.engine as MemoryEngine);
     const leader = three.form(3);
@@ -216,7 +218,7 @@ describe('callers', () => {
     expect(node.heard).toHaveLength(1);
   });
 
-  it('get no answers after their stream has closed, and are ended when they end', () => {
+  it('get no answers after their stream has closed, and are ended when they end', { tags: 'long' }, () => {
     const three = world(3);
     const leader = three.form(3);
     three.put(leader, 5, 'a', 'x');
@@ -246,7 +248,7 @@ describe('callers', () => {
     expect([sent.length, thread.dropped]).toEqual([1, 1]);
   });
 
-  it('pause while the ring to main is congested', () => {
+  it('pause while the ring to main is congested', { tags: 'long' }, () => {
     const three = world(3, { ringBytes: 16_384 });
     const leader = three.form(3);
     const put = three.put(leader, 1, 'a', 'x'.repeat(10_000));
@@ -290,7 +292,7 @@ class FullEngine extends MemoryEngine {
 }
 
 describe('a full disk', () => {
-  it('is survived: the store catches up on what the others committed meanwhile', () => {
+  it('is survived: the store catches up on what the others committed meanwhile', { tags: 'long' }, () => {
     const three = world(2);
     const engine = new FullEngine();
     three.nodes.push(new ThreadNode('n2', { engine }));

@@ -79,7 +79,7 @@ const queuesOf = records =>
 const WHOLE = IDS.map(clientId => [clientId, 1]);
 
 describe('sessions of which no store has all', () => {
-  it('are exported once each, although their ranges split and move meanwhile', async () => {
+  it('are exported once each, although their ranges split and move meanwhile', { tags: 'long' }, async () => {
     const cluster = filled();
     const records = await cluster.export(() => {
       cluster.split('z');

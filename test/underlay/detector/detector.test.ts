@@ -152,7 +152,7 @@ describe('being probed', () => {
 });
 
 describe('a suspicion of others', () => {
-  it('is looked into by a few hosts at once, all in a small cluster', () => {
+  it('is looked into by a few hosts at once, all in a small cluster', { tags: 'long' }, () => {
     const confirmers = (hosts: number) => {
       let count = 0;
       for (let seed = SEED; seed < SEED + 40; seed++) {

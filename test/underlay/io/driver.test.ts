@@ -177,6 +177,8 @@ describe('with a cluster key that changes', () => {
   it('running hosts take new keys one after the other, and no packet is refused', async () => {
     const all = await cluster(3, { keys: [KEYS.a] });
     await until(sees(all));
+    const total = (name: `streamPackets${'In' | 'Out'}`) =>
+      all.reduce((sum, { driver }) => sum + driver.counters[name], 0);
     for (const keys of [[KEYS.a, KEYS.b], [KEYS.b, KEYS.a], [KEYS.b]]) {
       for (const { driver } of all) {
         driver.renewKeys(keys);
@@ -185,6 +187,8 @@ describe('with a cluster key that changes', () => {
         for (const from of all)
           for (const to of all) from.driver.act(machine => machine.send(to.id, 'datagram', message));
         await until(() => all.every(({ payloads }) => payloads.length === expected));
+        // A stream of the joins may be slower than the datagrams, and must arrive before its key is withdrawn.
+        await until(() => total('streamPacketsIn') === total('streamPacketsOut'));
       }
     }
     const late = await start({ keys: [KEYS.b], seeds: [all[0]!.address] });

@@ -16,7 +16,7 @@ const packet = Buffer.from('a packet');
 const opened = (bytes: Uint8Array) => ({ kind: 'ok', bytes: Buffer.from(bytes) });
 
 describe('keys', () => {
-  it('seal and open, by base64 and by pass phrase', () => {
+  it('seal and open, by base64 and by pass phrase', { tags: 'long' }, () => {
     for (const key of [A, ` ${A}\n`, 'sixteen letters!', 'ein längerer Satz, mit Umlauten']) {
       const sealed = new Seal([key]).seal(packet, 'datagram', NOW);
       expect(new Seal([key]).open(sealed, NOW)).toEqual(opened(packet));
@@ -24,7 +24,7 @@ describe('keys', () => {
     }
   });
 
-  it('that differ do not open', () => {
+  it('that differ do not open', { tags: 'long' }, () => {
     for (const [key, other] of [
       [A, B],
       [A, 'sixteen letters!'],

@@ -77,7 +77,7 @@ describe('a stream server', () => {
     expect(server.counters.dropped).toBe(0);
   });
 
-  it('holds a bounded amount of what is incomplete', async () => {
+  it('holds a bounded amount of what is incomplete', { tags: 'long' }, async () => {
     const count = Math.ceil(PARTIAL_BYTES_MAX / STREAM_PACKET_BYTES_MAX) + 6;
     const piece = frame(STREAM_PACKET_BYTES_MAX, STREAM_PACKET_BYTES_MAX - 1);
     let most = 0;

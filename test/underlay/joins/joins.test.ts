@@ -97,7 +97,7 @@ describe('a notice', () => {
 });
 
 describe('seeds', () => {
-  it('are asked at once, and for ever, with growing pauses, by both paths', () => {
+  it('are asked at once, and for ever, with growing pauses, by both paths', { tags: 'long' }, () => {
     const harness = new Harness();
     seeds(harness, 's:4800', 'a:4800');
     expect(harness.take()).toEqual(['s -> join a@0 to anybody, reply']);
@@ -173,7 +173,7 @@ describe('seeds', () => {
 });
 
 describe('healing', () => {
-  it('looks for a lost host for ever, by directed joins', () => {
+  it('looks for a lost host for ever, by directed joins', { tags: 'long' }, () => {
     const harness = new Harness().know('b', 'c');
     harness.hear('c', gone('failed')).take();
     harness.run(10_000);

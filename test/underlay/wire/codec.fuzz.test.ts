@@ -43,7 +43,7 @@ describe('hostile packets', () => {
     }
   });
 
-  it('with flipped bits are refused or small', () => {
+  it('with flipped bits are refused or small', { tags: 'long' }, () => {
     for (const sent of fc.sample(packet, { numRuns: cases(2) })) {
       const bytes = encodePacket(sent);
       for (let bit = 0; bit < bytes.length * 8; bit++) {

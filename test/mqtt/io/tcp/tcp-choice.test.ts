@@ -67,7 +67,7 @@ it('falls back to node:net when a binding has lost a part', async () => {
   }
 });
 
-it('falls back to node:net when the handle is there but does not do its work', async () => {
+it('falls back to node:net when the handle is there but does not do its work', { tags: 'long' }, async () => {
   const broken: Binding = name => {
     const binding = { ...original.call(process, name) };
     // Reads then report nothing, so the probe gets no echo.

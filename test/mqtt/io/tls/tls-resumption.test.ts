@@ -85,7 +85,9 @@ for (const [{ by, maxVersion }, tier] of rotate('resumption', VARIANTS))
       await Promise.all(listeners.splice(0).map(listener => listener.destroy()));
     });
 
-    it('resume on another listener with the same secret, and keep their identity', async () => {
+    it('resume on another listener with the same secret, and keep their identity', {
+      tags: 'long',
+    }, async () => {
       const ticket = await ticketOf(await open());
       const first = seen;
       seen = undefined;

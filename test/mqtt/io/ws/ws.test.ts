@@ -39,13 +39,15 @@ for (const library of available) {
     connect: port => connectBytes({ port, webSocket: true }),
   });
 
-  transportContract(`wss by ${library}`, {
-    ...LIBRARIES[library],
-    losesLastBytes: library === 'uWebSockets.js',
-    transport: 'wss',
-    listen: (settings, accept) => listenWs({ ...wsOptions(settings), tls: files }, accept, library),
-    connect: port => connectBytes({ port, webSocket: true, tls: { ca: certificates.ca } }),
-  });
+  describe('with TLS', { tags: 'long' }, () =>
+    transportContract(`wss by ${library}`, {
+      ...LIBRARIES[library],
+      losesLastBytes: library === 'uWebSockets.js',
+      transport: 'wss',
+      listen: (settings, accept) => listenWs({ ...wsOptions(settings), tls: files }, accept, library),
+      connect: port => connectBytes({ port, webSocket: true, tls: { ca: certificates.ca } }),
+    }),
+  );
 }
 
 const clients: ByteClient[] = [];
@@ -348,7 +350,7 @@ describe('ws in several threads', () => {
     return { worker, exit, port: message.port as number };
   };
 
-  it('shares a port, and outlives threads that end in whatever way', async () => {
+  it('shares a port, and outlives threads that end in whatever way', { tags: 'long' }, async () => {
     const a = await start('a', 0);
     const b = await start('b', a.port);
     const threads = { a, b };

@@ -1,0 +1,53 @@
+/** The jobs of `npm run fuzz`. They follow from the scenarios, the mutants and the test files, so a new one needs no entry. */
+import { filesIn, isTestFile } from '../project-files.js';
+import { MUTABLE_SUITES, mutationsOf } from '../sim/mutants.js';
+import { PLANS, type Variant } from '../sim/plans.js';
+import { flagsOf } from '../sim/playable.js';
+import { SUITES } from '../sim/suites.js';
+import type { Job } from './search.js';
+
+// These commands do not build, because a build would replace the files of the jobs that are running.
+const SIM = 'node dist/test/sim/run.js';
+const VITEST = 'npx vitest run --config test/vitest.config.ts --maxWorkers=1';
+const WITH_PROCESSES = /^test\/(e2e|cluster|long)\//;
+
+/** Returns the variants of each plan at their full length, and each scenario that no plan has. */
+function simulations(): Job[] {
+  return Object.entries(SUITES).flatMap(([suite, scenarios]) => {
+    const planned = PLANS[suite]?.variants(scenarios) ?? [];
+    const others = scenarios
+      .filter(({ name }) => !planned.some(({ scenario }) => scenario === name))
+      .map(({ name }): Variant => ({ scenario: name, seeds: 1 }));
+    return [...planned, ...others].map(variant => ({
+      kind: 'simulations',
+      name: [suite, variant.scenario, variant.hosts].filter(Boolean).join('/'),
+      command: (seed: number) => `${SIM} ${flagsOf(suite, { ...variant, seed })} --seeds ${variant.seeds}`,
+    }));
+  });
+}
+
+function mutants(): Job[] {
+  return MUTABLE_SUITES.flatMap(suite =>
+    mutationsOf(suite).map(({ name }) => ({
+      kind: 'mutants',
+      name: `${suite}/${name}`,
+      command: (seed: number) => `${SIM} --suite ${suite} --mutants ${name} --seed ${seed}`,
+    })),
+  );
+}
+
+/** Returns a job for each file with real processes, and one for the unit tests of each component. */
+function tests(): Job[] {
+  const names = filesIn('test')
+    .filter(isTestFile)
+    .map(path => (WITH_PROCESSES.test(path) ? path : /^test\/[^/]+\/?/.exec(path)![0]));
+  return [...new Set(names)].map(name => ({
+    kind: WITH_PROCESSES.test(name) ? 'processes' : 'units',
+    name,
+    command: seed => `SHOALMQ_SEED=${seed} SHOALMQ_CASES=10 SHOALMQ_TIME_SCALE=1 ${VITEST} ${name}`,
+  }));
+}
+
+export function allJobs(): Job[] {
+  return [...simulations(), ...mutants(), ...tests()];
+}

@@ -1,3 +1,0 @@
-import { describeLongPart } from '../tiers.js';
-
-await describeLongPart(import.meta.url);

@@ -1,0 +1,24 @@
+import { IDS_SCENARIOS, playIds } from './client-ids/scenarios.js';
+import { SUITE as DISASTERS } from './disasters/suite.js';
+import { SUITE as INTEREST } from './interest/suite.js';
+import { SUITE as OVERLAY } from './overlay/suite.js';
+import type { Playable } from './playable.js';
+import { SUITE as KV } from './raft/suite.js';
+import { SUITE as RANGES } from './ranges/suite.js';
+import { SUITE as SESSIONS } from './sessions/suite.js';
+import { SUITE as UNDERLAY } from './underlay/suite.js';
+
+/** The scenarios of each suite, by the name that `--suite` takes. */
+export const SUITES: Readonly<Record<string, readonly Playable[]>> = {
+  underlay: UNDERLAY,
+  overlay: OVERLAY,
+  kv: KV,
+  ranges: RANGES,
+  sessions: SESSIONS,
+  disasters: DISASTERS,
+  interest: INTEREST,
+  'client-ids': IDS_SCENARIOS.map(one => ({
+    ...one,
+    play: (settings, follow) => playIds(one, settings, follow),
+  })),
+};

@@ -4,10 +4,9 @@ import { expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { packageVersion } from '../src/base/io/version.js';
 import { anchorsOf, linksOf } from './markdown.js';
+import { filesIn } from './project-files.js';
 
-const PAGES = readdirSync('.')
-  .concat(readdirSync('docs', { recursive: true }).map(name => `docs/${name}`))
-  .filter(path => path.endsWith('.md'));
+const PAGES = [...readdirSync('.'), ...filesIn('docs', '.github')].filter(path => path.endsWith('.md'));
 
 it('every link leads to a file, and to a heading if it names one', () => {
   const broken = PAGES.flatMap(page => linksOf(page)).filter(

@@ -86,18 +86,20 @@ export class ByteWriter {
 
   u32(value: number): this {
     this.reserve(4);
-    const { bytes } = this;
-    bytes[this.length++] = value;
-    bytes[this.length++] = value >>> 8;
-    bytes[this.length++] = value >>> 16;
-    bytes[this.length++] = value >>> 24;
+    this.words.setUint32(this.length, value, true);
+    this.length += 4;
     return this;
   }
 
   /** A safe integer of at most 2^53 - 1 (milliseconds, sequence numbers), as eight bytes. */
   u53(value: number): this {
     assert(value >= 0 && Number.isSafeInteger(value), 'u53 takes a safe non-negative integer');
-    return this.u32(value >>> 0).u32(Math.floor(value / 0x1_0000_0000));
+    this.reserve(8);
+    const { words, length } = this;
+    words.setUint32(length, value, true);
+    words.setUint32(length + 4, value / 0x1_0000_0000, true);
+    this.length = length + 8;
+    return this;
   }
 
   f64(value: number): this {
@@ -149,6 +151,10 @@ export class ByteWriter {
   }
 }
 
+export function u32At(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
+}
+
 /** Reads what {@link ByteWriter} wrote; asserts on truncation, since frames and records are our own. */
 export class ByteReader {
   bytes: Uint8Array;
@@ -191,14 +197,13 @@ export class ByteReader {
   }
 
   u32(): number {
-    const at = this.skip(4);
-    const { bytes } = this;
-    return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0;
+    return u32At(this.bytes, this.skip(4));
   }
 
   u53(): number {
-    const low = this.u32();
-    const high = this.u32();
+    const at = this.skip(8);
+    const low = u32At(this.bytes, at);
+    const high = u32At(this.bytes, at + 4);
     // V8 boxes the result of the multiplication even if it is small, and then every field that ever holds one.
     return high === 0 ? low : low + high * 0x1_0000_0000;
   }

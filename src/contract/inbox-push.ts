@@ -44,8 +44,7 @@ export class PullReader {
 
 // -- INBOX_BATCH -----------------------------------------------------------------------------------------------
 
-/** The size of one delivery: its sequence number, and the index of its entry. */
-export const DELIVERY_BYTES = 12;
+export const RUN_BYTES = 16;
 const ENTRY_COUNT_AT = 5;
 
 /** Builds an INBOX_BATCH frame. All entries must be added before the first connection. */
@@ -68,13 +67,13 @@ export class BatchWriter {
     return this.entries++;
   }
 
-  /** Starts the part of a connection. The caller adds `count` deliveries. */
+  /** Starts the part of a connection. The caller adds `count` runs. */
   connection(attachment: number, recipient: number, credit: number, count: number): void {
     this.frame.u53(attachment).u32(recipient).u32(credit).u32(count);
   }
 
-  delivery(seq: number, index: number): void {
-    this.frame.u53(seq).u32(index);
+  run(seq: number, index: number, count: number): void {
+    this.frame.u53(seq).u32(index).u32(count);
   }
 }
 
@@ -86,6 +85,8 @@ export class BatchReader {
   credit = 0;
   seq = 0;
   index = 0;
+  /** The numbers of the connection's runs, and of the current run's deliveries, that have not been read. */
+  private runs = 0;
   private left = 0;
   private reader!: ByteReader;
 
@@ -94,28 +95,38 @@ export class BatchReader {
     const entries: Entry[] = [];
     for (let left = reader.u32(); left > 0; left--) entries.push(read(reader, reader.u32()));
     this.reader = reader;
-    this.left = 0;
+    this.runs = 0;
     return entries;
   }
 
   /** Moves to the next connection, and returns false if there is none. */
   nextConnection(): boolean {
     const { reader } = this;
-    reader.skip(this.left * DELIVERY_BYTES);
+    reader.skip(this.runs * RUN_BYTES);
     if (reader.remaining === 0) return false;
     this.attachment = reader.u53();
     this.recipient = reader.u32();
     this.credit = reader.u32();
-    this.left = reader.u32();
+    this.runs = reader.u32();
+    this.left = 0;
     return true;
   }
 
   /** Moves to the connection's next delivery, and returns false if there is none. */
   nextDelivery(): boolean {
-    if (this.left === 0) return false;
+    if (this.left === 0) return this.nextRun();
     this.left--;
+    this.seq++;
+    this.index++;
+    return true;
+  }
+
+  private nextRun(): boolean {
+    if (this.runs === 0) return false;
+    this.runs--;
     this.seq = this.reader.u53();
     this.index = this.reader.u32();
+    this.left = this.reader.u32() - 1;
     return true;
   }
 }

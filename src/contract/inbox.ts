@@ -67,7 +67,8 @@
  *
  * INBOX_BATCH
  *   push: u32 e, e × blob Entry (queue-entry.ts),
- *         any number of (u53 attachment, u32 recipient, u32 credit used, u32 n, n × (u53 seq, u32 index of the Entry))
+ *         any number of (u53 attachment, u32 recipient, u32 credit used, u32 n, n × (u53 seq, u32 index, u32 count))
+ * - Each triple is a run of deliveries with consecutive sequence numbers and consecutive entries, from that index on.
  * - The recipient is the digest of the session's tenant and client id. A connection of another client is closed.
  *
  * INBOX_READ

@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, bufferOf } from '../base/bytes.js';
+import { ByteReader, ByteWriter, bufferOf, u32At } from '../base/bytes.js';
 import { Message, MessageHead, writeMessage } from './message.js';
 
 /**
@@ -175,14 +175,14 @@ export function bodyId(bytes: Uint8Array, end = bytes.length): string {
 
 /** Returns the size of the Message that the Reference at offset `at` names. */
 export function bodyBytes(bytes: Uint8Array, at = 0): number {
-  return READER.over(bytes, at + SIZE_AT).u32();
+  return u32At(bytes, at + SIZE_AT);
 }
 
 /** Returns the times of the Message that the Reference at offset `at` names. */
 export function bodyLifetime(bytes: Uint8Array, at: number): Lifetime {
   let publishedAtMs = 0;
   for (let i = 0; i < TIME_BYTES; i++) publishedAtMs = publishedAtMs * 256 + bytes[at + i]!;
-  const seconds = READER.over(bytes, at + TIME_BYTES).u32();
+  const seconds = u32At(bytes, at + TIME_BYTES);
   return { publishedAtMs, expirySeconds: seconds === NO_EXPIRY ? -1 : seconds };
 }
 

@@ -54,6 +54,8 @@ export class Owner implements PushTarget {
 }
 
 const PUMP_MESSAGES_MAX = 256;
+/** Shared entries add few bytes to a turn, so their number has a bound too. */
+const PUMP_TURN_MESSAGES_MAX = 16_384;
 const PUMP_BYTES_MAX = 256 * 1024;
 /** Once a turn has produced this much, connections get their messages from storage in later turns. */
 const TURN_BYTES_MAX = 1024 * 1024;
@@ -204,8 +206,9 @@ export class Dispatcher {
   private pump(sessions: Sessions, reader: KvReader): void {
     const waiting = this.pumping;
     this.pumping = [];
+    let messages = 0;
     for (const [i, owner] of waiting.entries()) {
-      if (this.bytes > PUMP_BYTES_MAX) {
+      if (this.bytes > PUMP_BYTES_MAX || messages > PUMP_TURN_MESSAGES_MAX) {
         // The remaining connections are served first in the next turn.
         this.pumping = waiting.slice(i).concat(this.pumping);
         break;
@@ -214,12 +217,13 @@ export class Dispatcher {
       const session = sessions.attached.get(owner.attachment);
       if (session === undefined || this.owners.get(owner.attachment) !== owner) continue;
       if (owner.credit === 0 || owner.cursor >= session.nextSeq) continue;
-      if (!this.options.congested(owner.peer)) this.pumpOne(owner, session, sessions, reader);
+      if (!this.options.congested(owner.peer)) messages += this.pumpOne(owner, session, sessions, reader);
       if (owner.credit > 0 && owner.cursor < session.nextSeq) this.pumpLater(owner);
     }
   }
 
-  private pumpOne(owner: Owner, session: Session, { journal }: Sessions, reader: KvReader): void {
+  /** Returns the number of messages that were pushed. */
+  private pumpOne(owner: Owner, session: Session, { journal }: Sessions, reader: KvReader): number {
     const { nextSeq, sentSeq } = session;
     let sent = 0;
     let last = nextSeq - 1;
@@ -237,9 +241,10 @@ export class Dispatcher {
       return true;
     });
     owner.cursor = last + 1;
-    if (this.expiredSeqs.length === 0) return;
+    if (this.expiredSeqs.length === 0) return sent;
     this.options.expired(session, this.expiredSeqs);
     this.expiredSeqs.length = 0;
+    return sent;
   }
 
   private isExpired(value: Uint8Array): boolean {

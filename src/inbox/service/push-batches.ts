@@ -1,4 +1,4 @@
-import { BatchWriter, DELIVERY_BYTES } from '../../contract/inbox-push.js';
+import { BatchWriter, RUN_BYTES } from '../../contract/inbox-push.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 
 /** A connection that gets messages. */
@@ -14,33 +14,43 @@ export interface Deliveries {
   readonly batch: Batch;
   readonly recipient: number;
   credit: number;
-  /** The sequence number of each delivery, followed by the index of its entry. */
-  readonly numbers: number[];
+  /** The last run: its first sequence number, the index of its first entry, and its length. */
+  seq: number;
+  index: number;
+  count: number;
+  /** The same three numbers for each earlier run. */
+  earlier: number[] | undefined;
 }
+
+const NONE: readonly number[] = [];
 
 /** The INBOX_BATCH frame for one peer. */
 class Batch {
   readonly writer = new BatchWriter();
   targets: PushTarget[] = [];
   private readonly indexes = new Map<Uint8Array, number>();
-  private last: Uint8Array | undefined;
-  private lastIndex = 0;
+  /** The entry that was used last, and its index. */
+  last: Uint8Array | undefined;
+  lastIndex = 0;
 
-  /** Adds an entry unless the frame has the same object, and returns its index. */
-  indexOf(entry: Uint8Array): number {
-    if (entry === this.last) return this.lastIndex;
-    let index = this.indexes.get(entry);
-    if (index === undefined) this.indexes.set(entry, (index = this.writer.entry(entry)));
+  /** Makes an entry the last one, and adds it unless the frame has the same object. Returns the added bytes. */
+  use(entry: Uint8Array): number {
+    const known = this.indexes.get(entry);
     this.last = entry;
-    return (this.lastIndex = index);
+    this.lastIndex = known ?? this.writer.entry(entry);
+    if (known !== undefined) return 0;
+    this.indexes.set(entry, this.lastIndex);
+    return entry.length;
   }
 
   finish(): void {
     const { writer } = this;
     for (const { attachment, deliveries } of this.targets) {
-      const { recipient, credit, numbers } = deliveries!;
-      writer.connection(attachment, recipient, credit, numbers.length >> 1);
-      for (let at = 0; at < numbers.length; at += 2) writer.delivery(numbers[at]!, numbers[at + 1]!);
+      const { recipient, credit, seq, index, count, earlier = NONE } = deliveries!;
+      writer.connection(attachment, recipient, credit, earlier.length / 3 + 1);
+      for (let at = 0; at < earlier.length; at += 3)
+        writer.run(earlier[at]!, earlier[at + 1]!, earlier[at + 2]!);
+      writer.run(seq, index, count);
     }
   }
 
@@ -66,18 +76,35 @@ export class PushBatches {
   /** Adds a delivery that has used `credit`. The entry is copied at once, and the same object must mean the same bytes. */
   add(target: PushTarget, recipient: number, seq: number, entry: Uint8Array, credit: number): void {
     const deliveries = target.deliveries ?? this.open(target, recipient);
-    const { batch } = deliveries;
-    const before = batch.writer.frame.length;
-    deliveries.numbers.push(seq, batch.indexOf(entry));
+    const { batch, count } = deliveries;
+    if (entry !== batch.last) this.bytes += batch.use(entry);
     deliveries.credit += credit;
-    this.bytes += batch.writer.frame.length - before + DELIVERY_BYTES;
+    if (seq === deliveries.seq + count && batch.lastIndex === deliveries.index + count) deliveries.count++;
+    else this.beginRun(deliveries, seq, batch.lastIndex);
+  }
+
+  private beginRun(deliveries: Deliveries, seq: number, index: number): void {
+    if (deliveries.count > 0)
+      (deliveries.earlier ??= []).push(deliveries.seq, deliveries.index, deliveries.count);
+    deliveries.seq = seq;
+    deliveries.index = index;
+    deliveries.count = 1;
+    this.bytes += RUN_BYTES;
   }
 
   private open(target: PushTarget, recipient: number): Deliveries {
     let batch = this.byPeer.get(target.peer);
     if (batch === undefined) this.byPeer.set(target.peer, (batch = this.spare.pop() ?? new Batch()));
     batch.targets.push(target);
-    return (target.deliveries = { batch, recipient, credit: 0, numbers: [] });
+    return (target.deliveries = {
+      batch,
+      recipient,
+      credit: 0,
+      seq: 0,
+      index: 0,
+      count: 0,
+      earlier: undefined,
+    });
   }
 
   sendAll(send: FrameSender): void {

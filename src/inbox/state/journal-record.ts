@@ -20,6 +20,8 @@ const LINE = {
   /** Both have the layout tail, u53 receipt (keys.ts). */
   ADD_RECEIPT: 7,
   REMOVE_RECEIPT: 8,
+  /** Removes the oldest appended messages. Only ranges from version 9 on write it. Layout: tail, u32 count. */
+  REMOVE_FIRST: 9,
 } as const;
 
 /** A record counts as at least this large, which bounds the number of records. */
@@ -33,6 +35,7 @@ export interface LineVisitor {
   open(tail: Tail): void;
   append(id: number, value: Uint8Array): void;
   remove(id: number, seq: number, valueBytes: number): void;
+  removeFirst(id: number, count: number): void;
   addReceipt(id: number, receipt: number): void;
   removeReceipt(id: number, receipt: number): void;
   close(id: number): void;
@@ -73,18 +76,23 @@ export class JournalRecord {
 
   /** Notes an appended value, which `newValue` has returned. */
   append(id: number, value: Uint8Array): void {
-    const { lines } = this;
-    if (value !== this.value) {
-      const messageAt = messageOffset(value);
-      if (this.value === undefined) lines.u8(LINE.MESSAGE).blob(value, messageAt);
-      lines.u8(LINE.TARGET).blob(value, 0, messageAt);
-      this.value = value;
-    }
-    lines.u8(LINE.APPEND).u32(id);
+    if (value !== this.value) this.setValue(value);
+    this.lines.u8(LINE.APPEND).u32(id);
+  }
+
+  private setValue(value: Uint8Array): void {
+    const messageAt = messageOffset(value);
+    if (this.value === undefined) this.lines.u8(LINE.MESSAGE).blob(value, messageAt);
+    this.lines.u8(LINE.TARGET).blob(value, 0, messageAt);
+    this.value = value;
   }
 
   remove(id: number, seq: number, valueBytes: number): void {
     this.lines.u8(LINE.REMOVE).u32(id).u53(seq).u32(valueBytes);
+  }
+
+  removeFirst(id: number, count: number): void {
+    this.lines.u8(LINE.REMOVE_FIRST).u32(id).u32(count);
   }
 
   addReceipt(id: number, receipt: number): void {
@@ -126,6 +134,7 @@ export class JournalRecord {
       const kind = reader.u8();
       if (kind === LINE.APPEND) visitor.append(reader.u32(), value);
       else if (kind === LINE.REMOVE) visitor.remove(reader.u32(), reader.u53(), reader.u32());
+      else if (kind === LINE.REMOVE_FIRST) visitor.removeFirst(reader.u32(), reader.u32());
       else if (kind === LINE.MESSAGE) message = reader.blob();
       else if (kind === LINE.TARGET) value = this.newValue(reader.blob(), message);
       else if (kind === LINE.OPEN) visitor.open(readTail(reader));

@@ -176,6 +176,21 @@ export class QueueJournal implements StoreJournal {
     return true;
   }
 
+  /**
+   * Removes `count` messages from `seq` on and releases their bodies, if they are the first of the owner's tail. Returns
+   * their size, or 0 if the caller must remove them one by one.
+   */
+  removeRun(owner: QueueOwner, seq: number, count: number): number {
+    const tail = owner.tail && this.tailToChange(owner);
+    if (tail?.firstSeq !== seq || count > tail.appended.length) return 0;
+    const { appended, queueBytes } = tail;
+    for (let at = 0; at < count; at++) if (appended[at] === undefined) return 0;
+    for (let at = 0; at < count; at++) this.bodies.count(appended[at]!, -1);
+    this.record.removeFirst(tail.id, count);
+    this.tailsBytes += tail.removeFirst(count);
+    return queueBytes - tail.queueBytes;
+  }
+
   // -- Receipts ------------------------------------------------------------------------------------------------
 
   /** Returns the value of a receipt, or undefined if the session has none of that number. */
@@ -328,6 +343,9 @@ export class QueueJournal implements StoreJournal {
       },
       remove: (id, seq, valueBytes) => {
         this.tailsBytes += open.get(id)?.remove(seq, valueBytes) ?? 0;
+      },
+      removeFirst: (id, count) => {
+        this.tailsBytes += open.get(id)?.removeFirst(count) ?? 0;
       },
       addReceipt: (id, receipt) => {
         this.tailsBytes += open.get(id)?.addReceipt(receipt) ?? 0;

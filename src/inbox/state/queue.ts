@@ -7,7 +7,7 @@ import { readReleased, readSeq, readSeqCount } from '../../contract/inbox-messag
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
-import { BACKLOG_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { BACKLOG_VERSION, BODIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { returnableTo } from './group-messages.js';
 import { type Client, DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
@@ -123,6 +123,20 @@ export class Queue {
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
   enqueue(session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
     const limits = session.queueLimits ?? this.limits;
+    const bytes = entryBytes(entry);
+    if (admissionOf(limits, session.queueMessages, session.queueBytes, bytes) !== 'fits')
+      return this.enqueueBeyond(limits, session, entry, writer);
+    this.store(session, entry, bytes, writer);
+    return INSERT_RESULT.QUEUED;
+  }
+
+  /** Like `enqueue`, for a queue that has reached its limits. */
+  private enqueueBeyond(
+    limits: QueueLimits,
+    session: Session,
+    entry: Uint8Array,
+    writer: KvWriter,
+  ): InsertResult {
     const allowanceBytes = allowanceBytesOf(session, this.allowance);
     const bytes = entryBytes(entry);
     let result: InsertResult = INSERT_RESULT.QUEUED;
@@ -186,14 +200,30 @@ export class Queue {
 
   acked(input: ByteReader, writer: KvWriter): void {
     const session = this.sessions.attachedIn(this.meta, input.u53());
-    for (let left = readSeqCount(input); left > 0; left--) {
+    if (session === undefined) return;
+    let first = 0;
+    let count = 0;
+    for (let left = readSeqCount(input); left > 0; left--, count++) {
       const seq = readSeq(input);
-      if (session !== undefined && !this.unqueue(session, seq, writer))
-        this.sessions.journal.removeReceipt(session, OWED_FROM + seq, writer);
+      if (seq === first + count) continue;
+      this.finishRun(session, first, count, writer);
+      first = seq;
+      count = 0;
     }
+    this.finishRun(session, first, count, writer);
     // The connection lists only messages that may move, and knows better than the record which ones it has sent.
-    if (input.remaining > 0 && session !== undefined && this.meta.version >= RETURNS_VERSION)
+    if (input.remaining > 0 && this.meta.version >= RETURNS_VERSION)
       this.returnListed(session, 0, input, writer);
+  }
+
+  /** Removes the messages, or the receipts, of consecutive sequence numbers. */
+  private finishRun(session: Session, first: number, count: number, writer: KvWriter): void {
+    const { journal } = this.sessions;
+    const bytes =
+      count > 1 && this.meta.version >= BODIES_VERSION ? journal.removeRun(session, first, count) : 0;
+    if (bytes > 0) return this.sessions.countQueued(session, -count, -bytes);
+    for (let seq = first; seq < first + count; seq++)
+      if (!this.unqueue(session, seq, writer)) journal.removeReceipt(session, OWED_FROM + seq, writer);
   }
 
   /** Applies RETURN. */

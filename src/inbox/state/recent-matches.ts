@@ -21,7 +21,9 @@ export class RecentMatches<Result> {
   get(subscriptions: readonly string[], variant: number): Result | undefined {
     const entry = this.byFirst.get(subscriptions[0]!);
     if (entry?.variant !== variant || entry.subscriptions.length !== subscriptions.length) return undefined;
-    return entry.subscriptions.every((one, at) => one === subscriptions[at]) ? entry.result : undefined;
+    for (let at = 0; at < subscriptions.length; at++)
+      if (entry.subscriptions[at] !== subscriptions[at]) return undefined;
+    return entry.result;
   }
 
   /** Starts afresh if the lists would hold more than `sizeMax` subscriptions. */

@@ -21,6 +21,7 @@ export type QueueVisitor = (seq: number, value: Uint8Array) => boolean;
 /** These estimates cover the memory of a tail, and the memory or disk space of a message beside its bytes. */
 const TAIL_BYTES = 512;
 const ENTRY_BYTES = 96;
+const SLICED_SHARE = 32;
 
 /** The changes to a session's queue that are in the journal (journal.ts) and not yet in the queue's keys. */
 export class Tail implements SessionAddress, QueueCounters {
@@ -41,11 +42,12 @@ export class Tail implements SessionAddress, QueueCounters {
   /** No message below this sequence number is left, so a scan need not step over their keys. */
   oldestSeq = 0;
   /** The appended messages, of which the last has `nextSeq - 1`. A removed message leaves a gap. */
-  readonly appended: (Uint8Array | undefined)[] = [];
+  appended: (Uint8Array | undefined)[] = [];
   /** The sequence numbers of the removed messages that still have keys. */
   removed: Set<number> | undefined;
   /** The receipts (keys.ts) that have an empty value and no key yet, in any order. */
   readonly receipts: number[] = [];
+  private readonly keyBytes: number;
   /** The one object whose `tail` is this tail. */
   private owner: QueueOwner | undefined;
 
@@ -59,6 +61,7 @@ export class Tail implements SessionAddress, QueueCounters {
     this.queueMessages = owner.queueMessages;
     this.queueBytes = owner.queueBytes;
     this.storedBelow = owner.nextSeq;
+    this.keyBytes = ENTRY_BYTES + owner.tenant.length + owner.clientId.length;
   }
 
   /** Caches the tail in `owner`, and removes it from the previous owner. */
@@ -71,10 +74,6 @@ export class Tail implements SessionAddress, QueueCounters {
   /** The sequence number of `appended[0]`. */
   get firstSeq(): number {
     return this.nextSeq - this.appended.length;
-  }
-
-  private get keyBytes(): number {
-    return ENTRY_BYTES + this.tenant.length + this.clientId.length;
   }
 
   /** Appends a message, and returns the growth of `bytes`. */
@@ -99,6 +98,24 @@ export class Tail implements SessionAddress, QueueCounters {
     appended[seq - this.firstSeq] = undefined;
     while (appended.length > 0 && appended[0] === undefined) appended.shift();
     return this.grow(-this.keyBytes - length);
+  }
+
+  /** Removes the first `count` appended messages and the gaps behind them, and returns the growth of `bytes`. */
+  removeFirst(count: number): number {
+    const { appended } = this;
+    let bytes = 0;
+    let at = 0;
+    for (; at < appended.length && (at < count || appended[at] === undefined); at++) {
+      const entry = appended[at];
+      if (entry === undefined) continue;
+      this.queueMessages--;
+      this.queueBytes -= entryBytes(entry);
+      bytes += this.keyBytes + entry.length;
+    }
+    // A shift moves no elements, so it is the cheaper way to take a few from a long array.
+    if (at * SLICED_SHARE < appended.length) while (at-- > 0) appended.shift();
+    else this.appended = appended.slice(at);
+    return this.grow(-bytes);
   }
 
   /** Adds a receipt, and returns the growth of `bytes`. */

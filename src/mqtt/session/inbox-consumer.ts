@@ -327,7 +327,7 @@ export class InboxConsumer {
     const state = this.inflight.stateOf(id);
     if (state !== AWAITING.PUBACK) return onStrayAck(this.session, state);
     this.finish(id);
-    this.pump();
+    if (this.waiting.length > 0) this.pump();
   }
 
   /**

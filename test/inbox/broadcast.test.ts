@@ -18,6 +18,7 @@ import {
   pull,
   pushed,
   REFERENCE,
+  readInsertReply,
   readReadReply,
   subscribe,
   to,
@@ -77,6 +78,25 @@ describe('the pushes of a broadcast', () => {
     expect(sentBytes(store)).toBeLessThan(1000);
     expect(payloads(store)).toEqual(Array(20).fill(`1:${seen}`));
     expect(read(store, attachments[7], 1, 2)).toEqual([payload, undefined]);
+  });
+
+  it('share their commits if a burst takes several chunks, and keep its order', () => {
+    const store = new StoreHarness({ chunkSessions: 3 });
+    const attachments = fleet(store, 12);
+    for (const attachment of attachments) pull(store, attachment, 1, 100);
+    const commitsOf = (texts: string[]) => {
+      const before = store.ranges.raft.commits;
+      const calls = texts.map(text => store.ask(2, OP.INBOX_INSERT, insertRequest(message('a/b', text))));
+      store.settle();
+      for (const call of calls) expect(readInsertReply(store.reply(call)!).receivers).toBe(12);
+      const all = pushed(store);
+      for (const own of attachments)
+        expect(all.filter(({ attachment }) => attachment === own).map(({ payload }) => payload)).toEqual(
+          texts,
+        );
+      return store.ranges.raft.commits - before;
+    };
+    expect(commitsOf([...'abcdefghij'])).toBe(commitsOf(['k']));
   });
 
   it('use credit by their bytes', () => {

@@ -464,7 +464,7 @@ describe('a gateway with a replica', () => {
     cluster.pass(3000);
     expect(cluster.replicaOf(GATEWAY, 'ann').state !== state, 'a snapshot was installed').toBe(writes > 0);
     const pushes = cluster.gateway.take(OP.INBOX_MESSAGES);
-    expect(pushes.map(({ body }) => new PushReader().over(new ByteReader(body)))).toMatchObject([
+    expect(pushes.map(({ body }) => readPushHead(new ByteReader(body)))).toMatchObject([
       { attachment, count: 0 },
     ]);
   });

@@ -25,6 +25,8 @@ interface FanoutJob {
   readonly chunkSessions: number;
   /** True if the chunk with the open end marks a QoS 2 message as received, so that it must come last. */
   readonly isMarked: boolean;
+  /** It is equal for the messages that may take their steps together, and '' for one that must go alone. */
+  readonly burst: string;
   readonly total: InsertTotal;
   /** The number of sections that have not ended. */
   open: number;
@@ -51,6 +53,14 @@ interface Line extends Chunk {
   readonly topics: Map<string, number>;
   /** True while the next step of the first section is due or under way. */
   isBusy: boolean;
+}
+
+/** The same chunk of the first sections of a line. Their proposals have consecutive numbers from `first` on. */
+interface Step {
+  readonly line: Line;
+  readonly first: number;
+  /** The result for each section, or undefined while it is under way. */
+  readonly statuses: (Status | undefined)[];
 }
 
 /** The clients of one range that a message concerns. */
@@ -90,6 +100,9 @@ const LOGGED_BYTES_PER_SESSION = 256;
 const CHUNK_SESSIONS_MAX = 8000;
 /** A range below version 9 stores a copy for each session. The copies of one chunk take about this much. */
 const COPIED_BYTES_MAX = 8 * 1024 * 1024;
+/** A step takes up to so many messages of a burst, which then share a commit and a write to each socket. */
+const STEP_MESSAGES_MAX = 32;
+const STEP_BYTES_MAX = 256 * 1024;
 /** New requests are refused while the waiting jobs exceed this size, as they are when the proposal queue is full. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -110,7 +123,7 @@ const KEYS = new InboxKeys();
  * The weights of a message's spans say whether it may be that wide, and each range of such a span is asked for its
  * bounds. A message without spans is judged by the local replicas, which then hold its tenant unless it is small.
  *
- * Each range has a line, in which one message is processed at a time, so ranges work side by side and a stalled range
+ * Each range has a line, in which one message or burst is processed at a time, so ranges work side by side and a stalled range
  * holds only its own line. Later messages on a waiting topic join the lines too, and a line waits for older lines that
  * overlap it, so each session receives a publisher's messages on a topic in order even while ranges split and merge. A
  * client that subscribes or unsubscribes meanwhile may or may not get the message, as if it had acted before or after
@@ -122,8 +135,8 @@ export class ChunkedFanout {
   private readonly lines = new Map<string, Line[]>();
   /** The lines whose next chunk waits for its turn. */
   private readonly due = new Fifo<Line>();
-  /** The lines whose chunks are under way, by the chunk's number. */
-  private readonly proposed = new Map<number, Line>();
+  /** The steps that are under way, by the number of each proposal. */
+  private readonly proposed = new Map<number, Step>();
   private heldBytes = 0;
   /** The number of turns that must end before the next chunk is proposed. */
   private pauseTurns = 0;
@@ -174,7 +187,14 @@ export class ChunkedFanout {
       shares = [{ ...EVERYBODY, keys: undefined, bounds }];
     }
     const kept = duplicate(body.bytes.subarray(body.position, body.end));
-    const state = { total: new InsertTotal(), open: shares.length, status: STATUS.OK, isTimedOut: false };
+    const burst = options.hasBodies() ? burstOf(insert) : '';
+    const state = {
+      burst,
+      total: new InsertTotal(),
+      open: shares.length,
+      status: STATUS.OK,
+      isTimedOut: false,
+    };
     this.add(
       { peer, callId, body: kept, tenant, topic, chunkSessions, isMarked: packetId !== 0, ...state },
       shares,
@@ -257,8 +277,13 @@ export class ChunkedFanout {
       this.endSection(line, job.status);
       return this.resume(line);
     }
-    this.proposed.set(++this.lastNumber, line);
-    this.options.propose(this.lastNumber, bounds[chunksDone - 1] ?? from, bounds[chunksDone] ?? to, job.body);
+    const jobs = joinBurst(line.sections);
+    const step = { line, first: this.lastNumber + 1, statuses: jobs.map(() => undefined) };
+    for (const _ of jobs) this.proposed.set(++this.lastNumber, step);
+    // A refusal may end the step at once.
+    for (const [at, { body }] of jobs.entries())
+      if (this.proposed.has(step.first))
+        this.options.propose(step.first + at, bounds[chunksDone - 1] ?? from, bounds[chunksDone] ?? to, body);
   }
 
   private readBounds(line: Line, section: Section, span: Boundary): void {
@@ -282,19 +307,31 @@ export class ChunkedFanout {
 
   /** Adds the ranges' output for one chunk to its job. An output that was lost is undefined. */
   applied(number: number, output: ByteReader | undefined): void {
-    const line = this.proposed.get(number);
-    if (line === undefined) return;
-    this.proposed.delete(number);
-    const section = line.sections.at(0)!;
-    const status = (output?.u8() ?? STATUS.UNAVAILABLE) as Status;
-    if (status === STATUS.OK) section.job.total.add(output!);
-    if (status !== STATUS.OK || ++section.chunksDone > section.bounds!.length) this.endSection(line, status);
+    const step = this.proposed.get(number);
+    if (step === undefined) return;
+    const { line, first, statuses } = step;
+    statuses[number - first] = (output?.u8() ?? STATUS.UNAVAILABLE) as Status;
+    if (statuses[number - first] === STATUS.OK) line.sections.at(number - first)!.job.total.add(output!);
+    if (statuses.includes(undefined)) return;
+    this.forget(step);
+    const unfinished: Section[] = [];
+    for (const status of statuses) {
+      const section = line.sections.at(0)!;
+      if (status !== STATUS.OK || ++section.chunksDone > section.bounds!.length)
+        this.endSection(line, status!);
+      else unfinished.push(line.sections.shift()!);
+    }
+    line.sections.prepend(unfinished);
     this.resume(line);
+  }
+
+  private forget({ first, statuses }: Step): void {
+    for (const at of statuses.keys()) this.proposed.delete(first + at);
   }
 
   /** Returns true if a chunk must not time out. */
   waits(number: number): boolean {
-    const job = this.proposed.get(number)?.sections.at(0)?.job;
+    const job = this.proposed.get(number)?.line.sections.at(0)?.job;
     return job !== undefined && this.isWaiting(job);
   }
 
@@ -304,11 +341,11 @@ export class ChunkedFanout {
 
   /** Handles the time-out of a chunk. If the chunk `waits`, it stays under way and only those behind it fail. */
   timedOut(number: number): void {
-    const line = this.proposed.get(number);
-    if (line === undefined) return;
-    if (this.waits(number)) return this.failUnlessWaiting(line);
-    this.proposed.delete(number);
-    this.timeOut(line);
+    const step = this.proposed.get(number);
+    if (step === undefined) return;
+    if (this.waits(number)) return this.failUnlessWaiting(step.line);
+    this.forget(step);
+    this.timeOut(step.line);
   }
 
   private timeOut(line: Line): void {
@@ -363,6 +400,29 @@ export class ChunkedFanout {
         if (job.peer === peer) job.peer = -1;
       }
   }
+}
+
+/** The messages of a burst have one topic and one publisher, so they have the same chunks and time out alike. */
+function burstOf(insert: InsertReader): string {
+  const { source, packetId, deduplicationId, isForAll, waits } = insert;
+  if (packetId !== 0 || deduplicationId !== 0 || !isForAll) return '';
+  return `${source} ${waits} ${insert.publisher}\0${insert.topic}`;
+}
+
+/** Gives the first section's bounds to the following ones of its burst, and returns the jobs of the next step. */
+function joinBurst(sections: Fifo<Section>): FanoutJob[] {
+  const { job, from, to, bounds, chunksDone } = sections.at(0)!;
+  const jobs = [job];
+  let bytes = job.body.length;
+  while (job.burst !== '' && jobs.length < STEP_MESSAGES_MAX && bytes < STEP_BYTES_MAX) {
+    const next = sections.at(jobs.length);
+    if (next?.job.burst !== job.burst || next.job.peer !== job.peer || next.from !== from || next.to !== to)
+      break;
+    if (next.chunksDone !== chunksDone || (next.bounds ??= bounds) !== bounds) break;
+    jobs.push(next.job);
+    bytes += next.job.body.length;
+  }
+  return jobs;
 }
 
 /** Returns true if a section's next chunk completes the mark of a QoS 2 message. */

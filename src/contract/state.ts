@@ -86,11 +86,11 @@ function endOf(bytes: Uint8Array, at: number): number {
  *
  * READ returns the next piece of an export. With a tenant, it exports only that tenant during the LEAVING phase of its
  * move.
- *   request: u53 reader (0 starts a new export), [text tenant, u32 move]
+ *   request: u53 reader (0 starts a new export), [text tenant, u32 move, [u8 takesReferences]]
  *   answer:  u8 STATE, u53 reader, u8 PAGE, [blob next key], piece
  * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
  * names the key at which another export must continue.
- *   request: u53 0, blob from, [text tenant, u32 move]
+ *   request: u53 0, blob from, [as in READ]
  * IMPORT takes the piece of a stream that begins at byte `at`. Only an empty piece gets `held` and `steps`.
  *   request: u53 source, u53 at, piece
  *   answer:  u8 STATE, u53 held, u53 steps, u53 taken
@@ -129,7 +129,12 @@ export interface ReadRequest {
   readonly reader: number;
   /** The first key of a new export that may end early. It is empty for the very first key. */
   readonly from?: Uint8Array | undefined;
-  readonly leaving?: Pick<Placement, 'tenant' | 'move'> | undefined;
+  readonly leaving?: Leaving | undefined;
+}
+
+export interface Leaving extends Pick<Placement, 'tenant' | 'move'> {
+  /** True if the target's ranges store bodies. Otherwise each exported entry holds its Message. */
+  readonly takesReferences: boolean;
 }
 
 export interface ImportRequest {
@@ -156,7 +161,11 @@ export function encodeStateRequest(request: StateRequest): Uint8Array {
     case STATE_REQUEST.READ:
       writer.u53(request.reader);
       if (from !== undefined) writer.blob(from);
-      if (request.leaving !== undefined) writer.text(request.leaving.tenant).u32(request.leaving.move);
+      if (request.leaving !== undefined)
+        writer
+          .text(request.leaving.tenant)
+          .u32(request.leaving.move)
+          .u8(Number(request.leaving.takesReferences));
       return writer.view();
     case STATE_REQUEST.IMPORT:
       return writer.u53(request.source).u53(request.at).raw(request.piece).view();
@@ -183,11 +192,19 @@ export function readStateRequest(reader: ByteReader): StateRequest | undefined {
   if (kind === STATE_REQUEST.TENANTS) return { kind, service, after: reader.text() };
   if (kind === STATE_REQUEST.READ || kind === READ_FROM) {
     const from = kind === READ_FROM ? reader.blob() : undefined;
-    const leaving = reader.remaining > 0 ? { tenant: reader.text(), move: reader.u32() } : undefined;
+    const leaving = reader.remaining > 0 ? readLeaving(reader) : undefined;
     return { kind: STATE_REQUEST.READ, service, reader: number, from, leaving };
   }
   if (kind !== STATE_REQUEST.IMPORT || reader.remaining < 8) return undefined;
   return { kind, service, source: number, at: reader.u53(), piece: reader.raw(reader.remaining) };
+}
+
+function readLeaving(reader: ByteReader): Leaving {
+  return {
+    tenant: reader.text(),
+    move: reader.u32(),
+    takesReferences: reader.remaining > 0 && reader.u8() === 1,
+  };
 }
 
 const REQUEST_BYTES_MIN = 1 + 1 + 8;

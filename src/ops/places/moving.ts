@@ -10,6 +10,7 @@ import {
   STATE_REQUEST,
 } from '../../contract/state.js';
 import { SERVICE } from '../../kv/keys.js';
+import { BODIES_VERSION } from '../../kv/replicated/records.js';
 import { PIECE_BYTES_MAX } from '../storage/state-commands.js';
 import {
   askStores,
@@ -113,8 +114,11 @@ export class TenantMove {
   }
 
   private async *read(service: number): AsyncGenerator<Uint8Array> {
+    const replicas = this.to.statuses.view().stores.flatMap(({ alive, replicas }) => (alive ? replicas : []));
+    const takesReferences = replicas.length > 0 && replicas.every(({ version }) => version >= BODIES_VERSION);
+    const leaving = { ...this.plan, takesReferences };
     for (let position: ExportPosition | undefined = EXPORT_START; position !== undefined; ) {
-      const step = await readExport(this.from, { service, leaving: this.plan }, position);
+      const step = await readExport(this.from, { service, leaving }, position);
       if (step.kind === 'refused') throw new MoveStalled(INTERRUPTED);
       position = step.next;
       if (step.kind === 'later') await this.pause();

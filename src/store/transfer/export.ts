@@ -4,6 +4,7 @@ import type { Closable } from '../../base/scope.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { comparePlacement, PHASE } from '../../contract/placement.js';
 import {
+  type Leaving,
   RECORD,
   type ReadRequest,
   STATE,
@@ -13,7 +14,13 @@ import {
   writeRecord,
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
-import { type SessionExport, writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
+import { entryEncoder, expanded } from '../../inbox/state/bodies.js';
+import {
+  type QueuedEntry,
+  type SessionExport,
+  writeQueueExport,
+  writeSessionExport,
+} from '../../inbox/state/import.js';
 import { InboxKeys } from '../../inbox/state/keys.js';
 import { Placements } from '../../kv/coprocessor/placements.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
@@ -35,18 +42,30 @@ const WORK_MS = 5;
  * Yields the retained messages, or the sessions and delayed messages, lazily. Each body is valid until the next is read.
  * A move leaves out the origins of wills, because its target may be a store of 0.3.0, which would reject them.
  */
-export function* recordsOf(state: StoredState, service: number, isMove = false): Generator<StateRecord> {
+export function* recordsOf(
+  state: StoredState,
+  service: number,
+  move?: Pick<Leaving, 'takesReferences'>,
+): Generator<StateRecord> {
   const writer = new ByteWriter(4096);
   if (service === SERVICE.RETAINED) {
     for (const { tenant, message } of state.retained())
       yield { kind: RECORD.RETAINED, body: writer.reset().text(tenant).raw(message).view() };
     return;
   }
+  const { engine } = state;
+  const encode =
+    move?.takesReferences === false ? (entry: Uint8Array) => expanded(entry, engine) : entryEncoder(engine);
+  const encoded = (entries: readonly QueuedEntry[]) =>
+    entries.map(({ seq, value }) => ({ seq, value: encode(value) }));
   for (const { session, more } of state.sessions(0)) {
-    writeSessionExport(writer.reset(), isMove ? withoutWillOrigin(session) : session);
+    writeSessionExport(writer.reset(), {
+      ...(move ? withoutWillOrigin(session) : session),
+      queue: encoded(session.queue),
+    });
     yield { kind: RECORD.SESSION, body: writer.view() };
     for (const entries of more) {
-      writeQueueExport(writer.reset(), session, entries);
+      writeQueueExport(writer.reset(), session, encoded(entries));
       yield { kind: RECORD.QUEUE, body: writer.view() };
     }
   }
@@ -178,11 +197,7 @@ export class StateExport implements Closable {
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
     const part = { span: this.span, notes: this.notes };
-    return recordsOf(
-      new StoredState(snapshot, CURRENT_LAYOUT, part),
-      service,
-      this.request.leaving !== undefined,
-    );
+    return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service, this.request.leaving);
   }
 
   /**

@@ -3,7 +3,6 @@ import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { Subscription } from '../../contract/subscription.js';
-import { entryEncoder } from '../../inbox/state/bodies.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
 import type { DeliveredSet } from '../../inbox/state/delivered-set.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/state/import.js';
@@ -55,7 +54,10 @@ export const CURRENT_LAYOUT: StateLayout = {
   },
 };
 
-/** A queue is exported in parts of about this size, each of which becomes one import command. */
+/**
+ * A queue is exported in parts of about this size, each of which becomes one import command. A Reference counts as its
+ * Message, so the parts are the same whichever entries carry the bodies.
+ */
 const QUEUE_BYTES_MAX = 256 * 1024;
 const PAGE_BYTES = 256 * 1024;
 const SEQ_BYTES = 7;
@@ -80,13 +82,11 @@ type Entry = readonly [key: Uint8Array, value: Uint8Array];
  * memory. The data must not change meanwhile, so the engine is a snapshot or a store that is not in use.
  */
 export class StoredState {
-  private readonly engine: KvReader;
+  readonly engine: KvReader;
   private readonly layout: StateLayout;
   private readonly reader = new ByteReader();
   private readonly keys: InboxKeys;
   private readonly part: StatePart | undefined;
-  /** Parts of queues are cut by the sizes of their messages, so they are the same whichever entries carry the bodies. */
-  private encode!: (entry: Uint8Array) => Uint8Array;
 
   constructor(engine: KvReader, layout: StateLayout, part?: StatePart) {
     this.engine = engine;
@@ -188,7 +188,6 @@ export class StoredState {
     nowMs: number,
   ): Generator<{ readonly session: SessionExport; readonly more: Iterable<readonly QueuedEntry[]> }> {
     const { sessions } = this.layout;
-    this.encode = entryEncoder(this.engine);
     for (const tenant of this.tenants(sessions))
       for (const [address, value] of this.recordsOf(tenant)) yield this.sessionOf(address, value, nowMs);
   }
@@ -274,7 +273,7 @@ export class StoredState {
       else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
       else if (kind === DATA.QUEUED) {
-        queue.push({ seq: readOrdered53(key, at), value: this.encode(copyOf(value)) });
+        queue.push({ seq: readOrdered53(key, at), value: copyOf(value) });
         bytes += entryBytes(value);
       }
       return next === undefined;
@@ -289,7 +288,7 @@ export class StoredState {
     let part: QueuedEntry[] = [];
     let bytes = 0;
     for (const [key, value] of this.entries(start, endOfQueue(start))) {
-      part.push({ seq: readOrdered53(key, key.length - SEQ_BYTES), value: this.encode(value) });
+      part.push({ seq: readOrdered53(key, key.length - SEQ_BYTES), value });
       bytes += entryBytes(value);
       if (bytes <= QUEUE_BYTES_MAX) continue;
       yield part;

@@ -13,11 +13,13 @@ import {
   type StateRecord,
   writeRecord,
 } from '../../../src/contract/state.js';
+import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { readSessionExport } from '../../../src/inbox/state/import.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
+import { bodyCounts } from '../../inbox/body-counts.js';
 import { attach, detach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';
@@ -144,7 +146,9 @@ describe('export and import', () => {
       Buffer.from(readSessionExport(new ByteReader(record!.body)).will!.value);
     expect(world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS)).state).toBe(STATE.OK);
     expect(willOf(world.records(SERVICE.SESSIONS)).includes('10.0.0.1')).toBe(true);
-    const moved = recordsOf(new StoredState(from.store.engine, CURRENT_LAYOUT), SERVICE.SESSIONS, true);
+    const moved = recordsOf(new StoredState(from.store.engine, CURRENT_LAYOUT), SERVICE.SESSIONS, {
+      takesReferences: true,
+    });
     expect(willOf(moved)).toEqual(willOf(plain.records(SERVICE.SESSIONS)));
   });
 
@@ -180,3 +184,29 @@ describe('export and import', () => {
     expect(world.ask(SERVICE.SESSIONS, reader).state).toBe(STATE.LOST);
   });
 });
+
+it.each([
+  [true, 1, [3]],
+  [false, 3, []],
+])(
+  'moves a broadcast in the form that the target can store (references: %s)',
+  (takesReferences, copies, counts) => {
+    const [from, target] = [new World(), new World()];
+    for (const clientId of 'abc')
+      subscribe(from.store, attach(from.store, { clientId }).attachment, to('a/b'));
+    insert(from.store, 'f'.repeat(20_000));
+    from.store.checkpoint();
+    const stream = new ByteWriter();
+    const state = new StoredState(from.store.engine, CURRENT_LAYOUT);
+    for (const record of recordsOf(state, SERVICE.SESSIONS, { takesReferences })) writeRecord(stream, record);
+    expect(Math.floor(stream.length / 20_000)).toBe(copies);
+    const { store } = target;
+    store.split(SERVICE.SESSIONS, 'acme/b');
+    store.pass(500);
+    target.giveBytes(SERVICE.SESSIONS, stream.view());
+    store.merge(SERVICE.SESSIONS);
+    store.pass((PINNED_SECONDS + 5) * 1000);
+    expect([store.starts(SERVICE.SESSIONS).length, store.ranges.inbox.memory.messages]).toEqual([1, 3]);
+    expect(bodyCounts(store.engine)).toEqual(counts);
+  },
+);

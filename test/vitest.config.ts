@@ -81,11 +81,13 @@ const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
 
 /** Projects of different groups never run at the same time, so a simulation never starves nodes with short timings. */
 const project = (name: string, groupOrder: number, options: object) => ({
-  plugins: [BUILT_PRODUCT],
+  // Vitest measures the coverage only of modules that it loads itself.
+  plugins: process.argv.includes('--coverage') ? [] : [BUILT_PRODUCT],
   test: { ...COMMON, name, sequence: { groupOrder }, env: env('1'), ...options },
 });
 
 export default defineConfig({
+  server: { watch: { ignored: [join(COMMON.root, 'dist/**')] } },
   test: {
     root: COMMON.root,
     maxWorkers: 3,
@@ -96,6 +98,7 @@ export default defineConfig({
       include: ['src/**/*.ts'],
       exclude: ['src/schema/gen/**'],
       reporter: ['text-summary', 'html'],
+      reportOnFailure: true,
       reportsDirectory: 'test/results/coverage',
     },
     projects: [

@@ -161,6 +161,7 @@ export async function measureOffline(args: readonly string[]): Promise<void> {
     .opts<Options>();
   const machine = machineLine(describeMachine());
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-offline-'));
+  process.once('exit', () => rmSync(directory, { recursive: true, force: true }));
   const node = (await ClusterNode.make(directory, 1, undefined, path.resolve(options.build ?? ROOT)))[0]!;
   const lines: string[][] = [];
   const verdict = await play(node, path.join(directory, '0'), options, lines).then(
@@ -168,7 +169,6 @@ export async function measureOffline(args: readonly string[]): Promise<void> {
     (error: Error) => `failed: ${error.message}`,
   );
   await node.stop('SIGKILL');
-  rmSync(directory, { recursive: true, force: true });
   const head = ['step', 'seconds', 'MiB of used pages', 'MiB of files'];
   process.stdout.write(`${machine}\n\n${alignedTable(head, [0], lines)}\n\n${verdict}\n`);
   if (!verdict.startsWith('met')) process.exitCode = 1;

@@ -116,6 +116,7 @@ export class Shard {
   private readonly idWriter = new ByteWriter(256);
   private finished: InboxConsumer[] = [];
   private gatherers: Gatherer[] = [];
+  private readonly dueAtTick: (() => void)[] = [];
   private isTurnEnding = false;
   /** True if the wall clock was read in this turn. */
   private hasReadClock = false;
@@ -283,9 +284,14 @@ export class Shard {
     this.paused.tick();
     this.outbox.tick();
     this.inputPacer?.tick();
+    for (const run of this.dueAtTick.splice(0)) run();
     this.queueBudget.tick();
     this.inboxConsumers.tick();
     this.endTurn();
+  }
+
+  atNextTick(run: () => void): void {
+    this.dueAtTick.push(run);
   }
 
   /** Does a little of the next tick's checks. The thread calls it after a turn's output is written. */

@@ -1,6 +1,7 @@
 import { BoundedWait } from '../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
+import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
@@ -43,6 +44,8 @@ export interface RetainServiceOptions {
   readonly clock: Pick<Clock, 'monotonicMs'>;
   /** Sends a frame to an mqtt thread that this store serves. */
   readonly send: FrameSender;
+  /** Returns whether frames for that thread wait outside its ring or link. */
+  readonly congested: (peer: number) => boolean;
   readonly writeBarrier: WriteBarrier;
 }
 
@@ -76,6 +79,8 @@ export class RetainService implements RangeProposerOwner {
   private readonly lookups = new BoundedWait<Lookup>(({ peer, callId }) =>
     this.reply(peer, callId, STATUS.NO_QUORUM),
   );
+  /** The lookups that wait, by peer, until it has read earlier replies. Each reply may hold a large message. */
+  private readonly parked = new Map<number, Fifo<Lookup>>();
   /** The delayed refusals of requests for tenants that have moved out. */
   private readonly refused = new BoundedWait<DelayedRefusal>(
     ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
@@ -113,9 +118,10 @@ export class RetainService implements RangeProposerOwner {
     );
   }
 
-  /** Drops the delayed refusals for an mqtt thread that has died. */
+  /** Drops the delayed refusals and the parked lookups of an mqtt thread that has died. */
   peerLost(peer: number): void {
     this.refused.take(one => one.peer === peer);
+    this.parked.delete(peer);
   }
 
   /** Proposes a command for whose result no caller waits. */
@@ -141,7 +147,7 @@ export class RetainService implements RangeProposerOwner {
 
   /** True if lookups are waiting that can be answered now. */
   get behind(): boolean {
-    return this.lookups.length > 0 && this.range !== undefined;
+    return (this.lookups.length > 0 || this.drainedPeer() !== undefined) && this.range !== undefined;
   }
 
   owns(op: Op): boolean {
@@ -312,14 +318,38 @@ export class RetainService implements RangeProposerOwner {
 
   /** Answers waiting lookups within a time budget. Call it after each turn of the store. */
   turned(): void {
-    const { range, lookups, options } = this;
-    if (range === undefined || lookups.length === 0) return;
+    if (!this.behind) return;
+    const { range, options } = this;
     const endMs = options.clock.monotonicMs() + LOOKUP_MS_MAX;
     do {
-      const lookup = lookups.shift()!;
-      if (lookup.isEarly) this.reply(lookup.peer, lookup.callId, STATUS.NO_QUORUM);
-      else this.answer(lookup, range, options.engine);
-    } while (lookups.length > 0 && options.clock.monotonicMs() < endMs);
+      // A new lookup queues behind the parked ones of its peer, and those of other peers do not delay it.
+      const lookup = this.lookups.shift();
+      if (lookup === undefined) this.answer(this.unpark(this.drainedPeer()!), range!, options.engine);
+      else if (lookup.isEarly) this.reply(lookup.peer, lookup.callId, STATUS.NO_QUORUM);
+      else if (this.parked.has(lookup.peer) || options.congested(lookup.peer)) this.park(lookup);
+      else this.answer(lookup, range!, options.engine);
+    } while (this.behind && options.clock.monotonicMs() < endMs);
+  }
+
+  private park(lookup: Lookup): void {
+    const waiting = this.parked.get(lookup.peer) ?? new Fifo();
+    waiting.push(lookup);
+    this.parked.set(lookup.peer, waiting);
+  }
+
+  /** Takes a peer's oldest parked lookup, and moves the peer behind the others. */
+  private unpark(peer: number): Lookup {
+    const waiting = this.parked.get(peer)!;
+    this.parked.delete(peer);
+    if (waiting.length > 1) this.parked.set(peer, waiting);
+    return waiting.shift()!;
+  }
+
+  /** Returns a peer whose parked lookups can be answered now. */
+  private drainedPeer(): number | undefined {
+    if (this.parked.size === 0) return undefined;
+    for (const peer of this.parked.keys()) if (!this.options.congested(peer)) return peer;
+    return undefined;
   }
 
   private answer({ peer, callId, body }: Lookup, from: RetainCoprocessor, engine: SnapshotEngine): void {
@@ -339,7 +369,12 @@ export class RetainService implements RangeProposerOwner {
   tick(nowMs: number): void {
     const { proposer, range, options } = this;
     this.refused.refuseOverdue(options.clock.monotonicMs());
-    if (range === undefined) return this.lookups.refuseOverdue(options.clock.monotonicMs());
+    if (range === undefined) {
+      for (const waiting of this.parked.values())
+        for (const lookup of waiting.takeAll()) this.lookups.push(lookup);
+      this.parked.clear();
+      return this.lookups.refuseOverdue(options.clock.monotonicMs());
+    }
     if (!proposer.leadsFirst || proposer.isBehind) return;
     const wasSplit = proposer.ranges[0]!.descriptor?.epoch !== 1;
     const due = this.expiry.due(options.engine, nowMs, wasSplit);

@@ -167,6 +167,7 @@ export class StoreRanges {
     });
     this.retain = new RetainService({
       engine,
+      congested: options.congested,
       send,
       clock: env.clock,
       writeBarrier: this.writeBarrier,

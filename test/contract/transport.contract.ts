@@ -1,4 +1,5 @@
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
+import { Outbox } from '../../src/mqtt/connection/outbox.js';
 import { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js';
 import type {
   Accept,
@@ -11,6 +12,7 @@ import type {
 } from '../../src/mqtt/connection/transport.js';
 import { openSharedPort } from '../../src/mqtt/io/shared-port.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
+import { Sink } from '../mqtt/connection/sink.js';
 import type { ByteClient } from '../mqtt/io/byte-client.js';
 import { cases } from '../seed.js';
 
@@ -392,6 +394,29 @@ export function transportContract(name: string, harness: TransportHarness): void
       expect(server.cause).toBeUndefined();
       await client.until(() => client.ended || client.socket.destroyed, 'the end');
       expect(listener.connections).toBe(0);
+    });
+
+    it("carries an outbox's shared payload and own packet ids to a slow client, and ends after them", async () => {
+      const { client, server } = await pair();
+      const outbox = new Outbox(() => {});
+      const sink = Object.assign(new Sink(), { peer: server.peer as Peer | null });
+      const payload = pattern(100_000);
+      const expected = Buffer.concat(Array.from({ length: 80 }, () => payload));
+      server.onDrained = () => outbox.onDrain(sink);
+      for (let id = 0; id < 80; id++) {
+        outbox.append(sink, payload, 0, payload.length);
+        outbox.patchId(sink, payload.length - 10, id);
+        expected.writeUInt16BE(id, id * payload.length + 10);
+      }
+      outbox.flushOne(sink);
+      expect(server.peer.pendingBytes).toBeLessThan(
+        ['tls', 'wss'].includes(harness.transport) ? 300 * KIB : MIB,
+      );
+      sink.peer = null;
+      outbox.end(sink, server.peer, false);
+      await client.untilReceived(expected.length);
+      expect(client.received.equals(expected)).toBe(true);
+      await until(() => server.closes === 1, 'onClose');
     });
 
     it('destroys with much pending', async () => {

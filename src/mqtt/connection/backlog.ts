@@ -31,6 +31,8 @@ export class Backlog {
   isBlocked = false;
   /** True while the backlog waits in the outbox for its turn. */
   isQueued = false;
+  /** True if it has waited there since it was last made due. Its length is then not the client's fault alone. */
+  hasWaited = false;
   private readonly memory: OutputMemory;
   /** The output begins `skipped` bytes into the range at `head`. Extents occur only between `add` and `keep`. */
   private readonly ranges: (Piece | Extent | null)[] = [];
@@ -72,6 +74,7 @@ export class Backlog {
   }
 
   makeDue(): void {
+    this.hasWaited = false;
     this.duePosition = this.endPosition;
   }
 

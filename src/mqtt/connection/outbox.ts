@@ -248,7 +248,7 @@ export class Outbox {
       if (backlog.bytes === 0) return this.closeBacklog(writer, backlog);
       if (this.budgetBytes <= 0 && backlog.bytes > WRITE_BYTES_MIN && !backlog.isDue) {
         if (!backlog.isQueued) this.queued.push(writer);
-        backlog.isQueued = true;
+        backlog.isQueued = backlog.hasWaited = true;
         return;
       }
       this.write(backlog);
@@ -278,10 +278,10 @@ export class Outbox {
     this.schedule();
   }
 
-  /** Has this turn write a backlog that waits only for the budget. Returns false if the writer has no such backlog. */
+  /** Exempts a backlog from the budget if that has delayed it. Returns false if the writer has no such backlog. */
   hurry(writer: Writer): boolean {
     const { backlog } = writer;
-    if (backlog === null || backlog.isBlocked || backlog.isDue) return false;
+    if (backlog === null || !backlog.hasWaited) return false;
     backlog.makeDue();
     writer.tail ??= this.markDirty(writer);
     return true;

@@ -7,6 +7,7 @@ import { REASON } from '../codec/packet.js';
 import type { Loans, ReceiveMemory } from '../connection/receive-memory.js';
 import { Slab } from '../connection/slab.js';
 import type { Topic } from '../tenant.js';
+import { intern } from './interned-bytes.js';
 import type { InsertCall } from './store-calls.js';
 
 /** Small copies share slabs, because a buffer of their own took 1 µs each (2-core AMD EPYC, Node.js 20.20). */
@@ -16,6 +17,10 @@ const COPY_SLAB = new Slab(2048);
 const OBJECT_BYTES = 256;
 /** The copy of a payload of this size includes the header of its packet. */
 const PASSED_BYTES_MIN = 8 * 1024;
+/** Equal payloads of this size share their copy, also if they arrive separately. */
+const INTERNED_BYTES_MIN = 64 * 1024;
+/** A longer topic name may lie in Node's pool of small buffers, and keep 8 KiB alive. */
+const UNPOOLED_BYTES_MAX = 64;
 
 /** Returns the memory that a message holds whose topic, properties and payload have `bytes`. */
 export function costOf(bytes: number): number {
@@ -226,13 +231,17 @@ export class Publication {
     const { propertiesStart, propertiesEnd, payloadStart, payloadEnd } = this;
     const isPassed = this.passEnd > 0 && this.payloadBytes >= PASSED_BYTES_MIN;
     const start = isPassed ? this.passStart : payloadStart;
-    const at = COPY_SLAB.reserve(propertiesEnd - propertiesStart + payloadEnd - start);
+    const { topicBytes } = this.topic ?? this;
+    const copiesTopic = this.topic === null || topicBytes.length > UNPOOLED_BYTES_MAX;
+    const length = propertiesEnd - propertiesStart + payloadEnd - start;
+    const at = COPY_SLAB.reserve(length + (copiesTopic ? topicBytes.length : 0));
     const bytes = COPY_SLAB.buffer;
     const shift = at + propertiesEnd - propertiesStart - start;
     copyPart(this.properties, propertiesStart, propertiesEnd, bytes, at);
     copyPart(this.buffer, start, payloadEnd, bytes, start + shift);
     const copy = new Publication();
-    copy.topicBytes = (this.topic ?? this).topicBytes;
+    if (copiesTopic) bytes.set(topicBytes, at + length);
+    copy.topicBytes = copiesTopic ? bytes.subarray(at + length, at + length + topicBytes.length) : topicBytes;
     copy.buffer = copy.properties = bytes;
     copy.propertiesStart = at;
     copy.propertiesEnd = start + shift;
@@ -277,15 +286,18 @@ export class Publication {
   static of(message: Message): Publication {
     const publication = new Publication();
     const { topic, properties, payload } = message;
-    const at = COPY_SLAB.reserve(topic.length + properties.length + payload.length);
+    const isInterned = payload.length >= INTERNED_BYTES_MIN;
+    const at = COPY_SLAB.reserve(topic.length + properties.length + (isInterned ? 0 : payload.length));
     const bytes = COPY_SLAB.buffer;
-    publication.buffer = publication.properties = bytes;
+    publication.buffer = isInterned ? intern(payload) : bytes;
+    publication.properties = bytes;
     publication.propertiesStart = at + topic.length;
-    publication.propertiesEnd = publication.payloadStart = publication.propertiesStart + properties.length;
+    publication.propertiesEnd = publication.propertiesStart + properties.length;
+    publication.payloadStart = isInterned ? 0 : publication.propertiesEnd;
     publication.payloadEnd = publication.payloadStart + payload.length;
     bytes.set(topic, at);
     bytes.set(properties, publication.propertiesStart);
-    copyAll(payload, bytes, publication.payloadStart);
+    if (!isInterned) copyAll(payload, bytes, publication.payloadStart);
     publication.topicBytes = bytes.subarray(at, publication.propertiesStart);
     publication.copyAttributes(message);
     if (message.origin !== null) publication.origin = Buffer.from(message.origin);

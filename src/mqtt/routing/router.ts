@@ -322,9 +322,16 @@ export class Router {
     else call.drop();
   }
 
-  /** Inserts a message into one inbox, for a shared group or as a retained message. */
+  /** Inserts a message into one inbox, for a shared group or a tap. */
   insertOne(publication: Publication, publisher: Source, target: InboxTarget): void {
     this.insert(new InsertCall(this, publication, publisher, 0, null).add(target), publication);
+  }
+
+  /** Inserts a retained message into the inboxes of sessions that have subscribed. */
+  insertFor(publication: Publication, publisher: Source, targets: readonly InboxTarget[]): void {
+    const call = new InsertCall(this, publication, publisher, 0, null);
+    call.targets = targets;
+    this.insert(call, publication);
   }
 
   sendInsert(publication: Publication, call: InsertCall): void {

@@ -9,7 +9,7 @@
  */
 import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';
 import type { Limits } from '../mqtt.js';
-import type { Publication } from '../publish/publication.js';
+import { costOf, type Publication } from '../publish/publication.js';
 import { countQueueDrop } from './drop-log.js';
 import type { QueuedMessage, SendQueue } from './queue.js';
 
@@ -44,6 +44,8 @@ export class QueueBudget {
   private usedBytes = 0;
   /** The queues that hold messages. */
   private readonly queues = new Set<SendQueue>();
+  /** The number of queued publications in each buffer. A buffer is counted whole, and once. */
+  private readonly buffers = new Map<ArrayBufferLike, number>();
   /** No queue lags more than this in the current tick. It is infinite until the queues have been ranked. */
   private lagMax = Number.POSITIVE_INFINITY;
   private readonly limits: Limits;
@@ -63,16 +65,25 @@ export class QueueBudget {
 
   /** Counts a message that has entered a queue. A copy that several queues hold is counted once. */
   add(queue: SendQueue, { publication }: QueuedMessage): void {
-    this.usedBytes += costOf(publication);
-    publication.queueCount++;
+    this.usedBytes += ENTRY_BYTES;
+    if (publication.queueCount++ === 0) this.countCopy(publication, 1);
     if (queue.count === 1) this.queues.add(queue);
   }
 
   /** Counts a message that has left a queue. */
   remove(queue: SendQueue, { publication }: QueuedMessage): void {
-    publication.queueCount--;
-    this.usedBytes -= costOf(publication);
+    this.usedBytes -= ENTRY_BYTES;
+    if (--publication.queueCount === 0) this.countCopy(publication, -1);
     if (queue.count === 0) this.queues.delete(queue);
+  }
+
+  private countCopy({ buffer: { buffer }, topicBytes }: Publication, change: 1 | -1): void {
+    const before = this.buffers.get(buffer) ?? 0;
+    const after = before + change;
+    if (after === 0) this.buffers.delete(buffer);
+    else this.buffers.set(buffer, after);
+    const bufferBytes = before === 0 || after === 0 ? buffer.byteLength : 0;
+    this.usedBytes += change * (COPY_BYTES + costOf(topicBytes.length + bufferBytes));
   }
 
   /** Returns whether a queue may take a message. Queues that lag more may lose messages to make room for it. */
@@ -139,9 +150,4 @@ export class QueueBudget {
     }
     this.lagMax = lag;
   }
-}
-
-/** Returns the memory that one more queue entry for this message takes. */
-function costOf(publication: Publication): number {
-  return publication.queueCount === 0 ? ENTRY_BYTES + COPY_BYTES + publication.costBytes : ENTRY_BYTES;
 }

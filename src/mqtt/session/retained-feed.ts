@@ -1,18 +1,17 @@
-import { ByteReader, NO_BYTES } from '../../base/bytes.js';
-import { duplicate } from '../../base/word-copy.js';
+import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
-import { MessageHead } from '../../contract/message.js';
-import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
+import { readPageCount, writeLookup } from '../../contract/retain.js';
 import { matches } from '../../topic/topic.js';
 import { countDenied } from '../auth/read-acl.js';
 import { callback } from '../peers/caller.js';
-import { Publication } from '../publish/publication.js';
-import type { Source } from '../publish/publisher.js';
-import { type Subscription, Topic } from '../tenant.js';
+import type { Publication } from '../publish/publication.js';
+import type { Subscription } from '../tenant.js';
 import { hashOfPayload } from './copy-balance.js';
 import { isLivePart, isStoredPart } from './handover.js';
 import type { QueueMark } from './inbox-consumer.js';
 import { canDeliverNow, deliverRetained } from './publish-out.js';
+import { RetainedInserts } from './retained-inserts.js';
+import { readFilterPage } from './retained-page.js';
 import type { Session } from './session.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
@@ -29,8 +28,6 @@ const SEEN_MAX = 4096;
 const COPIES_MAX = 32;
 /** A younger retained message may still be on its way to the session as a live message. */
 const FRESH_MS = 1000;
-/** This object is used within one synchronous call only. */
-const HEAD = new MessageHead();
 
 /** A subscription, and the point from which it has received live messages. */
 interface Start {
@@ -80,11 +77,7 @@ interface Found {
  * the live copy passes through the inbox and the retained one does not, the page also waits for the inbox's queue.
  * With No Local, the feed also skips a message that the session itself has published in the meantime [MQTT-3.8.3-3].
  */
-export class RetainedFeed implements Source {
-  readonly sourceKey = 0;
-  readonly clientId = '';
-  readonly attachment = 0;
-  readonly supportsReasonCodes = true;
+export class RetainedFeed {
   private readonly session: Session;
   private readonly messagesMax: number;
   /** The subscriptions that have not been looked up yet, by filter, in order. */
@@ -112,12 +105,9 @@ export class RetainedFeed implements Source {
   private readonly seen = new Map<string, LiveMessage>();
   /** The keys of the messages with RETAIN that the session has published to its own subscriptions, oldest first. */
   private own: Set<string> | null = null;
-  /** A placeholder for every retained topic, whose receivers are not needed. */
-  private readonly topic: Topic;
 
   constructor(session: Session) {
     this.session = session;
-    this.topic = new Topic(session.tenant, NO_BYTES);
     const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
   }
@@ -268,20 +258,13 @@ export class RetainedFeed implements Source {
     let done = current.length;
     let next: Buffer | undefined;
     if (status === STATUS.OK) {
-      // The messages share one copy of the reply, which lies in a ring.
-      const bytes = duplicate(reply.raw(reply.remaining));
-      const body = new ByteReader(bytes);
-      done = readPageCount(body);
+      done = readPageCount(reply);
       for (const start of current.slice(0, done)) {
         const { subscription } = start;
-        body.u8(); // Skips the filter's own status.
-        const count = readPageCount(body);
-        if (count > 0) (this.starts ??= new WeakMap()).set(subscription, start);
-        for (let left = count; left > 0; left--) {
-          HEAD.read(body);
-          page.push({ publication: Publication.within(bytes, HEAD), subscription });
-        }
-        next = readPageEnd(body);
+        const { messages, cursor } = readFilterPage(reply);
+        if (messages.length > 0) (this.starts ??= new WeakMap()).set(subscription, start);
+        for (const publication of messages) page.push({ publication, subscription });
+        next = cursor;
       }
     }
     const goesOn = next !== undefined && this.isLive(current[done - 1]!.subscription);
@@ -343,26 +326,23 @@ export class RetainedFeed implements Source {
       return countDenied(session, publication);
     if (qos === 0 || session.inboxConsumer === null)
       return deliverRetained(session, publication, subscription, qos);
-    publication.topic = this.topic;
     const topic = publication.topicBytes.toString('utf8');
     this.inInbox.set(topic, [...(this.inInbox.get(topic) ?? []), subscription]);
     const ids = subscription.ids ?? NO_IDS;
-    const { clientId } = session;
-    session.router.insertOne(publication, this, { clientId, group: '', draw: 0, qos, retain: true, ids });
-    this.inserting += publication.waits;
+    const { clientId, tenant, shard } = session;
+    const target = { clientId, group: '', draw: 0, qos, retain: true, ids };
+    this.inserting++;
+    (tenant.retainedInserts ??= new RetainedInserts(shard, tenant)).add(publication, { target, feed: this });
   }
 
-  /**
-   * Continues after an insertion has succeeded or failed. A failure loses nothing durable, because the message is still
-   * retained.
-   */
-  settle(publication: Publication): void {
-    publication.waits--;
+  get isEnded(): boolean {
+    return this.session.ended;
+  }
+
+  onInserted(): void {
     this.inserting--;
     this.pump();
   }
-
-  onStoreLost(): void {}
 }
 
 /**

@@ -1,0 +1,112 @@
+import { NO_BYTES } from '../../base/bytes.js';
+import { Fifo } from '../../base/fifo.js';
+import type { Addressee } from '../../contract/inbox-messages.js';
+import type { Publication } from '../publish/publication.js';
+import type { Source } from '../publish/publisher.js';
+import type { Shard } from '../shard.js';
+import { type Tenant, Topic } from '../tenant.js';
+
+/** Further inserts wait while this many bytes are unanswered. */
+const UNANSWERED_BYTES_MAX = 2 * 1024 * 1024;
+const TARGETS_MAX = 256;
+/** A message of this size that was inserted before gathers further sessions until the next tick. */
+const GATHERED_BYTES_MIN = 64 * 1024;
+
+/** A persistent session for which a retained message was found. */
+export interface Recipient {
+  readonly target: Addressee;
+  readonly feed: {
+    readonly isEnded: boolean;
+    /** Called when the insert has succeeded or failed. A failure loses nothing, because the message is still retained. */
+    onInserted(): void;
+  };
+}
+
+interface Insert {
+  readonly publication: Publication;
+  readonly recipients: Recipient[];
+}
+
+/**
+ * Inserts the retained messages of one tenant into the inboxes of the sessions that have subscribed. It bounds the
+ * bytes on their way to the store. Sessions that wait for the same large message share one insert.
+ */
+export class RetainedInserts implements Source {
+  readonly sourceKey = 0;
+  readonly clientId = '';
+  readonly attachment = 0;
+  readonly supportsReasonCodes = true;
+  private readonly shard: Shard;
+  /** A placeholder for every retained topic, whose receivers are not needed. */
+  private readonly topic: Topic;
+  private readonly waiting = new Fifo<Insert>();
+  private gathering: Insert[] = [];
+  /** The buffers of the large messages that were inserted. */
+  private readonly inserted = new WeakSet<Buffer>();
+  /** The latest unsent insert for each buffer. Equal large messages have the same buffer (retained-page.ts). */
+  private readonly latest = new Map<Buffer, Insert>();
+  private readonly unanswered = new Map<Publication, readonly Recipient[]>();
+  private unansweredBytes = 0;
+
+  constructor(shard: Shard, tenant: Tenant) {
+    this.shard = shard;
+    this.topic = new Topic(tenant, NO_BYTES);
+  }
+
+  add(publication: Publication, recipient: Recipient): void {
+    const { buffer, costBytes } = publication;
+    const latest = this.latest.get(buffer);
+    if (latest !== undefined && canJoin(latest, publication, recipient)) {
+      latest.recipients.push(recipient);
+      return;
+    }
+    const insert = { publication, recipients: [recipient] };
+    this.latest.set(buffer, insert);
+    if (this.inserted.has(buffer)) {
+      if (this.gathering.push(insert) === 1) this.shard.atNextTick(() => this.endGathering());
+      return;
+    }
+    if (costBytes >= GATHERED_BYTES_MIN) this.inserted.add(buffer);
+    this.waiting.push(insert);
+    this.sendWaiting();
+  }
+
+  private endGathering(): void {
+    for (const insert of this.gathering) this.waiting.push(insert);
+    this.gathering = [];
+    this.sendWaiting();
+  }
+
+  private sendWaiting(): void {
+    while (this.waiting.length > 0 && this.unansweredBytes < UNANSWERED_BYTES_MAX)
+      this.send(this.waiting.shift()!);
+  }
+
+  private send(insert: Insert): void {
+    const { publication, recipients } = insert;
+    if (this.latest.get(publication.buffer) === insert) this.latest.delete(publication.buffer);
+    // The client id of an ended session may belong to a new session by now.
+    const targets = recipients.filter(({ feed }) => !feed.isEnded).map(({ target }) => target);
+    if (targets.length === 0) return;
+    publication.topic = this.topic;
+    this.unanswered.set(publication, recipients);
+    this.unansweredBytes += publication.costBytes;
+    this.shard.router.insertFor(publication, this, targets);
+  }
+
+  settle(publication: Publication): void {
+    const recipients = this.unanswered.get(publication)!;
+    publication.waits--;
+    this.unanswered.delete(publication);
+    this.unansweredBytes -= publication.costBytes;
+    this.sendWaiting();
+    for (const { feed } of recipients) feed.onInserted();
+  }
+
+  onStoreLost(): void {}
+}
+
+function canJoin({ publication, recipients }: Insert, found: Publication, { feed }: Recipient): boolean {
+  const isSame = publication.payloadStart === found.payloadStart;
+  return isSame && recipients.length < TARGETS_MAX && recipients.at(-1)!.feed !== feed;
+}

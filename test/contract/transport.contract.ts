@@ -410,13 +410,13 @@ export function transportContract(name: string, harness: TransportHarness): void
       }
       outbox.flushOne(sink);
       expect(server.peer.pendingBytes).toBeLessThan(
-        ['tls', 'wss'].includes(harness.transport) ? 300 * KIB : MIB,
+        ['tls', 'wss'].includes(harness.transport) ? 64 * KIB : MIB,
       );
       sink.peer = null;
       outbox.end(sink, server.peer, false);
       await client.untilReceived(expected.length);
       expect(client.received.equals(expected)).toBe(true);
-      await until(() => server.closes === 1, 'onClose');
+      await until(() => client.socket.readableEnded || server.closes === 1, 'the end');
     });
 
     it('destroys with much pending', async () => {

@@ -1,8 +1,9 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Outbox } from '../../../src/mqtt/connection/outbox.js';
+import { heldBytes } from '../../base/held-bytes.js';
 import { cases } from '../../seed.js';
-import { reachableBytes, Sink } from './sink.js';
+import { Sink } from './sink.js';
 
 const slab = Buffer.from('abcdefghijklmnopqrstuvwxyz');
 
@@ -141,9 +142,9 @@ describe('outbox', () => {
       outbox.append(sink, Buffer.allocUnsafeSlow(65_536), 0, turn === 0 ? 100 : length);
       outbox.flush();
     }
-    const { heldBytes } = sink.backlog!;
-    expect(reachableBytes(sink, [outbox.memory])).toBeLessThan(heldBytes + 8192);
-    expect(heldBytes).toBeLessThan(2 * 50 * length);
+    const counted = sink.backlog!.heldBytes;
+    expect(heldBytes(sink, outbox.memory)).toBeLessThan(counted + 8192);
+    expect(counted).toBeLessThan(2 * 50 * length);
   });
 
   it('copies input once for all blocked sockets, also if their other output differs', () => {
@@ -156,7 +157,7 @@ describe('outbox', () => {
       outbox.append(sink, outbox.received.bytes, start, start + 200_000);
     }
     outbox.flush();
-    expect(reachableBytes(sinks, [outbox.memory])).toBe(200_000 + 20 * 16_384);
+    expect(heldBytes(sinks, outbox.memory)).toBe(200_000 + 20 * 16_384);
   });
 
   it('spreads a large broadcast over turns, and lets small and hurried output pass it', () => {

@@ -5,7 +5,8 @@ import { Message } from '../../../src/contract/message.js';
 import { Outbox } from '../../../src/mqtt/connection/outbox.js';
 import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
 import { Publication } from '../../../src/mqtt/publish/publication.js';
-import { reachableBytes, Sink } from './sink.js';
+import { heldBytes } from '../../base/held-bytes.js';
+import { Sink } from './sink.js';
 
 const NOW_MS = 1_700_000_000_000;
 
@@ -93,8 +94,8 @@ describe('sender', () => {
         sender.send(one, client, 1, 1 + at * 99 + number, 0, 0, null);
     outbox.flush();
     const bytes = count * (payloadBytes + valueBytes);
-    expect(reachableBytes(clients, [outbox.memory])).toBeLessThan(1.2 * bytes);
-    expect(reachableBytes(publications)).toBeLessThan(1.2 * bytes);
+    expect(heldBytes(clients, outbox.memory)).toBeLessThan(1.2 * bytes);
+    expect(heldBytes(publications)).toBeLessThan(1.2 * bytes);
     clients[7]!.drain(outbox);
     const packets = clients[7]!.packets.slice(1);
     expect(packets.map(({ messageId }) => messageId)).toEqual(
@@ -109,7 +110,7 @@ describe('sender', () => {
     const publication = message('t'.repeat(50_000), 'x');
     const clients = Array.from({ length: 300 }, () => new Client(5));
     for (const [at, client] of clients.entries()) sender.send(publication, client, 1, 1, 0, 0, [at + 1]);
-    expect(reachableBytes(clients.map(({ tail }) => tail))).toBeLessThanOrEqual(4 * 1024 * 1024);
+    expect(heldBytes(clients.map(({ tail }) => tail))).toBeLessThanOrEqual(4 * 1024 * 1024);
     outbox.flush();
     for (const [at, { packets }] of clients.entries())
       expect(packets).toMatchObject([{ properties: { subscriptionIdentifier: at + 1 } }]);

@@ -60,16 +60,3 @@ export class Sink extends ConnectionStats implements Writer {
     return Buffer.concat(this.taken).toString('latin1');
   }
 }
-
-/** Returns the memory of all buffers that `roots` keep alive, apart from those behind the objects in `ignored`. */
-export function reachableBytes(roots: unknown, ignored: readonly unknown[] = []): number {
-  const seen = new Set([roots]);
-  let bytes = 0;
-  for (const value of seen) {
-    if (typeof value !== 'object' || value === null || ignored.includes(value)) continue;
-    if (value instanceof ArrayBuffer) bytes += value.byteLength;
-    else if (ArrayBuffer.isView(value)) seen.add(value.buffer);
-    else for (const child of Object.values(value)) seen.add(child);
-  }
-  return bytes;
-}

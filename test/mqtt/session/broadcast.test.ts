@@ -3,7 +3,7 @@ import { QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { intern } from '../../../src/mqtt/publish/interned-bytes.js';
-import { reachableBytes } from '../connection/sink.js';
+import { heldBytes } from '../../base/held-bytes.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -18,7 +18,7 @@ function fleet(count: number, options: Parameters<Broker['connect']>[0] = {}): T
 /** Returns the memory of the buffers in the devices' backlogs. */
 function backlogBytes(devices: readonly TestClient[]): number {
   const backlogs = devices.map(({ peer }) => (peer.handler as Connection).backlog);
-  return reachableBytes(backlogs, [broker.shards[0]!.outbox.memory, ...devices.map(({ peer }) => peer)]);
+  return heldBytes(backlogs, broker.shards[0]!.outbox.memory, ...devices.map(({ peer }) => peer));
 }
 
 function expectFirmware(devices: readonly TestClient[], count = 1): void {
@@ -88,7 +88,7 @@ describe('a fleet', () => {
     }
     broker.advance(100);
     const queue = (stalled!.peer.handler as Connection).session!.sendQueue!;
-    const held = reachableBytes(Array.from({ length: 9 }, (_, at) => queue.at(at)!.publication));
+    const held = heldBytes(Array.from({ length: 9 }, (_, at) => queue.at(at)!.publication));
     expect(broker.counter(QUEUE_BUDGET_BYTES)).toBeGreaterThan(held);
   });
 });

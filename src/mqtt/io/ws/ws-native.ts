@@ -21,6 +21,7 @@ import {
 import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
 import { ipv6Text } from '../proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
+import { releaseTlsSlices, tlsSliceBytes } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import { answerHandshake, forwardedAddress, type HttpRefusal, REFUSALS, wrongPath } from './ws-handshake.js';
@@ -35,14 +36,17 @@ interface UserData {
   readonly peer: NativePeer;
 }
 
-/** uWS copies what the kernel does not take of a slice, so slices are wide only while few sockets are blocked. */
+/**
+ * Without TLS, uWS copies only what the kernel does not take of a slice, but keeps that buffer until the socket closes.
+ * When this many peers have such a buffer, the others get narrow slices.
+ */
+const BUFFERING_MAX = 64;
 const WIDE_SLICE_BYTES = 256 * 1024;
 const NARROW_SLICE_BYTES = 16_000;
-const WIDE_BLOCKED_MAX = 32;
-/** The peers of this thread for which uWS holds output. */
-const blocked = new Set<WsPeer>();
+const buffering = new Set<WsPeer>();
 
 class NativePeer extends WsPeer {
+  bytesWritten = 0;
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
 
@@ -52,7 +56,8 @@ class NativePeer extends WsPeer {
   }
 
   get sliceBytes(): number {
-    return blocked.size < WIDE_BLOCKED_MAX ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;
+    if (this.transport === 'wss' && this.#ws !== undefined) return tlsSliceBytes(this);
+    return buffering.size < BUFFERING_MAX || buffering.has(this) ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;
   }
 
   protected bufferedBytes(): number {
@@ -61,7 +66,8 @@ class NativePeer extends WsPeer {
 
   protected sendMessage(bytes: Buffer): number {
     const pending = this.#ws!.send(bytes, true, false) === SEND_DONE ? 0 : this.#ws!.getBufferedAmount();
-    if (pending > 0) blocked.add(this);
+    if (this.transport === 'wss') this.bytesWritten += bytes.length;
+    else if (pending > 0 && bytes.length > NARROW_SLICE_BYTES) buffering.add(this);
     return pending;
   }
 
@@ -96,13 +102,13 @@ class NativePeer extends WsPeer {
   }
 
   hasDrained(): void {
-    if (this.pendingBytes === 0) blocked.delete(this);
     this.drained();
   }
 
   hasClosed(code: number, message: string): void {
     this.#ws = undefined;
-    blocked.delete(this);
+    buffering.delete(this);
+    releaseTlsSlices(this);
     if (code === CLOSED_WITHOUT_FRAME && !this.closingHere) this.cause ??= causeOf(message);
     this.closed();
   }

@@ -7,7 +7,6 @@ import { REASON } from '../codec/packet.js';
 import type { Loans, ReceiveMemory } from '../connection/receive-memory.js';
 import { Slab } from '../connection/slab.js';
 import type { Topic } from '../tenant.js';
-import { intern } from './interned-bytes.js';
 import type { InsertCall } from './store-calls.js';
 
 /** Small copies share slabs, because a buffer of their own took 1 µs each (2-core AMD EPYC, Node.js 20.20). */
@@ -17,8 +16,6 @@ const COPY_SLAB = new Slab(2048);
 const OBJECT_BYTES = 256;
 /** The copy of a payload of this size includes the header of its packet. */
 const PASSED_BYTES_MIN = 8 * 1024;
-/** Equal payloads of this size share their copy, also if they arrive separately. */
-const INTERNED_BYTES_MIN = 64 * 1024;
 /** A longer topic name may lie in Node's pool of small buffers, and keep 8 KiB alive. */
 const UNPOOLED_BYTES_MAX = 64;
 
@@ -286,18 +283,15 @@ export class Publication {
   static of(message: Message): Publication {
     const publication = new Publication();
     const { topic, properties, payload } = message;
-    const isInterned = payload.length >= INTERNED_BYTES_MIN;
-    const at = COPY_SLAB.reserve(topic.length + properties.length + (isInterned ? 0 : payload.length));
+    const at = COPY_SLAB.reserve(topic.length + properties.length + payload.length);
     const bytes = COPY_SLAB.buffer;
-    publication.buffer = isInterned ? intern(payload) : bytes;
-    publication.properties = bytes;
+    publication.buffer = publication.properties = bytes;
     publication.propertiesStart = at + topic.length;
-    publication.propertiesEnd = publication.propertiesStart + properties.length;
-    publication.payloadStart = isInterned ? 0 : publication.propertiesEnd;
+    publication.propertiesEnd = publication.payloadStart = publication.propertiesStart + properties.length;
     publication.payloadEnd = publication.payloadStart + payload.length;
     bytes.set(topic, at);
     bytes.set(properties, publication.propertiesStart);
-    if (!isInterned) copyAll(payload, bytes, publication.payloadStart);
+    copyAll(payload, bytes, publication.payloadStart);
     publication.topicBytes = bytes.subarray(at, publication.propertiesStart);
     publication.copyAttributes(message);
     if (message.origin !== null) publication.origin = Buffer.from(message.origin);

@@ -9,8 +9,9 @@ import { type Tenant, Topic } from '../tenant.js';
 /** Further inserts wait while this many bytes are unanswered. */
 const UNANSWERED_BYTES_MAX = 2 * 1024 * 1024;
 const TARGETS_MAX = 256;
-/** A message of this size that was inserted before gathers further sessions until the next tick. */
+/** A message of this size that was inserted before waits while further sessions join it, for some ticks of 100 ms. */
 const GATHERED_BYTES_MIN = 64 * 1024;
+const GATHERED_TICKS_MAX = 10;
 
 /** A persistent session for which a retained message was found. */
 export interface Recipient {
@@ -40,7 +41,6 @@ export class RetainedInserts implements Source {
   /** A placeholder for every retained topic, whose receivers are not needed. */
   private readonly topic: Topic;
   private readonly waiting = new Fifo<Insert>();
-  private gathering: Insert[] = [];
   /** The buffers of the large messages that were inserted. */
   private readonly inserted = new WeakSet<Buffer>();
   /** The latest unsent insert for each buffer. Equal large messages have the same buffer (retained-page.ts). */
@@ -62,18 +62,21 @@ export class RetainedInserts implements Source {
     }
     const insert = { publication, recipients: [recipient] };
     this.latest.set(buffer, insert);
-    if (this.inserted.has(buffer)) {
-      if (this.gathering.push(insert) === 1) this.shard.atNextTick(() => this.endGathering());
-      return;
-    }
+    if (this.inserted.has(buffer)) return this.gather(insert, GATHERED_TICKS_MAX);
     if (costBytes >= GATHERED_BYTES_MIN) this.inserted.add(buffer);
-    this.waiting.push(insert);
-    this.sendWaiting();
+    this.submit(insert);
   }
 
-  private endGathering(): void {
-    for (const insert of this.gathering) this.waiting.push(insert);
-    this.gathering = [];
+  private gather(insert: Insert, ticksLeft: number): void {
+    const count = insert.recipients.length;
+    this.shard.atNextTick(() => {
+      if (ticksLeft > 1 && insert.recipients.length > count) this.gather(insert, ticksLeft - 1);
+      else this.submit(insert);
+    });
+  }
+
+  private submit(insert: Insert): void {
+    this.waiting.push(insert);
     this.sendWaiting();
   }
 

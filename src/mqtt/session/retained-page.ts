@@ -2,8 +2,8 @@ import { ByteReader } from '../../base/bytes.js';
 import { duplicate } from '../../base/word-copy.js';
 import { MessageHead } from '../../contract/message.js';
 import { readPageCount, readPageEnd } from '../../contract/retain.js';
-import { intern } from '../publish/interned-bytes.js';
 import { Publication } from '../publish/publication.js';
+import { intern } from './interned-bytes.js';
 
 /** Sessions share the bytes of a message, or of adjacent smaller messages, from this length on. */
 const INTERNED_BYTES_MIN = 2048;

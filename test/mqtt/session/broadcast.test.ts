@@ -2,7 +2,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
-import { intern } from '../../../src/mqtt/publish/interned-bytes.js';
+import { intern } from '../../../src/mqtt/session/interned-bytes.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
@@ -37,8 +37,8 @@ describe('a fleet', () => {
       device.sendSubscribe('firmware', { qos: 1 });
     }
     broker.pump();
-    broker.advance(100);
-    expect(Math.round(backlogBytes(devices) / FIRMWARE.length)).toBeOneOf([1, 2]);
+    broker.advance(200);
+    expect(Math.round(backlogBytes(devices) / FIRMWARE.length)).toBeOneOf([1, 2, 3]);
     expect(broker.asked.get(OP.INBOX_INSERT) ?? 0).toBeLessThanOrEqual(3);
     for (const device of devices) {
       device.take('suback');

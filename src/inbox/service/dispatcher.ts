@@ -228,17 +228,15 @@ export class Dispatcher {
     let sent = 0;
     let last = nextSeq - 1;
     journal.scan(session, owner.cursor, reader, (seq, value) => {
-      if (owner.credit === 0 || sent === PUMP_MESSAGES_MAX || this.bytes > PUMP_BYTES_MAX) {
-        last = seq - 1;
-        return false;
-      }
       // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
       if (seq > sentSeq && this.isExpired(value)) this.expiredSeqs.push(seq);
       else {
         this.push(owner, session, seq, owner.takesBatches ? value : expanded(value, reader));
         sent++;
       }
-      return true;
+      const hasRoom = owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.bytes <= PUMP_BYTES_MAX;
+      if (!hasRoom) last = seq;
+      return hasRoom;
     });
     owner.cursor = last + 1;
     if (this.expiredSeqs.length === 0) return sent;

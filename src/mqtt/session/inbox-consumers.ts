@@ -95,7 +95,7 @@ export class InboxConsumers {
 
   /** Tells the inbox of the clients that have stopped reading or have resumed, so that the former lose messages first. */
   tick(): void {
-    this.cache.tick();
+    this.cache.trim();
     this.reader.tick();
     for (const [consumer, seen] of this.watched) {
       const { session, nextToSend } = consumer;

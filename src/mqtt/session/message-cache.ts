@@ -4,7 +4,7 @@ import { bodyBytes, bodyId, bodyLifetime, REFERENCE_BYTES } from '../../contract
 import { Publication } from '../publish/publication.js';
 
 /** The unsent messages of a thread's persistent sessions take at most this much, or that much near the memory limit. */
-export const CACHE_BYTES_MAX = 16 * 1024 * 1024;
+const CACHE_BYTES_MAX = 16 * 1024 * 1024;
 const CACHE_BYTES_MIN = 1024 * 1024;
 /** A body of this size is found again for as long as a socket holds its bytes. */
 const WEAK_BYTES_MIN = 1024;
@@ -48,8 +48,10 @@ export class MessageCache {
   /** The messages that count in `bytes`, oldest first. */
   private readonly cached = new Set<StoredMessage>();
   private readonly bodies = new Map<string, StoredMessage>();
-  /** The bodies without holders whose publications may still be alive. */
-  private readonly unused = new Set<StoredMessage>();
+  private readonly collected = new FinalizationRegistry<StoredMessage>(message => {
+    if (message.evicted?.deref() === undefined) message.evicted = null;
+    this.forgetIfUnused(message);
+  });
   private readonly message = new Message();
 
   constructor(thread: { readonly mayReadAhead: boolean }) {
@@ -107,8 +109,12 @@ export class MessageCache {
   release(message: StoredMessage): void {
     if (--message.holders > 0) return;
     this.evict(message);
-    if (message.evicted !== null) this.unused.add(message);
-    else if (message.id !== '') this.bodies.delete(message.id);
+    if (message.id !== '') this.forgetIfUnused(message);
+  }
+
+  private forgetIfUnused(message: StoredMessage): void {
+    const { id, holders, evicted } = message;
+    if (holders === 0 && evicted === null && this.bodies.get(id) === message) this.bodies.delete(id);
   }
 
   private add(message: StoredMessage): void {
@@ -135,17 +141,9 @@ export class MessageCache {
     message.cachedBytes = 0;
     message.publication = null;
     if (message.id === '' || message.bytes < WEAK_BYTES_MIN || publication === null) return;
+    if (message.evicted !== null) return;
     PUBLICATIONS.set(publication.buffer.buffer, publication);
-    message.evicted ??= new WeakRef(publication);
-  }
-
-  /** Forgets the bodies that have left the memory. Call it about once a second. */
-  tick(): void {
-    this.trim();
-    for (const message of this.unused) {
-      if (message.holders === 0 && message.evicted?.deref() !== undefined) continue;
-      this.unused.delete(message);
-      if (message.holders === 0 && this.bodies.get(message.id) === message) this.bodies.delete(message.id);
-    }
+    message.evicted = new WeakRef(publication);
+    this.collected.register(publication, message);
   }
 }

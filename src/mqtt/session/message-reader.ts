@@ -10,6 +10,8 @@ import type { StoredDelivery } from './stored-delivery.js';
 /** One request ends with the message that reaches this size, and no request starts while that much is under way. */
 const REQUEST_BYTES = 512 * 1024;
 const UNDER_WAY_BYTES = 4 * 1024 * 1024;
+/** A request counts as under way until the end of its period, which has this many ticks of 100 ms. */
+const PERIOD_TICKS = 10;
 
 /** One INBOX_READ, and the consumers that wait for it. The deliveries are those of the first consumer. */
 interface Request {
@@ -28,6 +30,7 @@ export class MessageReader {
   private readonly unsent = new Fifo<Request>();
   private underWayBytes = 0;
   private ticks = 0;
+  private period = 0;
 
   constructor(cache: MessageCache) {
     this.cache = cache;
@@ -55,11 +58,11 @@ export class MessageReader {
   }
 
   private send(request: Request): void {
-    const { ticks } = this;
+    const { period } = this;
     const { session, store, attachment } = request.consumers[0]!;
     const { caller } = session.shard;
     const end = (status: Status, body?: ByteReader) => {
-      if (ticks === this.ticks) this.underWayBytes -= request.bytes;
+      if (period === this.period) this.underWayBytes -= request.bytes;
       if (status === STATUS.OK) this.fill(request, body!);
       // Without a majority the consumer asks again, as it would go on waiting for a push.
       else if (status !== STATUS.NO_QUORUM && !session.ended) session.onStoreLost();
@@ -87,9 +90,10 @@ export class MessageReader {
     this.sendDue();
   }
 
-  /** Stops counting the unanswered requests, so that a range without a leader does not hold up the others. */
+  /** Stops counting old requests, so that a range without a leader does not hold up the others. */
   tick(): void {
-    this.ticks++;
+    if (++this.ticks % PERIOD_TICKS !== 0) return;
+    this.period++;
     this.underWayBytes = 0;
     this.sendDue();
   }

@@ -39,7 +39,7 @@ describe('a node that stays frozen until the others declare it dead', () => {
   });
 });
 
-describe('a node that freezes for a second again and again', () => {
+describe('a node that freezes for a second again and again', { tags: 'long' }, () => {
   // The doctor names a node after half a second at any time scale. At a smaller scale such a node would count as dead.
   const hosts = useCluster({}, PRODUCTION_TIMING);
   const FROZEN_MS = 1_000;

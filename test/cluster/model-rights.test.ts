@@ -6,5 +6,6 @@ import { cases } from '../seed.js';
 
 const hosts = useCluster(rightsSettings(true), PRODUCTION_TIMING);
 
-it('three nodes follow changes of rules, users and bans', () =>
-  expectRightsPrograms({ nodes: hosts.map(({ broker }) => broker), takesWider: true }, 'a few', cases(4)));
+it('three nodes follow changes of rules, users and bans', { tags: 'long' }, () =>
+  expectRightsPrograms({ nodes: hosts.map(({ broker }) => broker), takesWider: true }, 'a few', cases(4)),
+);

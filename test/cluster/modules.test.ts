@@ -118,8 +118,9 @@ describe('the backends', () => {
   });
 });
 
-it('generated programs behave like the model', () =>
-  expectPrograms(clusterOf(frontends), 'modules', cases(10)));
+it('generated programs behave like the model', { tags: 'long' }, () =>
+  expectPrograms(clusterOf(frontends), 'modules', cases(10)),
+);
 
 describe('the death', () => {
   it('of any one backend loses nothing acknowledged', async () => {
@@ -163,7 +164,7 @@ describe('the death', () => {
     await expectWhole(all());
   });
 
-  it('of all backends does not stop live messages, and /readyz reports it', async () => {
+  it('of all backends does not stop live messages, and /readyz reports it', { tags: 'long' }, async () => {
     const topic = unique('none/');
     const [reader, writer] = [await client(0), await client(1)];
     await reader.subscribe(topic, { qos: 1 });

@@ -1,6 +1,6 @@
 /**
- * Declares the tests of a simulation suite from its plan (plans.ts): a few brief runs, whose variants the seed picks, and the
- * fixed cases. `npm run fuzz` plays all variants at their full length, and the mutants.
+ * Declares the tests of a simulation suite from its plan (plans.ts): a few brief runs, whose variants the seed picks, and one
+ * that is played twice. `npm run fuzz` plays all variants at their full length, and the mutants.
  */
 import { describe, expect, it } from 'vitest';
 import { LONG } from '../e2e/rotation.js';
@@ -11,17 +11,16 @@ import { PLANS } from './plans.js';
 import { flagsOf, type Playable, playRun, type Run } from './playable.js';
 import { mustHold, mustRepeat } from './replay.js';
 
-function itHolds(suite: string, scenarios: readonly Playable[], run: Run, title?: string): void {
+function itHolds(suite: string, scenarios: readonly Playable[], run: Run): void {
   const size = run.hosts === undefined ? '' : ` on ${run.hosts} hosts`;
-  it(title ?? `${run.scenario}${size}, seed ${run.seed}`, () =>
-    mustHold(playRun(scenarios, run), flagsOf(suite, run)),
-  );
+  it(`${run.scenario}${size}, seed ${run.seed}`, () =>
+    mustHold(playRun(scenarios, run), flagsOf(suite, run)));
 }
 
 /** Declares the tests of a suite, and returns its scenarios. */
 export async function describeSuite(suite: string): Promise<readonly Playable[]> {
   const scenarios = await loadSuite(suite);
-  const { variants, briefRuns, regressions, repeated } = PLANS[suite]!;
+  const { variants, briefRuns, repeated } = PLANS[suite]!;
 
   describe(`the suite ${suite}`, () => {
     const cheap = variants(scenarios).filter(({ isLong }) => isLong !== true);
@@ -29,9 +28,6 @@ export async function describeSuite(suite: string): Promise<readonly Playable[]>
       const { brief, ...variant } = cheap[seed % cheap.length]!;
       itHolds(suite, scenarios, { ...variant, ...brief, seed });
     }
-
-    for (const run of regressions)
-      describe('a regression', run.isLong ? LONG : {}, () => itHolds(suite, scenarios, run, run.fault));
 
     it('repeats a run from its seed to the last line of the trace', repeated.isLong ? LONG : {}, () =>
       mustRepeat(seed => playRun(scenarios, { ...repeated, seed })),

@@ -192,10 +192,7 @@ export interface KvPlay {
   readonly isEncoded?: boolean;
 }
 
-/**
- * These timings are slower than the defaults, which the suite `ranges` uses, because the fixed seeds were found with
- * them.
- */
+/** These timings are slower than the defaults, which the suite `ranges` covers. */
 const TIMING = { heartbeatMs: 500, electionTimeoutMinMs: 1_500, electionTimeoutMaxMs: 2_500 };
 
 /** Draws the settings of the world from the seed. */

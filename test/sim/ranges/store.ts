@@ -16,7 +16,6 @@ import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { RangeDisk } from './disk.js';
-import { frameSize } from './frame-size.js';
 import { Gossip, type Parcel } from './gossip.js';
 import { LEDGER, LedgerRange, LedgerWriter, WHOLE_LEDGER } from './ledger.js';
 import type { RangeWorld } from './world.js';
@@ -236,8 +235,7 @@ export class RangeStoreNode implements Process {
 
   #sendFrame(store: number, frame: Uint8Array): void {
     const to = this.world.nodeOf(store);
-    if (to !== undefined)
-      this.#post(to, { kind: 'frame', from: this.store.id, bytes: frame }, frameSize(frame));
+    if (to !== undefined) this.#post(to, { kind: 'frame', from: this.store.id, bytes: frame }, frame.length);
   }
 
   /** Discards the disk for good, so that the next process starts as a new store. */

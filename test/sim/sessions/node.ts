@@ -13,7 +13,6 @@ import { StoreRanges } from '../../../src/store/store.js';
 import { hashKeys } from '../../../src/topic/hash.js';
 import type { Process, SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
-import { frameSize } from '../ranges/frame-size.js';
 import { Gossip, type GossipEntry } from '../ranges/gossip.js';
 import { Killed, NodeDisk } from './disk.js';
 import { Front, PEER } from './front.js';
@@ -222,7 +221,7 @@ export class StoreNode implements Process {
   }
 
   #post(to: SimNode, parcel: Parcel): void {
-    const bytes = parcel.kind === 'frame' ? Math.min(frameSize(parcel.bytes), FRAME_BYTES_MAX) : 100;
+    const bytes = parcel.kind === 'frame' ? Math.min(parcel.bytes.length, FRAME_BYTES_MAX) : 100;
     this.world.network.send(this.node, to.address, 'datagram', parcel, bytes);
   }
 

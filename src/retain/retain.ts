@@ -308,7 +308,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.placements.reset(reader);
   }
 
-  setLevel(version: number): void {
+  setVersion(version: number): void {
     this.replay = replayOf(version);
   }
 

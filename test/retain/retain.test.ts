@@ -3,6 +3,8 @@ import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { writeMessage } from '../../src/contract/message.js';
+import { WILL_ID_MIN, writeDeduplicationId } from '../../src/contract/will.js';
+import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 import { cases } from '../seed.js';
@@ -28,6 +30,19 @@ function byLevel(a: string, b: string): number {
 }
 
 describe('retained messages', () => {
+  it.each([
+    [5, 'second'],
+    [6, 'first'],
+  ])('with equal deduplication ids leave a range of version %i with the %s one', (version, kept) => {
+    const [store] = new StoreCluster(1, version).stores;
+    for (const payload of ['first', 'second'])
+      store.call(1, OP.RETAIN_SET, writer => {
+        setRequest('t', payload)(writer);
+        writeDeduplicationId(writer, WILL_ID_MIN);
+      });
+    expect(page(store, 't').messages.map(({ payload }) => `${payload}`)).toEqual([kept]);
+  });
+
   it('are set, replaced and cleared', () => {
     const store = new StoreHarness();
     const { retain } = store.ranges;

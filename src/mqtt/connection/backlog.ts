@@ -2,7 +2,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { copyRange, Extent, join, Piece } from './extent.js';
 import { type OutputMemory, SHARED_BYTES_MIN } from './output-memory.js';
 import type { Peer } from './transport.js';
-import { COPIED_BYTES_MAX } from './write-buffers.js';
+import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /** From this length on, bytes cost less as a part of `writev` than as a copy. */
 export const PART_BYTES_MIN = 2048;
@@ -49,7 +49,7 @@ export class Backlog {
   private chunk: Buffer = NO_BYTES;
   private chunkUsed = 0;
   /** The write buffer of the unfinished write. */
-  private lent: Buffer | null = null;
+  private lent: WriteBuffer | null = null;
   /** The slab to which the planned write refers. */
   private slab: Buffer | null = null;
 
@@ -136,7 +136,7 @@ export class Backlog {
   }
 
   /** Records an unfinished write, and the write buffer that it uses. */
-  block(lent: Buffer | null): void {
+  block(lent: WriteBuffer | null): void {
     this.isBlocked = true;
     this.lent = lent;
   }
@@ -155,8 +155,11 @@ export class Backlog {
     const parts: Buffer[] = [];
     for (let i = 0, at = 0; steps[i] !== 0; i++) {
       const step = steps[i]!;
-      if (step > 0) parts.push(this.takeView(step));
-      else parts.push(this.takeCopy(-step === copiedBytes ? copied! : copied!.subarray(at, (at -= step))));
+      if (step > 0) parts.push(this.takeView(i, step));
+      else {
+        parts.push(this.takeCopy(memory.parts.view(i, copied!.bytes, at, -step)));
+        at -= step;
+      }
     }
     const pending = parts.length === 1 ? peer.write(parts[0]!) : peer.writev!(parts);
     if (pending > 0) {
@@ -206,11 +209,11 @@ export class Backlog {
     return copiedBytes;
   }
 
-  private takeView(length: number): Buffer {
+  private takeView(index: number, length: number): Buffer {
     const range = this.ranges[this.head]!;
     const start = range.start + this.skipped;
     this.advance(range, length);
-    return range.buffer.subarray(start, start + length);
+    return this.memory.parts.view(index, range.buffer, start, length);
   }
 
   /** Fills `target` with the next bytes and their packet ids. An id may lie across either end. */

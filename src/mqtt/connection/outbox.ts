@@ -12,7 +12,7 @@ import { Backlog, PART_BYTES_MIN, WRITE_BYTES_MIN } from './backlog.js';
 import { Extent, join } from './extent.js';
 import { OutputMemory } from './output-memory.js';
 import type { Peer } from './transport.js';
-import { COPIED_BYTES_MAX } from './write-buffers.js';
+import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /**
  * The first extents of each turn are reused. Small turns then allocate nothing, and leave no references from old
@@ -64,7 +64,7 @@ export class Outbox {
   /** True if the extents or the patches have reached their limit. */
   private isFull = false;
   /** The write buffer that holds the path to `joinedTail`. The next writer often has the same path. */
-  private joined: Buffer | null = null;
+  private joined: WriteBuffer | null = null;
   private joinedTail: Extent | null = null;
   private budgetBytes = BUDGET_BYTES;
   /** The writers whose backlog waits for the budget of a later turn. */
@@ -199,19 +199,20 @@ export class Outbox {
     const { buffers, patches } = this.memory;
     if (this.joinedTail !== tail) {
       if (this.joined !== null) buffers.give(this.joined);
-      this.joined = join(tail, buffers.take(tail.total));
+      this.joined = buffers.take(tail.total);
+      join(tail, this.joined.bytes);
       this.joinedTail = tail.shared ? tail : null;
     }
-    const bytes = this.joined!;
-    patches.swap(lastPatch, bytes);
+    const { bytes } = this.joined!;
+    if (lastPatch !== 0) patches.swap(lastPatch, bytes);
     this.writes++;
     this.bytes += bytes.length;
     if (peer.write(bytes) > 0) {
+      this.openBacklog(writer, peer).block(this.joined);
       this.joined = this.joinedTail = null;
-      this.openBacklog(writer, peer).block(bytes);
       return;
     }
-    if (tail.shared) patches.swap(lastPatch, bytes);
+    if (lastPatch !== 0 && tail.shared) patches.swap(lastPatch, bytes);
     if (writer.starved) this.writable.push(writer);
   }
 
@@ -321,8 +322,9 @@ export class Outbox {
     this.ending.delete(writer);
   }
 
-  /** Destroys the sockets of closed writers that have not taken their backlog in time. */
+  /** Frees remembered views, and destroys the sockets of closed writers that have not taken their backlog in time. */
   tick(): void {
+    this.memory.parts.clear();
     for (const [writer, ticks] of this.ending) {
       this.ending.set(writer, ticks - 1);
       if (ticks > 0) continue;

@@ -2,6 +2,7 @@ import { type Extent, Piece } from './extent.js';
 import { IdPatches } from './id-patches.js';
 import { ReceiveMemory } from './receive-memory.js';
 import { WriteBuffers } from './write-buffers.js';
+import { WriteParts } from './write-parts.js';
 
 /** Connections share bytes from this length on. A reference to fewer would cost about as much as their copy. */
 export const SHARED_BYTES_MIN = 512;
@@ -15,6 +16,7 @@ export class OutputMemory {
   readonly received = new ReceiveMemory();
   readonly patches = new IdPatches();
   readonly buffers = new WriteBuffers();
+  readonly parts = new WriteParts();
   /** Holds small packets, and the headers of large ones. No transport ever gets a view of it. */
   encoded: Buffer = Buffer.allocUnsafeSlow(ENCODED_BYTES_MIN);
   /** Changes whenever `encoded` may be overwritten. An offset is valid only for the same page, which is never 0. */
@@ -44,6 +46,7 @@ export class OutputMemory {
     const { buffer, start, end, kept } = extent;
     const length = end - start;
     if (kept !== null || length < SHARED_BYTES_MIN || buffer === this.encoded) return kept;
+    if (buffer === this.received.bytes) return null;
     if (length < LARGE_BYTES && length * 2 < buffer.buffer.byteLength) return null;
     return this.received.contains(buffer) ? null : (extent.kept = Piece.holding(buffer, start, end));
   }

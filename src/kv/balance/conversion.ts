@@ -30,7 +30,7 @@ export const conversion: Balancer = {
       // The balancer of a leader with release 0.3.0 may be stopped, so its followers propose the entry.
       const leaderVersion = leaders.of(replica.range)?.status.version ?? RANGE_VERSION;
       const isHeld = mustMerge && serviceOf(replica) === SERVICE.SESSIONS;
-      if (!isHeld && (replica.leads || leaderVersion < RANGE_VERSION))
+      if (!isHeld && (replica.leads || leaderVersion <= RANGE_VERSION_MIN))
         return { kind: 'raise', range: replica.range, version: RANGE_VERSION_MIN };
     }
     return mergeStep(input, (_, upper) => (beginsInOldTenant(upper) ? 0 : undefined));

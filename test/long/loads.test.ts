@@ -5,6 +5,7 @@ import { TRANSPORTS } from '../e2e/client/wire.js';
 import { PRODUCTION_TIMING, useCluster } from '../e2e/cluster-host.js';
 import { drawLoad, FIXED_LOADS, MEMORY_BYTES_MAX, PACKET_BYTES_MAX } from '../model/loads/load.js';
 import { playLoad } from '../model/loads/play.js';
+import { lacksProc } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
 
 const SETTINGS = { 'node.memoryBytesMax': MEMORY_BYTES_MAX, 'limits.packetBytesMax': PACKET_BYTES_MAX };
@@ -22,12 +23,12 @@ function playLoads(prefix: string, count: number, nodeCount: number, nodes: () =
 }
 
 // The loads keep all cores busy, so shortened time-outs would refuse their messages.
-describe('loads on one node', () => {
+describe.skipIf(lacksProc())('loads on one node', () => {
   const broker = useBroker({ set: SETTINGS, transports: TRANSPORTS, env: PRODUCTION_TIMING });
   playLoads('lone', cases(7), 1, () => [broker]);
 });
 
-describe('loads on three nodes', () => {
+describe.skipIf(lacksProc())('loads on three nodes', () => {
   const hosts = useCluster(SETTINGS, PRODUCTION_TIMING, 3, TRANSPORTS);
   playLoads('cluster', cases(3), 3, () => hosts.map(({ broker }) => broker));
 });

@@ -16,6 +16,11 @@ export const PRESSURE = {
 const SHARES = [0, 0.6, 0.7, 0.8, 0.9];
 /** Below this share of buffers, messages are not what fills the memory, and slowing them would free none. */
 const BUFFER_SHARE_MIN = 1 / 8;
+/** Buffers grow quickly if they have just taken both these shares, of the memory that is not resident and of the limit. */
+const GROWTH_SHARE_OF_REST = 1 / 4;
+const GROWTH_SHARE_MIN = 1 / 32;
+/** Publishers may fill this share of the limit. The rest is for the input that was read before they were paused. */
+const FILLED_SHARE_MAX = 0.95;
 
 export interface MemoryLimit {
   readonly bytes: number;
@@ -30,6 +35,8 @@ export interface MemoryUsage {
   /** The JavaScript heaps, and an estimate of the native memory of threads and connections. */
   readonly stateBytes: number;
   readonly bufferBytes: number;
+  /** The part of the buffers that the last seconds have added. */
+  readonly grownBytes: number;
 }
 
 /**
@@ -42,20 +49,42 @@ export function usedBytesOf({ residentBytes, stateBytes, bufferBytes }: MemoryUs
 
 /** Returns the level of PRESSURE for a usage. */
 export function pressureOf(usage: MemoryUsage, limit: MemoryLimit): number {
-  const share = usedBytesOf(usage) / limit.bytes;
-  const level = SHARES.findLastIndex(from => share >= from);
-  if (level === PRESSURE.NO_CONNECTIONS && limit.isConfigured) return level;
-  const holdsMessages = usage.bufferBytes >= limit.bytes * BUFFER_SHARE_MIN;
-  return holdsMessages ? level : PRESSURE.NONE;
+  return Math.max(pressureOfUse(usage, limit), pressureOfGrowth(usage, limit));
+}
+
+function pressureOfUse(usage: MemoryUsage, { bytes, isConfigured }: MemoryLimit): number {
+  const level = levelAt(usedBytesOf(usage) / bytes);
+  if (level === PRESSURE.NO_CONNECTIONS && isConfigured) return level;
+  return usage.bufferBytes >= bytes * BUFFER_SHARE_MIN ? level : PRESSURE.NONE;
+}
+
+/**
+ * One thread cannot reuse what malloc keeps for another. While buffers grow quickly, all resident memory therefore counts,
+ * but only for the measures that lose nothing.
+ */
+function pressureOfGrowth({ residentBytes, grownBytes }: MemoryUsage, { bytes }: MemoryLimit): number {
+  const quickBytes = Math.max((bytes - residentBytes) * GROWTH_SHARE_OF_REST, bytes * GROWTH_SHARE_MIN);
+  if (grownBytes < quickBytes) return PRESSURE.NONE;
+  return Math.min(levelAt(residentBytes / bytes), PRESSURE.SLOW_PUBLISHERS);
+}
+
+function levelAt(share: number): number {
+  return SHARES.findLastIndex(from => share >= from);
+}
+
+/** Returns the memory that publishers may still fill. */
+export function freeBytesOf(usage: MemoryUsage, limit: MemoryLimit): number {
+  const isShort = pressureOf(usage, limit) >= PRESSURE.SLOW_PUBLISHERS;
+  return limit.bytes * FILLED_SHARE_MAX - (isShort ? usage.residentBytes : usedBytesOf(usage));
 }
 
 /** One thread's view of the node's memory. */
 export interface MemoryGauge {
-  /** The level of PRESSURE and the memory left below the limit, at the last measurement. */
+  /** The results of `pressureOf` and `freeBytesOf` at the last measurement. */
   readonly pressure: number;
   readonly freeBytes: number;
   /** Called after each measurement. */
   onMeasured: (() => void) | undefined;
-  /** Measures again, which takes some ten microseconds, and may collect garbage. */
+  /** Measures again, which reads a file of /proc and may collect garbage. */
   measure(): void;
 }

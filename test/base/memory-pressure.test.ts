@@ -14,8 +14,27 @@ it.each([
   ['connections take much', 850, 830, 20, NONE, NONE],
   ['connections take nearly all', 950, 930, 20, NO_CONNECTIONS, NONE],
 ])('finds the pressure on a setting and on a container when %s', (_, resident, state, buffers, ...levels) => {
-  const usage = { residentBytes: resident * MIB, stateBytes: state * MIB, bufferBytes: buffers * MIB };
+  const usage = {
+    residentBytes: resident * MIB,
+    stateBytes: state * MIB,
+    bufferBytes: buffers * MIB,
+    grownBytes: 0,
+  };
   expect([true, false].map(isConfigured => pressureOf(usage, { bytes: 1000 * MIB, isConfigured }))).toEqual(
     levels,
   );
+});
+
+it('counts all resident memory while buffers grow quickly, but then only slows down', () => {
+  const at = (residentBytes: number, grownBytes: number) =>
+    pressureOf(
+      { residentBytes, stateBytes: 100, bufferBytes: 100, grownBytes },
+      { bytes: 1000, isConfigured: true },
+    );
+  expect([at(650, 50), at(650, 100), at(950, 20), at(950, 50)]).toEqual([
+    NONE,
+    NO_READ_AHEAD,
+    NONE,
+    SLOW_PUBLISHERS,
+  ]);
 });

@@ -10,8 +10,10 @@ import { threadId } from 'node:worker_threads';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
+  freeBytesOf,
   type MemoryGauge,
   type MemoryLimit,
+  type MemoryUsage,
   PRESSURE,
   pressureOf,
   usedBytesOf,
@@ -42,6 +44,8 @@ const GARBAGE_SHARE = 1 / 32;
 /** It also collects this often, because buffers die without any growth, but for at most this share of its time. */
 const COLLECT_MS = 500;
 const COLLECT_TIME_SHARE = 1 / 20;
+/** In each second, buffers of this share of the limit stop counting as recent growth. */
+const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
 const REFUSE_AFTER_MS = 1000;
 
@@ -78,6 +82,9 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private bufferBytes = 0;
   /** The least size of this thread's buffers since its last collection. */
   private survivingBytes = 0;
+  /** The buffers of all threads that do not count as recent growth. */
+  private settledBytes = 0;
+  private measuredMs = 0;
   private collectAtMs = 0;
   private refuseAtMs = Number.POSITIVE_INFINITY;
 
@@ -100,21 +107,27 @@ export class MemoryWatch implements MemoryGauge, Closable {
 
   measure(): void {
     const { limit, words } = this.input;
-    this.publishUsage();
-    const usage = {
-      residentBytes: anonymousBytes(),
-      stateBytes: this.sum(STATE),
-      bufferBytes: this.sum(BUFFERS),
-    };
+    const usage = this.readUsage();
     const level = pressureOf(usage, limit);
     const nowMs = monotonicMs();
     if (level < PRESSURE.NO_CONNECTIONS) this.refuseAtMs = Number.POSITIVE_INFINITY;
     else this.refuseAtMs = Math.min(this.refuseAtMs, nowMs + REFUSE_AFTER_MS);
     this.pressure = nowMs < this.refuseAtMs ? Math.min(level, PRESSURE.NO_BUFFERING) : level;
-    this.freeBytes = limit.bytes - usedBytesOf(usage);
+    this.freeBytes = freeBytesOf(usage, limit);
     if (this.pressure > Atomics.load(words, PEAK)) Atomics.store(words, PEAK, this.pressure);
     if (level > PRESSURE.NONE && this.ownsHeap) this.collectIfDue(nowMs);
     this.onMeasured?.();
+  }
+
+  private readUsage(): MemoryUsage {
+    this.publishUsage();
+    const bufferBytes = this.sum(BUFFERS);
+    const nowMs = monotonicMs();
+    const settlingBytes = (this.input.limit.bytes * SETTLING_SHARE * (nowMs - this.measuredMs)) / 1000;
+    this.settledBytes = Math.min(bufferBytes, this.settledBytes + settlingBytes);
+    this.measuredMs = nowMs;
+    const grownBytes = bufferBytes - this.settledBytes;
+    return { residentBytes: anonymousBytes(), stateBytes: this.sum(STATE), bufferBytes, grownBytes };
   }
 
   private publishUsage(): void {
@@ -158,7 +171,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const { limit, words } = this.input;
     const { values } = this.counters;
     values[MEMORY_LIMIT_BYTES] = limit.bytes;
-    values[MEMORY_USED_BYTES] = limit.bytes - this.freeBytes;
+    values[MEMORY_USED_BYTES] = usedBytesOf(this.readUsage());
     values[MEMORY_PRESSURE] = Atomics.exchange(words, PEAK, this.pressure);
   }
 

@@ -1,4 +1,5 @@
 import type { Env } from '../../base/env.js';
+import { PRESSURE } from '../../base/memory-pressure.js';
 import type { FullQueue } from '../../contract/events.js';
 import type { Alarm } from './reports.js';
 
@@ -118,7 +119,7 @@ export class Alarms {
   private setMemory(readings: readonly MemoryReading[], pressure: number): void {
     const problem = pressureProblem(pressure) ?? memoryProblem(readings);
     if (!this.raised.has('memory')) this.loggedPressure = pressure;
-    if (pressure > this.loggedPressure) {
+    if (pressure > Math.max(this.loggedPressure, PRESSURE.NO_READ_AHEAD)) {
       this.loggedPressure = pressure;
       this.env.log.warn({ alarm: 'memory', ...problem }, 'an alarm has become more severe');
     }
@@ -153,7 +154,7 @@ function diskProblem({ dataDir, freeBytes, totalBytes, isFull }: DiskReading): P
 }
 
 function pressureProblem(pressure: number): Problem | undefined {
-  if (pressure === 0) return undefined;
+  if (pressure < PRESSURE.SLOW_PUBLISHERS) return undefined;
   const measures = MEASURES.slice(0, pressure)
     .join(', ')
     .replace(/, (?!.*,)/, ' and ');

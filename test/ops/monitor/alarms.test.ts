@@ -80,7 +80,7 @@ it('the metric has a label for each alarm', () => {
 
 it('names the measures against memory pressure, and logs each higher level once', () => {
   const { alarms, lines } = watch();
-  for (const memoryPressure of [0, 1, 1, 2, 1, 2]) alarms.update({ ...WELL, memoryPressure });
+  for (const memoryPressure of [0, 1, 2, 3, 2, 3, 2]) alarms.update({ ...WELL, memoryPressure });
   expect(lines).toEqual(['memory: an alarm is raised', 'memory: an alarm has become more severe']);
   expect(alarms.list[0]!.what).toContain('reads no stored messages ahead and slows down publishers.');
 });

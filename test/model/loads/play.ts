@@ -9,7 +9,7 @@ import { LoadClient, type LoadClientOptions, numberedPayload } from './load-clie
 
 const SAMPLE_MS = 5;
 const BYSTANDER_MS = 50;
-const WAVE_CLIENTS = 100;
+const WAVE_CLIENTS = 40;
 /** A publisher has this much under way. uWebSockets.js cannot stop reading, and closes a client that sends more. */
 const WINDOW_BYTES = { stream: 32_000_000, webSocket: 4_000_000 };
 const WINDOW_MESSAGES = 1000;

@@ -10,6 +10,7 @@ import type { Question } from './routing/route-cache.js';
 import type { LocalGroup, TopicGroup } from './routing/shared-group.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import type { RetainedInserts } from './session/retained-inserts.js';
+import type { RetainedLookups } from './session/retained-lookups.js';
 import type { Session } from './session/session.js';
 import type { TenantAccount } from './tenants/account.js';
 
@@ -186,6 +187,8 @@ export class Tenant {
   retainStore = 0;
   /** The tenant's usage and quotas. Null until a client, the API or a stored will has needed them on this shard. */
   account: TenantAccount | null = null;
+  /** Null until a session has subscribed. */
+  retainedLookups: RetainedLookups | null = null;
   /** Null until a persistent session has found a retained message. */
   retainedInserts: RetainedInserts | null = null;
   /** True if the last search for idle tenants found the tenant unused, and no topic was looked up since. */

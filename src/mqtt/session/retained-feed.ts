@@ -1,9 +1,7 @@
-import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
-import { OP, STATUS, type Status } from '../../contract/contract.js';
-import { readPageCount, writeLookup } from '../../contract/retain.js';
+import { NO_BYTES } from '../../base/bytes.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import { matches } from '../../topic/topic.js';
 import { countDenied } from '../auth/read-acl.js';
-import { callback } from '../peers/caller.js';
 import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
 import { hashOfPayload } from './copy-balance.js';
@@ -11,12 +9,11 @@ import { isLivePart, isStoredPart } from './handover.js';
 import type { QueueMark } from './inbox-consumer.js';
 import { canDeliverNow, deliverRetained } from './publish-out.js';
 import { RetainedInserts } from './retained-inserts.js';
-import { readFilterPage } from './retained-page.js';
+import { type FilterPage, type PageReader, RetainedLookups } from './retained-lookups.js';
 import type { Session } from './session.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
 const PAGE_MESSAGES = 128;
-const PAGE_BYTES = 256 * 1024;
 /** A page holds at most `queueMessagesMax` divided by this number. */
 const QUEUE_DIVISOR = 4;
 /** One lookup holds at most this many filters, and ends once they exceed this many characters. */
@@ -77,7 +74,7 @@ interface Found {
  * the live copy passes through the inbox and the retained one does not, the page also waits for the inbox's queue.
  * With No Local, the feed also skips a message that the session itself has published in the meantime [MQTT-3.8.3-3].
  */
-export class RetainedFeed {
+export class RetainedFeed implements PageReader {
   private readonly session: Session;
   private readonly messagesMax: number;
   /** The subscriptions that have not been looked up yet, by filter, in order. */
@@ -225,48 +222,32 @@ export class RetainedFeed {
     }
     if (!canDeliverNow(session, current[0]!.subscription.qos)) return;
     this.isAwaitingPage = true;
-    const { router, tenant } = session;
-    const call = callback(
-      (status, body) => this.onPage(status, body),
-      () => this.onLost(),
-    );
+    const { shard, tenant } = session;
     const { messagesMax, cursor } = this;
-    const request = {
-      tenant: tenant.name,
-      nowMs: session.shard.wallMs(),
-      messagesMax,
-      bytesMax: PAGE_BYTES,
-      cursor,
-    };
     const filters = current.map(({ subscription }) => subscription.filter);
-    writeLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);
-    router.caller.send(tenant.retainStore);
+    tenant.retainedLookups ??= new RetainedLookups(shard, tenant);
+    tenant.retainedLookups.request({ filters, messagesMax, cursor }, this);
   }
 
   /** Requests the page again after the store thread died. Its replacement has the same messages. */
-  private onLost(): void {
+  onLost(): void {
     this.isAwaitingPage = false;
     this.pump();
   }
 
-  private onPage(status: Status, reply: ByteReader): void {
+  onPage(status: Status, pages: readonly FilterPage[]): void {
     this.isAwaitingPage = false;
     const { current, session } = this;
     if (session.ended) return;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
     const page: Found[] = [];
-    let done = current.length;
-    let next: Buffer | undefined;
-    if (status === STATUS.OK) {
-      done = readPageCount(reply);
-      for (const start of current.slice(0, done)) {
-        const { subscription } = start;
-        const { messages, cursor } = readFilterPage(reply);
-        if (messages.length > 0) (this.starts ??= new WeakMap()).set(subscription, start);
-        for (const publication of messages) page.push({ publication, subscription });
-        next = cursor;
-      }
+    for (const [at, { messages }] of pages.entries()) {
+      const { subscription } = current[at]!;
+      if (messages.length > 0) (this.starts ??= new WeakMap()).set(subscription, current[at]!);
+      for (const publication of messages) page.push({ publication, subscription });
     }
+    const done = status === STATUS.OK ? pages.length : current.length;
+    const next = pages.at(-1)?.cursor;
     const goesOn = next !== undefined && this.isLive(current[done - 1]!.subscription);
     this.cursor = goesOn ? next! : NO_BYTES;
     this.current = current.slice(goesOn ? done - 1 : done);

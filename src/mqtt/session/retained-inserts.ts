@@ -43,7 +43,7 @@ export class RetainedInserts implements Source {
   private readonly waiting = new Fifo<Insert>();
   /** The buffers of the large messages that were inserted. */
   private readonly inserted = new WeakSet<Buffer>();
-  /** The latest unsent insert for each buffer. Equal large messages have the same buffer (retained-page.ts). */
+  /** The latest unsent insert for each buffer. Equal large messages have the same buffer (retained-lookups.ts). */
   private readonly latest = new Map<Buffer, Insert>();
   private readonly unanswered = new Map<Publication, readonly Recipient[]>();
   private unansweredBytes = 0;

@@ -39,6 +39,7 @@ describe('a fleet', () => {
     broker.pump();
     broker.advance(200);
     expect(Math.round(backlogBytes(devices) / FIRMWARE.length)).toBeOneOf([1, 2, 3]);
+    expect(broker.asked.get(OP.RETAIN_LOOKUP)).toBe(2);
     expect(broker.asked.get(OP.INBOX_INSERT) ?? 0).toBeLessThanOrEqual(3);
     for (const device of devices) {
       device.take('suback');
@@ -52,7 +53,7 @@ describe('a fleet', () => {
     broker = new Broker();
     broker.connect().publish('firmware', FIRMWARE, { qos: 1, retain: true });
     const devices = fleet(20);
-    for (const device of devices) device.sendSubscribe('firmware', { qos: 1 });
+    for (const device of devices) device.sendSubscribe(['firmware', device.clientId], { qos: 1 });
     while (!broker.asked.has(OP.RETAIN_LOOKUP)) for (const peer of broker.peers) broker.turn(peer);
     for (const _ of devices) broker.turn(broker.storePeer);
     expect(broker.mesh.mesh(broker.storePeer).port(1)!.depthBytes).toBeLessThan(5 * FIRMWARE.length);

@@ -13,7 +13,7 @@ function viewOf(version: 3 | 4 | 5, packet: Buffer): PublishView {
   const { decoder, sink } = connected(version);
   let seen: PublishView | null = null;
   sink.onPublish = view => {
-    seen = Object.assign(new PublishView(), view);
+    seen = { ...view } as PublishView;
   };
   decoder.receive(packet, sink);
   expect(sink.events).toEqual([]);

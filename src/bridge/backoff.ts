@@ -36,13 +36,13 @@ export class Backoff {
   }
 
   /** Begins a wait. Its random part keeps many bridges from returning at once. */
-  onFailed(): void {
+  onFailed(waitMsMin = 0): void {
     const { reconnectMinMs, reconnectMaxMs } = this.settings;
     const nowMs = this.env.clock.monotonicMs();
     if (nowMs - this.connectedAtMs >= STABLE_MS) this.reset();
     this.connectedAtMs = Number.POSITIVE_INFINITY;
     const longestMs = backoffMs(reconnectMinMs, reconnectMaxMs, ++this.failures);
     const share = 0.5 + this.env.random.u32() / 2 ** 33;
-    this.dueMs = nowMs + Math.max(reconnectMinMs, longestMs * share);
+    this.dueMs = nowMs + Math.max(waitMsMin, reconnectMinMs, longestMs * share);
   }
 }

@@ -6,7 +6,8 @@
  *   and a move to another node therefore repeat messages, and lose none.
  * - The target gets one batch at a time, and a failed one is repeated before any later message, so the order holds. The
  *   next batch is encoded meanwhile.
- * - A target that rejects a batch gets smaller ones, until a single record is to blame. Only then is it given up.
+ * - A target that rejects a batch gets smaller ones, until it rejects a single record. triage.ts then decides whether the
+ *   record or the target is at fault. Its probes are the only exception to the order.
  * - Memory is bounded. Stored messages stay in their queue while the sink is full, and others are dropped and counted.
  */
 import type { Env } from '../base/env.js';
@@ -17,17 +18,36 @@ import type { BridgeSettings } from '../config/bridges.js';
 import { type BridgeDrop, type BridgeStatus, noFlowCounts, shownUrl } from '../contract/bridges.js';
 import type { Publication } from '../mqtt/publish/publication.js';
 import { Backoff } from './backoff.js';
+import { BatchLimits } from './batch-limits.js';
 import { SEE_BRIDGES } from './forecast.js';
 import { Reporter } from './reporter.js';
 import { encodeBatch, NUMBER_BITS, type Numbered } from './sink-record.js';
+import { type Candidate, LONE_MS, Triage } from './triage.js';
+
+interface Problem {
+  readonly why: string;
+  readonly remedy?: string | undefined;
+  /** The positions of the records that the target has stored nevertheless. */
+  readonly stored?: ReadonlySet<number>;
+}
+
+/** A record of the batch may be at fault, or the batch is too large as a whole. */
+interface Rejection extends Problem {
+  readonly kind: 'rejected';
+  readonly isTooLarge?: boolean;
+  /** True if the error does not say that the data is wrong, as with the HTTP status 500. */
+  readonly isAmbiguous?: boolean;
+}
+
+/** The target or the settings are at fault, so the same records may succeed later. */
+interface Failure extends Problem {
+  readonly kind: 'failed';
+  readonly isTimeout?: boolean;
+  readonly retryAfterMs?: number | undefined;
+}
 
 /** A target's answer to a batch. */
-export type Outcome =
-  | { readonly kind: 'stored' }
-  /** The batch has a record that the target can never take, or is too large as a whole. */
-  | { readonly kind: 'rejected'; readonly why: string; readonly isTooLarge?: boolean }
-  /** The target or the settings are at fault, so the same records may succeed later. */
-  | { readonly kind: 'failed'; readonly why: string; readonly remedy?: string | undefined };
+export type Outcome = { readonly kind: 'stored' } | Rejection | Failure;
 
 export interface Write {
   readonly url: string;
@@ -35,6 +55,8 @@ export interface Write {
   readonly batch: Uint8Array;
   /** True if the batch before is still under way. This one is then written only if that one is stored. */
   readonly isPipelined: boolean;
+  /** True after a pause, when the URL or the files with the secrets may have changed. */
+  readonly reconnects: boolean;
 }
 
 export interface SinkMessage {
@@ -56,19 +78,22 @@ export interface SinkOptions {
   onStateChanged(): void;
 }
 
-interface Item extends Numbered {
+interface Item extends Numbered, Candidate {
   readonly message: SinkMessage;
   readonly bytes: number;
   /** The connection of the local session through which a stored message came. */
   readonly connection: number;
+  /** The number of times that the target has rejected the message alone. */
+  attempts: number;
 }
 
 /** The sink takes stored messages up to this many batches. */
-export const BATCHES_HELD = 4;
+const BATCHES_HELD = 4;
 /** The messages that are not stored may take this much memory, unless `queueBytesMax` is lower. */
 const UNSTORED_BYTES_MAX = 64 * 1024 * 1024;
-/** A batch that was too large limits the later ones for this long, after which the target's limit may have been raised. */
-const TOO_LARGE_MS = 600_000;
+/** A sink that finds no message that its target takes reads this far ahead, however small its batches are. */
+const SEARCH_MESSAGES = 16_000;
+const SEARCH_BYTES = 64 * 1024 * 1024;
 
 export class Sink {
   private readonly options: SinkOptions;
@@ -82,17 +107,24 @@ export class Sink {
   private readonly unstored = { messages: 0, bytes: 0 };
   /** The batches that were passed to `write` and have no outcome, at most two. */
   private readonly underWay: Item[][] = [];
-  private isFailing = false;
-  /** Halves with each rejected batch, and doubles with each stored one. */
-  private batchMessages: number;
-  private tooLarge = { batchBytes: 0, untilMs: 0 };
+  private readonly limits: BatchLimits;
+  private readonly triage: Triage<Item>;
+  /** The reason for the last pause, until the sink makes progress again. */
+  private problem: Problem | undefined;
+  private hasProgressed = false;
+  private reconnects = false;
+  /** The time at which the target began with the oldest batch under way. */
+  private startedMs = 0;
+  private lingerMs: number;
+  private lingerDueMs = 0;
+  /** The end of the triage's wait for a further message, or 0. */
+  private loneDueMs = 0;
   private checkDueMs = 0;
   private urlIndex = 0;
   private connection = 0;
   private lastNumber: number;
   /** Undefined until the local session has first connected or failed. A sink that is not durable needs none. */
   private local: { readonly isReady: boolean; readonly problem?: string | undefined } | undefined;
-  private lastOutcome: Outcome | undefined;
 
   constructor(options: SinkOptions) {
     const { name, settings, env, onStateChanged } = options;
@@ -100,7 +132,9 @@ export class Sink {
     this.settings = settings;
     this.reporter = new Reporter(name, env, () => this.url, onStateChanged);
     this.backoff = new Backoff(settings, env);
-    this.batchMessages = settings.batchMessagesMax;
+    this.limits = new BatchLimits(settings, env.clock);
+    this.triage = new Triage(this.waiting, env.clock);
+    this.lingerMs = settings.lingerMs;
     this.local = settings.durable ? undefined : { isReady: true };
     // The upper half of the numbers is out of reach of sequence numbers, and each thread begins elsewhere in it.
     this.lastNumber = 2 ** (NUMBER_BITS - 1) + env.random.u32() * 2 ** (NUMBER_BITS - 34);
@@ -116,12 +150,29 @@ export class Sink {
 
   /** True while the sink takes no further stored messages. One message always fits. */
   get isFull(): boolean {
-    return this.stored.bytes >= BATCHES_HELD * this.settings.batchBytesMax;
+    const { stored, settings } = this;
+    const bytesMax = BATCHES_HELD * settings.batchBytesMax;
+    if (this.isSearching) return stored.bytes >= Math.max(bytesMax, SEARCH_BYTES);
+    return stored.bytes >= bytesMax || stored.messages >= BATCHES_HELD * settings.batchMessagesMax;
+  }
+
+  /** True while the sink reads further ahead than usual, to find a message that its target takes. */
+  get isSearching(): boolean {
+    return this.triage.needsMessage || (this.triage.hasSuspects && this.isFailing);
+  }
+
+  /** The session must leave at most this many stored messages with the sink. */
+  get inflightMax(): number {
+    return Math.min(Math.max(BATCHES_HELD * this.settings.batchMessagesMax, SEARCH_MESSAGES), 0xffff);
   }
 
   /** True if closing the sink would lose no message, or if waiting would not help. */
   get isSettled(): boolean {
     return this.isFailing || this.unstored.messages === 0;
+  }
+
+  private get isFailing(): boolean {
+    return this.problem !== undefined;
   }
 
   private get url(): string {
@@ -147,15 +198,20 @@ export class Sink {
       bytes,
       number: seq || ++this.lastNumber,
       connection: this.connection,
+      attempts: 0,
+      stream: undefined,
     };
     this.count(item, 1);
     this.waiting.push(item);
-    if (this.waiting.length === 1) this.options.flushSoon();
+    if (this.waiting.length > 1 && this.loneDueMs === 0) return;
+    this.loneDueMs = 0;
+    if (this.lingerMs > 0) this.lingerDueMs = this.nowMs + this.lingerMs;
+    this.options.flushSoon();
   }
 
   private dropOf(isStored: boolean, bytes: number): 'offline' | 'congested' | undefined {
     const { settings, unstored } = this;
-    if (this.isFailing && !settings.queueWhileDisconnected) return 'offline';
+    if (this.isFailing && !settings.queueWhileDisconnected && !this.triage.needsMessage) return 'offline';
     if (isStored || unstored.messages === 0) return undefined;
     const fits = unstored.bytes + bytes <= Math.min(UNSTORED_BYTES_MAX, settings.queueBytesMax);
     return fits && unstored.messages < settings.queueMessagesMax ? undefined : 'congested';
@@ -163,8 +219,8 @@ export class Sink {
 
   /** Says what the sink would do with a message that it got now. */
   forecast(qos: number, payloadBytes: number): Forecast {
-    const { url, lastOutcome, settings } = this;
-    const down = `the bridge cannot write to ${url}${lastOutcome?.kind === 'failed' ? ` (${lastOutcome.why})` : ''}`;
+    const { url, problem, settings } = this;
+    const down = `the bridge cannot write to ${url}${problem === undefined ? '' : ` (${problem.why})`}`;
     const drop = this.dropOf(qos > 0 || settings.storeQos0, payloadBytes);
     if (drop === 'offline')
       return refused(
@@ -187,6 +243,7 @@ export class Sink {
   /** Forgets the stored messages, because their queue sends them again to the next connection. */
   forgetStored(): void {
     this.connection++;
+    this.triage.reset();
     this.stored.messages = this.stored.bytes = 0;
     this.putBack(this.waiting.takeAll());
   }
@@ -202,26 +259,54 @@ export class Sink {
     while (this.isWriteDue) this.write();
   }
 
+  /** Ends all waits for a fuller batch, because the sink is about to close. */
+  stopLingering(): void {
+    this.lingerMs = this.loneDueMs = 0;
+    if (this.waiting.length > 0) this.flush();
+  }
+
   /** A second batch must not be smaller than the first, because it takes a round trip too. */
   private get isWriteDue(): boolean {
-    const { underWay, waiting } = this;
-    if (underWay.length === 0)
-      return this.backoff.isDue && (waiting.length > 0 || this.nowMs >= this.checkDueMs);
+    const { underWay, waiting, nowMs } = this;
+    if (nowMs < this.loneDueMs) return false;
+    const isRecovering = this.isFailing || this.limits.isBisecting || this.triage.hasSuspects;
+    if (!isRecovering && this.isLingering) return false;
+    if (underWay.length === 0) return this.backoff.isDue && (waiting.length > 0 || nowMs >= this.checkDueMs);
     return (
-      underWay.length === 1 && this.lastOutcome?.kind === 'stored' && waiting.length > underWay[0]!.length
+      underWay.length === 1 && this.hasProgressed && !isRecovering && waiting.length > underWay[0]!.length
     );
   }
 
+  private get isLingering(): boolean {
+    const { waiting, limits, stored, unstored } = this;
+    if (this.lingerMs === 0 || waiting.length === 0 || this.nowMs >= this.lingerDueMs) return false;
+    if (this.underWay.length > 0) return true;
+    return waiting.length < limits.messages && stored.bytes + unstored.bytes < limits.bytes;
+  }
+
   private write(): void {
-    const { underWay } = this;
-    const { batch, bytes } = this.takeBatch();
+    const { underWay, reconnects } = this;
+    const { probe } = this.triage;
+    const { batch, bytes } = probe === undefined ? this.takeBatch() : { batch: [probe], bytes: probe.bytes };
     const isPipelined = underWay.push(batch) > 1;
     const url = this.settings.url[this.urlIndex]!;
-    this.options.write({ url, batch: encodeBatch(batch, bytes), isPipelined }, outcome => {
+    this.reconnects = false;
+    if (!isPipelined) this.startedMs = this.nowMs;
+    this.options.write({ url, batch: encodeBatch(batch, bytes), isPipelined, reconnects }, outcome => {
       if (underWay[0] !== batch) return;
       underWay.shift();
-      if (outcome.kind !== 'stored') this.putBack(underWay.pop() ?? []);
-      this.onOutcome(batch, bytes, outcome);
+      if (outcome.kind === 'stored') {
+        if (probe !== undefined) this.remove(probe);
+        this.limits.onStored(batch.length, this.nowMs - this.startedMs);
+        this.onStored(batch);
+      } else {
+        const rest = batch.filter((_, at) => !outcome.stored?.has(at));
+        this.putBack(underWay.pop() ?? []);
+        if (probe === undefined) this.putBack(rest);
+        this.forward(batch.filter((_, at) => outcome.stored?.has(at)));
+        this.onProblem(rest, bytes, outcome);
+      }
+      this.startedMs = this.nowMs;
       this.flush();
     });
   }
@@ -235,46 +320,83 @@ export class Sink {
   }
 
   private takeBatch(): { readonly batch: Item[]; readonly bytes: number } {
-    const { waiting, tooLarge } = this;
-    const bytesMax = this.nowMs < tooLarge.untilMs ? tooLarge.batchBytes : this.settings.batchBytesMax;
+    const { waiting, triage } = this;
+    const { messages: messagesMax, bytes: bytesMax } = this.limits;
     const batch: Item[] = [];
     let bytes = 0;
-    while (waiting.length > 0 && batch.length < this.batchMessages) {
+    while (waiting.length > 0 && batch.length < messagesMax) {
       if (bytes > 0 && bytes + waiting.at(0)!.bytes > bytesMax) break;
+      if (bytes > 0 && (triage.isSuspect(batch[0]!) || triage.isSuspect(waiting.at(0)!))) break;
       bytes += waiting.at(0)!.bytes;
       batch.push(waiting.shift()!);
     }
     return { batch, bytes };
   }
 
-  private onOutcome(batch: readonly Item[], bytes: number, outcome: Outcome): void {
-    const { settings } = this;
-    const isFailing = outcome.kind === 'failed';
-    if (!isFailing && (this.isFailing || this.lastOutcome === undefined)) this.backoff.onConnected();
-    this.isFailing = isFailing;
-    this.lastOutcome = outcome;
-    this.checkDueMs = isFailing ? 0 : this.nowMs + settings.keepAliveSeconds * 1_000;
+  private onStored(batch: readonly Item[]): void {
+    this.triage.onStored(batch);
+    this.onProgress();
+    this.forward(batch);
+  }
+
+  private forward(items: readonly Item[]): void {
+    this.counts.forwarded += items.length;
+    for (const item of items) this.finish(item);
+  }
+
+  private onProgress(): void {
+    if (this.isFailing || !this.hasProgressed) this.backoff.onConnected();
+    this.problem = undefined;
+    this.hasProgressed = true;
+    this.checkDueMs = this.nowMs + this.settings.keepAliveSeconds * 1_000;
     this.report();
+  }
+
+  /** The items are waiting again. */
+  private onProblem(items: readonly Item[], bytes: number, outcome: Rejection | Failure): void {
+    const { limits } = this;
     if (outcome.kind === 'failed') {
-      this.putBack(batch);
-      this.backoff.onFailed();
-      this.urlIndex = (this.urlIndex + 1) % settings.url.length;
-    } else if (outcome.kind === 'stored') {
-      this.counts.forwarded += batch.length;
-      this.batchMessages = Math.min(2 * this.batchMessages, settings.batchMessagesMax);
-      for (const item of batch) this.finish(item);
-    } else if (batch.length === 1) this.giveUp(batch[0]!, outcome.why);
-    else if (batch.length > 1) {
-      if (outcome.isTooLarge) this.tooLarge = { batchBytes: bytes / 2, untilMs: this.nowMs + TOO_LARGE_MS };
-      else this.batchMessages = Math.ceil(batch.length / 2);
-      this.putBack(batch);
+      if (outcome.isTimeout && items.length > 1) limits.onTimeout(bytes, this.nowMs - this.startedMs);
+      this.pause(outcome, outcome.retryAfterMs);
+    } else if (items.length === 0) this.pause(outcome);
+    else if (outcome.isTooLarge && items.length > 1) limits.onTooLarge(bytes);
+    else {
+      if (items.length > 1 || limits.isBisecting) limits.onRejected(items.length);
+      if (items.length === 1 && this.isCurrent(items[0]!)) this.onRejectedAlone(items[0]!, outcome);
     }
   }
 
+  private onRejectedAlone(item: Item, { why, remedy, isAmbiguous = false }: Rejection): void {
+    const isLast = ++item.attempts === this.settings.attemptsMax;
+    const verdict = isLast ? 'give-up' : this.triage.onRejected(item, isAmbiguous);
+    if (verdict === 'give-up') this.giveUp(item, why);
+    else if (verdict === 'wait') this.loneDueMs = this.nowMs + LONE_MS;
+    else if (verdict === 'pause') this.pause({ why, remedy: remedy ?? rejectionRemedy(this.options.name) });
+  }
+
+  private pause(problem: Problem, waitMsMin?: number): void {
+    this.problem = problem;
+    this.checkDueMs = 0;
+    this.reconnects = true;
+    this.report();
+    this.triage.onPause();
+    this.backoff.onFailed(waitMsMin);
+    this.urlIndex = (this.urlIndex + 1) % this.settings.url.length;
+  }
+
   private giveUp(item: Item, why: string): void {
-    if (!this.isCurrent(item)) return;
+    this.remove(item);
+    this.triage.onGivenUp(item);
+    this.backoff.reset();
+    this.onProgress();
     this.countDrop('dead_letter', item.publication, why);
     this.options.deadLetter(item.publication, why, () => this.finish(item));
+  }
+
+  private remove(item: Item): void {
+    const { waiting } = this;
+    if (waiting.at(0) === item) waiting.shift();
+    else waiting.prepend(waiting.takeAll().filter(other => other !== item));
   }
 
   private putBack(items: readonly Item[]): void {
@@ -303,15 +425,18 @@ export class Sink {
   }
 
   private report(): void {
-    const { local, lastOutcome, reporter } = this;
+    const { local, problem, reporter } = this;
     if (local === undefined) return;
     if (!local.isReady) reporter.setState('disconnected', local.problem);
-    else if (lastOutcome === undefined) reporter.setState('connecting', undefined);
-    else if (lastOutcome.kind === 'failed')
-      reporter.setState('disconnected', lastOutcome.why, lastOutcome.remedy);
+    else if (problem !== undefined) reporter.setState('disconnected', problem.why, problem.remedy);
+    else if (!this.hasProgressed) reporter.setState('connecting', undefined);
     else {
       if (reporter.state !== 'connected') reporter.connects++;
       reporter.setState('connected', local.problem);
     }
   }
+}
+
+function rejectionRemedy(name: string): string {
+  return `Repair the target, which takes no message. The messages are kept meanwhile. If they are at fault, set bridges.${name}.attemptsMax to give them up.`;
 }

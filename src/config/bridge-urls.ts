@@ -12,6 +12,8 @@ export const URL_FAULT = `must be ${SCHEMES} with a host; a user name and a pass
 
 /** Returns what is wrong with a URL. The text never quotes it, because it may hold a secret. */
 export function urlFault(text: string): string | undefined {
+  if (/^(kafka|postgres)\w*:\/\/([^/]*@)?[^/@]*,[^/@]*(\/|$)/.test(text))
+    return 'names several hosts; make url a list with one URL for each';
   if (!URL.canParse(text)) return URL_FAULT;
   const url = new URL(text);
   const kind = sinkKindOf(text);
@@ -26,14 +28,50 @@ export function urlFault(text: string): string | undefined {
     : undefined;
 }
 
-function postgresFault({ hostname, pathname, search, hash, username, password }: URL): string | undefined {
+/** The parameters of libpq that a sink takes, with their values. A sink always moves on from a server that is read-only. */
+const POSTGRES_VALUES = new Map([
+  ['sslmode', 'disable|allow|prefer|require|verify-ca|verify-full'],
+  ['channel_binding', 'disable|prefer|require'],
+  ['target_session_attrs', 'any|read-write|primary'],
+  ['connect_timeout', '[0-9]{1,6}'],
+  ['application_name', '.*'],
+  ['options', '.*'],
+]);
+/** The parameters of libpq for which a bridge has keys. */
+const POSTGRES_KEYS = new Map([
+  ['sslrootcert', 'caFile'],
+  ['sslcert', 'certFile'],
+  ['sslkey', 'keyFile'],
+  ['sslpassword', 'passphraseFile'],
+  ['user', 'username'],
+  ['password', 'password'],
+  ['passfile', 'passwordFile'],
+]);
+
+function parameterFault(parameters: URLSearchParams): string | undefined {
+  for (const [name, value] of parameters) {
+    if (POSTGRES_KEYS.has(name)) return `takes no ${name}; use the key ${POSTGRES_KEYS.get(name)}`;
+    const values = POSTGRES_VALUES.get(name);
+    if (values === undefined) return `takes no parameter but ${[...POSTGRES_VALUES.keys()].join(', ')}`;
+    if (parameters.getAll(name).length > 1 || !new RegExp(`^(${values})$`).test(value))
+      return `takes one ${name}, which matches ${values}`;
+  }
+  return undefined;
+}
+
+function postgresFault({
+  hostname,
+  pathname,
+  searchParams,
+  hash,
+  username,
+  password,
+}: URL): string | undefined {
   if (hostname === '' || hash !== '' || !/^\/[^/]+$/.test(pathname))
     return 'must name a host and a database, as in postgres://shoal@127.0.0.1:5432/iot';
-  if (!/^(\?sslmode=(disable|require|verify-ca|verify-full))?$/.test(search))
-    return 'takes no parameter but sslmode, which is disable or require';
   try {
     decodeURIComponent(username + password + pathname);
-    return undefined;
+    return parameterFault(searchParams);
   } catch {
     return 'has a % that must be written as %25';
   }
@@ -41,5 +79,7 @@ function postgresFault({ hostname, pathname, search, hash, username, password }:
 
 /** Returns whether the keys for TLS have an effect with this URL. For PostgreSQL they switch it on. */
 export function takesTlsKeys(url: string): boolean {
-  return /^(mqtts|wss|kafkas|https|postgres(ql)?):/.test(url) && !url.endsWith('?sslmode=disable');
+  return (
+    /^(mqtts|wss|kafkas|https|postgres(ql)?):/.test(url) && !/^postgres.*[?&]sslmode=disable(&|$)/.test(url)
+  );
 }

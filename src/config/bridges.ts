@@ -118,6 +118,13 @@ const keys = z.strictObject({
     'bytes of such a batch, counting 256 for each message in addition',
   ),
   timeoutMs: whole(30_000, 100, 3_600_000, "time that a sink's target has for a batch"),
+  lingerMs: whole(0, 0, 3_600_000, 'time that a message may wait for a fuller batch'),
+  attemptsMax: whole(
+    0,
+    0,
+    1_000,
+    'rejections after which a sink gives up a message even if no other passes; 0: no limit',
+  ),
   kafkaKey: choice(['topic', 'clientid'], 'topic', 'the key of a Kafka record, which decides its partition'),
   saslMechanism: choice(
     ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'],
@@ -128,6 +135,16 @@ const keys = z.strictObject({
     .regex(/^[^.]+(\.[^.]+)?$/)
     .default('mqtt_messages')
     .describe('the table in PostgreSQL, as TABLE or SCHEMA.TABLE'),
+  statement: text
+    .regex(/\bbatch\b/i, 'must read the messages from the relation batch')
+    .optional()
+    .describe('SQL that reads the relation batch, in place of the INSERT into that table'),
+  format: choice(
+    ['json', 'ndjson', 'lines'],
+    'json',
+    'the body of an HTTP request; lines has only the payloads',
+  ),
+  gzip: flag(false, 'compress that body'),
   headers: withFacts({ isSecret: true, holds: 'items' }, headers)
     .optional()
     .describe('further headers of HTTP requests'),
@@ -149,6 +166,8 @@ const SINK_KEYS = [
   'batchMessagesMax',
   'batchBytesMax',
   'timeoutMs',
+  'lingerMs',
+  'attemptsMax',
 ] as const;
 /** The keys that apply only to some kinds of bridge. */
 const OWN_KEYS: Readonly<Record<Kind, readonly (keyof Keys)[]>> = {
@@ -165,8 +184,8 @@ const OWN_KEYS: Readonly<Record<Kind, readonly (keyof Keys)[]>> = {
     'packetBytesMax',
   ],
   kafka: [...SINK_KEYS, 'kafkaKey', 'saslMechanism'],
-  postgres: [...SINK_KEYS, 'table'],
-  http: [...SINK_KEYS, 'headers'],
+  postgres: [...SINK_KEYS, 'table', 'statement'],
+  http: [...SINK_KEYS, 'format', 'gzip', 'headers'],
 };
 
 const kindsOf = ({ url }: Pick<Keys, 'url'>): Kind[] => [url].flat().map(one => sinkKindOf(one) ?? 'mqtt');

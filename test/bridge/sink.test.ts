@@ -16,6 +16,8 @@ const publicationOf = (payload: string, more: Partial<Message> = {}) =>
   );
 const payloadOf = ({ buffer, payloadStart, payloadEnd }: Publication) =>
   buffer.toString('utf8', payloadStart, payloadEnd);
+/** A stored payload may name its topic before a colon. */
+const topicOf = (payload: string) => /^(\w+):/.exec(payload)?.[1] ?? 't';
 
 /** A sink between a model of its queue and a model of its target. */
 class World {
@@ -24,6 +26,7 @@ class World {
   readonly written: SinkRecord[] = [];
   readonly letters: string[] = [];
   answer: (records: readonly SinkRecord[]) => Outcome = () => ({ kind: 'stored' });
+  stepMs = 500;
   requests = 0;
   pipelined = 0;
   /** The most stored messages that the sink has had at once. */
@@ -32,6 +35,8 @@ class World {
   private events: (() => void)[] = [];
   private readonly writes: (() => void)[] = [];
   private last: Outcome = { kind: 'stored' };
+  private readonly safe = new Set<string>();
+  private held = 0;
   private nowMs = 0;
   private lastSeq = 0;
   private sentSeq = 0;
@@ -65,8 +70,12 @@ class World {
     this.sink.onLocalReady([]);
   }
 
-  store(payload: string): void {
-    this.queue.set(++this.lastSeq, payload);
+  get payloads(): string[] {
+    return this.written.map(({ payload }) => `${payload}`);
+  }
+
+  store(...payloads: string[]): void {
+    for (const payload of payloads) this.queue.set(++this.lastSeq, payload);
   }
 
   pushUnstored(payload: string): void {
@@ -76,23 +85,23 @@ class World {
   reconnect(): void {
     this.sink.onLocalLost('a test');
     this.sink.onLocalReady([]);
-    this.sentSeq = 0;
+    this.sentSeq = this.held = 0;
   }
 
   run(steps: number): void {
     for (let left = steps; left > 0; left--) {
-      this.nowMs += 500;
-      for (const [seq, payload] of this.queue) {
-        if (this.sink.isFull) break;
-        if (seq <= this.sentSeq) continue;
-        this.sentSeq = seq;
+      this.nowMs += this.stepMs;
+      while (this.sentSeq < this.lastSeq && !this.sink.isFull && this.held < this.sink.inflightMax) {
+        const seq = ++this.sentSeq;
+        const payload = this.queue.get(seq);
+        if (payload === undefined) continue;
+        this.heldMax = Math.max(this.heldMax, ++this.held);
         this.sink.push({
-          publication: publicationOf(payload),
+          publication: publicationOf(payload, { topic: Buffer.from(topicOf(payload)) }),
           seq,
           acknowledge: () => this.onAcknowledged(seq, payload),
         });
       }
-      this.heldMax = Math.max(this.heldMax, [...this.queue.keys()].filter(seq => seq <= this.sentSeq).length);
       this.sink.flush();
       if (this.random.chance(0.8)) this.writes.shift()?.();
       for (const event of this.events.splice(0))
@@ -101,17 +110,31 @@ class World {
     }
   }
 
+  /** Sends good messages until none waits, because the last bad ones need another to be compared with. Returns those. */
+  drain(): string[] {
+    const sent: string[] = [];
+    do {
+      sent.push(`s last ${this.lastSeq}`);
+      this.store(sent.at(-1)!);
+      this.run(300);
+    } while ((this.queue.size > 0 || this.sink.status.state !== 'connected') && sent.length < 100);
+    return sent;
+  }
+
   private onAcknowledged(seq: number, payload: string): void {
-    const isSafe = this.letters.includes(payload) || this.written.some(one => `${one.payload}` === payload);
+    const isSafe = this.letters.includes(payload) || this.safe.has(payload);
     if (!isSafe && this.sink.status.out.dropped.offline === 0)
       throw new Error(`${payload} is acknowledged, but is nowhere`);
     this.queue.delete(seq);
+    this.held--;
   }
 
   private write(records: readonly SinkRecord[]): Outcome {
     const outcome = this.answer(records);
     this.requests++;
-    if (outcome.kind === 'stored') this.written.push(...records);
+    const stored = records.filter((_, at) => outcome.kind === 'stored' || outcome.stored?.has(at));
+    this.written.push(...stored);
+    for (const { payload } of stored) this.safe.add(`${payload}`);
     return outcome;
   }
 }
@@ -154,6 +177,7 @@ describe('a sink', () => {
         world.run(random.below(3));
       }
       world.run(1_000);
+      sent.push(...world.drain());
       const isBad = (payload: string) => payload.includes('bad') || payload.length > 3_000;
       const written = [...new Map(world.written.map(({ id, payload }) => [id, `${payload}`])).values()];
       for (const kind of ['s', 'u'])
@@ -210,6 +234,163 @@ describe('a sink', () => {
     world.run(20);
     expect(world.written.map(({ payload }) => `${payload}`)).toEqual(['sent']);
     expect([world.sink.status.out.dropped.offline, world.queue.size]).toEqual([1, 0]);
+  });
+});
+
+const STORED: Outcome = { kind: 'stored' };
+const INVALID: Outcome = { kind: 'rejected', why: '400' };
+const AMBIGUOUS: Outcome = { kind: 'rejected', why: '500', isAmbiguous: true };
+const TIMEOUT: Outcome = { kind: 'failed', why: 'no answer', isTimeout: true };
+const series = (count: number, prefix = '') => Array.from({ length: count }, (_, at) => prefix + at);
+const rejectingBad = (outcome: Outcome) => (records: readonly SinkRecord[]) =>
+  records.some(({ payload }) => payload.includes('bad')) ? outcome : STORED;
+
+function worldWith(answer: World['answer'], more: object = {}): World {
+  return Object.assign(new World(randomFor('triage'), { reconnectMaxMs: 2_000, ...more }), {
+    answer,
+    stepMs: 50,
+  });
+}
+
+describe('a sink with bad messages or a bad target', () => {
+  it('gives up nothing while the target is broken, and exactly the bad messages after each repair', () => {
+    for (let at = 0; at < cases(200); at++) {
+      const name = `history ${at}`;
+      const random = randomFor(name);
+      const world = new World(random, { batchMessagesMax: random.pick([1, 5, 4_000]) });
+      const [badShare, topics, timely] = [
+        random.pick([0, 0.1, 0.7]),
+        random.pick([1, 4]),
+        random.pick([2, 99]),
+      ];
+      const repaired = rejectingBad(random.pick([INVALID, AMBIGUOUS]));
+      const sent: string[] = [];
+      for (let outage = 0; outage < 2; outage++) {
+        const letters = world.letters.length;
+        for (let phase = 0; phase < 2; phase++) {
+          const outcome = random.pick([INVALID, AMBIGUOUS, DOWN, TIMEOUT]);
+          world.answer = () => outcome;
+          for (let left = 4 + random.below(8); left > 0; left--) {
+            sent.push(`${random.below(topics)}:${sent.length} ${random.chance(badShare) ? 'bad' : ''}`);
+            world.store(sent.at(-1)!);
+          }
+          world.run(random.below(60));
+          if (random.chance(0.2)) world.reconnect();
+        }
+        expect(world.letters.length, name).toBe(letters);
+        world.answer = records => (records.length > timely ? TIMEOUT : repaired(records));
+        sent.push(...world.drain());
+      }
+      expect([...new Set(world.payloads)].sort(), name).toEqual(
+        sent.filter(one => !one.includes('bad')).sort(),
+      );
+      expect(world.letters.toSorted(), name).toEqual(sent.filter(one => one.includes('bad')).sort());
+    }
+  });
+
+  it('gives up three lone messages with a data error, and then blames the target', () => {
+    const world = worldWith(records => (records.length === 0 ? STORED : INVALID));
+    for (const payload of series(6)) {
+      world.store(payload);
+      world.run(100);
+    }
+    expect([world.letters, world.queue.size]).toEqual([series(3), 3]);
+    expect(world.sink.status).toMatchObject({ state: 'disconnected', problem: '400' });
+  });
+
+  it.each([true, false])(
+    'keeps a message with an ambiguous error until another passes (queueing: %s)',
+    queueWhileDisconnected => {
+      const world = worldWith(rejectingBad(AMBIGUOUS), { queueWhileDisconnected });
+      world.store('bad');
+      world.run(500);
+      expect(world.letters).toEqual([]);
+      world.store('good');
+      world.run(100);
+      expect([world.letters, world.payloads]).toEqual([['bad'], ['good']]);
+    },
+  );
+
+  it('gives up every message after attemptsMax rejections, but not after failures', () => {
+    const world = worldWith(() => DOWN, { attemptsMax: 2 });
+    world.store(...series(10));
+    world.run(200);
+    expect(world.letters).toEqual([]);
+    world.answer = () => INVALID;
+    world.run(500);
+    expect(world.letters.toSorted()).toEqual(series(10));
+  });
+
+  it('probes with another topic first', () => {
+    const world: World = worldWith(() => (world.requests === 0 ? INVALID : STORED), { batchMessagesMax: 1 });
+    world.store('a:1', 'a:2', 'b:1', 'b:2');
+    world.run(20);
+    expect(world.payloads).toEqual(['b:1', 'a:1', 'a:2', 'b:2']);
+  });
+
+  it.each([INVALID, AMBIGUOUS])('blames no message if every second request gets $why', outcome => {
+    const world: World = worldWith(() => (world.requests % 2 === 0 ? outcome : STORED), {
+      batchMessagesMax: 1,
+    });
+    world.store(...series(20));
+    world.run(2_000);
+    expect([world.letters, world.written.length]).toEqual([[], 20]);
+  });
+
+  it('keeps all messages and their order while most requests get 500', () => {
+    const world: World = worldWith(() => (world.requests % 10 === 1 ? STORED : AMBIGUOUS), {
+      batchMessagesMax: 1,
+    });
+    world.store(...series(10));
+    world.run(5_000);
+    expect(world.payloads).toEqual(series(10));
+  });
+
+  it('gets past a run of bad messages that is longer than its usual window', () => {
+    const world = worldWith(rejectingBad(INVALID), { batchMessagesMax: 5 });
+    world.store(...series(300, 'bad'), ...series(10));
+    world.run(2_000);
+    expect([world.letters.length, world.payloads]).toEqual([300, series(10)]);
+  });
+
+  it('drains a backlog in which a bad topic outnumbers a good one', () => {
+    const world = worldWith(rejectingBad(INVALID));
+    for (const at of series(20)) world.store(...series(5, `a:bad ${at} `), `b:${at}`);
+    world.run(1_000);
+    expect([world.letters.length, world.payloads]).toEqual([100, series(20, 'b:')]);
+  });
+
+  it('does not repeat the part of a rejected batch that was stored', () => {
+    const world: World = worldWith(() =>
+      world.requests === 0 ? { kind: 'rejected', why: '', stored: new Set([0, 2]) } : STORED,
+    );
+    world.store(...series(4));
+    world.run(20);
+    expect([world.payloads, world.queue.size]).toEqual([['0', '2', '1', '3'], 0]);
+  });
+
+  it('waits as long as the target asks', () => {
+    const world = worldWith(() => ({ kind: 'failed', why: '429', retryAfterMs: 60_000 }));
+    world.store('a');
+    world.run(1_190);
+    expect(world.requests).toBe(1);
+    world.run(40);
+    expect(world.requests).toBe(2);
+  });
+});
+
+describe('a sink with lingerMs', () => {
+  it('waits until the batch is full, the time is over, or it closes', () => {
+    const world = worldWith(() => STORED, { lingerMs: 5_000, batchMessagesMax: 3 });
+    const writtenAfter = (steps: number, ...payloads: string[]) => {
+      world.store(...payloads);
+      world.run(steps);
+      return world.written.length;
+    };
+    expect([writtenAfter(20, 'a', 'b'), writtenAfter(20, 'c')]).toEqual([0, 3]);
+    expect([writtenAfter(90, 'd'), writtenAfter(30, 'e'), writtenAfter(20, 'f')]).toEqual([3, 5, 5]);
+    world.sink.stopLingering();
+    expect(writtenAfter(20)).toBe(6);
   });
 });
 

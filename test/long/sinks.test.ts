@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
 import { connect } from '../e2e/client/client.js';
+import { eventually } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/rotation.js';
 import {
   expectDeadLetter,
@@ -13,7 +14,7 @@ import {
   sinkSuite,
   useSinkBrokers,
 } from '../e2e/sink-suite.js';
-import { bridgesCommand, expectConnected } from './bridge-rig.js';
+import { bridgesCommand, bridgesOf, expectConnected } from './bridge-rig.js';
 import { Kafka, lacksKafka, PARTITIONS } from './sinks/kafka.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';
 
@@ -60,6 +61,76 @@ describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
     const broker = await start({ indexed: postgres.settings('indexed') });
     const incompressible = createHash('shake128', { outputLength: 20_000 }).digest();
     await expectDeadLetter(broker, postgres, 'indexed', incompressible, /index row.*54000/);
+  });
+
+  it('runs the statement of the manual, and gives up a wrong value and a missing one', async () => {
+    const statement = /statement: \|\n(.*?)```/s.exec(readFileSync('docs/sinks.md', 'utf8'))![1]!;
+    await postgres.query(
+      'create table readings (id uuid primary key, at timestamptz, device text, celsius float8 not null)',
+    );
+    const broker = await start({
+      own: { ...postgres.settings('unused'), statement },
+      nested: {
+        ...postgres.settings('unused'),
+        statement: `-- A comment\nWITH other as (select 1) ${statement}`,
+      },
+    });
+    const device = await connect(broker);
+    for (const payload of ['{"celsius": "n/a"}', '{"celsius": 1}', '{}', '{"celsius": 2}'])
+      await device.publish('own/7', payload, { qos: 1 });
+    await device.publish('nested/7', '{"celsius": 3}', { qos: 1 });
+    await eventually(async () => {
+      const rows = await postgres.query('select device, celsius from readings order by celsius');
+      expect(rows).toEqual([1, 2, 3].map(celsius => ({ device: '7', celsius })));
+      expect((await bridgesOf(broker)).map(({ out }) => out.dropped.dead_letter)).toEqual([0, 2]);
+    });
+    expect(await postgres.query("select to_regclass('unused') as found")).toEqual([{ found: null }]);
+  });
+
+  it('does not blank the JSON of a row that a cast rejects', async () => {
+    await create(
+      'typed',
+      "; alter table typed add n int generated always as ((payload_json->>'n')::int) stored",
+    );
+    const broker = await start({ typed: postgres.settings('typed') });
+    await expectDeadLetter(broker, postgres, 'typed', Buffer.from('{"n": "n/a"}'), /22P02/);
+  });
+
+  it('cancels a statement that it abandons', async () => {
+    const statement = 'select pg_sleep(3600) from batch';
+    const broker = await start({ slow: { ...postgres.settings('slow'), statement, timeoutMs: 1_000 } });
+    await (await connect(broker)).publish('slow/x', 'kept', { qos: 1 });
+    const sleepers = () => postgres.query("select pid from pg_stat_activity where wait_event = 'PgSleep'");
+    const first = await eventually(async () => {
+      const [row] = await sleepers();
+      expect(row).toBeDefined();
+      return row;
+    });
+    await eventually(async () => expect(await sleepers()).not.toContainEqual(first));
+  });
+
+  it('follows the parameters of its URL, or names the key that helps', async ({ onTestFinished }) => {
+    const plain = new Postgres();
+    onTestFinished(() => plain.remove());
+    await plain.start();
+    await postgres.query("create user bound superuser password 'a,b'");
+    const url = `postgres://bound:a,b@127.0.0.1:${postgres.port}/iot`;
+    const plainUrl = `postgres://shoal@127.0.0.1:${plain.port}/iot`;
+    const broker = await start({
+      bound: { url: `${url}?channel_binding=require&connect_timeout=60`, caFile, table: 'bound' },
+      fallback: { url: `${plainUrl}?sslmode=prefer&target_session_attrs=read-write` },
+      required: { url: `${plainUrl}?sslmode=require` },
+      unbound: { url: `${url.replace('bound', 'shoal')}?channel_binding=require`, caFile },
+      bare: { url },
+      unknown: { url: `${url}?sslmode=prefer` },
+      misnamed: { url: `${url}?sslmode=verify-ca`, caFile, serverName: 'other.example' },
+    });
+    await expectProblem(broker, 'required', /does not support SSL/, /sslmode/);
+    await expectProblem(broker, 'unbound', /channel binding/, /channel_binding/);
+    await expectProblem(broker, 'bare', /pg_hba/, /sslmode=require/);
+    await expectProblem(broker, 'unknown', /certificate/, /caFile/);
+    await expectProblem(broker, 'misnamed', /altnames/, /serverName/);
+    await expectConnected(broker, 2);
   });
 
   it('keeps its messages while a sequence of the table is used up', async () => {
@@ -159,6 +230,13 @@ describe.skipIf(lacksKafka())('a bridge to Kafka', () => {
   it('publishes a record that is too large as a dead letter, although that exceeds the packet limit', async () => {
     const broker = await start({ large: kafka.settings('large') });
     await expectDeadLetter(broker, kafka, 'large', Buffer.alloc(2 ** 20 - 30, 7), /larger than/);
+  });
+
+  it('does not repeat the records of other partitions beside a rejected one', async () => {
+    const batch = { batchMessagesMax: 61, batchBytesMax: 2 ** 22, lingerMs: 2_000 };
+    const broker = await start({ beside: { ...kafka.settings('beside'), ...batch } });
+    await expectDeadLetter(broker, kafka, 'beside', Buffer.alloc(2 ** 20 - 30, 7), /larger than/);
+    expect(await kafka.read('beside')).toHaveLength(60);
   });
 
   it('logs in over TLS with each mechanism, and keeps its messages while the password is wrong', async () => {

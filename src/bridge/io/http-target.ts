@@ -1,4 +1,3 @@
-import { isUtf8 } from 'node:buffer';
 import { once } from 'node:events';
 import {
   Agent as HttpAgent,
@@ -9,16 +8,23 @@ import {
 import { Agent as HttpsAgent } from 'node:https';
 import { connect as openTcp } from 'node:net';
 import { connect as openTls } from 'node:tls';
+import { gzipSync } from 'node:zlib';
+import { shownUrl } from '../../contract/bridges.js';
 import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../sink-record.js';
+import { BODY_FORMATS } from './http-body.js';
 import { hostOf, STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';
 
 const TOO_LARGE = 413;
-/** These statuses blame the body. Every other one may be a fault of the server or of the settings. */
-const REJECTIONS: ReadonlySet<number> = new Set([400, TOO_LARGE, 422]);
+const DATA_ERRORS = [400, TOO_LARGE, 422];
+const TIMEOUTS = [408, 504];
+/** These statuses never blame a record, and neither does a redirection. */
+const FAILURES = [...TIMEOUTS, 401, 407, 429, 502, 503];
+/** A wrong header or clock must not stop a sink for days. */
+const RETRY_AFTER_MS_MAX = 3_600_000;
 const QUOTED_LENGTH_MAX = 200;
 
-/** Posts each batch as a JSON array. It follows no redirection, which would take the login to another server. */
+/** Posts each batch in one request. It follows no redirection, which would take the login to another server. */
 export class HttpTarget implements Target {
   private readonly options: TargetOptions;
   private readonly agent: HttpAgent;
@@ -34,14 +40,18 @@ export class HttpTarget implements Target {
         : new HttpAgent({ keepAlive: true });
     const authorization = authorizationOf(settings.username, password);
     this.headers = {
-      'content-type': 'application/json',
+      'content-type': BODY_FORMATS[settings.format].contentType,
+      'user-agent': 'shoalmq',
+      ...(settings.gzip && { 'content-encoding': 'gzip' }),
       ...(authorization && { authorization }),
       ...settings.headers,
     };
   }
 
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
-    const body = Buffer.from(JSON.stringify(records.map(asJson)));
+    const { format, gzip } = this.options.settings;
+    const plain = BODY_FORMATS[format].encode(records);
+    const body = gzip ? gzipSync(plain, { level: 1 }) : plain;
     return () => (records.length === 0 ? this.reach() : this.write(body));
   }
 
@@ -51,9 +61,15 @@ export class HttpTarget implements Target {
     let text = '';
     for await (const chunk of response.setEncoding('utf8')) text = (text + chunk).slice(0, QUOTED_LENGTH_MAX);
     if (status >= 200 && status < 300) return STORED;
-    const why = `the server answered with ${status}${text.trim() && `: ${text.trim()}`}`;
-    if (REJECTIONS.has(status)) return { kind: 'rejected', why, isTooLarge: status === TOO_LARGE };
-    return { kind: 'failed', why, remedy: remedyOf(status, this.options.name) };
+    const { location, 'retry-after': retryAfter } = response.headers;
+    const detail = status < 400 && location ? `it redirects to ${shownUrl(location)}` : text.trim();
+    const why = `the server answered with ${status}${detail && `: ${detail}`}`;
+    if (DATA_ERRORS.includes(status)) return { kind: 'rejected', why, isTooLarge: status === TOO_LARGE };
+    const remedy = remedyOf(status, this.options.name);
+    const retryAfterMs = waitMsOf(retryAfter);
+    if (status < 400 || FAILURES.includes(status) || retryAfterMs !== undefined)
+      return { kind: 'failed', why, remedy, retryAfterMs, isTimeout: TIMEOUTS.includes(status) };
+    return { kind: 'rejected', why, remedy, isAmbiguous: true };
   }
 
   close(): void {
@@ -97,16 +113,15 @@ function authorizationOf(username: string | undefined, password: string | undefi
   return `Basic ${Buffer.from(`${username}:${password ?? ''}`).toString('base64')}`;
 }
 
-function asJson(record: SinkRecord): object {
-  const { id, tenant, topic, clientid, username, timestamp, qos, retain, properties } = record;
-  const encoding = isUtf8(record.payload) ? 'plain' : 'base64';
-  const payload = record.payload.toString(encoding === 'plain' ? 'utf8' : 'base64');
-  return { id, tenant, topic, clientid, username, timestamp, qos, retain, properties, payload, encoding };
+/** Reads Retry-After, which has seconds or a date (RFC 9110, section 10.2.3). */
+function waitMsOf(header = ''): number | undefined {
+  const waitMs = /^\d+(\.\d+)?$/.test(header) ? 1_000 * Number(header) : Date.parse(header) - Date.now();
+  return waitMs > 0 ? Math.min(waitMs, RETRY_AFTER_MS_MAX) : undefined;
 }
 
 function remedyOf(status: number, name: string): string | undefined {
   const kept = 'The messages are kept meanwhile.';
   if (status === 401 || status === 403) return `Correct the login or the headers of bridges.${name}. ${kept}`;
   if (status >= 500 || status === 408 || status === 429) return undefined;
-  return `Set bridges.${name}.url to an address that takes a POST with a JSON array. ${kept}`;
+  return `Set bridges.${name}.url to an address that takes a POST in the bridge's format. ${kept}`;
 }

@@ -13,10 +13,20 @@ import {
 import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../sink-record.js';
 import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';
-import { hostOf, loginRemedy, STORED, type Target, type TargetOptions, textOf } from './target.js';
+import {
+  certificateRemedy,
+  hostOf,
+  loginRemedy,
+  STORED,
+  type Target,
+  type TargetOptions,
+  textOf,
+} from './target.js';
 
 const TOO_LARGE = ['MESSAGE_TOO_LARGE', 'RECORD_LIST_TOO_LARGE'];
 const REJECTIONS = [...TOO_LARGE, 'INVALID_TIMESTAMP', 'INVALID_RECORD'];
+/** These errors are not retriable, and may concern one record or all. */
+const AMBIGUOUS = ['UNKNOWN_SERVER_ERROR', 'POLICY_VIOLATION'];
 const HEADER_FIELDS = [
   'id',
   'tenant',
@@ -83,28 +93,35 @@ export class KafkaTarget implements Target {
     const { partitions } = this;
     const batches = partitions === 0 ? undefined : this.batchesOf(records, partitions);
     return () =>
-      this.write(records.length === 0, count =>
-        count === partitions ? batches! : this.batchesOf(records, count),
-      );
+      this.write(records, count => (count === partitions ? batches! : this.batchesOf(records, count)));
   }
 
   private async write(
-    isCheck: boolean,
+    records: readonly SinkRecord[],
     batchesFor: (partitions: number) => Map<number, Buffer>,
   ): Promise<Outcome> {
+    const isCheck = records.length === 0;
+    let unstored: Map<number, Buffer> | undefined;
     try {
       const leaders = await this.findLeaders(isCheck);
       this.partitions = leaders.length;
+      unstored = batchesFor(leaders.length);
       if (isCheck) await this.client.connectToBrokers([...new Set(leaders)]);
-      else await this.produce(batchesFor(leaders.length), leaders);
+      else await this.produce(unstored, leaders);
       return STORED;
     } catch (error) {
       const causes = causesOf(error);
       const ids = causes.map(cause => (cause instanceof ProtocolError ? String(cause.apiId) : ''));
       const why = [...new Set(causes.map(textOf))].join('; ');
+      const stored = new Set<number>();
+      for (const [at, record] of records.entries())
+        if (unstored?.has(partitionOf(this.keyOf(record), this.partitions)) === false) stored.add(at);
       if (ids.every(id => REJECTIONS.includes(id)))
-        return { kind: 'rejected', why, isTooLarge: ids.some(id => TOO_LARGE.includes(id)) };
-      return { kind: 'failed', why, remedy: this.remedyOf(ids.join(), why) };
+        return { kind: 'rejected', why, stored, isTooLarge: ids.some(id => TOO_LARGE.includes(id)) };
+      if (ids.every(id => AMBIGUOUS.includes(id)))
+        return { kind: 'rejected', why, stored, isAmbiguous: true };
+      const remedy = certificateRemedy(causes[0], this.options.name) ?? this.remedyOf(ids.join(), why);
+      return { kind: 'failed', why, stored, remedy, isTimeout: ids.includes('REQUEST_TIMED_OUT') };
     }
   }
 
@@ -119,20 +136,24 @@ export class KafkaTarget implements Target {
     return topics.get(this.topic)!.partitions.map(({ leader }) => leader);
   }
 
-  /** Returns a batch for each partition that has records. Java's partitioner chooses it in the same way. */
+  /** Returns a batch for each partition that has records. */
   private batchesOf(records: readonly SinkRecord[], partitions: number): Map<number, Buffer> {
     const lists = new Map<number, KafkaRecord[]>();
     for (const record of records) {
-      const { topic, clientid, payload: value, timestamp } = record;
-      const key = Buffer.from((this.options.settings.kafkaKey === 'clientid' && clientid) || topic);
-      const partition = (murmur2(key) & 0x7fff_ffff) % partitions;
+      const { payload: value, timestamp } = record;
+      const key = this.keyOf(record);
+      const partition = partitionOf(key, partitions);
       if (!lists.has(partition)) lists.set(partition, []);
       lists.get(partition)!.push({ key, value, timestamp, headers: headersOf(record) });
     }
     return new Map([...lists].map(([partition, list]) => [partition, encodeRecordBatch(list)]));
   }
 
-  /** Each partition succeeds or fails by itself, so only the batches whose leader has changed are repeated. */
+  private keyOf({ topic, clientid }: SinkRecord): Buffer {
+    return Buffer.from((this.options.settings.kafkaKey === 'clientid' && clientid) || topic);
+  }
+
+  /** Each partition succeeds or fails by itself. Stored batches are deleted, and those with a new leader are repeated. */
   private async produce(
     batches: Map<number, Buffer>,
     leaders: readonly number[],
@@ -183,6 +204,8 @@ export class KafkaTarget implements Target {
   private remedyOf(ids: string, why: string): string {
     const { name } = this.options;
     const kept = 'The messages are kept meanwhile.';
+    if (/UNSUPPORTED_VERSION/.test(ids) || /No usable implementation|Unsupported API/.test(why))
+      return `Use a server that offers the request versions ApiVersions 3, Metadata 9, Produce 7 and SaslAuthenticate 2, as Kafka does since 2.5. ${kept}`;
     if (/UNSUPPORTED_SASL|ILLEGAL_SASL/.test(ids))
       return `Set bridges.${name}.saslMechanism to one that this port offers. ${kept}`;
     if (/SASL/.test(ids)) return loginRemedy(name);
@@ -192,6 +215,11 @@ export class KafkaTarget implements Target {
       return `Create the topic ${this.topic}. ${kept}`;
     return `Check Kafka, the addresses that it advertises, and whether its port needs TLS or a login. ${kept}`;
   }
+}
+
+/** Java's partitioner chooses in the same way. */
+function partitionOf(key: Buffer, partitions: number): number {
+  return (murmur2(key) & 0x7fff_ffff) % partitions;
 }
 
 function rotated<T>(list: readonly T[], by: number): T[] {

@@ -3,7 +3,8 @@ import pg from 'pg';
 import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../sink-record.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
-import { hostOf, loginRemedy, STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';
+import { PostgresConnection } from './postgres-connection.js';
+import { loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
 
 /** The key includes the time, because TimescaleDB and partitions by time demand that. */
 const createTable = (table: string) => `create table if not exists ${table} (
@@ -22,16 +23,28 @@ const createTable = (table: string) => `create table if not exists ${table} (
 )`;
 
 /** One array for each column makes a batch of any size one statement with few parameters. */
+const BATCH = `batch as (
+select id::uuid, timestamptz 'epoch' + ms * interval '1 millisecond' as "timestamp", $1::text as tenant, topic, clientid,
+  username, qos, retain, properties::jsonb, payload,
+  case when is_json then convert_from(payload, 'UTF8')::jsonb end as payload_json
+from unnest($2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
+  $11::bool[]) as arrays (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json))`;
+
 const insertInto = (table: string) => `insert into ${table}
   (id, "timestamp", tenant, topic, clientid, username, qos, retain, properties, payload, payload_json)
-select id::uuid, timestamptz 'epoch' + ms * interval '1 millisecond', $1, topic, clientid, username, qos, retain,
-  properties::jsonb, payload, case when is_json then convert_from(payload, 'UTF8')::jsonb end
-from unnest($2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
-  $11::bool[]) as batch (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json)
-on conflict (id, "timestamp") do nothing`;
+select * from batch on conflict (id, "timestamp") do nothing`;
 
+/** Defines `batch` for a statement, which may have a WITH clause of its own. */
+function withBatch(statement: string): string {
+  const own = /^(\s|--.*\n)*with\s+(recursive\s)?/i.exec(statement)?.[0];
+  return own === undefined ? `with ${BATCH} ${statement}` : `${own}${BATCH}, ${statement.slice(own.length)}`;
+}
+
+/** The SQLSTATE classes of connections, transactions, logins, resources, locks, shutdowns and I/O never blame a row. */
+const FAILURE = /^(08|25|28|40|53|55|57|58)/;
+const QUERY_CANCELED = '57014';
 /** The SQLSTATEs of a bad value, a violated constraint, an exceeded limit, and an exception that a trigger raises. */
-const REJECTION = /^(22|23|54|P0001)/;
+const DATA_ERROR = /^(22|23|54|P0001)/;
 const NOT_NULL_VIOLATION = '23502';
 const CHECK_VIOLATION = '23514';
 const SEQUENCE_EXHAUSTED = '2200H';
@@ -42,38 +55,25 @@ const LIMIT_EXCEEDED = '54000';
  */
 const SERVER_LIMIT_FILES = ['varsup.c', 'multixact.c', 'md.c', 'bufmgr.c'];
 const JSON_START = /^\s*[[{"\d\-tfn]/;
+/** This is the most frequent JSON that `jsonb` refuses. Finding it here saves the bisection of a batch. */
+const ESCAPED_NUL = /(?<!\\)(?:\\\\)*\\u0000/;
 
-/** Inserts each record once, by its id. */
+/** Inserts each record once, by its id, or runs the user's statement over the batch. */
 export class PostgresTarget implements Target {
   private readonly name: string;
-  private readonly client: pg.Client;
-  private readonly table: string;
+  private readonly connection: PostgresConnection;
+  /** Undefined with a statement of the user's. */
+  private readonly table: string | undefined;
+  private readonly statement: string;
   private opening: Promise<void> | undefined;
 
   constructor(options: TargetOptions) {
-    const { name, settings, url, password, tls } = options;
-    const host = hostOf(url);
-    const hasTlsKeys = (tls.ca ?? tls.cert ?? settings.serverName) !== undefined;
-    const isSecure = hasTlsKeys || (url.searchParams.get('sslmode') ?? 'disable') !== 'disable';
-    const user = settings.username ?? decodeURIComponent(url.username);
-    this.name = name;
-    this.table = settings.table.split('.').map(pg.escapeIdentifier).join('.');
-    this.client = new pg.Client({
-      host,
-      port: Number(url.port) || 5432,
-      database: decodeURIComponent(url.pathname.slice(1)),
-      user,
-      // A function keeps the library from looking for a password in the environment and in ~/.pgpass.
-      password: () => {
-        if ((password ?? url.password) === '') throw new MissingPassword('the server asks for a password');
-        return password ?? decodeURIComponent(url.password);
-      },
-      ssl: isSecure && tlsOptionsOf(options, host),
-      application_name: `shoalmq ${name}`,
-      keepAlive: true,
-    });
-    // The next query fails too, and reports it.
-    this.client.on('error', () => undefined);
+    const { statement, table } = options.settings;
+    const quoted = table.split('.').map(pg.escapeIdentifier).join('.');
+    this.name = options.name;
+    this.connection = new PostgresConnection(options);
+    this.table = statement === undefined ? quoted : undefined;
+    this.statement = withBatch(statement ?? insertInto(quoted));
   }
 
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
@@ -88,53 +88,74 @@ export class PostgresTarget implements Target {
       return this.failure(error);
     }
     const outcome = await this.insert(parameters);
-    // `jsonb` refuses some valid JSON, such as 1e999999 and half a surrogate pair. The payload alone can still be stored.
-    const mayBeJson = outcome.kind === 'rejected' && records.length === 1 && isJson(records[0]!.payload);
-    return mayBeJson && outcome.isAboutValue ? this.insert(parametersOf(records, false)) : outcome;
+    const isAboutJson =
+      outcome.kind === 'rejected' && records.length === 1 && (await this.exceedsJsonb(records[0]!));
+    return isAboutJson ? this.insert(parametersOf(records, false)) : outcome;
+  }
+
+  /** `jsonb` refuses some valid JSON, such as 1e999999 and half a surrogate pair. The payload alone can still be stored. */
+  private async exceedsJsonb({ payload }: SinkRecord): Promise<boolean> {
+    if (!isJson(payload)) return false;
+    try {
+      await this.connection.query('select $1::jsonb is null', [payload.toString()]);
+      return false;
+    } catch (error) {
+      if (mayBlameRow(error)) return true;
+      throw error;
+    }
   }
 
   close(): void {
-    this.client.connection.stream.destroy();
+    this.connection.close();
   }
 
   /** Looks for the table first, because even `if not exists` needs the right to create one. */
   private async open(): Promise<void> {
-    const { client, table } = this;
-    await client.connect();
-    const { rows } = await client.query('select to_regclass($1) is null as missing', [table]);
-    if (rows[0].missing) await client.query(createTable(table));
+    const { connection, table } = this;
+    await connection.open();
+    if (table === undefined) return;
+    const { rows } = await connection.query('select to_regclass($1) is null as missing', [table]);
+    if (rows[0].missing) await connection.query(createTable(table));
   }
 
-  private async insert(parameters: unknown[]): Promise<Outcome & { readonly isAboutValue?: boolean }> {
+  private async insert(parameters: unknown[]): Promise<Outcome> {
     try {
-      await this.client.query(insertInto(this.table), parameters);
+      await this.connection.query(this.statement, parameters);
       return STORED;
     } catch (error) {
-      if (!blamesRow(error)) return this.failure(error);
-      return { kind: 'rejected', why: describe(error), isAboutValue: /^(22|54)/.test(error.code!) };
+      if (!mayBlameRow(error)) return this.failure(error);
+      const why = describe(error);
+      if (isDataError(error)) return { kind: 'rejected', why };
+      return { kind: 'rejected', why, remedy: this.remedyOf(error), isAmbiguous: true };
     }
   }
 
   private failure(error: unknown): Outcome {
-    if (error instanceof MissingPassword)
-      return { kind: 'failed', why: error.message, remedy: loginRemedy(this.name) };
     if (!(error instanceof pg.DatabaseError)) throw error;
-    return { kind: 'failed', why: describe(error), remedy: this.remedyOf(error) };
+    return {
+      kind: 'failed',
+      why: describe(error),
+      remedy: this.remedyOf(error),
+      isTimeout: error.code === QUERY_CANCELED,
+    };
   }
 
   private remedyOf({ code = '', hint }: pg.DatabaseError): string | undefined {
     const { name, table } = this;
     const kept = 'The messages are kept meanwhile.';
+    if (code === '28000')
+      return `Check the user and the server's pg_hba.conf. If that demands TLS, set sslmode=require in bridges.${name}.url. ${kept}`;
     if (code.startsWith('28')) return loginRemedy(name);
     if (code === '3D000') return `Create the database, or correct bridges.${name}.url. ${kept}`;
     if (code === '25006') return `List the primary server in bridges.${name}.url. ${kept}`;
     if (code === SEQUENCE_EXHAUSTED) return `Change the sequence and its column to bigint. ${kept}`;
+    if (code === NOT_NULL_VIOLATION) return `Give the column a default, or allow null in it. ${kept}`;
     if (!/^(42|23|3F)/.test(code)) return hint && `${hint.replaceAll('\n', ' ')} ${kept}`;
+    if (table === undefined)
+      return `Correct bridges.${name}.statement, or the tables and rights that it needs. ${kept}`;
     return `Create the table ${table} as docs/sinks.md shows, and grant INSERT and SELECT on it to the bridge's user. ${kept}`;
   }
 }
-
-class MissingPassword extends Error {}
 
 function parametersOf(records: readonly SinkRecord[], withJson: boolean): unknown[] {
   const texts = (of: (record: SinkRecord) => string | null) => textArray(records.map(of));
@@ -154,17 +175,19 @@ function parametersOf(records: readonly SinkRecord[], withJson: boolean): unknow
   ];
 }
 
-/**
- * Some errors would reject every row, so they count as failures: a column that the bridge does not fill, a missing partition,
- * an exhausted sequence, and a limit of the server.
- */
-function blamesRow(error: unknown): error is pg.DatabaseError {
-  if (!(error instanceof pg.DatabaseError) || !REJECTION.test(error.code ?? '')) return false;
-  if (error.code === NOT_NULL_VIOLATION)
-    return ['clientid', 'username', 'payload_json'].includes(error.column ?? '');
+/** A missing partition, an exhausted sequence and a limit of the server look like data errors, but the rows are good. */
+function mayBlameRow(error: unknown): error is pg.DatabaseError {
+  if (!(error instanceof pg.DatabaseError) || FAILURE.test(error.code ?? '')) return false;
   if (error.code === CHECK_VIOLATION) return error.constraint !== undefined;
   if (error.code === LIMIT_EXCEEDED) return !SERVER_LIMIT_FILES.includes(error.file ?? '');
   return error.code !== SEQUENCE_EXHAUSTED;
+}
+
+/** A null in a column that the bridge does not fill may be a fault of the table. */
+function isDataError({ code = '', column = '' }: pg.DatabaseError): boolean {
+  return code === NOT_NULL_VIOLATION
+    ? ['clientid', 'username', 'payload_json'].includes(column)
+    : DATA_ERROR.test(code);
 }
 
 function describe({ message, code }: pg.DatabaseError): string {
@@ -173,7 +196,7 @@ function describe({ message, code }: pg.DatabaseError): string {
 
 function isJson(payload: Buffer): boolean {
   const text = isUtf8(payload) ? payload.toString() : '';
-  if (!JSON_START.test(text)) return false;
+  if (!JSON_START.test(text) || (text.includes('\\u0000') && ESCAPED_NUL.test(text))) return false;
   try {
     JSON.parse(text);
     return true;

@@ -6,7 +6,7 @@ import type { Publication } from '../../mqtt/publish/publication.js';
 import type { Tap } from '../../mqtt/routing/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { isReserved, matchesBytes } from '../../topic/topic.js';
-import { BATCHES_HELD, Sink } from '../sink.js';
+import { Sink } from '../sink.js';
 import { DeadLetters } from './dead-letters.js';
 import { type Delivery, OwnSession } from './own-session.js';
 import type { SinkThread, TargetHandle } from './sink-thread.js';
@@ -79,6 +79,8 @@ export class SinkBridge {
 
   tick(): void {
     this.session?.tick();
+    // A sink that looks for a good message makes room without an acknowledgement.
+    if (this.sink.isSearching) this.session?.resume();
     this.sink.flush();
   }
 
@@ -87,6 +89,7 @@ export class SinkBridge {
     const { sink } = this;
     this.session?.disconnect();
     sink.forgetStored();
+    sink.stopLingering();
     for (let ms = 0; ms < CLOSE_MS_MAX && !sink.isSettled; ms += CLOSE_POLL_MS) await sleep(CLOSE_POLL_MS);
     this.isClosed = true;
     sink.close();
@@ -102,7 +105,7 @@ export class SinkBridge {
       clientId,
       local: { ...settings, forecast: (_, qos, payloadBytes) => sink.forecast(qos, payloadBytes) },
       filters: settings.topics,
-      inflightMax: Math.min(BATCHES_HELD * settings.batchMessagesMax, 0xffff),
+      inflightMax: sink.inflightMax,
       isFull: () => sink.isFull,
       onMessage: delivery => this.isStoredToo(delivery) || sink.push(delivery),
       onReady: refusals => sink.onLocalReady(refusals),

@@ -48,3 +48,26 @@ export function textOf(error: unknown): string {
 export function loginRemedy(name: string): string {
   return `Correct the username and the password of bridges.${name}. The messages are kept meanwhile.`;
 }
+
+/** A fault of the settings or of the server whose remedy is known. */
+export class SetupError extends Error {
+  readonly remedy: string;
+
+  constructor(message: string, remedy: string) {
+    super(message);
+    this.remedy = remedy;
+  }
+}
+
+export function failureOf(error: unknown, name: string): Outcome {
+  const remedy = error instanceof SetupError ? error.remedy : certificateRemedy(error, name);
+  return { kind: 'failed', why: textOf(error), remedy };
+}
+
+export function certificateRemedy(error: unknown, name: string): string | undefined {
+  const { code = '' } = error as NodeJS.ErrnoException;
+  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+    return `Set bridges.${name}.serverName to a name in the server's certificate.`;
+  if (!/SELF_SIGNED_CERT|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code)) return undefined;
+  return `Set bridges.${name}.caFile to the authority that has signed the server's certificate.`;
+}

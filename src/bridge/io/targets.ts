@@ -5,7 +5,7 @@ import type { Outcome } from '../sink.js';
 import { decodeBatch } from '../sink-record.js';
 import { readSecrets } from './secrets.js';
 import type { SinkTask } from './sink-thread.js';
-import { STORED, type Target, type TargetOptions, textOf } from './target.js';
+import { failureOf, STORED, type Target, type TargetOptions } from './target.js';
 
 type Write = NonNullable<SinkTask['write']>;
 
@@ -29,13 +29,14 @@ export function runSinkTask({ handle, write }: SinkTask): Promise<Outcome> | Out
     close(handle);
     return STORED;
   }
+  if (write.reconnects) close(handle);
   if (!connections.has(handle)) {
     if (write.isPipelined) return SKIPPED;
     connections.set(handle, { target: openTarget(write), last: Promise.resolve(STORED) });
   }
   const connection = connections.get(handle)!;
   connection.last = writeInTurn(connection.target, write, write.isPipelined ? connection.last : STORED)
-    .catch((error): Outcome => ({ kind: 'failed', why: textOf(error) }))
+    .catch(error => failureOf(error, write.name))
     .then(outcome => {
       if (outcome.kind === 'failed' && outcome !== SKIPPED) close(handle);
       return outcome;
@@ -64,7 +65,7 @@ async function writeInTurn(
   let timer: NodeJS.Timeout | undefined;
   const overdue = new Promise<Outcome>(resolve => {
     const why = `no answer came within ${settings.timeoutMs / 1_000} s`;
-    timer = setTimeout(resolve, settings.timeoutMs, { kind: 'failed', why });
+    timer = setTimeout(resolve, settings.timeoutMs, { kind: 'failed', why, isTimeout: true });
   });
   return Promise.race([send(), overdue]).finally(() => clearTimeout(timer));
 }

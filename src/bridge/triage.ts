@@ -1,0 +1,175 @@
+/**
+ * Tells a bad message from a bad target, once a sink's target has rejected the oldest message alone.
+ *
+ * The sink then sends later messages one at a time, as probes. A message is bad if the target rejects it, stores another,
+ * and rejects it again. If no probe is stored, the target is failing and the sink pauses. Each round begins with the oldest
+ * message, so a repair during a pause keeps the order. A rejected message that is stored after all clears every suspect.
+ */
+import type { Clock } from '../base/env.js';
+import type { Fifo } from '../base/fifo.js';
+import type { Publication } from '../mqtt/publish/publication.js';
+
+export interface Candidate {
+  readonly publication: Publication;
+  /** The publisher and the topic, within which the order holds. It is computed when it is first needed. */
+  stream: string | undefined;
+}
+
+/** `wait` asks for `LONE_MS` or a further message, whichever comes first. `pause` says that the target is failing. */
+export type Verdict = 'give-up' | 'continue' | 'wait' | 'pause';
+
+/** A turn is the number of one answer of the target. */
+interface Suspect {
+  readonly sinceMs: number;
+  readonly firstTurn: number;
+  lastTurn: number;
+  rejections: number;
+  /** The rejections since the target has stored another message. */
+  confirmations: number;
+}
+
+/** A message with a data error waits this long for another to compare it with. */
+export const LONE_MS = 1_000;
+/** At most this many messages in a row are given up without such a comparison. */
+const LONE_MAX = 3;
+/** One confirmation would blame good messages behind a load balancer that alternates with a broken server. */
+const CONFIRMATIONS = { data: 2, ambiguous: 6 };
+/** An ambiguous error often ends by itself, so this many pauses precede the first probe. */
+const AMBIGUOUS_PAUSES = 2;
+/** After a target has stored a message that it had rejected, its ambiguous errors blame no message for this long. */
+const UNRELIABLE_MS = 60_000;
+/** The probes of a round double between these numbers, so that the end of a long run of bad messages is reached. */
+const PROBES_MIN = 16;
+const PROBES_MAX = 256;
+
+export class Triage<Item extends Candidate> {
+  /** The message to send next instead of the oldest. It keeps its place among the waiting ones. */
+  probe: Item | undefined;
+  private readonly waiting: Fifo<Item>;
+  private readonly clock: Clock;
+  private readonly suspects = new Map<Item, Suspect>();
+  private turn = 0;
+  private storedTurn = 0;
+  private roundTurn = 0;
+  private probesMax = PROBES_MIN;
+  private loneCount = 0;
+  private unreliableUntilMs = 0;
+  /** True if the present backlog has had a bad message. */
+  private hasFoundBad = false;
+
+  constructor(waiting: Fifo<Item>, clock: Clock) {
+    this.waiting = waiting;
+    this.clock = clock;
+  }
+
+  get hasSuspects(): boolean {
+    return this.suspects.size > 0;
+  }
+
+  /** True if only a new message can show that the target works. */
+  get needsMessage(): boolean {
+    return this.hasSuspects && this.suspects.size >= this.waiting.length;
+  }
+
+  /** A suspect must be sent alone. */
+  isSuspect(item: Item): boolean {
+    return this.hasSuspects && this.suspects.has(item);
+  }
+
+  onStored(batch: readonly Item[]): void {
+    if (batch.length === 0) return;
+    this.probe = undefined;
+    this.storedTurn = ++this.turn;
+    this.loneCount = 0;
+    if (this.isSuspect(batch[0]!)) {
+      this.unreliableUntilMs = this.clock.monotonicMs() + UNRELIABLE_MS;
+      this.reset();
+    } else if (this.hasFoundBad && this.waiting.length === 0) this.reset();
+  }
+
+  /** A success before a pause says nothing about the state of the target afterwards. */
+  onPause(): void {
+    this.probe = undefined;
+    this.storedTurn = 0;
+  }
+
+  onGivenUp(item: Item): void {
+    this.probe = undefined;
+    this.suspects.delete(item);
+    if (this.waiting.length === 0) this.reset();
+  }
+
+  reset(): void {
+    this.probe = undefined;
+    this.suspects.clear();
+    this.probesMax = PROBES_MIN;
+    this.hasFoundBad = false;
+  }
+
+  /** Judges a waiting message that the target has rejected alone. */
+  onRejected(item: Item, isAmbiguous: boolean): Verdict {
+    const { waiting } = this;
+    const nowMs = this.clock.monotonicMs();
+    const suspect = this.countRejection(item, nowMs);
+    const isLone = !isAmbiguous && this.needsMessage && this.loneCount + waiting.length <= LONE_MAX;
+    if (item === waiting.at(0)) {
+      this.roundTurn = this.turn;
+      if (isAmbiguous && nowMs < this.unreliableUntilMs) return 'pause';
+      if (this.storedTurn > suspect.firstTurn) return this.confirm(suspect, isAmbiguous);
+      if (isAmbiguous && !this.hasFoundBad && suspect.rejections <= AMBIGUOUS_PAUSES) return 'pause';
+      if (isLone && nowMs - suspect.sinceMs >= LONE_MS) {
+        this.loneCount++;
+        return 'give-up';
+      }
+    }
+    this.probe = this.turn - this.roundTurn < this.probesMax ? this.chooseProbe() : undefined;
+    if (this.probe !== undefined) return 'continue';
+    if (isLone && nowMs - suspect.sinceMs < LONE_MS) return 'wait';
+    this.probesMax = Math.min(2 * this.probesMax, PROBES_MAX);
+    return 'pause';
+  }
+
+  private countRejection(item: Item, sinceMs: number): Suspect {
+    const firstTurn = ++this.turn;
+    const suspect = this.suspects.get(item) ?? {
+      sinceMs,
+      firstTurn,
+      lastTurn: 0,
+      rejections: 0,
+      confirmations: 0,
+    };
+    this.suspects.set(item, suspect);
+    suspect.lastTurn = this.turn;
+    suspect.rejections++;
+    return suspect;
+  }
+
+  private confirm(suspect: Suspect, isAmbiguous: boolean): Verdict {
+    if (++suspect.confirmations < CONFIRMATIONS[isAmbiguous ? 'ambiguous' : 'data']) return 'continue';
+    this.hasFoundBad = true;
+    return 'give-up';
+  }
+
+  /**
+   * Prefers an untried message that overtakes none of its stream, and then the one whose last attempt is longest ago. A
+   * backlog with bad messages is probed in its order, because picking the good ones would fill the sink with the others.
+   */
+  private chooseProbe(): Item | undefined {
+    const streams = new Set<string>();
+    let best: Item | undefined;
+    let bestTurn = this.roundTurn;
+    for (let at = 0; at < this.waiting.length; at++) {
+      const item = this.waiting.at(at)!;
+      const lastTurn = this.suspects.get(item)?.lastTurn ?? 0;
+      item.stream ??= streamOf(item.publication);
+      if (lastTurn === 0 && (this.hasFoundBad || !streams.has(item.stream))) return item;
+      streams.add(item.stream);
+      if (lastTurn < bestTurn) [best, bestTurn] = [item, lastTurn];
+    }
+    return best;
+  }
+}
+
+function streamOf({ origin, topicBytes }: Publication): string {
+  return `${origin?.toString('latin1') ?? ''}${topicBytes.toString('latin1')}`;
+}

@@ -98,7 +98,11 @@ export const client = model('Client', {
   persistent: z.boolean().describe('True if the session is stored, and so can outlive its connection.'),
   expirySeconds: z.int().describe('How long the session outlives its connection. 0xFFFFFFFF means for ever.'),
   subscriptionCount: z.int(),
-  queuedMessages: z.int().describe('The QoS 1 and 2 messages that wait to be sent.'),
+  queuedMessages: z
+    .int()
+    .describe(
+      'The QoS 1 and 2 messages that wait to be sent. For a bridge or a queue, also those in flight.',
+    ),
   queuedBytes: z.int().describe('For a stored session, this includes the messages in flight.'),
   queueDropped: z.int().describe('The messages that the full queue has dropped. A restart may reset it.'),
   connection: connection.optional().describe('Absent if there is none, or if its node did not answer.'),

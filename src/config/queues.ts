@@ -16,7 +16,15 @@ export const queueKeys = {
   messagesMax: whole(1_000_000, 1, 10_000_000, 'jobs that the queue holds; further ones are refused'),
   bytesMax: whole(2 ** 30, 1024, 2 ** 36, 'bytes that the queue holds'),
   ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'an older job becomes a dead letter'),
-  attemptsMax: whole(5, 1, 1_000_000, 'failed attempts after which a job becomes a dead letter'),
+  attemptsMax: z
+    .number()
+    .int()
+    .min(1)
+    .max(1_000_000)
+    .optional()
+    .describe(
+      'failed attempts after which a job becomes a dead letter; by default 5, and an outage of all workers does not use them up',
+    ),
   ackTimeoutSeconds: whole(30, 1, 86_400, 'time in which a member must acknowledge a job'),
   inflightMax: whole(10, 1, 10_000, 'unacknowledged jobs of one member'),
   deadLetterTopic: text

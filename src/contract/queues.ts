@@ -26,13 +26,20 @@ export interface QueueName {
   readonly name: string;
 }
 
+export const ATTEMPTS_DEFAULT = 5;
+
+export function defaultDeadLetterTopic(name: string): string {
+  return `$dead-letters/queue/${name}`;
+}
+
 /** config/queues.ts describes the settings. */
 export interface Queue extends QueueName {
   readonly filter: string;
   readonly messagesMax: number;
   readonly bytesMax: number;
   readonly ageSecondsMax: number;
-  readonly attemptsMax: number;
+  /** Absent unless the operator has set it. A job then has `ATTEMPTS_DEFAULT`, which an outage does not use up. */
+  readonly attemptsMax?: number | undefined;
   readonly ackTimeoutSeconds: number;
   readonly inflightMax: number;
   readonly deadLetterTopic: string;
@@ -55,7 +62,7 @@ export function queueKey({ tenant, name }: QueueName): string {
 /** The states of a queue, from the best to the worst. */
 export const QUEUE_STATES = ['running', 'unavailable', 'starting', 'unassigned'] as const;
 
-/** The events that a runner counts. An attempt has failed if a member was sent the job and has not acknowledged it. */
+/** The events that a runner counts. An attempt has failed if a member may have begun the job and has not acknowledged it. */
 export const QUEUE_COUNTS = ['acknowledged', 'failedAttempts', 'deadLettered'] as const;
 export type QueueCounts = Record<(typeof QUEUE_COUNTS)[number], number>;
 
@@ -63,11 +70,16 @@ export function noQueueCounts(): QueueCounts {
   return { acknowledged: 0, failedAttempts: 0, deadLettered: 0 };
 }
 
+/** Jobs wait because the queue has had no member for minutes, or because its members fail every job. */
+export const WORKER_PROBLEMS = ['absent', 'failing'] as const;
+export type WorkerProblem = (typeof WORKER_PROBLEMS)[number];
+
 /** The report of a queue's runner. */
 export interface QueueStatus extends QueueName {
   readonly state: (typeof QUEUE_STATES)[number];
   readonly problem?: string | undefined;
   readonly members: number;
+  readonly workerProblem?: WorkerProblem | undefined;
   /** The jobs that members have been sent and have not acknowledged yet. */
   readonly inflight: number;
   readonly oldest?: OldestJob | undefined;
@@ -85,7 +97,7 @@ export const OUTCOME = {
   ACKNOWLEDGED: 0,
   /** The PUBACK had a reason code of 0x80 or above. */
   REFUSED: 1,
-  /** The job was not sent, because the connection has no capacity. The member wants no more until its next STATUS. */
+  /** The job was not begun: the connection has no capacity, or has ended in good order. The member wants no more until its next STATUS. */
   BUSY: 2,
   /** The job was not sent, because this member may not read it or cannot take a packet of its size. */
   UNFIT: 3,

@@ -37,6 +37,16 @@ export interface ReceivedMessage extends Message {
   readonly properties: MessageProperties;
 }
 
+export interface SubscribeOptions {
+  /** The default is 1. */
+  readonly qos?: QoS;
+  /**
+   * With `after`, a message is acknowledged when the listener has returned and its promise has resolved. If the listener
+   * throws or rejects, the message is refused, and a queue tries the job again. The default is `before`.
+   */
+  readonly acknowledge?: 'before' | 'after';
+}
+
 export interface PublishOptions {
   /** The default is 1. */
   readonly qos?: QoS;
@@ -112,7 +122,7 @@ export interface Broker extends EventEmitter<BrokerEvents> {
   subscribe(
     filter: string,
     listener: (message: ReceivedMessage) => void,
-    options?: { readonly qos?: QoS },
+    options?: SubscribeOptions,
   ): Promise<() => void>;
   /** Ends the client's connection; its session and will are treated as the client has asked for. False if there is none. */
   kick(clientId: string): boolean;

@@ -50,6 +50,7 @@ export type {
   PublishOptions,
   QoS,
   ReceivedMessage,
+  SubscribeOptions,
 } from './broker.js';
 
 /**

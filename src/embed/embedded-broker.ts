@@ -1,7 +1,14 @@
 import { EventEmitter } from 'node:events';
 import type { Session } from '../mqtt/session/session.js';
 import type { RunningNode } from '../node/node.js';
-import type { Broker, BrokerEvents, ClientInfo, PublishOptions, QoS, ReceivedMessage } from './broker.js';
+import type {
+  Broker,
+  BrokerEvents,
+  ClientInfo,
+  PublishOptions,
+  ReceivedMessage,
+  SubscribeOptions,
+} from './broker.js';
 import type { ProgramClient } from './program-client.js';
 import type { ProgramHooks } from './program-hooks.js';
 
@@ -51,11 +58,11 @@ export class EmbeddedBroker extends EventEmitter<BrokerEvents> implements Broker
   async subscribe(
     filter: string,
     listener: (message: ReceivedMessage) => void,
-    { qos = 1 }: { readonly qos?: QoS } = {},
+    options: SubscribeOptions = {},
   ): Promise<() => void> {
     const client = await this.connect();
-    await client.subscribe(filter, qos, listener);
-    return () => client.end();
+    await client.subscribe(filter, listener, options);
+    return () => client.leave();
   }
 
   private async connect(): Promise<ProgramClient> {

@@ -10,7 +10,7 @@ import {
 } from 'mqtt-packet';
 import { Fifo } from '../base/fifo.js';
 import type { Accept, Peer, PeerHandler } from '../mqtt/connection/transport.js';
-import type { QoS, ReceivedMessage } from './broker.js';
+import type { ReceivedMessage, SubscribeOptions } from './broker.js';
 
 const PACKET_IDS = 65_535;
 const VERSION = { protocolVersion: 5 } as const;
@@ -38,10 +38,12 @@ export class ProgramClient implements Peer {
   /** The number of unacknowledged QoS 1 and 2 messages. `unansweredMax` is its limit. */
   private unanswered = 0;
   private unansweredMax = 0;
-  private listener: (message: ReceivedMessage) => void = () => undefined;
+  private listener: (message: ReceivedMessage) => unknown = () => undefined;
+  private acknowledgesAfter = false;
   private output: Buffer[] = [];
   private isPaused = false;
   private isFlushDue = false;
+  private isLeaving = false;
   private isClosed = false;
   private whyClosed = 'the broker is closed';
   /** Called when the broker or the program has ended the connection. */
@@ -83,14 +85,27 @@ export class ProgramClient implements Peer {
   }
 
   /** Subscribes to one filter. It may be called only once per client. */
-  async subscribe(topic: string, qos: QoS, listener: (message: ReceivedMessage) => void): Promise<void> {
+  async subscribe(
+    topic: string,
+    listener: (message: ReceivedMessage) => unknown,
+    { qos = 1, acknowledge }: SubscribeOptions,
+  ): Promise<void> {
     this.listener = listener;
+    this.acknowledgesAfter = acknowledge === 'after';
     const messageId = this.takeId();
     this.send({ cmd: 'subscribe', messageId, subscriptions: [{ topic, qos }] });
     const [code] = ((await this.answerTo(messageId)) as ISubackPacket).granted as number[];
     if (code! < REFUSED) return;
     this.end();
     throw new Error(`the subscription to ${topic} is refused (reason code ${code})`);
+  }
+
+  /** Ends the subscription. The acknowledgements of finished work still reach the broker. */
+  leave(): void {
+    if (!this.acknowledgesAfter) return this.end();
+    this.isLeaving = true;
+    // A listener that leaves as its last step is acknowledged within this turn.
+    setImmediate(() => this.send({ cmd: 'disconnect', reasonCode: 0 }));
   }
 
   // -- to the broker ---------------------------------------------------------------------------------------------
@@ -166,11 +181,27 @@ export class ProgramClient implements Peer {
   }
 
   private deliver({ topic, payload, qos, retain, messageId, properties = {} }: IPublishPacket): void {
-    if (qos > 0) this.send({ cmd: qos === 1 ? 'puback' : 'pubrec', messageId: messageId!, reasonCode: 0 });
+    if (!this.acknowledgesAfter) this.acknowledge(qos, messageId, 0);
     const message = { topic, payload: payload as Buffer, qos, retain, properties } as ReceivedMessage;
     queueMicrotask(() => {
-      if (!this.isClosed) this.listener(message);
+      if (this.isClosed || this.isLeaving) return;
+      if (this.acknowledgesAfter) void this.work(message, messageId);
+      else this.listener(message);
     });
+  }
+
+  private async work(message: ReceivedMessage, messageId: number | undefined): Promise<void> {
+    const { qos } = message;
+    try {
+      await this.listener(message);
+      this.acknowledge(qos, messageId, 0);
+    } catch {
+      this.acknowledge(qos, messageId, REFUSED);
+    }
+  }
+
+  private acknowledge(qos: number, messageId: number | undefined, reasonCode: number): void {
+    if (qos > 0) this.send({ cmd: qos === 1 ? 'puback' : 'pubrec', messageId: messageId!, reasonCode });
   }
 
   write(bytes: Buffer): number {

@@ -17,6 +17,7 @@ import type { Session } from '../mqtt/session/session.js';
 import { drop, subscribeFor } from '../mqtt/session/subscribe.js';
 import type { Shard } from '../mqtt/shard.js';
 import type { Subscription, Tenant } from '../mqtt/tenant.js';
+import { overlaps } from '../topic/topic.js';
 import { randomStart, STATUS_EACH_MS } from './queue.js';
 
 /** A connected session's subscription to the shared group of a queue. */
@@ -40,6 +41,7 @@ interface Worker {
 
 /** The length of the property Message Expiry Interval. */
 const EXPIRY_BYTES = 5;
+const PACKET_IDS = 65_535;
 
 /**
  * The members of queues on one mqtt thread. A job goes straight to a member's connection, at QoS 1 at most, also if the
@@ -51,6 +53,7 @@ export class Members implements QueueMembers {
   private readonly byId = new Map<number, Member>();
   private readonly workers = new Map<Session, Worker>();
   private readonly busy = new Set<Member>();
+  private readonly random: Env['random'];
   private lastId: number;
   private jobsSent: number;
   private statusDueMs = 0;
@@ -58,6 +61,7 @@ export class Members implements QueueMembers {
   constructor(shard: Shard, env: Env, report: Members['report']) {
     this.shard = shard;
     this.report = report;
+    this.random = env.random;
     this.lastId = randomStart(env);
     this.jobsSent = env.random.u32();
   }
@@ -99,9 +103,10 @@ export class Members implements QueueMembers {
   }
 
   onSubscribed({ session, group, filter: text }: Subscription): void {
-    if (group === null || group.ordered || queueFilterOf(session, group.group) === undefined) return;
-    let worker = this.workers.get(session);
-    if (worker === undefined) this.workers.set(session, (worker = { members: new Map(), sent: new Map() }));
+    if (group === null || group.ordered) return;
+    const whole = queueFilterOf(session, group.group);
+    if (whole === undefined || !overlaps(whole, group.filter)) return;
+    const worker = this.workers.get(session) ?? this.addWorker(session);
     let member = worker.members.get(text);
     if (member === undefined) {
       const queue = { tenant: session.tenant.name, name: group.group };
@@ -111,6 +116,14 @@ export class Members implements QueueMembers {
       this.byId.set(id, member);
     }
     this.reportStatus(member);
+  }
+
+  private addWorker(session: Session): Worker {
+    const worker: Worker = { members: new Map(), sent: new Map() };
+    this.workers.set(session, worker);
+    // Some libraries acknowledge a job of their last connection on the next one, where its id must not be in use.
+    session.lastPacketId = this.random.u32() % PACKET_IDS;
+    return worker;
   }
 
   onUnsubscribed({ session, filter }: Subscription): void {
@@ -123,6 +136,10 @@ export class Members implements QueueMembers {
     if (worker === undefined) return;
     // The jobs go to other members, so they must not count as dropped with the session.
     for (const packetId of worker.sent.keys()) releaseId(session, packetId);
+    // No job has killed a worker that sends DISCONNECT. It may have given up the first, which MQTT 3 cannot refuse otherwise.
+    if (session.connection.sentDisconnect)
+      for (const { member, token } of [...worker.sent.values()].slice(1))
+        this.reportOutcome(member, token, OUTCOME.BUSY, 0);
     for (const member of worker.members.values()) this.remove(member);
     this.workers.delete(session);
   }
@@ -190,7 +207,11 @@ export class Members implements QueueMembers {
     const { connection, identity } = session;
     const { permitsAll, authorizer } = connection.access;
     const topic = job.topicBytes.toString('utf8');
-    if (!permitsAll && !mayReceive(authorizer, identity, topic, group!.filter, granted)) return false;
+    const mayRead =
+      permitsAll ||
+      mayReceive(authorizer, identity, topic, group!.filter, granted) ||
+      authorizer.maySubscribe(identity, group!.filter, granted);
+    if (!mayRead) return false;
     const seconds = job.remainingSeconds(this.shard.wallMs());
     const propertyBytes = job.propertiesEnd - job.propertiesStart + (seconds < 0 ? 0 : EXPIRY_BYTES);
     const bytes = sentLength(connection, topic, qos, ids ?? [], job.payloadBytes);

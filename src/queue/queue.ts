@@ -5,6 +5,7 @@
  * | file | contents |
  * | --- | --- |
  * | queue.ts | `JobQueue`: members, attempts, time-outs and age |
+ * | crew.ts | what the members' answers show: which jobs they may have begun, and whether they are failing |
  * | waiting-list.ts | the jobs that wait, with a place for each member |
  * | members.ts | the members on one mqtt thread: sends them jobs, and reports their acknowledgements |
  * | io/runner.ts | joins a `JobQueue` with its session and its dead letters |
@@ -24,13 +25,16 @@
  * - A job is finished once: when a member acknowledges it, when its attempts or its age reach the limit, or when it expires.
  * - At most one attempt of a job is open. An acknowledgement still counts after its attempt has timed out.
  * - A member that gives a job back unsent, for lack of rights or capacity, uses up none of its attempts.
+ * - A job loses an attempt only if its worker may have begun it. An answer renews the time-outs of the jobs sent after it.
+ * - Without `attemptsMax`, a job loses one attempt at most while the crew is failing, and pauses grow.
  * - A job is a suspect if its member has died or hung. A member holds one suspect at a time, so a job that kills its
  *   workers does not use up the attempts of those that were sent with it.
  * - A member that has missed a time-out is stalled until it answers. It holds one job at a time, and gets a job that has
- *   failed before only if no other member could take it.
+ *   failed before only if no other member could take it. The same holds for a failing member.
  */
 import type { Clock, Env } from '../base/env.js';
 import {
+  ATTEMPTS_DEFAULT,
   type MemberReport,
   type OldestJob,
   OUTCOME,
@@ -38,9 +42,11 @@ import {
   QUEUE_FRAME,
   type Queue,
   type QueueCounts,
+  type WorkerProblem,
 } from '../contract/queues.js';
 import { matches } from '../topic/topic.js';
-import { type Cursor, WaitingList } from './waiting-list.js';
+import { Crew, CrewMember, growingPauseMs, PAUSE_MS_MAX } from './crew.js';
+import { WaitingList } from './waiting-list.js';
 
 /** Members repeat their status at this interval. */
 export const STATUS_EACH_MS = 1_000;
@@ -50,6 +56,10 @@ const FAILED_PAUSE_MS = 1_000;
 /** A member that was unfit for a job is offered it again after this time, because its rights may have changed. */
 const UNFIT_PAUSE_MS = 10_000;
 const SWEEP_EACH_MS = 1_000;
+/** Workers that are started on demand or redeployed may be away for this long. */
+const UNATTENDED_MS = 300_000;
+/** With this reason code, a worker says that it is throttled. */
+const QUOTA_EXCEEDED = 0x97;
 
 export interface Job {
   readonly topic: string;
@@ -77,7 +87,14 @@ interface Entry<J, Address> {
   readonly job: J;
   /** The job's place in its waiting list. */
   ticket: number;
+  /** The attempts that the job has lost. */
   failures: number;
+  /** `Crew.passed` at the job's last failure, or -1. */
+  passedAtFailure: number;
+  /** True once a worker has been sent the job in vain. */
+  isRetry: boolean;
+  /** No member gets the job before this time. It is 0 if the job has no such pause. */
+  retryDueMs: number;
   isSuspect: boolean;
   attempt: Attempt<J, Address> | undefined;
   /** The members that do not get the job, by id, with the time until which that holds. */
@@ -88,30 +105,20 @@ interface Attempt<J, Address> {
   readonly token: number;
   readonly entry: Entry<J, Address>;
   readonly member: Member<J, Address>;
-  readonly dueMs: number;
+  dueMs: number;
 }
 
-class Member<J, Address> {
-  readonly id: number;
-  address: Address;
-  readonly filter: string;
-  window = 0;
-  heardMs = 0;
-  readonly attempts = new Map<number, Attempt<J, Address>>();
-  /** The index of the job of each attempt that has timed out, by token. The client's packet ids bound their number. */
-  readonly overdue = new Map<number, number>();
-  isStalled = false;
-  hasSuspect = false;
-  readonly inFresh: Cursor = { ticket: 0 };
-  readonly inSuspects: Cursor = { ticket: 0 };
-  readonly inReturned: Cursor = { ticket: 0 };
+type Member<J, Address> = CrewMember<Attempt<J, Address>, Address>;
 
-  constructor(id: number, address: Address, filter: string) {
-    this.id = id;
-    this.address = address;
-    this.filter = filter;
-  }
+interface Failure {
+  readonly why: string;
+  readonly isSuspect: boolean;
+  /** True if the job cannot be the cause. */
+  readonly isBlameless: boolean;
 }
+
+const DISCONNECTED: Failure = { why: 'the member disconnected', isSuspect: true, isBlameless: false };
+const SILENT: Failure = { why: "the member's node did not answer", isSuspect: true, isBlameless: true };
 
 /** Returns a random start for numbers that must differ from those of other threads and earlier runs. */
 export function randomStart({ random }: Pick<Env, 'random'>): number {
@@ -131,6 +138,11 @@ export class JobQueue<J extends Job, Address> {
   private readonly members = new Map<number, Member<J, Address>>();
   /** The members that may have capacity, with the one that has waited longest first. */
   private readonly idle = new Set<Member<J, Address>>();
+  /** The lowest token that each member has answered since the last tick. */
+  private readonly answered = new Map<Member<J, Address>, number>();
+  private readonly crew = new Crew();
+  /** The last time at which the queue had a member or no job. */
+  private attendedMs: number;
   private lastIndex = 0;
   private lastToken: number;
   private sweepDueMs = 0;
@@ -139,6 +151,7 @@ export class JobQueue<J extends Job, Address> {
     this.rules = rules;
     this.options = options;
     this.clock = options.env.clock;
+    this.attendedMs = this.clock.monotonicMs();
     this.lastToken = randomStart(options.env);
   }
 
@@ -150,11 +163,17 @@ export class JobQueue<J extends Job, Address> {
     return this.attempts.size;
   }
 
+  get workerProblem(): WorkerProblem | undefined {
+    if (this.entries.size === 0) return undefined;
+    if (this.clock.monotonicMs() - this.attendedMs > UNATTENDED_MS) return 'absent';
+    return this.crew.isFailing ? 'failing' : undefined;
+  }
+
   get oldest(): OldestJob | undefined {
     const [entry] = this.entries.values();
     if (entry === undefined) return undefined;
     const { topic, publishedAtMs } = entry.job;
-    const isWaiting = entry.attempt === undefined && entry.failures === 0 && this.members.size > 0;
+    const isWaiting = entry.attempt === undefined && !entry.isRetry && this.members.size > 0;
     const isWanted = [...this.members.values()].some(member => this.suits(member, entry));
     return { topic, publishedAtMs, isUnwanted: isWaiting && !isWanted };
   }
@@ -166,6 +185,9 @@ export class JobQueue<J extends Job, Address> {
       job,
       ticket: 0,
       failures: 0,
+      passedAtFailure: -1,
+      isRetry: false,
+      retryDueMs: 0,
       isSuspect: false,
       attempt: undefined,
       paused: undefined,
@@ -185,17 +207,17 @@ export class JobQueue<J extends Job, Address> {
   onReport(address: Address, id: number, report: MemberReport): void {
     let member = this.members.get(id);
     if (report.kind === QUEUE_FRAME.STATUS) {
-      if (member === undefined) this.members.set(id, (member = new Member(id, address, report.filter)));
+      if (member === undefined) this.members.set(id, (member = new CrewMember(id, address, report.filter)));
       member.address = address;
       member.window = report.window;
-      member.heardMs = this.clock.monotonicMs();
+      member.heardMs = this.attendedMs = this.clock.monotonicMs();
       this.idle.add(member);
       // Thousands of members may repeat their status, and each of them can change only its own share.
       this.fill(member);
       return;
     }
     if (member === undefined) return;
-    if (report.kind === QUEUE_FRAME.LEFT) this.remove(member, 'the member disconnected');
+    if (report.kind === QUEUE_FRAME.LEFT) this.remove(member, DISCONNECTED);
     else this.onOutcome(member, report.token, report.outcome, report.reasonCode);
     this.handOut();
   }
@@ -205,11 +227,12 @@ export class JobQueue<J extends Job, Address> {
     const nowMs = this.clock.monotonicMs();
     const inflight = this.attempts.size;
     for (const attempt of this.attempts) {
-      if (attempt.dueMs > nowMs) break;
-      attempt.member.overdue.set(attempt.token, attempt.entry.index);
-      attempt.member.isStalled = true;
-      this.fail(attempt, `the member did not acknowledge it within ${this.rules.ackTimeoutSeconds} s`, true);
+      const { token, member } = attempt;
+      if (token > (this.answered.get(member) ?? token))
+        attempt.dueMs = nowMs + this.rules.ackTimeoutSeconds * 1_000;
+      else if (attempt.dueMs <= nowMs) this.timeOut(attempt);
     }
+    this.answered.clear();
     if (nowMs >= this.sweepDueMs) this.sweep(nowMs);
     else if (this.attempts.size === inflight) return;
     this.handOut();
@@ -217,11 +240,13 @@ export class JobQueue<J extends Job, Address> {
 
   private sweep(nowMs: number): void {
     this.sweepDueMs = nowMs + SWEEP_EACH_MS;
+    if (this.entries.size === 0) this.attendedMs = nowMs;
     for (const member of this.members.values())
-      if (nowMs - member.heardMs > SILENCE_MS_MAX) this.remove(member, "the member's node did not answer");
+      if (nowMs - member.heardMs > SILENCE_MS_MAX) this.remove(member, SILENT);
     const wallMs = this.clock.wallMs();
     for (const entry of this.entries.values()) {
       if (entry.attempt !== undefined || this.endIfOld(entry, wallMs) || entry.paused === undefined) continue;
+      if (entry.retryDueMs <= nowMs) entry.retryDueMs = 0;
       for (const [id, untilMs] of entry.paused) if (untilMs <= nowMs) entry.paused.delete(id);
     }
     // A job that a member has passed over may suit it now.
@@ -236,27 +261,69 @@ export class JobQueue<J extends Job, Address> {
     const entry = attempt?.entry ?? this.entries.get(member.overdue.get(token) ?? 0);
     member.overdue.delete(token);
     if (outcome === OUTCOME.BUSY) member.window = 0;
-    else if (outcome !== OUTCOME.UNFIT) member.isStalled = false;
+    else if (outcome !== OUTCOME.UNFIT) this.onAnswer(member, token, outcome === OUTCOME.ACKNOWLEDGED);
     this.idle.add(member);
     if (entry !== undefined && outcome === OUTCOME.ACKNOWLEDGED) return this.finish(entry, 'acknowledged');
     if (attempt === undefined) return;
-    if (outcome === OUTCOME.REFUSED)
-      this.fail(attempt, `the member refused it with reason code 0x${reasonCode.toString(16)}`, false);
-    else this.giveBack(attempt, outcome === OUTCOME.UNFIT ? UNFIT_PAUSE_MS : 0);
+    if (outcome !== OUTCOME.REFUSED)
+      return this.giveBack(attempt, outcome === OUTCOME.UNFIT ? UNFIT_PAUSE_MS : 0);
+    if (this.rules.attemptsMax === undefined) member.refusals++;
+    const why = `the member refused it with reason code 0x${reasonCode.toString(16)}`;
+    this.fail(attempt, { why, isSuspect: false, isBlameless: reasonCode === QUOTA_EXCEEDED });
   }
 
-  private remove(member: Member<J, Address>, why: string): void {
-    for (const attempt of member.attempts.values()) this.fail(attempt, why, true);
+  private onAnswer(member: Member<J, Address>, token: number, isAcknowledged: boolean): void {
+    member.onAnswer(token, isAcknowledged);
+    if (isAcknowledged) this.crew.onPassed();
+    if (token <= (this.answered.get(member) ?? token)) this.answered.set(member, token);
+  }
+
+  private timeOut(attempt: Attempt<J, Address>): void {
+    const { member, token, entry } = attempt;
+    member.overdue.set(token, entry.index);
+    member.isStalled = true;
+    if (!member.abandon(token, this.lastToken)) return this.retry(attempt, entry.isSuspect);
+    const why = `the member did not acknowledge it within ${this.rules.ackTimeoutSeconds} s`;
+    this.fail(attempt, { why, isSuspect: true, isBlameless: false });
+  }
+
+  private remove(member: Member<J, Address>, failure: Failure): void {
+    // A worker that is started for one job does not begin the next, and often exits without a DISCONNECT.
+    const wasForOneJob = failure === DISCONNECTED && member.acknowledged === 1;
+    for (const attempt of member.attempts.values()) {
+      // A worker that runs its jobs concurrently may have died of any of them, so all become suspects.
+      const mayBeBegun = member.abandon(attempt.token, this.lastToken) || attempt.entry.isSuspect;
+      if (mayBeBegun && !wasForOneJob) this.fail(attempt, failure);
+      else this.retry(attempt, true);
+    }
     this.members.delete(member.id);
     this.idle.delete(member);
   }
 
-  private fail(attempt: Attempt<J, Address>, why: string, isSuspect: boolean): void {
+  private fail(attempt: Attempt<J, Address>, { why, isSuspect, isBlameless }: Failure): void {
     const { entry } = attempt;
+    const { attemptsMax } = this.rules;
     this.options.counts.failedAttempts++;
-    this.giveBack(attempt, FAILED_PAUSE_MS, isSuspect);
-    if (++entry.failures >= this.rules.attemptsMax)
+    this.retry(attempt, isSuspect);
+    const isCounted = attemptsMax !== undefined || this.judge(entry, isBlameless);
+    if (isCounted && ++entry.failures >= (attemptsMax ?? ATTEMPTS_DEFAULT))
       this.finish(entry, 'deadLettered', `attempt ${entry.failures} was the last, and ${why}`);
+  }
+
+  /** Pauses a job that has failed, and returns whether the failure counts against it. */
+  private judge(entry: Entry<J, Address>, isBlameless: boolean): boolean {
+    const { crew } = this;
+    crew.onFailed(entry.index);
+    const isOutage = crew.isFailing && entry.passedAtFailure === crew.passed;
+    entry.passedAtFailure = crew.passed;
+    const pauseMs = isOutage ? PAUSE_MS_MAX : growingPauseMs(entry.failures);
+    if (pauseMs > 0) entry.retryDueMs = this.clock.monotonicMs() + pauseMs;
+    return !isOutage && !isBlameless;
+  }
+
+  private retry(attempt: Attempt<J, Address>, isSuspect: boolean): void {
+    attempt.entry.isRetry = true;
+    this.giveBack(attempt, FAILED_PAUSE_MS, isSuspect);
   }
 
   private giveBack(attempt: Attempt<J, Address>, pauseMs: number, isSuspect = attempt.entry.isSuspect): void {
@@ -312,13 +379,18 @@ export class JobQueue<J extends Job, Address> {
   }
 
   private handOne(member: Member<J, Address>): boolean {
-    const window = Math.min(member.window, member.isStalled ? 1 : this.rules.inflightMax);
-    if (member.attempts.size >= window) {
+    const window = Math.min(member.window, member.isHealthy ? this.rules.inflightMax : 1);
+    // A failing member's status makes it idle again each second.
+    if (
+      member.attempts.size >= window ||
+      (member.isFailing && this.clock.monotonicMs() < member.probeDueMs)
+    ) {
       this.idle.delete(member);
       return false;
     }
     const entry = this.takeFor(member);
     if (entry === undefined) return false;
+    if (member.isFailing) member.onProbe(this.clock.monotonicMs());
     const dueMs = this.clock.monotonicMs() + this.rules.ackTimeoutSeconds * 1_000;
     const attempt = { token: ++this.lastToken, entry, member, dueMs };
     entry.attempt = attempt;
@@ -333,22 +405,32 @@ export class JobQueue<J extends Job, Address> {
 
   private takeFor(member: Member<J, Address>): Entry<J, Address> | undefined {
     const mayTake = (entry: Entry<J, Address>) =>
+      entry.retryDueMs === 0 &&
       this.suits(member, entry) &&
-      !(member.isStalled && entry.failures > 0 && this.hasResponsiveMemberFor(entry));
+      (member.isHealthy || !entry.isRetry || !this.hasHealthyMemberFor(entry));
     return (
+      (member.isFailing || this.crew.isInDoubt ? this.takeProbe(member, mayTake) : undefined) ??
       (member.hasSuspect ? undefined : this.suspects.take(member.inSuspects, mayTake)) ??
       this.returned.take(member.inReturned, mayTake) ??
       this.fresh.take(member.inFresh, mayTake)
     );
   }
 
+  /** Takes the oldest and the newest untried job in turn, so that a long run of bad jobs does not hide the good ones. */
+  private takeProbe(
+    member: Member<J, Address>,
+    mayTake: (entry: Entry<J, Address>) => boolean,
+  ): Entry<J, Address> | undefined {
+    return member.probes % 2 === 0 ? this.fresh.take(member.inFresh, mayTake) : this.fresh.takeLast(mayTake);
+  }
+
   private suits({ id, filter }: Member<J, Address>, { paused, job }: Entry<J, Address>): boolean {
     return paused?.has(id) !== true && matches(filter, job.topic);
   }
 
-  private hasResponsiveMemberFor(entry: Entry<J, Address>): boolean {
+  private hasHealthyMemberFor(entry: Entry<J, Address>): boolean {
     for (const member of this.members.values())
-      if (!member.isStalled && member.window > 0 && this.suits(member, entry)) return true;
+      if (member.isHealthy && member.window > 0 && this.suits(member, entry)) return true;
     return false;
   }
 }

@@ -38,6 +38,13 @@ export class WaitingList<Item extends { ticket: number }> {
     return undefined;
   }
 
+  /** Takes the last item that suits. Its cost grows with the length of the list. */
+  takeLast(suits: (item: Item) => boolean): Item | undefined {
+    const item = [...this.items.values()].findLast(suits);
+    if (item !== undefined) this.delete(item);
+    return item;
+  }
+
   /** Lets all readers look at all items again. */
   renew(): void {
     for (const item of this.clear()) this.push(item);

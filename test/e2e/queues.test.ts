@@ -1,5 +1,7 @@
 /** Queues on one node with two mqtt threads. test/long/queues.test.ts has a cluster and its faults. */
+import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { runInProcess } from '../cli/in-process.js';
 import { freePort } from './broker.js';
 import { type ConnectOptions, connect, type TestClient, unique } from './client/client.js';
 import { at, FileBroker, passwordsOf } from './config-file.js';
@@ -125,6 +127,53 @@ async function checkRightsOfEachJob(site: Site): Promise<void> {
   expect(limited.unread).toEqual([]);
 }
 
+async function keepJobsOfLeavingWorkers(site: Site): Promise<void> {
+  await site.broker.api.send('PUT /api/v1/queues/scan', { filter: 'scan/#', attemptsMax: 2 });
+  const stranger = await site.worker('$share/scan/other/#');
+  for (const text of 'abc') await site.writer.publish('scan/1', text, { qos: 1 });
+  let failedAttempts = 0;
+  const firstIds = new Set<number>();
+  for (const expected of ['abc', 'abc', 'bc']) {
+    const worker = await site.worker('$queue/scan');
+    for (const payload of expected) {
+      const { messageId } = await worker.expect('publish', { payload });
+      if (payload === expected[0]) firstIds.add(messageId!);
+    }
+    await worker.disconnect();
+    await site.sees('scan', { members: 0, counts: { failedAttempts: ++failedAttempts } });
+  }
+  expect(firstIds.size).toBeGreaterThan(1);
+  await site.sees('scan', { depth: { messages: 2 } });
+  await stranger.disconnect();
+}
+
+async function showAndGuardSession({ broker: { api } }: Site): Promise<void> {
+  const clientId = '$bridge/queue/scan';
+  expect((await api.send('GET /api/v1/largest-queues')).body.items).toContainEqual(
+    expect.objectContaining({ clientId, queuedMessages: 2, expirySeconds: 0xffff_ffff }),
+  );
+  const path = `/api/v1/clients/${encodeURIComponent(clientId)}/unsubscribe`;
+  expect(await api.status(`POST ${path}`, { filters: ['scan/#'] })).toBe(409);
+}
+
+async function changeByCommands(site: Site): Promise<void> {
+  const { broker } = site;
+  const queues = async (...words: string[]) => {
+    const where = ['--set', `node.dataDir=${join(broker.dataDir, 'data')}`];
+    const { code, stderr } = await runInProcess(['queues', ...words, ...where], broker.folder);
+    expect(code, stderr).toBe(0);
+    return stderr;
+  };
+  await queues('update', 'scan', '--ack-timeout', '10m');
+  await site.sees('scan', { attemptsMax: 2, hasDefaultAttempts: false, ackTimeoutSeconds: 600 });
+  expect(await queues('set', 'scan', 'scan/#', '--inflight', '3')).toContain(
+    ': --attempts 2 --ack-timeout 600s;',
+  );
+  await queues('update', 'scan', '--age', '1h');
+  await site.sees('scan', { attemptsMax: 5, hasDefaultAttempts: true, inflightMax: 3, ageSecondsMax: 3_600 });
+  await queues('delete', 'scan');
+}
+
 async function boundAndDelete(site: Site): Promise<void> {
   const { api } = site.broker;
   expect(await api.status('PUT /api/v1/queues/crew', { filter: 'jobs/#' })).toBe(409);
@@ -147,5 +196,22 @@ it('a queue keeps jobs for members of every kind, within their rights and its li
   await serveEveryKindOfMember(site);
   await giveUpAfterAttempts(site);
   await checkRightsOfEachJob(site);
+  await keepJobsOfLeavingWorkers(site);
+  await showAndGuardSession(site);
+  await changeByCommands(site);
   await boundAndDelete(site);
+});
+
+it('a queue serves a member that may read only its very filter, on a node that stores no sessions of clients', async () => {
+  const broker = new FileBroker({ 'limits.sessionExpirySecondsMax': 0 });
+  const port = await freePort();
+  const authorizer =
+    "{ version: 0, mayPublish: () => true, maySubscribe: (_, filter) => filter === 'jobs/#' }";
+  const plugin = broker.file('rights.mjs', `export const hooks = { authorizer: ${authorizer} };`);
+  const listeners = { tcp: { host: '127.0.0.1', port } };
+  await broker.write({ listeners, auth: { anonymous: true, plugin }, queues: { crew: CREW } }).start();
+  const client = await connect(at(port), { version: 5 });
+  await client.publish('jobs/a', 'kept', { qos: 1 });
+  await client.subscribe('$share/crew/jobs/#', { qos: 1 });
+  await client.receive({ payload: 'kept' });
 });

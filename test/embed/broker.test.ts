@@ -72,6 +72,26 @@ describe('messages', () => {
     expect(received).toHaveLength(3);
   });
 
+  it('of a queue are acknowledged after the work, if the program asks for that', async () => {
+    const broker = await start({
+      settings: { 'queues.crew.filter': 'jobs', 'queues.crew.inflightMax': 1, 'queues.crew.attemptsMax': 1 },
+    });
+    const events: string[] = [];
+    await broker.subscribe('$dead-letters/#', ({ payload }) => events.push(`dead ${payload}`));
+    const work = async ({ payload }: ReceivedMessage) => {
+      await broker.publish('progress', payload);
+      if (`${payload}` === 'bad') throw new Error('the job is bad');
+      events.push(`done ${payload}`);
+      leave();
+    };
+    const leave = await broker.subscribe('$queue/crew', work, { acknowledge: 'after' });
+    await Promise.all(['bad', 'good', 'next'].map(job => broker.publish('jobs', job)));
+    await until('two jobs are finished', () => events.length >= 2);
+    await broker.subscribe('$queue/crew', ({ payload }) => events.push(`left ${payload}`));
+    await until('the third job has arrived', () => events.length >= 3);
+    expect(events.sort()).toEqual(['dead bad', 'done good', 'left next']);
+  });
+
   it('from the program may exceed the in-flight limit of a client, and keep their order', async () => {
     const broker = await start({ settings: { 'limits.inflightInboundMax': 8 } });
     const heard: number[] = [];

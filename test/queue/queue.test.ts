@@ -1,85 +1,11 @@
 /** The core of a queue: chosen cases, and generated schedules of members that answer late, hang and vanish. */
 import { describe, expect, it } from 'vitest';
-import { noQueueCounts, OUTCOME, type Outcome, QUEUE_FRAME } from '../../src/contract/queues.js';
-import { type Job, JobQueue, type Rules, SILENCE_MS_MAX, STATUS_EACH_MS } from '../../src/queue/queue.js';
+import { noQueueCounts, OUTCOME, type Outcome } from '../../src/contract/queues.js';
+import { type Job, type Rules, SILENCE_MS_MAX } from '../../src/queue/queue.js';
 import { matches } from '../../src/topic/topic.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
-
-const RULES: Rules = { ageSecondsMax: 3_600, attemptsMax: 3, ackTimeoutSeconds: 10, inflightMax: 4 };
-const TICK_MS = 100;
-
-interface Sent {
-  readonly member: number;
-  readonly token: number;
-  readonly job: Job;
-  readonly atMs: number;
-}
-
-/** A queue with a clock, and with members that repeat their status. */
-class Bench {
-  nowMs = 0;
-  readonly counts = noQueueCounts();
-  readonly sent: Sent[] = [];
-  /** The fate of each finished job, or the reason of its dead letter. */
-  readonly finished = new Map<Job, string>();
-  readonly members = new Map<number, { filter: string; window: number }>();
-  readonly queue: JobQueue<Job, null>;
-  onSent: (sent: Sent) => void = () => undefined;
-
-  constructor(rules: Partial<Rules> = {}) {
-    const clock = { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs };
-    this.queue = new JobQueue(
-      { ...RULES, ...rules },
-      {
-        env: { clock, random: randomFor('tokens') },
-        counts: this.counts,
-        send: (_, member, token, job) => {
-          expect(this.finished.has(job), 'a finished job is sent').toBe(false);
-          this.sent.push({ member, token, job, atMs: this.nowMs });
-          this.onSent(this.sent.at(-1)!);
-        },
-        finish: (job, fate, reason) => {
-          expect(this.finished.has(job), 'a job is finished twice').toBe(false);
-          this.finished.set(job, reason || fate);
-        },
-      },
-    );
-  }
-
-  add(topic = 'jobs/a', expiryMs = Number.POSITIVE_INFINITY): Job {
-    const job = { topic, publishedAtMs: this.nowMs, expiresAtMs: this.nowMs + expiryMs };
-    this.queue.add(job);
-    return job;
-  }
-
-  join(member: number, filter = 'jobs/#', window = 100): void {
-    this.members.set(member, { filter, window });
-    this.queue.onReport(null, member, { kind: QUEUE_FRAME.STATUS, filter, window });
-  }
-
-  leave(member: number): void {
-    this.members.delete(member);
-    this.queue.onReport(null, member, { kind: QUEUE_FRAME.LEFT });
-  }
-
-  answer({ member, token }: Sent, outcome: Outcome = OUTCOME.ACKNOWLEDGED): void {
-    this.queue.onReport(null, member, { kind: QUEUE_FRAME.OUTCOME, token, outcome, reasonCode: 0x83 });
-  }
-
-  wait(ms: number): void {
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
-      this.nowMs += TICK_MS;
-      if (this.nowMs % STATUS_EACH_MS === 0)
-        for (const [member, { filter, window }] of this.members) this.join(member, filter, window);
-      this.queue.tick();
-    }
-  }
-
-  takersOf(job: Job): number[] {
-    return this.sent.filter(one => one.job === job).map(({ member }) => member);
-  }
-}
+import { Bench, RULES, type Sent, TICK_MS } from './bench.js';
 
 describe('a queue', () => {
   it('hands its jobs to the members in turn, each within its window', () => {
@@ -224,9 +150,11 @@ class Schedule {
   /** The attempts that are not answered yet. */
   readonly unanswered: Sent[] = [];
   private readonly random: SeededRandom;
-  private readonly rules: Rules;
+  private readonly rules: Rules & { readonly attemptsMax: number };
   /** The number of a job's attempts that its members have not given back unsent. */
   private readonly attempts = new Map<Job, number>();
+  /** The attempts of each job that a worker has refused in time, and that must therefore count. */
+  private readonly refusals = new Map<Job, number>();
   /** The time from which a member may have been forgotten. */
   private readonly goneMs = new Map<number, number>();
   private lastMember = 0;
@@ -254,7 +182,8 @@ class Schedule {
     expect(matches(filter, sent.job.topic)).toBe(true);
     const held = open.filter(({ member }) => member === sent.member).length;
     expect(held).toBeLessThan(Math.min(window, this.rules.inflightMax));
-    expect(this.count(sent.job, 1)).toBeLessThanOrEqual(this.rules.attemptsMax);
+    this.count(sent.job, 1);
+    expect(this.refusals.get(sent.job) ?? 0).toBeLessThan(this.rules.attemptsMax);
     this.unanswered.push(sent);
   }
 
@@ -282,6 +211,8 @@ class Schedule {
     if (sent === undefined || !this.bench.members.has(sent.member)) return;
     // A member gives a job back at once, so never after a time-out.
     const outcome = (wanted < OUTCOME.BUSY || this.isOpen(sent) ? wanted : OUTCOME.REFUSED) as Outcome;
+    if (outcome === OUTCOME.REFUSED && this.isOpen(sent))
+      this.refusals.set(sent.job, (this.refusals.get(sent.job) ?? 0) + 1);
     if (outcome >= OUTCOME.BUSY) this.count(sent.job, -1);
     if (outcome === OUTCOME.ACKNOWLEDGED) this.acknowledged.add(sent.job);
     this.bench.answer(sent, outcome);
@@ -314,8 +245,10 @@ class Schedule {
     for (const job of jobs) {
       const fate = bench.finished.get(job);
       if (fate === 'acknowledged') expect(this.acknowledged.has(job)).toBe(true);
-      else
-        expect([fate, this.count(job, 0)]).toEqual([expect.stringMatching(/last/), this.rules.attemptsMax]);
+      else {
+        expect(fate).toContain(`attempt ${this.rules.attemptsMax} was the last`);
+        expect(this.count(job, 0)).toBeGreaterThanOrEqual(this.rules.attemptsMax);
+      }
     }
     expect(bench.counts.acknowledged + bench.counts.deadLettered).toBe(jobs.length);
     expect([bench.queue.inflight, bench.queue.oldest]).toEqual([0, undefined]);

@@ -1,9 +1,23 @@
 import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
 import { duration } from '../../base/duration.js';
+import { ShoalError } from '../../base/errors.js';
+import { counted } from '../../clients/words.js';
+import { defaultDeadLetterTopic } from '../../contract/queues.js';
+import { clean } from '../../control/finding.js';
 import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queues/report.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { durationSeconds, wholeNumber } from '../arguments.js';
-import { type AskingOptions, asking, portOf, print, printReport, warnOfNewTenant } from '../asking.js';
+import {
+  type AskingOptions,
+  agrees,
+  asking,
+  portOf,
+  print,
+  printReport,
+  warnOfNewTenant,
+} from '../asking.js';
+import { complain } from '../report.js';
 import { alignedTable } from '../tables/cluster.js';
 
 /** Defines the commands `shoalmq queues …`. */
@@ -11,9 +25,11 @@ import { alignedTable } from '../tables/cluster.js';
 const HELP = `
   $ shoalmq queues
   $ shoalmq queues set crew 'jobs/#' --ack-timeout 5m --attempts 3
+  $ shoalmq queues update crew --inflight 1
   $ shoalmq queues delete crew
 
-Workers read the queue crew by subscribing to $queue/crew at QoS 1. "set" gives the options that are left out their defaults.`;
+Workers read the queue crew by subscribing to $share/crew/jobs/# at QoS 1.
+"set" gives the options that are left out their defaults, and "update" keeps them.`;
 
 const HEADINGS = [
   'QUEUE',
@@ -33,6 +49,7 @@ const CELL_MAX = 60;
 
 type Options = AskingOptions & {
   json?: true;
+  yes?: true;
   tenant?: string;
   messages?: number;
   bytes?: number;
@@ -42,6 +59,17 @@ type Options = AskingOptions & {
   inflight?: number;
   deadLetterTopic?: string;
 };
+
+/** The key of each setting in the API, with its option as it is parsed and as it is typed. */
+const SETTINGS = [
+  ['messagesMax', 'messages', '--messages'],
+  ['bytesMax', 'bytes', '--bytes'],
+  ['ageSecondsMax', 'age', '--age'],
+  ['attemptsMax', 'attempts', '--attempts'],
+  ['ackTimeoutSeconds', 'ackTimeout', '--ack-timeout'],
+  ['inflightMax', 'inflight', '--inflight'],
+  ['deadLetterTopic', 'deadLetterTopic', '--dead-letter-topic'],
+] as const;
 
 export function addQueueCommands(program: Command): void {
   const queues = program
@@ -61,13 +89,25 @@ export function addQueueCommands(program: Command): void {
       const report = await call(portOf(options), 'GET /api/v1/queues', { tenant: options.tenant });
       printReport(options, report, queuesText);
     });
-  ofOneTenant(queues.command('set <name> <filter>').description('declare a queue, or replace its settings'))
+  withSettings(ofOneTenant(queues.command('set <name> <filter>')))
+    .description('declare a queue, or replace its settings')
+    .action(setQueue);
+  withSettings(ofOneTenant(queues.command('update <name>')))
+    .description('change the given settings of a queue, and keep the others')
+    .action(updateQueue);
+  ofOneTenant(queues.command('delete <name>').description('delete a queue with its jobs'))
+    .option('-y, --yes', 'do not ask for confirmation')
+    .action(deleteQueue);
+}
+
+function withSettings(command: Command): Command {
+  return command
     .option('--messages <number>', 'jobs that the queue holds; default: 1000000', wholeNumber)
     .option('--bytes <number>', 'bytes that the queue holds; default: 1 GiB', wholeNumber)
     .option('--age <duration>', 'an older job becomes a dead letter; default: 7d', durationSeconds)
     .option(
       '--attempts <number>',
-      'failed attempts after which a job becomes a dead letter; default: 5',
+      'failed attempts after which a job becomes a dead letter; default: 5, not counting outages',
       wholeNumber,
     )
     .option(
@@ -77,32 +117,62 @@ export function addQueueCommands(program: Command): void {
     )
     .option('--inflight <number>', 'unacknowledged jobs of one member; default: 10', wholeNumber)
     .option('--dead-letter-topic <topic>', 'default: $dead-letters/queue/NAME')
-    .option('--json', 'print JSON instead of a table')
-    .action(async (name: string, filter: string, options: Options) => {
-      const body = {
-        filter,
-        messagesMax: options.messages,
-        bytesMax: options.bytes,
-        ageSecondsMax: options.age,
-        attemptsMax: options.attempts,
-        ackTimeoutSeconds: options.ackTimeout,
-        inflightMax: options.inflight,
-        deadLetterTopic: options.deadLetterTopic,
-      };
-      await warnOfNewTenant(options);
-      const row = await call(portOf(options), 'PUT /api/v1/queues/:name', {
-        name,
-        tenant: options.tenant,
-        body,
+    .option('--json', 'print JSON instead of a table');
+}
+
+async function setQueue(name: string, filter: string, options: Options): Promise<void> {
+  await warnOfNewTenant(options);
+  const { items } = await call(portOf(options), 'GET /api/v1/queues', { tenant: options.tenant });
+  const row = await putQueue(name, filter, options);
+  const before = items.find(one => one.name === name && one.tenant === row.tenant);
+  if (before === undefined) return;
+  const resets = SETTINGS.filter(
+    ([key, option]) => options[option] === undefined && settingOf(before, key) !== settingOf(row, key),
+  ).map(([key, , flag]) => `${flag} ${clean(String(before[key]))}${key.includes('Seconds') ? 's' : ''}`);
+  if (resets.length > 0)
+    complain(
+      `these settings were reset to their defaults: ${resets.join(' ')}; "queues update" changes only what is given`,
+    );
+}
+
+async function updateQueue(name: string, options: Options): Promise<void> {
+  const present = await call(portOf(options), 'GET /api/v1/queues/:name', { name, tenant: options.tenant });
+  await putQueue(name, present.filter, options, present);
+}
+
+/** Stores the settings and prints the queue. The options that are left out come from `kept`, or get their defaults. */
+async function putQueue(name: string, filter: string, options: Options, kept?: QueueRow): Promise<QueueRow> {
+  const settings = SETTINGS.map(([key, option]) => [key, options[option] ?? (kept && settingOf(kept, key))]);
+  const body = { filter, ...Object.fromEntries(settings) };
+  const row = await call(portOf(options), 'PUT /api/v1/queues/:name', { name, tenant: options.tenant, body });
+  printReport(options, row, () => queuesText({ items: [row], leftovers: [], missing: [] }));
+  return row;
+}
+
+/** Returns undefined for the defaults that would mean more, or be refused, if they were set. */
+function settingOf(row: QueueRow, key: (typeof SETTINGS)[number][0]): number | string | undefined {
+  const isDefault =
+    key === 'attemptsMax' ? row.hasDefaultAttempts : row[key] === defaultDeadLetterTopic(row.name);
+  return isDefault ? undefined : row[key];
+}
+
+async function deleteQueue(name: string, options: Options): Promise<void> {
+  const { tenant, yes } = options;
+  const port = portOf(options);
+  // A script that is started from a terminal inherits its input, and would not show a question in redirected output.
+  if (!yes && process.stdin.isTTY && process.stderr.isTTY) {
+    const { items, leftovers } = await call(port, 'GET /api/v1/queues', { tenant });
+    const depth = [...items, ...leftovers].find(
+      one => one.name === name && one.tenant === (tenant ?? DEFAULT_TENANT),
+    )?.depth;
+    const jobs = depth === undefined ? 'its jobs' : counted(depth.messages, 'job');
+    if (!(await agrees(`Delete the queue ${clean(name)} with ${jobs}? [y/N] `)))
+      throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
+        remedy: 'Answer with "y", or add --yes.',
       });
-      printReport(options, row, () => queuesText({ items: [row], leftovers: [], missing: [] }));
-    });
-  ofOneTenant(queues.command('delete <name>').description('delete a queue with its jobs')).action(
-    async (name: string, options: Options) => {
-      await call(portOf(options), 'DELETE /api/v1/queues/:name', { name, tenant: options.tenant });
-      print('the queue is deleted');
-    },
-  );
+  }
+  await call(port, 'DELETE /api/v1/queues/:name', { name, tenant });
+  print('the queue is deleted');
 }
 
 function queuesText(report: QueuesReport): string {

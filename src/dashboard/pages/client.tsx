@@ -2,6 +2,7 @@ import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { useLoad, usePages } from '../loading.js';
 import { call, messageOf } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
@@ -287,7 +288,7 @@ function Subscriptions({ id, tenant }: ClientProps): VNode {
           SUBSCRIPTION.filter,
           SUBSCRIPTION.qos,
           SUBSCRIPTION.options,
-          mayChange && { title: '', cell: removal },
+          mayChange && !id.startsWith(BRIDGE_ID_PREFIX) && { title: '', cell: removal },
         ]}
         empty={
           <Empty title="The client has no subscriptions">It gets no messages until it subscribes.</Empty>

@@ -69,6 +69,7 @@ function QueueCard({ queue, onDeleted }: { readonly queue: Queue; readonly onDel
   return (
     <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
       {problem && <Notice tone="bad">{visible(problem)}</Notice>}
+      {queue.workerProblem === 'failing' && <Notice tone="bad">The workers fail every job.</Notice>}
       {oldest?.isUnwanted && <Notice tone="warn">No member can take the oldest job.</Notice>}
       <Facts
         facts={{
@@ -109,7 +110,11 @@ function QueueCard({ queue, onDeleted }: { readonly queue: Queue; readonly onDel
 
 function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded: () => void }): VNode {
   const add = async ({ tenant, name = '', filter = '', attempts, seconds }: Values) => {
-    const body = { filter, attemptsMax: Number(attempts), ackTimeoutSeconds: Number(seconds) };
+    const body = {
+      filter,
+      attemptsMax: attempts ? Number(attempts) : undefined,
+      ackTimeoutSeconds: Number(seconds),
+    };
     await call('PUT /api/v1/queues/:name', { name, tenant, body });
     props.onAdded();
     return `Workers can now subscribe to $queue/${name}.`;
@@ -119,7 +124,12 @@ function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded
       <TenantSelect value={props.tenant ?? 'default'} />
       <Input label="Name" name="name" required />
       <Input label="Topic filter" name="filter" required />
-      <Input label="Attempts for each job" name="attempts" type="number" value="5" required />
+      <Input
+        label="Attempts for each job"
+        name="attempts"
+        type="number"
+        placeholder="5, not counting outages"
+      />
       <Input label="Seconds for an acknowledgement" name="seconds" type="number" value="30" required />
     </Dialog>
   );

@@ -19,7 +19,7 @@ import { type Decision, decide, decideFilters, whenDecided } from '../auth/async
 import { ReadAcl } from '../auth/read-acl.js';
 import { restrict } from '../auth/recheck.js';
 import { originOf } from '../auth/will-rights.js';
-import { type ConnectPacket, REASON } from '../codec/packet.js';
+import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
 import { delayOf } from '../publish/delayed-publish.js';
@@ -35,6 +35,8 @@ import { restoreReceived } from './publish-in.js';
 import { Session } from './session.js';
 import { addShardRoute, attach, drop, ownQueueLimits, storeQueueLimits } from './subscribe.js';
 import { type Will, willToStoredMessage } from './will.js';
+
+const BRIDGE_EXPIRY_SECONDS_MIN = 7 * 86_400;
 
 interface RestoredSubscription extends StoredSubscription {
   readonly parsed: Filter;
@@ -178,8 +180,12 @@ export class SessionOpener {
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
   private get expirySeconds(): number {
     const { policy, remote, shard } = this.connection;
-    // A bridge's session is its queue, which a tenant's short expiry would discard during a restart.
-    const floor = remote.bridge === undefined ? 0 : shard.limits.sessionExpirySecondsMax;
+    if (remote.bridge?.neverExpires) return SESSION_EXPIRY_NEVER;
+    // A bridge's session is its queue, which a short expiry would discard during a restart.
+    const floor =
+      remote.bridge === undefined
+        ? 0
+        : Math.max(BRIDGE_EXPIRY_SECONDS_MIN, shard.limits.sessionExpirySecondsMax);
     return clampExpiry(
       this.packet.sessionExpirySeconds,
       Math.max(floor, policy.limits.sessionExpirySecondsMax),

@@ -123,7 +123,7 @@ export async function withBacklogs<Row extends BridgeStatus>(
       ({ tenant, clientId }) => tenant === row.tenant && clientId === clientIds[at],
     );
     const backlog: Backlog | undefined = found && {
-      messages: found.queuedMessages + (found.connection?.inflight ?? 0),
+      messages: found.queuedMessages,
       bytes: found.queuedBytes,
       dropped: found.queueDropped,
     };

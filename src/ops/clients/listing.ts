@@ -31,6 +31,7 @@ import {
   type Slice,
 } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { NAMES_MAX } from '../../control/finding.js';
 import { type RequestContext, tenantIn } from './request-context.js';
 import { searchWarnings } from './search-warnings.js';
@@ -188,7 +189,8 @@ export function clientOf(
   const figures = live ?? stored;
   if (figures === undefined) return undefined;
   const queue = live?.persistent === false ? live : (stored ?? figures);
-  const inflight = queue === stored ? (live?.connection.inflight ?? 0) : 0;
+  const inflight = live?.connection.inflight ?? 0;
+  const unfinished = queue.queuedMessages + (queue === stored ? 0 : inflight);
   const detached = live === undefined && stored?.isAttached === false ? stored : undefined;
   return {
     tenant,
@@ -198,7 +200,8 @@ export function clientOf(
     persistent: live?.persistent ?? true,
     expirySeconds: figures.expirySeconds,
     subscriptionCount: figures.subscriptionCount,
-    queuedMessages: Math.max(0, queue.queuedMessages - inflight),
+    // The messages in flight to a bridge or a queue still wait inside the broker.
+    queuedMessages: clientId.startsWith(BRIDGE_ID_PREFIX) ? unfinished : Math.max(0, unfinished - inflight),
     queuedBytes: queue.queuedBytes,
     queueDropped: queue.queueDropped,
     connection: live?.connection,

@@ -47,6 +47,11 @@ export async function changeSession(
 ): Promise<FilterResult[]> {
   const described = await describeOne(context, name);
   const { tenant, clientId, live, stored } = described;
+  if (live !== undefined && change.kind === 'unsubscribe' && clientId.startsWith(BRIDGE_ID_PREFIX))
+    throw new ClientsError(
+      'conflict',
+      'the session belongs to a running bridge or queue; change the filters in its settings',
+    );
   if (live !== undefined) return changeConnected(context, { tenant, clientId, change }, live.connection.node);
   if (stored === undefined) throw await noSuchClient(context, described, name);
   if (stored.isAttached && context.silent.length > 0)

@@ -7,7 +7,7 @@ import { QUEUE_ID_PREFIX, type Queue, type QueueName, queueKey } from '../../con
 import { type Answer, ok, type Refusal, refusal } from '../../control/answer.js';
 import type { Records } from '../../records/records.js';
 import type { Timers } from '../storage/ranges-commands.js';
-import { QUEUE, queueOf } from './record.js';
+import { QUEUE, queueOf, shown } from './record.js';
 import { type NodeQueue, type QueueRow, type ReportSources, reportQueues } from './report.js';
 
 export interface QueueSources extends ReportSources {
@@ -48,8 +48,13 @@ export async function declareQueue(
     return 'status' in result ? present : result;
   });
   if ('status' in result) return result;
+  const declared = shown(result);
+  const isDefault = result.attemptsMax === undefined;
   const isCurrent = (copies: readonly NodeQueue[]) =>
-    copies.some(({ queue }) => isDeepStrictEqual(queue, result));
+    copies.some(
+      ({ queue, hasDefaultAttempts = isDefault }) =>
+        hasDefaultAttempts === isDefault && isDeepStrictEqual(queue, declared),
+    );
   const isRunning = ({ status }: NodeQueue) => status?.state === 'running';
   await settle(sources, name, nodes => nodes.every(isCurrent) && nodes.flat().some(isRunning));
   return getQueue(sources, name);

@@ -9,13 +9,18 @@ import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
 import type { QueueSources } from './commands.js';
-import { QUEUE, queueOf } from './record.js';
+import { QUEUE, queueOf, shown } from './record.js';
 import type { NodeQueue } from './report.js';
 import { ASSIGNED_QUEUES, QUEUE_STATUSES } from './thread.js';
 
 const TICK_MS = 250;
 /** Every node knows all stored queues, so one election serves them all. No queue has this name. */
 const STORED_QUEUES = '*';
+
+interface Declared {
+  readonly queue: Queue;
+  readonly source: NodeQueue['source'];
+}
 
 export const queuesFeature = feature({
   name: 'queues',
@@ -43,7 +48,7 @@ export class QueueControl implements Hooks, QueueSources {
   private readonly election: Election;
   private readonly stored = new Map<string, Queue>();
   /** The queues by key. One of the file hides a stored one. */
-  private declared = new Map<string, NodeQueue>();
+  private declared = new Map<string, Declared>();
   /** The nodes that won the last election, as JSON. */
   private winners = '';
   /** The latest report of each incarnation, so that a dead thread's report does not outlive it. */
@@ -89,7 +94,12 @@ export class QueueControl implements Hooks, QueueSources {
   own(): NodeQueue[] {
     const statuses = this.context.threads.mqtt.flatMap(({ ended }) => this.reports.get(ended) ?? []);
     const byKey = new Map(statuses.map(status => [queueKey(status), status]));
-    return Array.from(this.declared, ([key, one]) => ({ ...one, status: byKey.get(key) }));
+    return Array.from(this.declared, ([key, { queue, source }]) => ({
+      queue: shown(queue),
+      source,
+      hasDefaultAttempts: queue.attemptsMax === undefined,
+      status: byKey.get(key),
+    }));
   }
 
   async open(): Promise<void> {
@@ -108,9 +118,9 @@ export class QueueControl implements Hooks, QueueSources {
   reload(): void {
     if (this.phase !== 'open') return;
     const inFile = Object.entries(this.context.config.queues).map(
-      ([name, settings]): NodeQueue => ({ queue: queueOf({ ...settings, name }, settings), source: 'file' }),
+      ([name, settings]): Declared => ({ queue: queueOf({ ...settings, name }, settings), source: 'file' }),
     );
-    const stored = Array.from(this.stored.values(), (queue): NodeQueue => ({ queue, source: 'api' }));
+    const stored = Array.from(this.stored.values(), (queue): Declared => ({ queue, source: 'api' }));
     this.declared = new Map([...stored, ...inFile].map(one => [queueKey(one.queue), one]));
     if (this.declared.size > 0) this.ticking ??= everyTick(TICK_MS, () => this.update(false));
     if (this.ticking !== undefined) this.update(true);
@@ -118,14 +128,14 @@ export class QueueControl implements Hooks, QueueSources {
 
   private update(hasChanged: boolean): void {
     const { election, context } = this;
-    const taskOf = ({ queue, source }: NodeQueue) => (source === 'file' ? queue.name : STORED_QUEUES);
+    const taskOf = ({ queue, source }: Declared) => (source === 'file' ? queue.name : STORED_QUEUES);
     const declared = [...this.declared.values()];
     const hosts = election.hostsOf([...new Set(declared.map(taskOf))]);
     for (const [task, host] of hosts) if (host === 0 && this.phase === 'stopped') hosts.delete(task);
     const winners = JSON.stringify([...hosts]);
     if (!hasChanged && winners === this.winners) return;
     this.winners = winners;
-    const assignedOf = (one: NodeQueue): AssignedQueue => ({
+    const assignedOf = (one: Declared): AssignedQueue => ({
       queue: one.queue,
       host: hosts.get(taskOf(one)),
       thread: election.threadOf(queueKey(one.queue)),

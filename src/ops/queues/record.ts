@@ -1,6 +1,11 @@
 import { z } from 'zod';
 import { type QueueSettings, queueKeys } from '../../config/queues.js';
-import type { Queue, QueueName } from '../../contract/queues.js';
+import {
+  ATTEMPTS_DEFAULT,
+  defaultDeadLetterTopic,
+  type Queue,
+  type QueueName,
+} from '../../contract/queues.js';
 import type { RecordKind } from '../../records/records.js';
 
 /** EMQX allows these names. Those of the configuration file are among them. */
@@ -11,8 +16,15 @@ export const queueName = z
 const stored = z.object({ ...queueKeys, tenant: z.string().min(1), name: queueName });
 
 export function queueOf({ tenant, name }: QueueName, settings: QueueSettings): Queue {
-  const deadLetterTopic = settings.deadLetterTopic ?? `$dead-letters/queue/${name}`;
+  const deadLetterTopic = settings.deadLetterTopic ?? defaultDeadLetterTopic(name);
   return { ...settings, tenant, name, deadLetterTopic };
+}
+
+/** A queue as it is reported to users and other nodes, which expect a number of attempts. */
+export type ShownQueue = Queue & { readonly attemptsMax: number };
+
+export function shown(queue: Queue): ShownQueue {
+  return { ...queue, attemptsMax: queue.attemptsMax ?? ATTEMPTS_DEFAULT };
 }
 
 /** A queue that was declared by the API. Its id is `TENANT/NAME`. */

@@ -6,7 +6,6 @@ import {
   noQueueCounts,
   QUEUE_ID_PREFIX,
   QUEUE_STATES,
-  type Queue,
   type QueueName,
   type QueueStatus,
   queueKey,
@@ -14,15 +13,20 @@ import {
 import { clean, type Finding, note, wrong } from '../../control/finding.js';
 import type { Answers } from '../../control/nodes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { matches } from '../../topic/topic.js';
+import type { ShownQueue } from './record.js';
 
 /** A queue as one node knows it. Only the node that runs it has its status. */
 export interface NodeQueue {
-  readonly queue: Queue;
+  readonly queue: ShownQueue;
+  /** A node of release 0.4.0 leaves it out. */
+  readonly hasDefaultAttempts?: boolean;
   readonly source: 'file' | 'api';
   readonly status?: QueueStatus | undefined;
 }
 
-export interface QueueRow extends Queue, QueueStatus {
+export interface QueueRow extends ShownQueue, QueueStatus {
+  readonly hasDefaultAttempts: boolean;
   readonly source: NodeQueue['source'];
   readonly node?: string | undefined;
   /** Absent while the store does not answer. */
@@ -59,9 +63,20 @@ export async function reportQueues(
   return { items, leftovers, missing };
 }
 
-export function rowOf({ queue, source, status }: NodeQueue, node: string): QueueRow {
-  if (status !== undefined) return { ...queue, ...status, source, node };
-  return { ...queue, source, state: 'unassigned', members: 0, inflight: 0, counts: noQueueCounts() };
+export function rowOf(
+  { queue, source, hasDefaultAttempts = false, status }: NodeQueue,
+  node: string,
+): QueueRow {
+  if (status !== undefined) return { ...queue, ...status, source, hasDefaultAttempts, node };
+  return {
+    ...queue,
+    source,
+    hasDefaultAttempts,
+    state: 'unassigned',
+    members: 0,
+    inflight: 0,
+    counts: noQueueCounts(),
+  };
 }
 
 type Sessions = ReadonlyMap<string, QueuesReport['leftovers'][number]>;
@@ -69,9 +84,8 @@ const NO_SESSIONS: Sessions = new Map();
 
 /** Returns the stored sessions of queues by key, as far as the stores answer. */
 export async function readSessions(clients: Clients, tenant: string | undefined): Promise<Sessions> {
-  const sessionOf = ({ tenant, clientId, queuedMessages, queuedBytes, queueDropped, connection }: Client) => {
-    const messages = queuedMessages + (connection?.inflight ?? 0);
-    const depth = { messages, bytes: queuedBytes, dropped: queueDropped };
+  const sessionOf = ({ tenant, clientId, queuedMessages, queuedBytes, queueDropped }: Client) => {
+    const depth = { messages: queuedMessages, bytes: queuedBytes, dropped: queueDropped };
     return { tenant, name: clientId.slice(QUEUE_ID_PREFIX.length), depth };
   };
   try {
@@ -88,7 +102,7 @@ const FULL_SHARE = 0.95;
 
 export function queueFindings({ items, leftovers }: QueuesReport): Finding[] {
   return [
-    ...items.flatMap(row => findingsOf(row).map(one => ({ ...one, node: row.node }))),
+    ...items.flatMap(row => findingsOf(row, items).map(one => ({ ...one, node: row.node }))),
     ...leftovers.map(one =>
       wrong(
         `The ${titleOf(one)} is no longer declared, but its session holds ${counted(one.depth.messages, 'job')} and collects further ones.`,
@@ -102,8 +116,16 @@ function titleOf({ tenant, name }: QueueName): string {
   return clean(`queue ${name}${tenant === DEFAULT_TENANT ? '' : ` of the tenant ${tenant}`}`);
 }
 
-function findingsOf(row: QueueRow): Finding[] {
-  const { state, problem, depth, oldest, counts } = row;
+/** Such a queue is read only when somebody looks into a failure, so it needs no worker. */
+function keepsDeadLetters({ tenant, filter }: QueueRow, all: readonly QueueRow[]): boolean {
+  return (
+    filter.startsWith('$dead-letters/') ||
+    all.some(one => one.tenant === tenant && matches(filter, one.deadLetterTopic))
+  );
+}
+
+function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
+  const { state, problem, workerProblem, depth, oldest, counts } = row;
   const title = titleOf(row);
   const enlarge = "Start more workers, or raise the queue's messagesMax and bytesMax.";
   const isFull = depth && (depth.messages >= row.messagesMax || depth.bytes >= row.bytesMax * FULL_SHARE);
@@ -123,6 +145,17 @@ function findingsOf(row: QueueRow): Finding[] {
     !isFull &&
       depth?.dropped &&
       note(`The ${title} was full and has refused ${counted(depth.dropped, 'job')}.`, enlarge),
+    workerProblem === 'absent' &&
+      !keepsDeadLetters(row, all) &&
+      wrong(
+        `Jobs have waited in the ${title} for more than five minutes without a worker.`,
+        `Start a worker that subscribes to ${clean(`$share/${row.name}/${row.filter}`)} at QoS 1.`,
+      ),
+    workerProblem === 'failing' &&
+      wrong(
+        `The workers of the ${title} fail every job, so the jobs wait.`,
+        "Repair the workers or what they depend on. If the jobs themselves are bad, set the queue's attemptsMax to give them up.",
+      ),
     oldest?.isUnwanted &&
       wrong(
         `No member of the ${title} can take its oldest job, whose topic is ${clean(oldest.topic)}.`,

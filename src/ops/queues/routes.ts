@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { model } from '../../base/data.js';
 import { queueKeys } from '../../config/queues.js';
-import { QUEUE_COUNTS, QUEUE_STATES } from '../../contract/queues.js';
+import { QUEUE_COUNTS, QUEUE_STATES, WORKER_PROBLEMS } from '../../contract/queues.js';
 import { ok } from '../../control/answer.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -24,6 +24,9 @@ const queue = model('Queue', {
   bytesMax: z.number(),
   ageSecondsMax: z.number(),
   attemptsMax: z.number(),
+  hasDefaultAttempts: z
+    .boolean()
+    .describe('True if attemptsMax is not set, so that an outage of all workers does not use it up.'),
   ackTimeoutSeconds: z.number(),
   inflightMax: z.number(),
   deadLetterTopic: z.string(),
@@ -31,6 +34,10 @@ const queue = model('Queue', {
   state: z.enum(QUEUE_STATES),
   problem: z.string().optional(),
   members: z.number(),
+  workerProblem: z
+    .enum(WORKER_PROBLEMS)
+    .optional()
+    .describe('Jobs have waited five minutes without a member, or the members fail every job.'),
   inflight: z.number().describe('The jobs that members have been sent and have not acknowledged yet.'),
   depth: depth.optional(),
   oldest: z

@@ -88,6 +88,7 @@ export class QueueRunner {
       clientId: QUEUE_ID_PREFIX + name,
       local: {
         tenant,
+        neverExpires: true,
         queueMessagesMax: queue.messagesMax,
         queueBytesMax: queue.bytesMax,
         queueDropPolicy: 'newest',
@@ -107,8 +108,9 @@ export class QueueRunner {
 
   get status(): QueueStatus {
     const { queue, state, problem, jobs, counts } = this;
-    const { memberCount: members, inflight, oldest } = jobs;
-    return { tenant: queue.tenant, name: queue.name, state, problem, members, inflight, oldest, counts };
+    const { memberCount: members, workerProblem, inflight, oldest } = jobs;
+    const { tenant, name } = queue;
+    return { tenant, name, state, problem, members, workerProblem, inflight, oldest, counts };
   }
 
   onReport(address: Address, member: number, report: MemberReport): void {

@@ -340,13 +340,24 @@ describe('the state of a tenant', () => {
 });
 
 describe('the local session of a bridge', () => {
-  function openBridge() {
+  function openBridge(own: object = {}) {
     const client = broker.socket();
-    Object.assign(client.peer, { bridge: { ...broker.limits, tenant: 'acme' } });
+    Object.assign(client.peer, { bridge: { ...broker.limits, tenant: 'acme', ...own } });
     client.sendConnect({ clientId: '$bridge/cloud', ...STORED });
     broker.pump();
     return Object.assign(client, { connack: client.take('connack') });
   }
+
+  it("does not use the tenant's rates if it belongs to a queue or a sink", () => {
+    start({ quotas: { messagesOutPerSecondMax: 2 } });
+    let received = 0;
+    openBridge({ receiver: { isFull: false, receive: () => received++ } }).subscribe('jobs', { qos: 1 });
+    const client = broker.connect();
+    client.subscribe('news');
+    for (let count = 0; count < 10; count++) client.publish('jobs', 'job', { qos: 1 });
+    broker.connect().publish('news', 'today', { qos: 1 });
+    expect([received, client.payloads()]).toEqual([10, ['today']]);
+  });
 
   it('is spared by the rules for admitting clients, but not by a suspension', () => {
     const quotas = {

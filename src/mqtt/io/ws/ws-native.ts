@@ -101,8 +101,9 @@ class NativePeer extends WsPeer {
     }
   }
 
+  /** If a large send blocks within uWS's drain handler, uWS stops polling the socket, and no further drain follows. */
   hasDrained(): void {
-    this.drained();
+    if (this.pendingBytes === 0) setImmediate(() => this.drained());
   }
 
   hasClosed(code: number, message: string): void {

@@ -121,6 +121,18 @@ describe.each(available)('ws by %s', library => {
     expect(listener.counters).toMatchObject({ accepted: 4, handshakeFailed: 4 });
   });
 
+  it('drains a write that blocks again within onDrain', async () => {
+    const { client, server } = await accepted();
+    client.socket.removeAllListeners('data').resume();
+    const slice = Buffer.alloc(64 * 1024);
+    let rounds = 0;
+    server.onDrain = () => {
+      if (++rounds < 3) while (server.peer.write(slice) === 0);
+    };
+    server.onDrain();
+    await until(() => rounds === 3, 'the second drain');
+  });
+
   it('takes sub-protocols in several lines as one list', async () => {
     const port = await open();
     const lines = [

@@ -62,7 +62,7 @@ const FIRMWARE: Load = {
   habits: ['fast'],
 };
 
-/** Loads that have killed a thread or exceeded the memory. Each run plays them, because few draws are as extreme. */
+/** Each run also plays these loads, because few draws are as extreme. */
 export const FIXED_LOADS: Readonly<Record<string, Load>> = {
   firmware: FIRMWARE,
   uploads: {

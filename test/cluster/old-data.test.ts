@@ -1,6 +1,7 @@
 /**
  * This build serves everything that released builds have stored. test/data/storage holds a data directory of each
  * storage version, written by long/write-data.test.ts. long/old-data-crashes.test.ts crashes nodes while they migrate.
+ * The directory of version 3 comes from release 0.4.0.
  */
 import { it } from 'vitest';
 import { Broker, useBrokers } from '../e2e/broker.js';
@@ -12,18 +13,21 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-it.each(['1', '2'])('a single node serves storage version %s, also after a stop and a kill', async name => {
-  const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
-  broker.prepare = dataDir => unpack(name, dataDir);
-  brokers.push(broker);
-  await broker.start();
-  await expectStored(broker, name, 0);
-  await broker.restart();
-  await expectStored(broker, name, 1);
-  await broker.kill9();
-  await broker.launch();
-  await expectStored(broker, name, 2);
-});
+it.each(['1', '2', '3'])(
+  'a single node serves storage version %s, also after a stop and a kill',
+  async name => {
+    const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
+    broker.prepare = dataDir => unpack(name, dataDir);
+    brokers.push(broker);
+    await broker.start();
+    await expectStored(broker, name, 0);
+    await broker.restart();
+    await expectStored(broker, name, 1);
+    await broker.kill9();
+    await broker.launch();
+    await expectStored(broker, name, 2);
+  },
+);
 
 it('all nodes of a cluster serve the old data that one of them brings', async () => {
   const hosts: ClusterHost[] = [];

@@ -23,8 +23,10 @@ import { lacks } from '../requirements.js';
 export const FIRST_RELEASE = '3897a07';
 /** Release 0.2.0, which keeps sessions and retained messages in the cluster's ranges. */
 export const SECOND_RELEASE = 'a934f5c';
-/** Release 0.3.0, whose nodes must run beside those of this commit. */
-export const LAST_RELEASE = 'b3d3f40';
+/** Release 0.3.0, the oldest whose nodes must run beside those of this commit. */
+export const THIRD_RELEASE = 'b3d3f40';
+/** Release 0.4.0. */
+export const LAST_RELEASE = '9bcab78';
 
 const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
 
@@ -82,7 +84,7 @@ export function commandOfNext(): string {
     if (raised === text) throw new Error(`${file} has no ${name}`);
     writeFileSync(file, raised);
   }
-  cpSync('src', join(folder, 'src'), { recursive: true });
+  for (const source of ['src', 'workers']) cpSync(source, join(folder, source), { recursive: true });
   cpSync('tsconfig.json', join(folder, 'tsconfig.json'));
   execFileSync(process.execPath, [resolve('src/node/bundle.js')], { cwd: folder });
   return join(folder, 'dist/cli.js');

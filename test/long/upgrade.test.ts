@@ -1,5 +1,5 @@
 /**
- * A cluster of the previous release is upgraded node by node while clients keep working, and some nodes are downgraded on the
+ * A cluster of an earlier release is upgraded node by node while clients keep working, and some nodes are downgraded on the
  * way. SHOALMQ_ROUNDS, SHOALMQ_BETWEEN_MS and SHOALMQ_CLIENTS make the test longer and larger.
  */
 import { describe, expect, it } from 'vitest';
@@ -21,7 +21,8 @@ import { eventually } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/rotation.js';
 import { HUNG_MS } from '../hung.js';
 import { randomFor } from '../seed.js';
-import { commandOf, commandOfNext, LAST_RELEASE, lacksCommit } from './old-releases.js';
+import { Broadcasts } from './broadcasts.js';
+import { commandOf, commandOfNext, LAST_RELEASE, lacksCommit, THIRD_RELEASE } from './old-releases.js';
 
 /** Each mixture of releases stays under load for this long. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);
@@ -52,15 +53,15 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
   });
 }
 
-describe(`a cluster of release ${LAST_RELEASE}`, () => {
-  it.skipIf(lacksCommit(LAST_RELEASE))(
+describe.each([THIRD_RELEASE, LAST_RELEASE])('a cluster of release %s', release => {
+  it.skipIf(lacksCommit(release))(
     'is upgraded and downgraded node by node under load, and no message is lost',
     {
-      ...SMOKE,
+      ...(release === LAST_RELEASE && SMOKE),
       timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS),
     },
     async () => {
-      const previous = commandOf(LAST_RELEASE);
+      const previous = commandOf(release);
       const hosts = await makeHosts('a', 'b', 'c');
       const current = hosts[0].broker.cli;
       for (const { broker } of hosts) broker.cli = previous;
@@ -82,10 +83,15 @@ describe(`a cluster of release ${LAST_RELEASE}`, () => {
         if (i % 2 === 0) await clients.subscriber('idle', anywhere);
         else clients.listener('idle', anywhere);
 
+      const broadcasts = new Broadcasts(brokers);
+      await broadcasts.subscribe();
+      await broadcasts.send();
+
       const replace = async (host: ClusterHost, cli: string) => {
         await restartWith(host, cli);
         await expectWhole(hosts);
         await expectReplicated(hosts);
+        await broadcasts.send();
         await expectTakeovers(hosts);
         await Promise.all([clients.expectProgress(), sleep(BETWEEN_MS)]);
       };
@@ -93,6 +99,10 @@ describe(`a cluster of release ${LAST_RELEASE}`, () => {
         for (const cli of [current, previous]) await replace(hosts[round % hosts.length], cli);
       for (const host of hosts) await replace(host, current);
       await expectRangeVersion(hosts[0], RANGE_VERSION);
+      await broadcasts.send();
+      // This node reads both formats from its disk.
+      await replace(hosts[0], current);
+      await broadcasts.expectAllDelivered();
       expect(await clients.settle()).toEqual([]);
       console.log(
         `${clients.sent} messages; ${clients.absencesMs.length} absences, p50 ${clients.absenceMs(50)} ms, p99 ${clients.absenceMs(99)} ms`,

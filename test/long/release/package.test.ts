@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { RunningCommand } from '../../cli/command.js';
 import { linksOf } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
+import { featureSuite } from './features.js';
 
 const INSTALLED_MB_MAX = 155;
 const FREE_PORTS = ['listeners.tcp.port=0', 'listeners.ws.port=0', 'metrics.port=0'];
@@ -19,6 +20,7 @@ import { type Hooks, permitAll } from 'shoalmq/plugin';
 
 export const hooks: Hooks = { authenticator: acceptAll, authorizer: permitAll };
 const options: BrokerOptions = { authorize: async (client, action, topic) => action === 'publish' || topic !== client.id };
+export const withSink: BrokerOptions = { settings: { 'bridges.hook.topics': [{ filter: '#' }] } };
 const broker: Broker = await startBroker(options);
 await broker.subscribe('t', ({ payload, qos }) => console.log(payload.toString(), qos satisfies 0 | 1 | 2));
 await broker.publish('t', 'heard');
@@ -65,7 +67,7 @@ async function pack(): Promise<string> {
   const unpacked = pages
     .flatMap(page => linksOf(page, checkout))
     .filter(({ file }) => !paths.some(path => path === file || path.startsWith(`${file}/`)));
-  expect.soft(unpacked, 'links to files that the package lacks').toEqual([]);
+  expect(unpacked, 'links to files that the package lacks').toEqual([]);
   return join(checkout, packed!.filename);
 }
 
@@ -79,9 +81,13 @@ async function startAndStop(folder: string): Promise<void> {
   expect((await command.outcome()).stderr).toMatch(/"msg":"stopped"/);
 }
 
-async function installAndUse(spec: string): Promise<void> {
+async function install(spec: string): Promise<string> {
   const folder = emptyFolder();
   await run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', spec);
+  return folder;
+}
+
+async function expectUsable(folder: string): Promise<void> {
   const [megabytes] = (await run(folder, 'du', '-sm', '.')).split('\t');
   expect(Number(megabytes)).toBeLessThan(INSTALLED_MB_MAX);
 
@@ -111,7 +117,16 @@ describe.skipIf(lacksProgram('git', 'npm', 'setsid'))(
     });
     afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
-    it('from a packed file', async () => installAndUse(await pack()));
-    it('from a git URL', () => installAndUse(`git+file://${checkout}`));
+    describe('from a packed file', () => {
+      let project: string;
+      beforeAll(async () => {
+        project = await install(await pack());
+      });
+
+      it('is small, starts through npx, and has types', () => expectUsable(project));
+      describe('with every feature', () => featureSuite(() => project));
+    });
+
+    it('from a git URL', async () => expectUsable(await install(`git+file://${checkout}`)));
   },
 );

@@ -1,0 +1,272 @@
+/**
+ * Uses each feature of an installed package once. The command and `import 'shoalmq'` are separate bundles, which load
+ * threads, libraries and files on first use, so a feature can work in one and be missing from the other.
+ */
+import { execFile, execFileSync } from 'node:child_process';
+import { createHmac } from 'node:crypto';
+import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { ApiClient } from '../../e2e/api-client.js';
+import { Broker, type Settings, useBroker } from '../../e2e/broker.js';
+import {
+  attempt,
+  type ConnectOptions,
+  connackCode,
+  connect,
+  cutAllClients,
+} from '../../e2e/client/client.js';
+import { ClusterHost, expectWhole, startAll } from '../../e2e/cluster-host.js';
+import { eventually } from '../../e2e/deadline.js';
+import { HttpServer, type SinkTarget } from '../../e2e/http-target.js';
+import { readWhenThere } from '../../e2e/sink-suite.js';
+import { $ } from '../../plugin/chain/rig.js';
+import { Kafka, lacksKafka } from '../sinks/kafka.js';
+import { lacksPostgres, Postgres } from '../sinks/postgres.js';
+
+const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
+const TOKEN_SECRET = 'a secret of more than thirty-two bytes';
+const ANN = { version: 5, username: 'ann', password: 'wonderland' } as const;
+
+/** The program takes the arguments of `shoalmq start`, so that one harness starts both. */
+const program = (threads: number) => String.raw`
+import { startBroker } from 'shoalmq';
+
+const settings = {};
+for (const argument of process.argv.slice(2)) {
+  const [, key, text] = /^(.+?)=(.*)$/.exec(argument) ?? [];
+  if (key !== undefined) settings[key] = /^(true|false|\d+|\[.*)$/.test(text) ? JSON.parse(text) : text;
+}
+if ('cluster.seeds' in settings) settings['cluster.seeds'] = [settings['cluster.seeds']];
+const broker = await startBroker({ storage: 'disk', threads: ${threads}, settings });
+process.once('SIGTERM', () => broker.close());
+`;
+
+const PLUGIN = `
+import { DEFAULT_TENANT } from 'shoalmq/plugin';
+
+export const hooks = { intercept: (_, { topic }) => (topic === 'plugin' ? { payload: DEFAULT_TENANT } : undefined) };
+`;
+
+function tokenFor(user: string): string {
+  const parts = [{ alg: 'HS256' }, { sub: user, exp: Math.round(Date.now() / 1000) + 3600 }];
+  const text = parts.map(part => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
+  return `${text}.${createHmac('sha256', TOKEN_SECRET).update(text).digest('base64url')}`;
+}
+
+/** `projectOf` returns the folder of a project in which the package is installed. */
+export function featureSuite(projectOf: () => string): void {
+  const far = useBroker({ set: { 'threads.mqtt': 1 } });
+  const sinks = Object.entries<SinkTarget>({
+    http: new HttpServer(),
+    ...(!lacksPostgres() && { postgres: new Postgres() }),
+    ...(!lacksKafka() && { kafka: new Kafka() }),
+  });
+  /** The webhook posts here, and so do the logins that no other link knows. */
+  const posted: string[] = [];
+  const server = createServer((request, response) => {
+    let body = '';
+    request
+      .on('data', piece => (body += piece))
+      .on('end', () => {
+        posted.push(body);
+        response.end(JSON.stringify({ result: body.includes('of the server') ? 'allow' : 'deny' }));
+      });
+  });
+  const pathOf = (name: string) => join(projectOf(), name);
+  const command = () => pathOf('node_modules/.bin/shoalmq');
+  const written = (name: string, text: string) => {
+    writeFileSync(pathOf(name), text);
+    return pathOf(name);
+  };
+
+  beforeAll(async () => {
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    await Promise.all(sinks.map(([, target]) => target.start()));
+    execFileSync(command(), ['passwd', '--stdin', pathOf('passwords'), ANN.username], {
+      input: ANN.password,
+    });
+  });
+  afterAll(async () => {
+    server.close().closeAllConnections();
+    await Promise.all(sinks.map(([, target]) => target.remove()));
+  });
+
+  function settingsFor(name: string): Settings {
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const ofSinks = sinks.flatMap(([kind, target]) =>
+      Object.entries({ ...target.settings(name), topics: JSON.stringify([{ filter: kind }]) }).map(
+        ([key, value]) => [`bridges.${kind}.${key}`, value],
+      ),
+    );
+    return {
+      ...Object.fromEntries(TRANSPORTS.map(transport => [`listeners.${transport}.host`, '127.0.0.1'])),
+      ...Object.fromEntries(ofSinks),
+      'threads.mqtt': 1,
+      'admin.port': 0,
+      'metrics.enabled': true,
+      'sys.intervalSeconds': 1,
+      'auth.passwordFile': pathOf('passwords'),
+      'auth.aclFile': written('acl', 'user ann\ntopic deny forbidden\ntopic #\ntopic $SYS/#\n'),
+      'auth.plugin': written('plugin.mjs', PLUGIN),
+      'auth.login': JSON.stringify([
+        { kind: 'users' },
+        { kind: 'jwt', secretFile: written('secret', TOKEN_SECRET) },
+        { kind: 'http', url, body: { username: $('username'), password: $('password') } },
+      ]),
+      'bridges.far.url': `mqtt://127.0.0.1:${far.ports.tcp}`,
+      'bridges.far.cleanStart': true,
+      'bridges.far.topics': JSON.stringify([{ filter: 'far' }]),
+      'queues.crew.filter': 'jobs',
+      'events.webhook.url': url,
+    };
+  }
+
+  describe.each([
+    ['the command', 'command', command],
+    ['a program', 'program', () => written('one.mjs', program(1))],
+    ['a program with three threads', 'threads', () => written('three.mjs', program(3))],
+  ])('%s', (_, name, scriptOf) => {
+    const broker = new Broker({ transports: TRANSPORTS });
+    const api = new ApiClient(broker);
+    const login = (options: ConnectOptions = {}) => connect(broker, { ...ANN, ...options });
+    const publish = async (topic: string) => (await login()).publish(topic, name, { qos: 1 });
+    const subscribed = async (filter: string, options?: ConnectOptions) => {
+      const client = await login(options);
+      await client.subscribe(filter, { qos: 1 });
+      return client;
+    };
+    const run = async (...args: string[]) =>
+      (await promisify(execFile)(command(), [...args, '--set', `node.dataDir=${broker.dataDir}/data`]))
+        .stdout;
+
+    beforeAll(async () => {
+      broker.cli = scriptOf();
+      broker.changed = settingsFor(name);
+      await broker.start();
+    });
+    afterEach(({ task }) => {
+      cutAllClients();
+      if (task.result?.state === 'fail') console.error(broker.log());
+    });
+    afterAll(async () => {
+      await broker.kill9();
+      broker.removeFiles();
+    });
+
+    it.each(TRANSPORTS)('delivers over %s', async transport => {
+      const client = await subscribed(transport, { transport });
+      await publish(transport);
+      expect(await client.receiveTexts(1)).toEqual([name]);
+    });
+
+    it('checks logins against a password file, stored users, a token and a server', async () => {
+      await api.send('PUT /api/v1/users/bob?tenant=acme', { password: 'of the store' });
+      const passwords = {
+        ann: ANN.password,
+        cy: tokenFor('cy'),
+        dee: 'of the server',
+        'acme/bob': 'of the store',
+      };
+      for (const [username, password] of Object.entries(passwords)) {
+        await eventually(() => login({ username, password }));
+        expect(
+          connackCode(await attempt(broker, { ...ANN, username, password: 'wrong' })),
+          username,
+        ).not.toBe(0);
+      }
+    });
+
+    it('applies an ACL file and a plugin', async () => {
+      const client = await subscribed('plugin');
+      client.post('forbidden', '', { qos: 1 });
+      await client.expect('puback', { reasonCode: 0x87 });
+      await publish('plugin');
+      expect(await client.receiveTexts(1)).toEqual(['default']);
+    });
+
+    it('publishes a delayed message', async () => {
+      const client = await subscribed('later');
+      await publish('$delayed/1/later');
+      expect(await client.receiveTexts(1)).toEqual([name]);
+    });
+
+    it('keeps a job for a worker', async () => {
+      await eventually(async () =>
+        expect((await api.send('GET /api/v1/queues/crew')).body.state).toBe('running'),
+      );
+      await publish('jobs');
+      expect(await (await subscribed('$queue/crew')).receiveTexts(1)).toEqual([name]);
+    });
+
+    it('forwards through a bridge and to each kind of sink', async () => {
+      await eventually(async () =>
+        expect((await api.send('GET /api/v1/bridges')).body.items).toMatchObject(
+          Array(sinks.length + 1).fill({ state: 'connected' }),
+        ),
+      );
+      const client = await connect(far);
+      await client.subscribe('far', { qos: 1 });
+      await publish('far');
+      expect(await client.receiveTexts(1)).toEqual([name]);
+      for (const [kind, target] of sinks) {
+        await publish(kind);
+        expect(await readWhenThere(target, name, 1)).toMatchObject([{ topic: kind, username: 'ann' }]);
+      }
+    });
+
+    it('reports to a webhook, in metrics and below $SYS', async () => {
+      const client = await subscribed('$SYS/broker/uptime', { clientId: `seen-${name}` });
+      await client.receive();
+      await eventually(async () => expect(posted.join()).toContain(`seen-${name}`));
+      expect(await broker.metric('shoalmq_connections')).toBeGreaterThan(0);
+    });
+
+    it("serves the API, EMQX's paths, a trace, the dashboard and the commands", async () => {
+      const client = await subscribed('api', { clientId: 'lamp' });
+      for (const version of ['v1', 'v5'])
+        await api.send(`POST /api/${version}/publish`, { topic: 'api', payload: version, qos: 1 });
+      expect(await client.receiveTexts(2)).toEqual(['v1', 'v5']);
+      expect((await api.send('GET /api/v1/openapi.json')).body.info.version).toMatch(/^\d/);
+      for (const path of [
+        '/api/v1/trace?clientId=lamp',
+        '/api/v1/clients/lamp/explain?topic=api',
+        '/cluster/doctor',
+      ])
+        expect(await api.status(`GET ${path}`), path).toBe(200);
+      expect(await (await fetch(api.url)).text()).toContain('<script');
+      expect(await run('clients', 'list')).toContain('lamp');
+    });
+
+    it('keeps sessions and retained messages through a stop, and in a backup', async () => {
+      const session = { clientId: 'away', clean: false, expiry: 600 };
+      await (await subscribed('kept', session)).disconnect();
+      await (await login()).publish('kept', name, { qos: 1, retain: true });
+      expect(await run('backup', pathOf(`${name}.backup`))).toMatch(/\b[1-9] retained/);
+      await broker.restart();
+      for (const client of [await login(session), await subscribed('kept')])
+        expect(await client.receiveTexts(1)).toEqual([name]);
+    });
+
+    it('joins a cluster', async () => {
+      const hosts: ClusterHost[] = [];
+      for (const node of 'ab')
+        hosts.push(await ClusterHost.make(node, hosts[0], { 'metrics.enabled': true }));
+      onTestFinished(async () => {
+        await Promise.all(hosts.map(host => host.broker.kill9()));
+        for (const host of hosts) host.broker.removeFiles();
+      });
+      for (const host of hosts) host.broker.cli = broker.cli;
+      await startAll(hosts);
+      await expectWhole(hosts);
+      await (await connect(hosts[0].broker)).publish('both', name, { qos: 1, retain: true });
+      const client = await connect(hosts[1].broker);
+      await client.subscribe('both');
+      expect(await client.receiveTexts(1)).toEqual([name]);
+    });
+  });
+}

@@ -1,0 +1,47 @@
+/** The configuration with which earlier-tests.test.ts runs vitest in the files of an earlier release. */
+import { existsSync, realpathSync } from 'node:fs';
+import { defineConfig, type Plugin } from 'vitest/config';
+import { DEADLINE_MS } from '../../e2e/deadline.js';
+
+/**
+ * Tests call the commands and the plugin interface through these modules, which come from today's build. All other source
+ * is the release's own, so its API client and its response schemas meet today's server.
+ */
+const UNDER_TEST = /\.\.\/(src\/(cli\/command-line|cli\/report|plugin\/plugin)\.js)$/;
+
+const TODAYS_BUILD: Plugin = {
+  name: 'todays-build',
+  enforce: 'pre',
+  resolveId(id, importer) {
+    // This test reads back what `check-config` prints, which has today's keys.
+    if (importer?.endsWith('/cli/cli.test.ts') && id.endsWith('/config.js'))
+      return realpathSync('dist/src/config/config.js');
+    const path = UNDER_TEST.exec(id)?.[1];
+    return path && realpathSync(`dist/${path}`);
+  },
+};
+
+/** The first releases gave tests time limits of their own, which would make the verdict depend on the machine's load. */
+const ONE_DEADLINE: Plugin = {
+  name: 'one-deadline',
+  enforce: 'pre',
+  transform: (code, id) =>
+    id.endsWith('.test.ts') ? code.replace(/^( {0,2}\}), \d+_000\);$/gm, '$1);') : undefined,
+};
+
+export default defineConfig({
+  plugins: [TODAYS_BUILD, ONE_DEADLINE],
+  test: {
+    root: process.cwd(),
+    cache: false,
+    setupFiles: ['test/leaks.ts', 'test/setup.ts'].filter(existsSync),
+    server: { deps: { external: [/\/dist\//] } },
+    env: { NODE_EXTRA_CA_CERTS: '' },
+    // Today's tests install and run the same third-party program.
+    testNamePattern: /^(?!.*emqx-client-monitor)/,
+    fileParallelism: false,
+    strictTags: false,
+    testTimeout: 2 * DEADLINE_MS,
+    hookTimeout: 2 * DEADLINE_MS,
+  },
+});

@@ -1,0 +1,49 @@
+/**
+ * Runs the tests of each release against today's build. Today's tests change with the product, and these cannot, so they
+ * show whether programs that were written for a release still work.
+ */
+import { execFileSync } from 'node:child_process';
+import { copyFileSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { RunningCommand } from '../../cli/command.js';
+import { SEED } from '../../seed.js';
+import { lacksCommit } from '../old-releases.js';
+import { RELEASES, type Release } from './earlier-tests.js';
+
+/** Returns a folder with the release's files, in which `dist` and the name `shoalmq` lead to today's build. */
+function unpack({ commit, keysPage = 'docs/configuration.md', exceptions }: Release): string {
+  const folder = mkdtempSync(join(tmpdir(), 'shoalmq-earlier-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  execFileSync('sh', ['-c', 'git archive "$1" | tar x -C "$0"', folder, commit]);
+  for (const name of ['dist', 'node_modules']) symlinkSync(resolve(name), join(folder, name));
+  copyFileSync('package.json', join(folder, 'package.json'));
+  copyFileSync('docs/configuration.md', join(folder, keysPage));
+  for (const { file, was, is } of exceptions) {
+    const path = join(folder, 'test', file);
+    const parts = readFileSync(path, 'utf8').split(was);
+    expect(parts.length - 1, `occurrences of ${was} in ${file}`).toBe(1);
+    writeFileSync(path, parts.join(is));
+  }
+  return folder;
+}
+
+for (const release of RELEASES)
+  it.skipIf(lacksCommit(release.commit))(`passes the tests of release ${release.version}`, async () => {
+    const files = release.suites.map(name => `test/${name}.test.ts`);
+    const config = resolve('test/long/release/earlier-tests.config.ts');
+    const args = [resolve('node_modules/vitest/vitest.mjs'), 'run', '--config', config, ...files];
+    const folder = unpack(release);
+    // A test of 0.2.0 counts the temporary files, so nothing else may create any meanwhile.
+    const env = {
+      ...process.env,
+      TMPDIR: mkdtempSync(join(folder, 'tmp-')),
+      NO_COLOR: '1',
+      SHOALMQ_CASES: '1',
+      SHOALMQ_SEED: String(SEED),
+    };
+    const { code, stdout, stderr } = await new RunningCommand(process.execPath, args, folder, env).outcome();
+    expect(code, stdout + stderr).toBe(0);
+    expect(stdout).toContain(`Test Files  ${files.length} passed`);
+  });

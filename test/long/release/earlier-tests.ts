@@ -1,0 +1,120 @@
+/** The tests of earlier releases that today's build must pass, and the exceptions. Add each release here. */
+import { FIRST_RELEASE, LAST_RELEASE, SECOND_RELEASE, THIRD_RELEASE } from '../old-releases.js';
+
+export interface Release {
+  readonly version: string;
+  readonly commit: string;
+  /** Files below `test`. One whose checks a later release has kept need only be listed there. */
+  readonly suites: readonly string[];
+  /** The page that a test compares with `config-keys`. It is replaced by today's. */
+  readonly keysPage?: string;
+  readonly exceptions: readonly Exception[];
+}
+
+/** An exception replaces one text in a test, so the rest of that test still runs. */
+interface Exception {
+  readonly file: string;
+  readonly was: string;
+  readonly is: string;
+  readonly reason: string;
+}
+
+/** Sentences for people are not among the names that stay. The exit code and the error code are still checked. */
+function reworded(version: string, file: string, was: string, is: string): Exception {
+  return { file, was, is, reason: `Release ${version} has reworded the message.` };
+}
+
+const NEW_ROUTES: Exception = {
+  file: 'e2e/api-walk.ts',
+  was: "openapi.json')).body);",
+  is: "openapi.json')).body).filter(one => ROUTES.map(nameOf).includes(nameOf(one)));",
+  reason: 'Later releases add routes. Each route of this release must still exist.',
+};
+
+export const RELEASES: readonly Release[] = [
+  {
+    version: '0.1.0',
+    commit: FIRST_RELEASE,
+    suites: ['cli/cli', 'cli/kv', 'e2e/enhanced-auth', 'plugin/hooks'],
+    keysPage: 'README.md',
+    exceptions: [
+      reworded('0.2.0', 'cli/cli.test.ts', 'Once more: ', 'Repeat the password: '),
+      reworded('0.2.0', 'cli/kv.test.ts', 'begun, and not seen done yet', 'started, not finished yet'),
+      reworded('0.2.0', 'cli/kv.test.ts', 'say --yes', 'add --yes'),
+    ],
+  },
+  {
+    version: '0.2.0',
+    commit: SECOND_RELEASE,
+    suites: ['cli/cluster', 'cli/import', 'cli/start', 'embed/broker'],
+    exceptions: [
+      {
+        file: 'cli/cluster.test.ts',
+        was: 'no node of a cluster runs',
+        is: 'no node runs',
+        reason: 'The message became wrong when standalone nodes got an administration port.',
+      },
+      {
+        file: 'cli/start.test.ts',
+        was: 'SIGHUP: files of passwords',
+        is: 'SIGHUP: the configuration',
+        reason: 'The message became wrong when the signal began to reload the whole configuration.',
+      },
+      reworded('0.3.0', 'cli/cluster.test.ts', 'acme canary=1 =9', 'acme gold=1 =9'),
+      ...[
+        { was: 'bind_interface eth0', is: 'max_keepalive 60' },
+        { was: 'bind_interface has no match', is: 'max_keepalive binds only MQTT 5 clients' },
+      ].map(change => ({
+        file: 'cli/import.test.ts',
+        ...change,
+        reason:
+          'The import left out bind_interface, and so could open a listener on other interfaces than mosquitto.',
+      })),
+      reworded('0.3.0', 'cli/import.test.ts', "are in ./data'", "are in ' + join(directory, 'data')"),
+    ],
+  },
+  {
+    version: '0.3.0',
+    commit: THIRD_RELEASE,
+    suites: ['e2e/api', 'embed/plugins', 'long/clients'],
+    exceptions: [
+      NEW_ROUTES,
+      {
+        file: 'e2e/clients-suite.ts',
+        was: "'maybe shared-group'",
+        is: "'yes delivered'",
+        reason: 'Explain said "maybe" of the only member of a group, which gets every message.',
+      },
+    ],
+  },
+  {
+    version: '0.4.0',
+    commit: LAST_RELEASE,
+    suites: [
+      'cli/cli',
+      'cli/cluster',
+      'cli/import',
+      'cli/kv',
+      'cli/start',
+      'e2e/api',
+      'e2e/enhanced-auth',
+      'e2e/intercept',
+      'embed/broker',
+      'embed/plugins',
+      'embed/web-sockets',
+      'long/api-port',
+      'long/clients',
+      'long/emqx-api',
+      'plugin/hooks',
+    ],
+    exceptions: [
+      NEW_ROUTES,
+      {
+        file: 'e2e/api.test.ts',
+        was: 'retained: true }])).body.message,\n  ).toContain(\'"0.retained"\')',
+        is: "retained: true }])).headers.warning).toContain('0.retained')",
+        reason: 'A harmless field was refused, although 0.3.0 had accepted it. It now gets a warning.',
+      },
+    ],
+  },
+];

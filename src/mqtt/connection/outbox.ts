@@ -28,6 +28,8 @@ const TURN_BYTES = 256 * 1024;
 const WRITE_BYTES = 2 * 1024;
 /** A turn writes this much of new large output, and as much again of older backlogs. */
 const BUDGET_BYTES = 2 * 1024 * 1024;
+/** Connections with equal output share one copy of it, unless so many are behind that each would keep its own. */
+const COPYING_BACKLOGS_MAX = 128;
 /** A closed connection may take this many ticks of 100 ms to write its backlog. */
 const ENDING_TICKS = 50;
 
@@ -66,6 +68,7 @@ export class Outbox {
   /** The write buffer that holds the path to `joinedTail`. The next writer often has the same path. */
   private joined: WriteBuffer | null = null;
   private joinedTail: Extent | null = null;
+  private backlogCount = 0;
   private budgetBytes = BUDGET_BYTES;
   /** The writers whose backlog waits for the budget of a later turn. */
   private readonly queued = new Fifo<Writer>();
@@ -189,9 +192,10 @@ export class Outbox {
   }
 
   /** Returns whether one copy of the output costs less than references to its parts. */
-  private isSmall(peer: Peer, { total, depth }: Extent, lastPatch: number): boolean {
+  private isSmall(peer: Peer, { total, depth, shared }: Extent, lastPatch: number): boolean {
     if (total <= WRITE_BYTES_MIN) return true;
     if (total > COPIED_BYTES_MAX || total > (peer.sliceBytes ?? total)) return false;
+    if (shared && this.backlogCount < COPYING_BACKLOGS_MAX) return true;
     return total * 2 < Math.max(depth, this.memory.patches.count(lastPatch)) * PART_BYTES_MIN;
   }
 
@@ -228,7 +232,13 @@ export class Outbox {
 
   private openBacklog(writer: Writer, peer: Peer): Backlog {
     writer.onBlocked();
+    this.backlogCount++;
     return (writer.backlog = new Backlog(peer, this.memory));
+  }
+
+  private dropBacklog(writer: Writer): void {
+    writer.backlog = null;
+    this.backlogCount--;
   }
 
   private writeQueued(): void {
@@ -264,7 +274,7 @@ export class Outbox {
   }
 
   private closeBacklog(writer: Writer, backlog: Backlog): void {
-    writer.backlog = null;
+    this.dropBacklog(writer);
     if (writer.peer === null) {
       if (this.ending.delete(writer)) backlog.peer.end();
     } else if (writer.starved) this.writable.push(writer);
@@ -311,14 +321,14 @@ export class Outbox {
       return;
     }
     while (backlog !== null && backlog.bytes > 0) this.write(backlog);
-    writer.backlog = null;
+    if (backlog !== null) this.dropBacklog(writer);
     peer.end(hasLeft);
   }
 
   /** Drops the backlog of a writer whose socket is gone. */
   discard(writer: Writer): void {
     if (writer.backlog === null) return;
-    writer.backlog = null;
+    this.dropBacklog(writer);
     this.ending.delete(writer);
   }
 

@@ -2,8 +2,8 @@
  * Measures a node's memory against its limit. Each thread publishes its own usage in shared memory, adds up that of all,
  * and so finds the pressure (base/memory-pressure.ts) without waiting for another thread.
  *
- * V8 lets the dead buffers of each thread grow by 64 MB before it collects them, and an idle thread never collects. Under
- * pressure a thread therefore collects by itself.
+ * V8 lets the dead buffers of each thread grow by 64 MB before it collects them, and an idle thread never collects. Malloc
+ * then keeps that memory, so a thread collects by itself well before the limit.
  */
 import { getHeapStatistics } from 'node:v8';
 import { threadId } from 'node:worker_threads';
@@ -39,9 +39,10 @@ const THREAD_BYTES = 8 * KIB * KIB;
 const TLS_BYTES = 24 * KIB;
 /** A thread keeps about this many buffers for reuse. They count as state, because no measure would free them. */
 const POOLED_BYTES = 8 * KIB * KIB;
-/** Under pressure a thread collects when its buffers have grown by this share of the limit. */
+/** Once the first share of the limit is resident, a thread collects whenever it has grown by the second. */
+const COLLECTING_SHARE = 1 / 2;
 const GARBAGE_SHARE = 1 / 32;
-/** It also collects this often, because buffers die without any growth, but for at most this share of its time. */
+/** Under pressure it also collects this often, because buffers die without any growth, but for at most this share of its time. */
 const COLLECT_MS = 500;
 const COLLECT_TIME_SHARE = 1 / 20;
 /** In each second, buffers of this share of the limit stop counting as recent growth. */
@@ -80,7 +81,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   /** The buffers that the thread has always had. Most of their pages are never touched. */
   private initialBytes = Number.POSITIVE_INFINITY;
   private bufferBytes = 0;
-  /** The least size of this thread's buffers since its last collection. */
+  /** The size of this thread's buffers and heap, and its minimum since the last collection. */
+  private ownBytes = 0;
   private survivingBytes = 0;
   /** The buffers of all threads that do not count as recent growth. */
   private settledBytes = 0;
@@ -115,7 +117,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.pressure = nowMs < this.refuseAtMs ? Math.min(level, PRESSURE.NO_BUFFERING) : level;
     this.freeBytes = freeBytesOf(usage, limit);
     if (this.pressure > Atomics.load(words, PEAK)) Atomics.store(words, PEAK, this.pressure);
-    if (level > PRESSURE.NONE && this.ownsHeap) this.collectIfDue(nowMs);
+    if (this.ownsHeap && usage.residentBytes >= limit.bytes * COLLECTING_SHARE) this.collectIfDue(nowMs);
     this.onMeasured?.();
   }
 
@@ -139,7 +141,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
       stateBytes += THREAD_BYTES + heap.total_physical_size;
       this.initialBytes = Math.min(this.initialBytes, heap.external_memory);
       this.bufferBytes = heap.external_memory - this.initialBytes;
-      this.survivingBytes = Math.min(this.survivingBytes, this.bufferBytes);
+      this.ownBytes = this.bufferBytes + heap.total_physical_size;
+      this.survivingBytes = Math.min(this.survivingBytes, this.ownBytes);
     }
     const pooledBytes = Math.min(this.bufferBytes, POOLED_BYTES);
     Atomics.store(this.input.words, THREAD_WORDS * this.peer + STATE, (stateBytes + pooledBytes) / KIB);
@@ -158,11 +161,11 @@ export class MemoryWatch implements MemoryGauge, Closable {
   }
 
   private collectIfDue(nowMs: number): void {
-    const hasGrown = this.bufferBytes - this.survivingBytes >= this.input.limit.bytes * GARBAGE_SHARE;
-    if (!hasGrown && nowMs < this.collectAtMs) return;
+    const hasGrown = this.ownBytes - this.survivingBytes >= this.input.limit.bytes * GARBAGE_SHARE;
+    if (!hasGrown && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
     collectGarbage();
     this.collectAtMs = nowMs + Math.max(COLLECT_MS, (monotonicMs() - nowMs) / COLLECT_TIME_SHARE);
-    this.survivingBytes = this.bufferBytes;
+    this.survivingBytes = this.ownBytes;
     this.publishUsage();
   }
 

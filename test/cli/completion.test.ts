@@ -29,7 +29,10 @@ const CASES = [
   ['shoalmq cl', 'clients cluster'],
   ["shoalmq publish a b --qos ''", '0 1 2'],
   ["shoalmq cluster ''", 'members doctor evict leave help'],
-  ['shoalmq start --set log.level=warn --set node.', 'node.name= node.dataDir= node.zone='],
+  [
+    'shoalmq start --set log.level=warn --set node.',
+    'node.name= node.dataDir= node.zone= node.memoryBytesMax=',
+  ],
   ['shoalmq cluster evict b --y', '--yes'],
   ["shoalmq completion ''", 'bash zsh fish'],
   ["shoalmq start --config ''", ''],

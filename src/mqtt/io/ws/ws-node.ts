@@ -51,10 +51,14 @@ interface PendingUpgrade {
   readonly timer: NodeJS.Timeout;
 }
 
+/** A client that leaves this many pongs unread gets no further ones. */
+const UNWRITTEN_PONGS_MAX = 256;
+
 class NodePeer extends WsPeer {
   readonly #ws: PeerWebSocket;
   readonly #socket: UpgradeSocket;
   readonly #certificate: PeerCertificate | undefined;
+  #unwrittenPongs = 0;
   readonly #onWritten = (): void => {
     if (!this.#socket.destroyed && this.#socket.errored === null) this.drained();
   };
@@ -127,6 +131,16 @@ class NodePeer extends WsPeer {
     }
   }
 
+  /** Answers a ping. The pong may be the socket's last write, so its end must report the drain too. */
+  pinged(data: Buffer): void {
+    if (this.#unwrittenPongs === UNWRITTEN_PONGS_MAX) return;
+    this.#unwrittenPongs++;
+    this.#ws.pong(Buffer.from(data), false, () => {
+      this.#unwrittenPongs--;
+      this.#onWritten();
+    });
+  }
+
   failed(cause: CloseCause): void {
     if (!this.closingHere) this.cause ??= cause;
   }
@@ -163,6 +177,7 @@ class NodeListener implements Listener, WsPeerOwner {
     this.#gate = gate;
     this.#upgrades = new WebSocketServer({
       noServer: true,
+      autoPong: false,
       clientTracking: false,
       perMessageDeflate: false,
       maxPayload: options.messageBytesMax,
@@ -301,6 +316,7 @@ class NodeListener implements Listener, WsPeerOwner {
     this.counters.accepted++;
     this.#peers++;
     ws.on('message', onMessage);
+    ws.on('ping', onPing);
     ws.on('error', onError);
     ws.on('close', onClose);
     socket.on('error', onSocketError);
@@ -319,6 +335,10 @@ class NodeListener implements Listener, WsPeerOwner {
 
 function onMessage(this: PeerWebSocket, message: RawData, isBinary: boolean): void {
   this[PEER]!.received(message as Buffer, isBinary);
+}
+
+function onPing(this: PeerWebSocket, data: Buffer): void {
+  this[PEER]!.pinged(data);
 }
 
 function onError(this: PeerWebSocket, error: Error): void {

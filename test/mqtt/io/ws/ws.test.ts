@@ -133,6 +133,19 @@ describe.each(available)('ws by %s', library => {
     await until(() => rounds === 3, 'the second drain');
   });
 
+  it('reports the drain of a write that a pong has followed', async () => {
+    const { client, server } = await accepted();
+    client.socket.removeAllListeners('data').pause();
+    let isDrained = false;
+    server.onDrain = () => (isDrained = true);
+    expect(server.peer.write(Buffer.alloc(16 * 2 ** 20))).toBeGreaterThan(0);
+    client.sendFrame(9, Buffer.from('ping'));
+    client.send(Buffer.from('x'));
+    await until(() => server.receivedBytes === 1, 'the byte behind the ping');
+    client.socket.resume();
+    await until(() => isDrained, 'the drain');
+  });
+
   it('takes sub-protocols in several lines as one list', async () => {
     const port = await open();
     const lines = [

@@ -11,8 +11,8 @@ import { connect } from '../e2e/client/client.js';
 import { HUNG_MS } from '../hung.js';
 
 const CLIENTS = Array.from({ length: 8 }, (_, at) => `client-${at}`);
-/** Two of these queues fill one step of a checkpoint. */
-const TEXTS = Array.from({ length: 15 }, (_, at) => `${at}`.padEnd(10_000, '.'));
+/** Two of these queues fill one step of a checkpoint. They share the first and the last message, and have copies of the others. */
+const TEXTS = Array.from({ length: 17 }, (_, at) => `${at}`.padEnd(10_000, '.'));
 /** The first client acknowledges this many messages before the crash. */
 const ACKNOWLEDGED = 5;
 const WRITES_MAX = 30;
@@ -43,16 +43,20 @@ it('every acknowledged message is delivered once, after a kill at any write of a
   await broker.start();
   for (const clientId of CLIENTS) {
     const client = await resume(clientId);
-    await client.subscribe('news', { qos: 1 });
+    for (const topic of ['news', clientId]) await client.subscribe(topic, { qos: 1 });
     await client.disconnect();
   }
   const [first, publisher] = [await resume(CLIENTS[0]!), await connect(broker, { version: 5 })];
-  for (const text of TEXTS.slice(0, ACKNOWLEDGED)) await publisher.publish('news', text, { qos: 1 });
+  const publish = async (text: string) => {
+    for (const topic of [TEXTS[0], TEXTS.at(-1)].includes(text) ? ['news'] : CLIENTS)
+      await publisher.publish(topic, text, { qos: 1 });
+  };
+  for (const text of TEXTS.slice(0, ACKNOWLEDGED)) await publish(text);
   await first.receiveTexts(ACKNOWLEDGED);
   // The store applies the acknowledgements before it answers a later request of the connection.
   await first.subscribe('other', { qos: 1 });
   await first.disconnect();
-  for (const text of TEXTS.slice(ACKNOWLEDGED)) await publisher.publish('news', text, { qos: 1 });
+  for (const text of TEXTS.slice(ACKNOWLEDGED)) await publish(text);
   await broker.kill9();
 
   // Each process dies one write later than the last, until one dies in the checkpoint of its orderly stop. From then on,

@@ -13,7 +13,7 @@ import { buildNative, ROOT, type Running } from './targets.js';
 
 const GROWTH_MIB_MAX = 128;
 /** With Ethernet's segments, the kernel does not take a slow device's whole message off the broker at once. */
-const ONE_MESSAGE = 'broadcast --window 1 --warmup 0 --seconds 0 --settle 1 --drain 30 --segment 1460';
+const ONE_MESSAGE = 'broadcast --window 1 --warmup 0 --seconds 0 --settle 1 --drain 90 --segment 1460';
 const FIGURES = [
   'got it',
   'seconds',

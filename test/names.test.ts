@@ -7,7 +7,7 @@ import { ByteReader } from '../src/base/bytes.js';
 import { ERRORS } from '../src/base/errors.js';
 import { CounterBlock, METRICS } from '../src/base/metrics.js';
 import { commandLine } from '../src/cli/command-line.js';
-import { configLeaves } from '../src/config/keys.js';
+import { configMarkdown } from '../src/config/keys.js';
 import { Message, readMessage } from '../src/contract/message.js';
 import { readPublishTenant } from '../src/contract/shard.js';
 import { listenerMetrics } from '../src/node/metrics/listeners.js';
@@ -22,14 +22,16 @@ import { tenantMetrics } from '../src/ops/tenants/metrics.js';
 import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
 
 /**
- * Names that others program against stand in docs/names.md, and this holds the page to them. One that is missing now breaks
- * somebody's program.
+ * Holds docs/names.md, docs/configuration.md and docs/metrics.md to the names that others program against. One that is missing
+ * now breaks somebody's program.
  */
 
 const PAGE = new URL('../docs/names.md', import.meta.url);
-const DIFFERS = `A name that went breaks somebody's program. For new ones, update the page:
+const DIFFERS = `A name that went breaks somebody's program. For new ones, update the pages:
 npx vitest run --config test/vitest.config.ts test/names.test.ts -u
 `;
+/** The page writes these options of the commands that ask a node as `NODE`. */
+const NODE_OPTIONS = '-c|--config -s|--set --url --token-file';
 const LINE_MAX = 120;
 /** Whatever is asked of it only when somebody looks. */
 const NOBODY = { machine: {}, driver: {} } as never;
@@ -44,16 +46,6 @@ function filled(names: Iterable<string>): string {
   return lines.join('\n');
 }
 
-function keys(): string {
-  const sections = new Map<string, string[]>();
-  for (const key of configLeaves().keys()) {
-    const dot = key.lastIndexOf('.');
-    const section = key.slice(0, dot);
-    sections.set(section, [...(sections.get(section) ?? []), key.slice(dot + 1)]);
-  }
-  return [...sections].map(([section, names]) => filled([`${section}:`, ...names])).join('\n');
-}
-
 function commands(command: Command, above = ''): string[] {
   const path = `${above}${command.name()}`;
   const help = command.createHelp();
@@ -62,9 +54,12 @@ function commands(command: Command, above = ''): string[] {
   );
   const flags = help
     .visibleOptions(command)
-    .map(({ flags: text }) => text.replace(/, /, '|').replace(/ .*/, ''));
+    .map(({ flags: text }) => text.replace(/, /, '|').replace(/ .*/, ''))
+    .filter(flag => flag !== '-h|--help');
   const below = help.visibleCommands(command).filter(one => one.name() !== 'help');
-  return [filled([path, ...places, ...flags]), ...below.flatMap(one => commands(one, `${path} `))];
+  const words = [...places, ...flags].join(' ').replace(NODE_OPTIONS, 'NODE');
+  const own = words === '' && below.length > 0 ? [] : [filled(`${path} ${words}`.trim().split(' '))];
+  return [...own, ...below.flatMap(one => commands(one, command.parent ? `${path} ` : ''))];
 }
 
 function members(...paths: string[]): string {
@@ -86,24 +81,24 @@ interface Member {
 }
 
 function metrics(): string {
-  const own = METRICS.map(({ name, labels }) => {
-    const names = labels.map(label => label.name);
-    return names.length === 0 ? name : `${name}{${names.join(',')}}`;
-  });
-  const clustered = [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics, bridgeMetrics].flatMap(family =>
-    family(NOBODY),
-  );
-  const byListener = listenerMetrics(NOBODY, NOBODY).map(({ name }) => `${name}{listener}`);
-  const byQueue = queueMetrics(NOBODY).map(({ name }) => `${name}{tenant,queue}`);
-  const byTenant = tenantMetrics(NOBODY, NOBODY, 0).map(({ name }) => `${name}{tenant}`);
-  return filled([
-    releaseMetric().name,
-    ...own,
-    ...byListener,
-    ...byTenant,
-    ...byQueue,
-    ...clustered.map(({ name }) => name),
-  ]);
+  const item = ({ name, help }: { name: string; help: string }, labels = '') =>
+    `- \`${name}${labels && `{${labels}}`}\`: ${help}`;
+  const items = (families: readonly { name: string; help: string }[], labels = '') =>
+    families.map(family => item(family, labels));
+  const sections = {
+    Node: [
+      item(releaseMetric()),
+      ...METRICS.map(family => item(family, family.labels.map(({ name }) => name).join(','))),
+    ],
+    Listeners: items(listenerMetrics(NOBODY, NOBODY), 'listener'),
+    Tenants: items(tenantMetrics(NOBODY, NOBODY, 0), 'tenant'),
+    Queues: items(queueMetrics(NOBODY), 'tenant,queue'),
+    'Bridges and sinks': items(bridgeMetrics(NOBODY), 'bridge'),
+    Cluster: items([clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(family => family(NOBODY))),
+  };
+  return Object.entries(sections)
+    .map(([title, lines]) => `## ${title}\n\n${lines.join('\n')}`)
+    .join('\n\n');
 }
 
 async function routes(): Promise<string> {
@@ -128,12 +123,10 @@ function sysTopics(): string {
 
 it('names that others program against are those of docs/names.md', async () => {
   const today: Readonly<Record<string, string>> = {
-    keys: keys(),
     commands: commands(commandLine()).join('\n'),
     errors: filled(Object.keys(ERRORS)),
     plugin: members('src/plugin/plugin.ts'),
     embedding: members('src/embed/broker.ts'),
-    metrics: metrics(),
     routes: await routes(),
     sys: sysTopics(),
   };
@@ -145,4 +138,13 @@ it('names that others program against are those of docs/names.md', async () => {
     (_, name) => `\`\`\`${name}\n${today[name]}\n\`\`\``,
   );
   await expect(written, DIFFERS).toMatchFileSnapshot(fileURLToPath(PAGE));
+});
+
+it.each([
+  ['configuration.md', configMarkdown],
+  ['metrics.md', metrics],
+])('the list in docs/%s is that of the program', async (name, list) => {
+  const page = new URL(name, PAGE);
+  const [head, , tail] = readFileSync(page, 'utf8').split(/(?<=:begin -->)\n|\n(?=<!-- \w+:end)/);
+  await expect([head, list(), tail].join('\n'), DIFFERS).toMatchFileSnapshot(fileURLToPath(page));
 });

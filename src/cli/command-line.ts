@@ -11,7 +11,7 @@ import {
   withoutSecrets,
 } from '../config/config.js';
 import { contradictions } from '../config/contradictions.js';
-import { configTable } from '../config/keys.js';
+import { configMarkdown, configTable } from '../config/keys.js';
 import { authSettingsOf } from '../config/listeners.js';
 import { assertSecure } from '../config/security.js';
 import { yaml } from '../config/sources.js';
@@ -125,19 +125,15 @@ async function checkConfig(options: ConfigOptions): Promise<void> {
 }
 
 function configKeys({ markdown }: { markdown?: true }): void {
-  const rows = configTable();
   if (markdown) {
-    const cell = (text: string) => text.replaceAll('|', '\\|');
-    print('| key | default | takes | meaning |\n| --- | --- | --- | --- |');
-    for (const { key, default: initial, type, meaning } of rows) {
-      print(`| \`${key}\` | ${initial === '' ? '' : `\`${initial}\``} | ${cell(type)} | ${cell(meaning)} |`);
-    }
+    print(configMarkdown());
     return;
   }
+  const rows = configTable();
   const width = Math.max(...rows.map(({ key }) => key.length));
-  for (const { key, default: initial, type, meaning } of rows) {
+  for (const { key, default: initial, type, meaning, isLive } of rows) {
     print(`${key.padEnd(width)}  ${initial === '' ? '(none)' : initial}`);
-    print(`${' '.repeat(width)}  ${meaning}; takes ${type}`);
+    print(`${' '.repeat(width)}  ${meaning}; takes ${type}; ${isLive ? 'reloadable' : 'needs a restart'}`);
   }
 }
 

@@ -22,6 +22,8 @@ export interface Row {
   /** The default as it would be written in YAML, or empty if there is none. */
   readonly default: string;
   readonly meaning: string;
+  /** Whether `shoalmq reload` takes a change of the key. */
+  readonly isLive: boolean;
 }
 
 /** The part of JSON Schema that our keys use. */
@@ -115,8 +117,30 @@ export function configTable(): Row[] {
       type: typeText(json),
       default: json.default === undefined ? '' : plain(json.default),
       meaning: json.description ?? '',
+      isLive: factsOf(leaf.key).isLive === true,
     };
   });
+}
+
+/** Returns the table of docs/configuration.md. A standard listener has only the rows in which it differs from a named one. */
+export function configMarkdown(): string {
+  const rows = new Map(configTable().map(row => [row.key, markdownCells(row)]));
+  const lines = [...rows]
+    .filter(([key, cells]) => key === withAnyName(key) || rows.get(withAnyName(key)) !== cells)
+    .map(([key, cells]) => `| \`${key}\` | ${cells} |`);
+  return ['| key | default | takes | meaning |', '| --- | --- | --- | --- |', ...lines].join('\n');
+}
+
+function markdownCells({ default: initial, type, meaning, isLive }: Row): string {
+  const takes = type
+    .replace(/a whole number (\d+) to /g, '$1–')
+    .replace(/text that matches (\S+)/, '`$1`')
+    .replace('true | false', 'boolean')
+    .replace('a list, each', 'list:')
+    .replace(/ \| |, or /g, ', ');
+  return [initial && `\`${initial}\``, takes, `${meaning} (${isLive ? 'reload' : 'restart'})`]
+    .map(cell => cell.replaceAll('|', '\\|'))
+    .join(' | ');
 }
 
 /** Describes the values that a key accepts. */

@@ -29,7 +29,7 @@ const host = address
   .default('auto')
   .describe('address to bind; auto is 0.0.0.0 when authentication is configured, 127.0.0.1 otherwise');
 const port = (initial: number) => whole(initial, 0, 65_535, 'port; 0 takes any free one');
-const enabled = (initial: boolean) => flag(initial, 'open this listener');
+const enabled = (initial: boolean) => live(flag(initial, 'open this listener'));
 
 const stream = {
   backlog: whole(4096, 1, 65_535, 'connections that may wait in the kernel until they are accepted'),

@@ -181,6 +181,7 @@ describe('configTable', () => {
       type: 'a whole number 0 to 65535',
       default: '1883',
       meaning: 'port; 0 takes any free one',
+      isLive: false,
     });
   });
 

@@ -10,7 +10,7 @@ const RULES = parse(readFileSync('docs/deploy/prometheus-alerts.yaml', 'utf8')).
 );
 const BOARD = JSON.parse(readFileSync('docs/deploy/grafana-dashboard.json', 'utf8'));
 /** test/names.test.ts holds this page to the code. */
-const NAMES = new Set(readFileSync('docs/names.md', 'utf8').match(/shoalmq_\w+/g));
+const NAMES = new Set(readFileSync('docs/metrics.md', 'utf8').match(/shoalmq_\w+/g));
 const TARGET_LABELS = ['job', 'instance', 'thread'];
 
 const EXPRESSIONS: string[] = [

@@ -160,7 +160,7 @@ export interface ClientFilter extends Scope {
   readonly node?: string | undefined;
   readonly users?: readonly string[] | undefined;
   readonly userContains?: string | undefined;
-  /** The client's IP address. */
+  /** The client's IP address, or a range in CIDR notation. */
   readonly address?: string | undefined;
   readonly protocolVersion?: number | undefined;
   readonly cleanStart?: boolean | undefined;

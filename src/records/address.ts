@@ -40,6 +40,11 @@ export function rangeAround(address: bigint, prefixBits: number): AddressRange {
   return { first: (address >> hostBits) << hostBits, prefixBits };
 }
 
+export function rangeContains({ first, prefixBits }: AddressRange, text: string): boolean {
+  const address = parseAddress(text);
+  return address !== undefined && rangeAround(address, prefixBits).first === first;
+}
+
 export function isIpv4(address: bigint): boolean {
   return address >> BigInt(IPV4_BITS) === IPV4_PREFIX;
 }

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { ApiClient } from './api-client.js';
 import { walkSuite } from './api-walk.js';
 import { useBroker } from './broker.js';
+import { connect } from './client/client.js';
 import { eventually } from './deadline.js';
 
 const RETAINED_BYTES_MAX = 10_000;
@@ -105,13 +106,28 @@ it("lists the bans for all tenants among a tenant's, except for its own key", as
 it.each([
   ['clients?prefix=sensor-*', 'no wildcard'],
   ['clients?node=zz', 'No node is called "zz"'],
-  ['clients?address=10.0.0.0/8', 'not one IP address'],
+  ['clients?address=10.0.0.0/33', 'not one IP address'],
   ['clients?client_id=a', '"client_id"'],
   ['subscriptions?filter=a/%23/b', 'The filter'],
 ])('says why %s cannot be understood', async (search, words) => {
   expect((await new ApiClient(broker).send(`GET /api/v1/${search}`)).body.warnings).toEqual([
     expect.stringContaining(words),
   ]);
+});
+
+it('finds clients by an address or a range', async () => {
+  await connect(broker, { version: 5, clientId: 'in-range' });
+  const counts = {
+    '127.0.0.1': 1,
+    '127.0.0.0/8': 1,
+    '::ffff:7f00:0/120': 1,
+    '127.0.0.2/31': 0,
+    '10.0.0.0/8': 0,
+  };
+  for (const [range, count] of Object.entries(counts)) {
+    const { body } = await new ApiClient(broker).send(`GET /api/v1/clients?prefix=in-range&address=${range}`);
+    expect([body.items.length, body.warnings], range).toEqual([count, undefined]);
+  }
 });
 
 it("refuses a tenant's key any change to a bridge", async () => {

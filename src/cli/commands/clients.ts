@@ -101,7 +101,7 @@ function addList(clients: Command, requests: TenantRequests): void {
       new Option('--disconnected', 'only stored sessions without a connection').conflicts('connected'),
     )
     .option('--user <name>', 'only the connected clients of this user')
-    .option('--address <ip>', 'only the clients connected from this address')
+    .option('--address <ip>', 'only the clients connected from this address, or a range such as 10.0.0.0/8')
     .option('--node <name>', 'only the clients connected to this node')
     .addOption(
       new Option('--largest-queues', 'the clients with the most queued messages').conflicts([

@@ -19,7 +19,7 @@ const CONDITIONS = {
   prefix: { label: 'Client id begins with', example: 'sensor-' },
   contains: { label: 'Client id contains', example: 'boiler' },
   userContains: { label: 'User contains', example: 'bob' },
-  address: { label: 'Address is', example: '10.1.4.9' },
+  address: { label: 'Address is in', example: '10.1.0.0/16' },
   node: { label: 'Node is', example: 'the name of a node' },
 };
 

@@ -1,5 +1,5 @@
 import type { ThreadEvent, ThreadTrace } from '../../contract/trace.js';
-import { type AddressRange, parseAddress, parseRange, rangeAround } from '../../records/address.js';
+import { type AddressRange, parseRange, rangeContains } from '../../records/address.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 
 /** The client that an event concerns. Either name is undefined until the handshake has established it. */
@@ -70,9 +70,7 @@ export class Trace {
   private isInRange(remote: Remote): boolean {
     let isIn = this.inRange.get(remote);
     if (isIn === undefined) {
-      const { first, prefixBits } = this.range!;
-      const address = parseAddress(remote.remoteAddress);
-      isIn = address !== undefined && rangeAround(address, prefixBits).first === first;
+      isIn = rangeContains(this.range!, remote.remoteAddress);
       this.inRange.set(remote, isIn);
     }
     return isIn;

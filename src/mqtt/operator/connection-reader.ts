@@ -25,6 +25,7 @@ import type {
 import { type ClientKey, compareText, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
 import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
+import { type AddressRange, parseRange, rangeContains } from '../../records/address.js';
 import { matches, parseFilter } from '../../topic/topic.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { denialOf } from '../auth/read-acl.js';
@@ -62,13 +63,14 @@ export class ConnectionReader {
   findClients(scan: ClientScan): Slice<Found> {
     const { filter, measure: wanted } = scan;
     if (filter.connected === false || !this.isMeant(filter.node)) return { items: [] };
+    const range = parseRange(filter.address ?? '');
     return readSlice(
       this.source,
       boundsOfClients(filter),
       scan,
       this.shard,
       ({ tenant, clientId, session }) => {
-        if (!meets(session, filter)) return [];
+        if (!meets(session, filter, range)) return [];
         if (wanted === undefined) return [{ tenant, clientId }];
         const measure = wanted.of === 'delayMs' ? delayMsOf(session) : session.queuedCount;
         return measure < wanted.min ? [] : [{ tenant, clientId, measure }];
@@ -196,13 +198,18 @@ function* connectedFrom({ sessions }: Shard, key: ClientKey): Iterable<Connected
     yield { tenant: session.tenant.name, clientId: session.clientId, session };
 }
 
-function meets({ connection, identity, clientId, inboxConsumer }: Session, filter: ClientFilter): boolean {
+function meets(
+  { connection, identity, clientId, inboxConsumer }: Session,
+  filter: ClientFilter,
+  range: AddressRange | undefined,
+): boolean {
   const {
     contains = '',
     userContains = '',
     connectedFromMs = 0,
     connectedToMs = Number.POSITIVE_INFINITY,
   } = filter;
+  const { remoteAddress } = connection.remote;
   const is = <T>(wanted: T | undefined, actual: T) => wanted === undefined || wanted === actual;
   return (
     clientId.includes(contains) &&
@@ -210,7 +217,7 @@ function meets({ connection, identity, clientId, inboxConsumer }: Session, filte
     filter.users?.some(name => name === identity.user || name === `${identity.tenant}/${identity.user}`) !==
       false &&
     is(filter.persistent, inboxConsumer !== null) &&
-    is(filter.address, connection.remote.remoteAddress) &&
+    (range === undefined ? is(filter.address, remoteAddress) : rangeContains(range, remoteAddress)) &&
     is<number>(filter.protocolVersion, connection.version) &&
     is(filter.cleanStart, connection.cleanStart) &&
     connection.connectedAtMs >= connectedFromMs &&

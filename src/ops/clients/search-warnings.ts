@@ -1,7 +1,7 @@
 import type { ClientFilter, SubscriptionFilter } from '../../clients/clients.js';
 import { quote } from '../../clients/words.js';
 import { list } from '../../control/finding.js';
-import { parseAddress } from '../../records/address.js';
+import { parseRange } from '../../records/address.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { RequestContext } from './request-context.js';
 
@@ -35,8 +35,8 @@ export function searchWarnings(
   const nodes = [...new Set([...context.access.nodes().map(({ name }) => name), ...context.missing])].sort();
   if (node !== undefined && !nodes.includes(node))
     warnings.push(`No node is called ${quote(node)}. The nodes are ${list(nodes)}.`);
-  if (address && parseAddress(address) === undefined)
-    warnings.push(`${quote(address)} is not one IP address.`);
+  if (address && parseRange(address) === undefined)
+    warnings.push(`${quote(address)} is not one IP address, nor a range such as 10.0.0.0/8.`);
   const parsed = filter === undefined ? undefined : parseFilter(filter, PROTOCOL_TOPIC_LIMITS);
   if (parsed?.kind === 'invalid') warnings.push(`The filter ${parsed.why}.`);
   return warnings.length === 0 ? undefined : warnings;

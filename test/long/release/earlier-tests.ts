@@ -115,6 +115,12 @@ export const RELEASES: readonly Release[] = [
         is: "retained: true }])).headers.warning).toContain('0.retained')",
         reason: 'A harmless field was refused, although 0.3.0 had accepted it. It now gets a warning.',
       },
+      {
+        file: 'e2e/api.test.ts',
+        was: 'address=10.0.0.0/8',
+        is: 'address=10.0.0.0/33',
+        reason: 'A search for a range found nothing and warned. It now finds the clients in that range.',
+      },
     ],
   },
 ];

@@ -1,16 +1,21 @@
+import { mapKeyFault } from '../kv/map/map-codec.js';
 import type { Subject } from '../plugin/chain/stored-rules.js';
 import { readRules } from '../plugin/chain/topic-rules.js';
 import { type Credentials, isWholeHash, joinLogin, loginFault, parseScram } from '../plugin/credentials.js';
+import { parseForeignHash } from '../plugin/foreign-hashes.js';
 import type { StoredAccess } from '../plugin/io/sources.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
 import { prefixOf, type RecordChange, type RecordKind, readRecord } from './records.js';
 
 /** The kinds `user` and `rules`, which the links `users` and `rules` of the chains use. */
 
+/** The API takes no longer name of a user or client. */
+export const NAME_LENGTH_MAX = 400;
+
 export interface User {
   readonly tenant: string;
   readonly name: string;
-  /** The argon2id hash of the password. */
+  /** The hash of the password: argon2id, unless the user was imported. */
   readonly hash: string;
   /** The SCRAM keys in the form of the password file, if the user may log in by SCRAM. */
   readonly scram?: string | undefined;
@@ -29,7 +34,7 @@ export const USER: RecordKind<User> = {
   name: 'user',
   read(json) {
     const { tenant, name, hash, scram, changedAtMs } = json as User;
-    const isWhole = isWholeHash(hash) && (scram === undefined || parseScram(scram) !== undefined);
+    const isWhole = isUserHash(hash) && (scram === undefined || parseScram(scram) !== undefined);
     return isWhole && Number.isFinite(changedAtMs) && userFault(tenant, name) === undefined
       ? (json as User)
       : undefined;
@@ -63,6 +68,16 @@ export function userFault(tenant: string, name: string): string | undefined {
   if (tenant === DEFAULT_TENANT && name.includes('/'))
     return `a user name of the tenant ${DEFAULT_TENANT} cannot contain "/": name the tenant separately`;
   return tenantFault(tenant) ?? loginFault(joinLogin(tenant, name));
+}
+
+/** Says why this user could not be stored, or could not log in. */
+export function newUserFault(user: Pick<User, 'tenant' | 'name'>): string | undefined {
+  if (user.name.length > NAME_LENGTH_MAX) return `a user name has ${NAME_LENGTH_MAX} characters at most`;
+  return userFault(user.tenant, user.name) ?? mapKeyFault(prefixOf(USER) + userId(user));
+}
+
+export function isUserHash(hash: string): boolean {
+  return isWholeHash(hash) || parseForeignHash(hash) !== undefined;
 }
 
 /** Applies changes of records of any kind to a thread's users and rules. */

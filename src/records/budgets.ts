@@ -26,6 +26,10 @@ export class Budgets {
     return BAN_KEY.test(key) ? this.bans : this.access;
   }
 
+  copy(): Budgets {
+    return Object.assign(new Budgets(), structuredClone(this));
+  }
+
   count(key: string, previous: string | undefined, next: string | undefined): void {
     const budget = this.budgetOf(key);
     budget.count += Number(next !== undefined) - Number(previous !== undefined);

@@ -172,6 +172,19 @@ export class Records {
     return readRecord(kind, previous);
   }
 
+  /** Says why these records, by their ids, would not all fit beside the present ones. */
+  lackOfRoom<Value>(kind: RecordKind<Value>, values: ReadonlyMap<string, Value>): string | undefined {
+    const budgets = this.budgets.copy();
+    for (const [id, value] of values) {
+      const key = prefixOf(kind) + id;
+      const [previous, next] = [this.copy.get(key)?.text, JSON.stringify(value)];
+      const lack = budgets.fault(key, previous, next);
+      if (lack !== undefined) return lack;
+      budgets.count(key, previous, next);
+    }
+    return undefined;
+  }
+
   /** Updates a record of any kind by its key. @throws RecordsError. */
   async updateText(key: string, update: TextUpdate): Promise<string | undefined> {
     const fault = key.startsWith(RECORD_PREFIX)

@@ -49,6 +49,7 @@ it.skipIf(lacksProgram('python3'))('openapi-python-client makes a working client
   const generated = await run(join(bin, 'openapi-python-client'), 'generate', ...options);
   // The generator cannot read streams.
   expect((generated.stdout + generated.stderr).match(/WARNING.*/g)).toEqual([
+    expect.stringContaining('POST /api/v1/users/import'),
     expect.stringContaining('GET /api/v1/trace'),
   ]);
 

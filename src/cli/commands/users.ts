@@ -4,6 +4,7 @@ import { call, callPages } from '../../api/io/client.js';
 import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { askTwice, readLine } from '../prompt.js';
 import { rulesText, usersText } from '../tables/access.js';
+import { addUserImportCommand } from './import-users.js';
 
 /** Defines the commands `shoalmq users …` and `shoalmq acl …`. */
 
@@ -36,7 +37,8 @@ type Options = AskingOptions & {
 };
 
 export function addUserCommands(program: Command): void {
-  const ask = group(program, 'users', 'manage the users that are stored in the cluster', USERS_HELP);
+  const users = program.command('users').description('manage the users that are stored in the cluster');
+  const ask = group(users, USERS_HELP);
 
   ask('set <name>', 'add a user, or set its password')
     .option('--stdin', 'read the password from standard input instead of asking twice')
@@ -61,11 +63,13 @@ export function addUserCommands(program: Command): void {
       print('the user is deleted');
     },
   );
+  addUserImportCommand(users);
   addAclCommands(program);
 }
 
 function addAclCommands(program: Command): void {
-  const ask = group(program, 'acl', 'manage the access rules that are stored in the cluster', ACL_HELP);
+  const acl = program.command('acl').description('manage the access rules that are stored in the cluster');
+  const ask = group(acl, ACL_HELP);
   const targeted = (command: Command) =>
     command
       .option('--user <name>', 'the rules of this user; default: those for all clients of the tenant', named)
@@ -96,9 +100,9 @@ function addAclCommands(program: Command): void {
   );
 }
 
-/** Adds a group of commands, and returns a function that adds a command to it. */
-function group(program: Command, name: string, purpose: string, help: string) {
-  const parent = program.command(name).description(purpose).addHelpText('after', help);
+/** Gives a group of commands its help, and returns a function that adds a command to it. */
+function group(parent: Command, help: string) {
+  parent.addHelpText('after', help);
   return (usage: string, description: string): Command =>
     asking(parent.command(usage).description(description))
       .option('--tenant <tenant>', usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"')

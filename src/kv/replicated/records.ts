@@ -56,5 +56,7 @@ export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;
 export const BODIES_VERSION = 9;
+/** From this version on, a stored user may have a hash of another system (plugin/foreign-hashes.ts). */
+export const FOREIGN_HASHES_VERSION = 9;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

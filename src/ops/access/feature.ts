@@ -1,7 +1,8 @@
 /** Users, rules, bans and API keys. They are records, which the mqtt threads and the API's gate enforce. */
 import { isAdminExposed } from '../../config/cluster.js';
-import { feature } from '../../control/control.js';
+import { type FeatureContext, feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
+import { FOREIGN_HASHES_VERSION } from '../../kv/replicated/records.js';
 import { recordsFeature } from '../records/feature.js';
 import { ApiKeys } from './keys.js';
 import type { AccessSources } from './routes.js';
@@ -17,7 +18,8 @@ export const accessFeature = feature({
     const { records } = use(recordsFeature);
     return { records, keys: new ApiKeys(records) };
   },
-  async routes({ records, keys }, { config, env }) {
+  async routes({ records, keys }, context) {
+    const { config, env } = context;
     const { unusedLink } = await import('./doctor.js');
     const sources: AccessSources = { records, env, unusedLink: link => unusedLink(config, link) };
     const { userRoutes, ruleRoutes } = await import('./routes.js');
@@ -25,6 +27,7 @@ export const accessFeature = feature({
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
       ...(await import('./ban-routes.js')).banRoutes(sources),
       ...userRoutes(sources),
+      (await import('./import-route.js')).importRoute(sources, () => takesForeignHashes(context)),
       ...ruleRoutes(sources),
     ];
   },
@@ -33,3 +36,9 @@ export const accessFeature = feature({
     ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
   ],
 });
+
+function takesForeignHashes({ cluster, groups }: FeatureContext): boolean {
+  if (cluster === undefined) return true;
+  const { stores } = groups.all[0]!.statuses.view();
+  return stores.some(({ replicas }) => replicas.some(({ version }) => version >= FOREIGN_HASHES_VERSION));
+}

@@ -11,6 +11,7 @@ import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
 import { joinLogin, splitLogin } from '../../plugin/credentials.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import {
+  NAME_LENGTH_MAX,
   RULE_LIST,
   type RuleList,
   ruleListId,
@@ -41,7 +42,7 @@ export interface AccessSources {
 const TENANT_RECORDS_MAX = 10_000;
 const TENANT_MEBIBYTES_MAX = 8;
 
-const name = z.string().min(1).max(400);
+const name = z.string().min(1).max(NAME_LENGTH_MAX);
 
 const user = model('User', {
   tenant: z.string(),
@@ -279,7 +280,7 @@ function literalNameWarning({ tenant, kind, name }: Subject): string | undefined
   return `The rules are for a user whose whole name is ${whole}, and do not apply to ${user} of the tenant ${ofTenant}. If you mean that user, delete them, and set them for ${user} in that tenant.`;
 }
 
-function warningsOf(sources: AccessSources, link: StoredLink, other?: string): string[] | undefined {
+export function warningsOf(sources: AccessSources, link: StoredLink, other?: string): string[] | undefined {
   const finding = sources.unusedLink(link);
   const all = [finding && `${finding.what} ${finding.remedy}`, other].filter(text => text !== undefined);
   return all.length === 0 ? undefined : all;

@@ -1,0 +1,63 @@
+/** Defines the command `shoalmq users import`. */
+import { type Command, Option } from 'commander';
+import type { ResultOf } from '../../api/calls.js';
+import { streamAdmin } from '../../api/io/client.js';
+import { ShoalError } from '../../base/errors.js';
+import { DIGEST_BYTES } from '../../plugin/foreign-hashes.js';
+import { wholeNumber } from '../arguments.js';
+import { type AskingOptions, asking, portOf, printReport } from '../asking.js';
+import type { ImportOptions } from '../user-files/user-files.js';
+
+const HELP = `
+  $ shoalmq users import emqx-export-2026-01-31.tar.gz            # of "emqx ctl data export"
+  $ shoalmq users import users.csv                                # hashes of bcrypt, argon2id or mosquitto
+  $ shoalmq users import users.csv --hash sha256 --salt suffix
+  $ shoalmq users import passwords.csv --hash plain --tenant acme
+
+A table in CSV or JSON has the columns user_id and password_hash, and may have salt and tenant. If a row is bad, nothing
+is imported. A user that exists gets the password of the file.`;
+
+const DIGESTS = ['sha', ...Object.keys(DIGEST_BYTES)];
+const ALGORITHMS = ['plain', 'bcrypt', ...DIGESTS, ...DIGESTS.map(digest => `pbkdf2-${digest}`)];
+
+type Outcome = ResultOf<'POST /api/v1/users/import'>;
+
+export function addUserImportCommand(users: Command): void {
+  asking(users.command('import <file>'))
+    .description("add users with their password hashes, from CSV, JSON or EMQX's export")
+    .option('--tenant <tenant>', 'the tenant of all users; default: that of each row, or "default"')
+    .addOption(
+      new Option('--hash <algorithm>', 'the algorithm, unless the file names it').choices(ALGORITHMS),
+    )
+    .addOption(
+      new Option('--salt <position>', 'the place of the salt beside the password').choices([
+        'prefix',
+        'suffix',
+        'disable',
+      ]),
+    )
+    .option('--iterations <number>', 'the iterations of PBKDF2', wholeNumber)
+    .option('--json', 'as JSON')
+    .addHelpText('after', HELP)
+    .action(importUsers);
+}
+
+async function importUsers(
+  file: string,
+  options: AskingOptions & ImportOptions & { json?: true },
+): Promise<void> {
+  const port = portOf(options);
+  const { readUsers } = await import('../user-files/user-files.js');
+  const { users, warnings } = await readUsers(file, options);
+  for await (const outcome of streamAdmin<Outcome>(port, 'POST', '/api/v1/users/import', { users })) {
+    const { added, replaced, unchanged, failure } = outcome;
+    if (failure !== undefined) {
+      const stopped = `the import stopped after ${added + replaced + unchanged} of ${users.length} users: ${failure}`;
+      throw new ShoalError('SHOAL_ADMIN_REFUSED', stopped, {
+        remedy: 'Import the file again to add the rest.',
+      });
+    }
+    const report = { ...outcome, warnings: [...warnings, ...(outcome.warnings ?? [])] };
+    printReport(options, report, () => `users: ${added} added, ${replaced} replaced, ${unchanged} unchanged`);
+  }
+}

@@ -1,0 +1,58 @@
+/** Reads the users of the built-in database from the archive that `emqx ctl data export` writes since EMQX 5.1. */
+import { basename } from 'node:path';
+import { gunzipSync } from 'node:zlib';
+import { list } from '../../control/finding.js';
+import { mnesiaRecords, type Term } from './mnesia-backup.js';
+import type { Scheme, UserFile, UserRow } from './rows.js';
+
+const UNPACKED_BYTES_MAX = 2 ** 30;
+const TAR = { BLOCK_BYTES: 512, NAME_END: 100, SIZE_START: 124, SIZE_END: 136 } as const;
+/** The key of the first table is `{Group, Name}`, and that of the second `{Namespace, Group, Name}`. */
+const TABLES = ['emqx_authn_mnesia', 'emqx_authn_mnesia_ns'];
+/** The users of other groups may use only one listener or gateway, so an import would widen their access. */
+const GLOBAL_GROUP = 'mqtt:global';
+
+/** Throws if the archive is damaged, or if its users could not log in here. */
+export function readEmqxArchive(archive: Buffer): UserFile {
+  const rows: UserRow[] = [];
+  const otherGroups = new Set<string>();
+  let settings = '';
+  for (const [file, bytes] of tarFiles(gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX }))) {
+    if (file === 'cluster.hocon') settings += `${bytes}\n`;
+    if (!TABLES.includes(file)) continue;
+    for (const [key, hash, salt, isSuperuser] of mnesiaRecords(bytes, file)) {
+      const [name = '', group = '', tenant = ''] = (key as Term[]).map(String).reverse();
+      const row = { place: `user ${JSON.stringify(name)}`, name, tenant, secret: String(hash) };
+      if (group !== GLOBAL_GROUP) otherGroups.add(group);
+      else rows.push({ ...row, salt: salt as Buffer, isSuperuser: isSuperuser === 'true' });
+    }
+  }
+  const leftOut = `The users of single listeners and gateways are left out: ${list([...otherGroups])}.`;
+  return { rows, scheme: schemeOf(settings), warnings: otherGroups.size === 0 ? [] : [leftOut] };
+}
+
+function* tarFiles(tar: Buffer): Generator<readonly [name: string, bytes: Buffer]> {
+  for (let at = 0; at < tar.length && tar[at] !== 0; ) {
+    const [path] = tar.toString('utf8', at, at + TAR.NAME_END).split('\0');
+    const size = Number.parseInt(tar.toString('latin1', at + TAR.SIZE_START, at + TAR.SIZE_END), 8);
+    at += TAR.BLOCK_BYTES;
+    if (!(size >= 0 && at + size <= tar.length)) throw new Error('it is no whole tar archive');
+    yield [basename(path!), tar.subarray(at, at + size)];
+    at += Math.ceil(size / TAR.BLOCK_BYTES) * TAR.BLOCK_BYTES;
+  }
+}
+
+/** Finds the algorithm in the HOCON that EMQX has printed. It is absent if the operator has set it in `emqx.conf`. */
+function schemeOf(settings: string): Scheme | undefined {
+  const [chain = ''] = /^authentication = \[$.*?^\]/ms.exec(settings) ?? [];
+  const link = chain
+    .split(/^ {2}\{/m)
+    .find(one => /built_in_database/.test(one) && /password_based/.test(one));
+  const setting = (key: string) => new RegExp(`\\b${key}"? = "?(\\w+)`).exec(link ?? '')?.[1];
+  if (setting('user_id_type') === 'clientid')
+    throw new Error('its users log in by client id, and stored users log in by user name');
+  const name = setting('name');
+  if (name === undefined) return undefined;
+  if (name !== 'pbkdf2') return { hash: name, salt: setting('salt_position') ?? 'prefix' };
+  return { hash: `pbkdf2-${setting('mac_fun')}`, iterations: Number(setting('iterations')) };
+}

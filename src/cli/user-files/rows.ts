@@ -1,0 +1,37 @@
+/** The rows of a file of users, as all of its formats yield them. */
+import { ShoalError } from '../../base/errors.js';
+
+export interface UserRow {
+  /** The place in the file, such as `line 3`. */
+  readonly place: string;
+  readonly name: string;
+  /** The hash, or the password. */
+  readonly secret: string;
+  readonly salt: Buffer;
+  /** Empty if the row names none. */
+  readonly tenant: string;
+  readonly isSuperuser: boolean;
+  /** The reason why the row cannot be read. */
+  readonly fault?: string | undefined;
+}
+
+/** The way in which the secrets were made, as the options of `users import` name it. */
+export interface Scheme {
+  readonly hash?: string | undefined;
+  readonly salt?: string | undefined;
+  readonly iterations?: number | undefined;
+}
+
+export interface UserFile {
+  readonly rows: readonly UserRow[];
+  /** The part of the scheme that the file states. */
+  readonly scheme?: Scheme | undefined;
+  readonly warnings: readonly string[];
+}
+
+export function fileError(message: string): ShoalError {
+  return new ShoalError('SHOAL_AUTH_FILE', message, {
+    remedy:
+      'Nothing was imported. Correct that, and import the file again; "shoalmq users import --help" has examples.',
+  });
+}

@@ -1,0 +1,89 @@
+/** Reads a file for `shoalmq users import`. The content decides the format, and one bad row refuses the whole file. */
+import { readFile } from 'node:fs/promises';
+import { ShoalError } from '../../base/errors.js';
+import { writtenText } from '../../base/written-text.js';
+import { clean, list } from '../../control/finding.js';
+import { joinLogin, splitLogin } from '../../plugin/credentials.js';
+import { newUserFault, type User, userId } from '../../records/access.js';
+import { readEmqxArchive } from './emqx-archive.js';
+import { fileError, type Scheme, type UserFile, type UserRow } from './rows.js';
+import { secretOfRow } from './secrets.js';
+import { readCsv, readJson } from './tables.js';
+
+export type ImportOptions = Scheme & { readonly tenant?: string | undefined };
+type UserName = Pick<User, 'tenant' | 'name'>;
+
+export interface ImportedUsers {
+  readonly users: Pick<User, 'tenant' | 'name' | 'hash'>[];
+  readonly warnings: readonly string[];
+}
+
+const GZIP = '1f8b';
+const WORKBOOKS = ['504b0304', 'd0cf11e0'];
+const FAULTS_SHOWN_MAX = 10;
+
+/** @throws ShoalError SHOAL_AUTH_FILE, which names the bad rows. */
+export async function readUsers(path: string, options: ImportOptions): Promise<ImportedUsers> {
+  const file = await readFile(path)
+    .then(parse)
+    .catch((error: Error) => {
+      throw error instanceof ShoalError ? error : fileError(`${path} cannot be imported: ${error.message}`);
+    });
+  if (file.rows.length === 0) throw fileError(`${path} has no users`);
+  const checked = check(file.rows, { ...file.scheme, ...options });
+  const { secretOf } = await import('../../plugin/io/password-edit.js');
+  const users = await Promise.all(
+    checked.map(async ({ tenant, name, secret: { kind, text } }) => ({
+      tenant,
+      name,
+      hash: kind === 'hash' ? text : await secretOf(text, 'argon2'),
+    })),
+  );
+  const superusers = checked.filter(user => user.isSuperuser).map(user => joinLogin(user.tenant, user.name));
+  const noRights = `These superusers have only the rights that rules give them: ${list(superusers)}. To allow everything, run: shoalmq acl set --user NAME 'allow all #'`;
+  return { users, warnings: superusers.length === 0 ? file.warnings : [...file.warnings, noRights] };
+}
+
+function parse(bytes: Buffer): UserFile {
+  const magic = bytes.toString('hex', 0, 4);
+  if (magic.startsWith(GZIP)) return readEmqxArchive(bytes);
+  if (WORKBOOKS.includes(magic)) throw fileError('the file is a workbook: save it as "CSV UTF-8"');
+  const text = writtenText(bytes);
+  return /^\s*[[{]/.test(text) ? readJson(text) : readCsv(text);
+}
+
+function check(rows: readonly UserRow[], options: ImportOptions) {
+  const placesByFault = new Map<string, string[]>();
+  const firstRows = new Map<string, UserRow>();
+  const refuse = ({ place }: UserRow, why: string): [] => {
+    if (!placesByFault.has(why)) placesByFault.set(why, []);
+    placesByFault.get(why)!.push(place);
+    return [];
+  };
+  const users = rows.flatMap(row => {
+    const user = userOf(row, options.tenant);
+    const fault = row.fault ?? newUserFault(user);
+    if (fault !== undefined) return refuse(row, fault);
+    if (user.tenant !== (options.tenant ?? user.tenant))
+      return refuse(row, 'the row names another tenant than --tenant');
+    const first = firstRows.get(userId(user));
+    if (first?.secret === row.secret && first.salt.equals(row.salt)) return [];
+    if (first !== undefined) return refuse(row, `${first.place} gives this user another password`);
+    firstRows.set(userId(user), row);
+    const secret = secretOfRow(row, options);
+    return secret.kind === 'fault'
+      ? refuse(row, secret.why)
+      : [{ ...user, secret, isSuperuser: row.isSuperuser }];
+  });
+  if (placesByFault.size === 0) return users;
+  const faults = Array.from(placesByFault, ([why, places]) => clean(`${list(places)}: ${why}`));
+  const more = faults.length > FAULTS_SHOWN_MAX ? ['further rows are bad'] : [];
+  throw fileError([...faults.slice(0, FAULTS_SHOWN_MAX), ...more].join('; '));
+}
+
+/** As in `users set`, `acme/bob` is the user bob of the tenant acme, unless another tenant is named. */
+function userOf({ name, tenant }: UserRow, ofOption: string | undefined): UserName {
+  const login = splitLogin(name);
+  const named = tenant || ofOption || login.tenant;
+  return { tenant: named, name: named === login.tenant ? login.user : name };
+}

@@ -1,0 +1,92 @@
+/**
+ * Imports users with their password hashes. All users come in one request, so the node checks every one, and the room for
+ * all, before it stores the first. It then stores them even if the caller disconnects. Only the loss of the node, its
+ * disk or the majority stops it halfway, and the same request then adds the rest.
+ *
+ * A tenant's key may not import, because a hash decides how much CPU and memory each login costs.
+ */
+import { z } from 'zod';
+import { type Data, model, warnings } from '../../base/data.js';
+import { type Refusal, refusal } from '../../control/answer.js';
+import { route } from '../../control/route.js';
+import { parseForeignHash } from '../../plugin/foreign-hashes.js';
+import { isUserHash, newUserFault, USER, type User, userId } from '../../records/access.js';
+import { RECORDS_MAX } from '../../records/budgets.js';
+import { type Records, RecordsError } from '../../records/records.js';
+import { type AccessSources, warningsOf } from './routes.js';
+
+const BODY_BYTES_MAX = 64 * 2 ** 20;
+/** This many users are written at once, so that they share entries of the map's log. */
+const WRITES_MAX = 64;
+
+const outcome = model('UserImport', {
+  added: z.int(),
+  replaced: z.int(),
+  unchanged: z.int(),
+  failure: z.string().optional().describe('The reason why the remaining users were not stored.'),
+  warnings,
+});
+
+/** `isUpgraded` says whether all nodes can verify the hashes of other systems. */
+export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
+  return route({
+    method: 'POST',
+    path: '/api/v1/users/import',
+    summary: 'Add or replace users with their password hashes; one line follows when all are stored',
+    role: 'administrator',
+    scope: 'cluster',
+    bodyBytesMax: BODY_BYTES_MAX,
+    body: z.strictObject({
+      users: z
+        .array(z.strictObject({ tenant: z.string().min(1), name: z.string(), hash: z.string().max(1_024) }))
+        .max(RECORDS_MAX),
+    }),
+    response: outcome,
+    isStream: true,
+    handle: ({ body }) => {
+      const changedAtMs = Math.round(sources.env.clock.wallMs());
+      const users = body.users.map(user => ({ ...user, changedAtMs }));
+      const refused = refusalOf(sources.records, users, isUpgraded());
+      if (refused !== undefined) return refused;
+      const storing = store(sources.records, users);
+      async function* items(): AsyncIterable<Data<typeof outcome>> {
+        yield { ...(await storing), warnings: warningsOf(sources, 'users') };
+      }
+      return { status: 200, items: items() };
+    },
+  });
+}
+
+function refusalOf(records: Records, users: readonly User[], isUpgraded: boolean): Refusal | undefined {
+  const byId = new Map<string, User>();
+  for (const [at, user] of users.entries()) {
+    const fault = isUserHash(user.hash) ? newUserFault(user) : 'the hash has no known form';
+    if (fault !== undefined) return refusal(400, `users.${at}: ${fault}`);
+    if (byId.has(userId(user))) return refusal(400, `users.${at}: the user is named twice`);
+    byId.set(userId(user), user);
+  }
+  if (!isUpgraded && users.some(({ hash }) => parseForeignHash(hash) !== undefined))
+    return refusal(409, 'release 0.4.0 cannot verify these hashes: finish the upgrade of the cluster first');
+  const lack = records.lackOfRoom(USER, byId);
+  return lack === undefined ? undefined : refusal(409, `not all users would fit, because then ${lack}`);
+}
+
+async function store(records: Records, users: readonly User[]): Promise<Data<typeof outcome>> {
+  const counts = { added: 0, replaced: 0, unchanged: 0 };
+  let failure: string | undefined;
+  const storeOne = async (user: User): Promise<void> => {
+    try {
+      const previous = await records.update(USER, userId(user), old =>
+        old?.hash === user.hash ? old : user,
+      );
+      if (previous === undefined) counts.added++;
+      else counts[previous.hash === user.hash ? 'unchanged' : 'replaced']++;
+    } catch (error) {
+      if (!(error instanceof RecordsError)) throw error;
+      failure ??= error.message;
+    }
+  };
+  for (let at = 0; at < users.length && failure === undefined; at += WRITES_MAX)
+    await Promise.all(users.slice(at, at + WRITES_MAX).map(storeOne));
+  return { ...counts, failure };
+}

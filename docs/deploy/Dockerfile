@@ -1,4 +1,5 @@
 # Build it in the root of the repository: docker build -f docs/deploy/Dockerfile -t shoalmq .
+# Without authentication it serves only its own loopback. docs/install.md has a command that serves other machines.
 FROM node:24-trixie-slim AS build
 WORKDIR /build
 COPY package.json package-lock.json tsconfig.json ./

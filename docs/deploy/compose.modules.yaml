@@ -1,4 +1,5 @@
 # Clients on nodes of their own, two of them, and stored data on three others: docker compose -f docs/deploy/compose.modules.yaml up
+# This prints a link to the dashboard: docker compose -f docs/deploy/compose.modules.yaml exec front-1 shoalmq dashboard
 # Scale the nodes for clients as you need them; what is said in compose.yaml holds here, too.
 name: shoalmq-modules
 
@@ -28,6 +29,7 @@ x-front: &front
   SHOALMQ_AUTH__ANONYMOUS: "true"
   SHOALMQ_LISTENERS__TCP__HOST: 0.0.0.0
   SHOALMQ_LISTENERS__WS__HOST: 0.0.0.0
+  SHOALMQ_ADMIN__HOST: 0.0.0.0
 
 services:
   store-1:
@@ -49,7 +51,7 @@ services:
     <<: *node
     hostname: front-1
     environment: *front
-    ports: ["127.0.0.1:1883:1883", "127.0.0.1:8080:8080"]
+    ports: ["127.0.0.1:1883:1883", "127.0.0.1:8080:8080", "127.0.0.1:9465:9465"]
   front-2:
     <<: *node
     hostname: front-2

@@ -1,4 +1,5 @@
 # Three nodes as one broker, for clients of this machine: docker compose -f docs/deploy/compose.yaml up
+# This prints a link to the dashboard: docker compose -f docs/deploy/compose.yaml exec node-1 shoalmq dashboard
 # Other machines need authentication (docs/security.md); nodes on several machines need a secret and certificates (docs/cluster.md).
 name: shoalmq
 
@@ -21,12 +22,13 @@ x-node: &node
     SHOALMQ_AUTH__ANONYMOUS: "true"
     SHOALMQ_LISTENERS__TCP__HOST: 0.0.0.0
     SHOALMQ_LISTENERS__WS__HOST: 0.0.0.0
+    SHOALMQ_ADMIN__HOST: 0.0.0.0
 
 services:
   node-1:
     <<: *node
     hostname: node-1
-    ports: ["127.0.0.1:1883:1883", "127.0.0.1:8080:8080"]
+    ports: ["127.0.0.1:1883:1883", "127.0.0.1:8080:8080", "127.0.0.1:9465:9465"]
     volumes: ["data-1:/var/lib/shoalmq"]
   node-2:
     <<: *node

@@ -3,12 +3,26 @@ image:
   repository: shoalmq
   tag: "" # the chart's appVersion
   pullPolicy: IfNotPresent
+imagePullSecrets: [] # such as [{ name: registry }]
 
 # What all nodes have in common, as in docs/configuration.md. Clients need authentication: put a password file into `files`.
 # To let everybody in who reaches the service, set auth.anonymous: true and listeners.tcp.host: 0.0.0.0 instead.
+# The chart keeps it in a Secret.
 config:
   auth:
     passwordFile: /etc/shoalmq/files/passwords
+
+# These three apply to all pods, and a group can add its own. A variable keeps a secret out of these values too:
+#   - { name: SHOALMQ_EVENTS__WEBHOOK__TOKEN, valueFrom: { secretKeyRef: { name: webhook, key: token } } }
+env: []
+tolerations: []
+podAnnotations: {}
+
+# Lets the Prometheus Operator scrape all pods. `labels` are those that its serviceMonitorSelector asks for.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
 
 # An existing secret whose keys are files in /etc/shoalmq/files, such as passwords, acl, host.pem and host.key:
 #   shoalmq passwd passwords alice && kubectl create secret generic shoalmq-files --from-file=passwords

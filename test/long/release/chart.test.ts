@@ -53,7 +53,6 @@ interface Container {
 
 interface Volume {
   readonly name: string;
-  readonly configMap?: { readonly name: string };
   readonly secret?: { readonly secretName: string };
 }
 
@@ -65,10 +64,7 @@ function parsed(manifest: string): Objects {
 
 /** The files of a volume, by their names. */
 function filesOf(volume: Volume | undefined, all: Objects): Readonly<Record<string, string>> {
-  const [kind, wanted] = volume?.configMap
-    ? ['ConfigMap', volume.configMap.name]
-    : ['Secret', volume?.secret?.secretName];
-  const source = all.find(one => one.kind === kind && one.metadata.name === wanted);
+  const source = all.find(one => one.kind === 'Secret' && one.metadata.name === volume?.secret?.secretName);
   return source?.stringData ?? source?.data ?? {};
 }
 
@@ -85,19 +81,20 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
   /** Returns the objects of the release as Helm last applied them. */
   const objects = () => parsed(api.helm('get', 'manifest', RELEASE));
   const named = (kind: string) => objects().filter(one => one.kind === kind);
+  const clusterSecret = () => named('Secret').find(({ metadata }) => metadata.name === 'mq-cluster')!;
 
   it('is accepted by Kubernetes, with its values and with those for modules', () => {
     api.helm('lint', '--strict', CHART);
     api.helm('install', RELEASE, CHART);
     expect(named('StatefulSet').map(({ metadata }) => metadata.name)).toEqual(['mq-node']);
-    const [{ stringData: made }] = named('Secret') as [KubernetesObject];
+    const { stringData: made } = clusterSecret();
     expect(Object.keys(made!).sort()).toEqual(['ca.pem', 'cluster.key', 'node.key', 'node.pem']);
     const modules = ['upgrade', RELEASE, CHART, '--values', join(CHART, 'values-modules.yaml')];
     expect(() => api.helm(...modules)).toThrow('removes mq-node-0, mq-node-1, mq-node-2,');
     api.helm(...modules, '--set', 'drained={mq-node-0,mq-node-1,mq-node-2}');
     expect(named('StatefulSet').map(({ metadata }) => metadata.name)).toEqual(['mq-front', 'mq-store']);
     // An upgrade must keep the secret, or old and new pods would form two clusters.
-    const [{ data: kept }] = named('Secret') as [KubernetesObject];
+    const { data: kept } = clusterSecret();
     const entries = Object.entries(kept!).map(([name, text]) => [
       name,
       Buffer.from(text, 'base64').toString(),
@@ -128,6 +125,49 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
       name: 'cluster',
       secret: { secretName: 'keys' },
     });
+  });
+
+  it('gives pods the common settings and those of their group, and puts a token only into a Secret', () => {
+    const cpus = (value: string) => ({ name: 'SHOALMQ_THREADS__CPUS', value });
+    const fromSecret = { name: 'PASSWORD', valueFrom: { secretKeyRef: { name: 'sink', key: 'password' } } };
+    const [common, own] = ['common', 'own'].map(key => ({ key, operator: 'Exists' }));
+    const values = {
+      imagePullSecrets: [{ name: 'registry' }],
+      env: [fromSecret, cpus('2')],
+      tolerations: [common],
+      podAnnotations: { scrape: true, team: 'common' },
+      groups: { node: { env: [cpus('3')], tolerations: [own], podAnnotations: { team: 'own' } } },
+      config: { events: { webhook: { token: 'confidential' } } },
+    };
+    writeFileSync(join(folder, 'values.json'), JSON.stringify(values));
+    api.helm('install', 'set', CHART, '--values', join(folder, 'values.json'));
+    const all = parsed(api.helm('get', 'manifest', 'set'));
+    expect(all.find(({ kind }) => kind === 'StatefulSet')!.spec.template).toMatchObject({
+      metadata: { annotations: { scrape: 'true', team: 'own' } },
+      spec: {
+        imagePullSecrets: values.imagePullSecrets,
+        tolerations: [common, own],
+        containers: [
+          { env: [{ name: 'SHOALMQ_CONFIG' }, { name: 'SHOALMQ_NODE__ZONE' }, fromSecret, cpus('3')] },
+        ],
+      },
+    });
+    expect(all.filter(one => JSON.stringify(one).includes('confidential'))).toMatchObject([
+      { kind: 'Secret' },
+    ]);
+  });
+
+  it('has a ServiceMonitor that finds each pod once, in the job of the alert rules', () => {
+    const all = parsed(render('serviceMonitor.enabled=true', 'serviceMonitor.labels.release=prometheus'));
+    const { metadata, spec } = all.find(({ kind }) => kind === 'ServiceMonitor')!;
+    expect(metadata.labels.release).toBe('prometheus');
+    const wanted = Object.entries(spec.selector.matchLabels);
+    const ports = expect.arrayContaining([{ name: spec.endpoints[0].port, port: 9464, targetPort: 'http' }]);
+    expect(
+      all.filter(one => wanted.every(([name, value]) => one.metadata.labels[name] === value)),
+    ).toMatchObject([
+      { kind: 'Service', metadata: { labels: { [spec.jobLabel]: 'shoalmq' } }, spec: { ports } },
+    ]);
   });
 
   it('plans threads for the CPU request, unless there is a limit or a setting', () => {
@@ -187,7 +227,7 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     'has pods that are one broker for clients with a password, and are drained before they stop, with %j',
     async set => {
       // The secret is made as the manual describes.
-      const [recipe, kubectl] = blocks('docs/install.md')[0]!.split('kubectl') as [string, string];
+      const [recipe, kubectl] = blocks('docs/install.md').at(-1)!.split('kubectl') as [string, string];
       execFileSync('sh', ['-ec', recipe], { cwd: folder, stdio: 'pipe' });
       const files = kubectl
         .match(/(?<=--from-file=)\S+/g)!

@@ -12,6 +12,7 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vit
 import { parse } from 'yaml';
 import { sleep } from '../../e2e/client/client.js';
 import { eventually } from '../../e2e/deadline.js';
+import { blocks } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 import { imageOf, quoted } from './image.js';
 import { lacksShell, MACHINES, paste } from './shell.js';
@@ -110,6 +111,7 @@ describe.skipIf(lacksProgram('systemd-notify', 'systemd-analyze', 'perl'))('the 
 
 interface Container {
   readonly hostname: string;
+  readonly ports?: readonly string[];
   readonly environment: Readonly<Record<string, string>>;
 }
 
@@ -153,6 +155,21 @@ describe.skipIf(noShell)('the containers', () => {
     return `${MACHINES}\n${lines.join('\n')}\nfor name in ${names}; do on $name up; done`;
   }
 
+  it('of the manual serve a client outside, and only with its login', async () => {
+    const page = blocks('docs/install.md').find(block => block.includes('docker run'))!;
+    const [, name, value] = /-e '(\w+)=(.*?)'/.exec(page)!;
+    const afterStart = page.slice(page.indexOf('until ')).replaceAll('mosquitto_pub', '$& -h shoalmq');
+    const output = await paste(
+      `${containers([{ hostname: 'shoalmq', environment: { [name!]: value! } }])}
+      ip addr add 10.0.0.100/24 dev br0
+      inside() { on shoalmq "cd shoalmq; npx $*"; }
+      ${afterStart.replace(/docker exec (-i )?shoalmq/g, 'inside').trim()} && echo admitted
+      mosquitto_pub -h shoalmq -t demo -m anonymous || echo refused`,
+      directory,
+    );
+    expect(output).toMatch(/^admitted\nrefused$/m);
+  });
+
   it.each(['compose.yaml', 'compose.modules.yaml'])('of %s are one broker, and healthy', async file => {
     const services: Container[] = Object.values(parse(deployed(file), { merge: true }).services);
     const names = services.map(({ hostname }) => hostname);
@@ -164,10 +181,14 @@ describe.skipIf(noShell)('the containers', () => {
       do sleep 0.2; done
       for name in ${names.join(' ')}; do on $name ${quoted(health.map(quoted).join(' '))} && echo $name is healthy; done
       on ${first} 'mosquitto_pub -h ${second} -q 1 -r -t news -m "from another container"'
-      on ${second} 'mosquitto_sub -h ${first} -t news -C 1'`,
+      on ${second} 'mosquitto_sub -h ${first} -t news -C 1'
+      link=$(on ${first} 'cd ${first}; npx shoalmq dashboard' | grep -o 'http://[^ ]*'); echo $link
+      echo '{"code": "'\${link##*=}'"}' | on ${second} 'curl -s --connect-to ::${first}: --json @- 127.0.0.1:9465/api/v1/session'`,
       directory,
     );
     for (const name of names) expect(output).toContain(`${name} is healthy`);
     expect(output).toMatch(/^from another container$/m);
+    expect(takeClients[0]!.ports).toContain('127.0.0.1:9465:9465');
+    expect(output).toMatch(/^http:\/\/127\.0\.0\.1:9465\/.*\n.*"csrfToken"/m);
   });
 });

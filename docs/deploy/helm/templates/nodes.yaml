@@ -10,13 +10,18 @@
 {{- $name := printf "%s-%s" $root.Release.Name $group }}
 {{- $config := mustMergeOverwrite (dict "cluster" (deepCopy $cluster)) (deepCopy $root.Values.config) (deepCopy ($of.config | default dict)) }}
 {{- $resources := $of.resources | default dict }}
+{{- /* Kubernetes refuses to apply a name twice, so the group's variables replace the common ones, and both those of the chart. */}}
+{{- $env := concat ($root.Values.env | default list) ($of.env | default list) }}
+{{- $lastOf := dict }}
+{{- range $at, $variable := $env }}{{ $_ := set $lastOf $variable.name $at }}{{ end }}
 ---
+# The configuration is a secret, because its URLs, headers and tokens may hold passwords.
 apiVersion: v1
-kind: ConfigMap
+kind: Secret
 metadata:
-  name: {{ $name }}
+  name: {{ $name }}-config
   labels: {{- include "shoalmq.labels" $root | nindent 4 }}
-data:
+stringData:
   shoalmq.yaml: |
     {{- toYaml $config | nindent 4 }}
 ---
@@ -54,7 +59,16 @@ spec:
         shoalmq/clients: {{ $of.takesClients | default false | quote }}
       annotations:
         shoalmq/config: {{ toYaml $config | sha256sum }}
+        {{- range $key, $value := merge (dict) ($of.podAnnotations | default dict) ($root.Values.podAnnotations | default dict) }}
+        {{ $key }}: {{ $value | quote }}
+        {{- end }}
     spec:
+      {{- with $root.Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with concat ($root.Values.tolerations | default list) ($of.tolerations | default list) }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add $root.Values.drain.secondsMax 30 }}
       securityContext:
@@ -87,18 +101,23 @@ spec:
           env:
             - { name: SHOALMQ_CONFIG, value: /etc/shoalmq/shoalmq.yaml }
             {{- /* Kubernetes 1.35 and later copy this label from the host to the pod. Without it the zone is empty. */}}
-            {{- if not ($config.node).zone }}
+            {{- if not (or ($config.node).zone (hasKey $lastOf "SHOALMQ_NODE__ZONE")) }}
             - name: SHOALMQ_NODE__ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             {{- end }}
             {{- /* A node sees a CPU limit by itself. Without one it would plan threads for all CPUs of the host. */}}
-            {{- if not (or ($resources.limits).cpu ($config.threads).cpus) }}
+            {{- if not (or ($resources.limits).cpu ($config.threads).cpus (hasKey $lastOf "SHOALMQ_THREADS__CPUS")) }}
             - name: SHOALMQ_THREADS__CPUS
               {{- if ($resources.requests).cpu }}
               valueFrom: { resourceFieldRef: { resource: requests.cpu } }
               {{- else }}
               value: "1"
               {{- end }}
+            {{- end }}
+            {{- range $at, $variable := $env }}
+            {{- if eq $at (get $lastOf $variable.name) }}
+            - {{ toJson $variable }}
+            {{- end }}
             {{- end }}
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
@@ -124,7 +143,7 @@ spec:
             - { name: cluster, mountPath: /etc/shoalmq/cluster }
             - { name: files, mountPath: /etc/shoalmq/files }
       volumes:
-        - { name: config, configMap: { name: {{ $name }} } }
+        - { name: config, secret: { secretName: {{ $name }}-config } }
         - { name: cluster, secret: { secretName: {{ $root.Values.existingSecret | default (printf "%s-cluster" $root.Release.Name) }} } }
         - { name: files, secret: { secretName: {{ $root.Values.files }}, optional: true } }
         {{- if not $of.storage }}

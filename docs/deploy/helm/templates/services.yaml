@@ -20,7 +20,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}-nodes
-  labels: {{- include "shoalmq.labels" . | nindent 4 }}
+  labels:
+    {{- include "shoalmq.labels" . | nindent 4 }}
+    shoalmq/service: nodes
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -28,3 +30,4 @@ spec:
   ports:
     - { name: gossip, port: 4800, protocol: UDP }
     - { name: gossip-tcp, port: 4800, protocol: TCP }
+    - { name: metrics, port: 9464, targetPort: http }

@@ -15,6 +15,15 @@ it('every link leads to a file, and to a heading if it names one', () => {
   expect(broken).toEqual([]);
 });
 
+it('every page that the product or a deployment file names exists, and the README leads to every page', () => {
+  const named = filesIn('src', 'docs/deploy').flatMap(
+    path => readFileSync(path, 'utf8').match(/docs\/[\w-]+\.md/g) ?? [],
+  );
+  expect(named.filter(page => !PAGES.includes(page))).toEqual([]);
+  const listed = linksOf('README.md').map(({ file }) => file);
+  expect(PAGES.filter(page => page.startsWith('docs/') && !listed.includes(page))).toEqual([]);
+});
+
 it('the chart and the changelog name the release that they belong to', () => {
   const { version, appVersion } = parse(readFileSync('docs/deploy/helm/Chart.yaml', 'utf8'));
   const [, changed] = /^## (\d\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;

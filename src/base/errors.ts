@@ -10,7 +10,7 @@ export const ERRORS = {
   SHOAL_INSECURE_LISTENER:
     'Configure auth.passwordFile, bind to 127.0.0.1, or let everybody in with auth.anonymous: true.',
   SHOAL_AUTH_FILE: 'Correct the named line.',
-  SHOAL_AUTH_PLUGIN: 'Check auth.plugin: a JavaScript module that exports "hooks" (see docs/security.md).',
+  SHOAL_AUTH_PLUGIN: 'Check auth.plugin: a JavaScript module that exports "hooks" (see docs/plugins.md).',
   SHOAL_TLS_CERTIFICATE:
     'Check that the certificate and key files exist, are PEM, and belong together, and that passphraseFile opens the key.',
   SHOAL_INSECURE_CLUSTER:

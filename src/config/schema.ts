@@ -76,7 +76,7 @@ const access = {
     .describe('open connections of this listener'),
   tenant: live(text.max(255))
     .optional()
-    .describe('the only tenant that this listener serves (docs/listeners.md)'),
+    .describe('the only tenant that this listener serves (docs/security.md)'),
   auth: live(
     z.strictObject({
       anonymous: z.boolean().optional().describe('auth.anonymous for this listener'),

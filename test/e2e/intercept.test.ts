@@ -1,15 +1,11 @@
-/** The hook `intercept` in a plugin file, with the examples of the manual, on a broker that has a bridge. */
-import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
+import { blocks } from '../markdown.js';
 import { freePort, useBroker } from './broker.js';
 import { connect } from './client/client.js';
 import { at, FileBroker } from './config-file.js';
 import { eventually } from './deadline.js';
 
-const [SECTION] = /### Changing and refusing messages.*?\n## /s.exec(
-  readFileSync('docs/security.md', 'utf8'),
-)!;
-const [VALIDATING, MOVING] = [...SECTION.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code!);
+const [, VALIDATING, MOVING] = blocks('docs/plugins.md', 'js');
 const REFUSED = 0x83;
 
 const far = useBroker({ set: { 'threads.mqtt': 1 } });

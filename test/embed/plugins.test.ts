@@ -42,7 +42,7 @@ it('the helpers can be imported by their documented path, and by that of 0.1.0',
 it('the example of the manual admits devices, each to its own topics', async () => {
   vi.stubEnv('DEVICE_SECRET', 'secret');
   onTestFinished(() => void vi.unstubAllEnvs());
-  const connect = await startWith('example.mjs', blocks('docs/security.md', 'js')[0]!);
+  const connect = await startWith('example.mjs', blocks('docs/plugins.md', 'js')[0]!);
   const password = createHmac('sha256', 'secret').update('lamp').digest('hex');
   await expect(connect('door', password)).rejects.toMatchObject({ code: 0x86 });
   const lamp = await connect('lamp', password);

@@ -15,6 +15,7 @@ import { SMOKE } from '../e2e/rotation.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
 import { bridgesCommand, bridgesOf, expectConnected, Mosquitto, Relay } from './bridge-rig.js';
+import { QUIET } from './browser.js';
 
 const SCHEMES = { tcp: 'mqtt', tls: 'mqtts', ws: 'ws', wss: 'wss' } as const;
 const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
@@ -337,13 +338,7 @@ describe('a bridge', () => {
       expect(await bridgesOf(near)).toMatchObject([{ state: 'disconnected' }, { state: 'connected' }]),
     );
     await (await connect(near)).publish('site/shown', '', { qos: 1 });
-    const args = [
-      '--disable-gpu',
-      '--disable-quic',
-      '--disable-background-networking',
-      '--disable-component-update',
-    ];
-    const browser = await chromium.launch({ executablePath: findProgram('chromium'), args });
+    const browser = await chromium.launch({ executablePath: findProgram('chromium'), args: QUIET });
     onTestFinished(() => browser.close());
     const page = await browser.newPage({ viewport: { width: 1360, height: 600 } });
     page.setDefaultTimeout(DEADLINE_MS);

@@ -12,16 +12,11 @@ import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { Operator } from '../e2e/operator.js';
 import { SMOKE } from '../e2e/rotation.js';
 import { findProgram, lacksProgram } from '../requirements.js';
+import { QUIET } from './browser.js';
 import { Fleet } from './fleet.js';
 
 const CLIENTS = 5_000;
 const MARKUP = '<img src=x onerror=alert(1)>';
-const QUIET = [
-  '--disable-gpu',
-  '--disable-quic',
-  '--disable-background-networking',
-  '--disable-component-update',
-];
 
 describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
   const hosts: ClusterHost[] = [];

@@ -52,7 +52,7 @@ describe('the documented files', () => {
     const broker = new FileBroker();
     const ports = [await freePort(), await freePort(), await freePort(), await freePort()];
     const socket = join(broker.folder, 'mqtt.sock');
-    const text = blocks('docs/listeners.md', 'yaml')[0]!
+    const text = blocks('docs/security.md', 'yaml')[1]!
       .replace(/port: 188(\d)/g, (_, digit) => `host: ${host}, port: ${ports[digit - 3]}`)
       .replace('listeners:\n', `listeners:\n  ws: { host: ${host}, port: ${ports[3]} }\n`)
       .replace('plant.passwords', broker.file('plant', passwordsOf('bob')))
@@ -78,7 +78,7 @@ describe('the documented files', () => {
       return found && password === 'pw' ? { result: 'allow', team: found } : { result: 'deny' };
     });
     const [tcp, ws] = [await freePort(), await freePort()];
-    const text = blocks('docs/listeners.md', 'yaml')[1]!
+    const text = blocks('docs/security.md', 'yaml')[2]!
       .replaceAll('http://127.0.0.1:3000', platform.url)
       .replace('port: 1883', `host: ${host}, port: ${tcp}`)
       .replace('port: 8080', `port: ${ws}`);

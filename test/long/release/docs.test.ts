@@ -5,7 +5,7 @@
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { packageVersion } from '../../../src/base/io/version.js';
@@ -26,19 +26,18 @@ afterEach(() => {
 });
 
 describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of the documentation', () => {
-  it('README and tour: a broker, and clients that talk to each other', async () => {
+  it('README and tutorial: a broker, and clients that talk to each other', async () => {
     const [start, ...talk] = blocks('README.md');
-    expect(start).toContain('npm start');
-    const tour = [...talk, ...blocks('docs/tour.md')].join('\n');
-    const output = await paste(`(${start}) >broker.log 2>&1 &\nup\n${tour}`);
-    for (const line of ['demo/hello it works', 'on', 'kept for you', 'one', 'two', packageVersion()])
+    const [sameStart, tour] = blocks('docs/tutorial.md');
+    expect(start).toContain(sameStart!.trim());
+    const output = await paste(`(${start}) >broker.log 2>&1 &\nup\n${talk.join('\n')}\n${tour}`);
+    for (const line of ['demo/hello it works', 'it works', 'kept for you', 'one', 'two', packageVersion()])
       expect(output).toMatch(new RegExp(`^(?:ShoalMQ |shoalmq )?${line}`, 'm'));
     expect(output).toMatch(/^shoalmq_deliveries/m);
   });
 
   it('tutorial: a broker gets TLS and a user, and grows to three nodes', async () => {
-    const [start, talk, ...rest] = blocks('docs/tutorial.md');
-    expect(await paste(`(${start}) >broker.log 2>&1 &\nup\n${talk}`)).toMatch(/^it works$/m);
+    const rest = blocks('docs/tutorial.md').slice(2);
     // The page stops jobs as an interactive shell does, with their child processes.
     const output = await paste(`set -m\n${rest.join('\n')}`);
     expect(output).toMatch(/^home\/lamp on$.*^3 hosts.*^home\/lamp\/set off$/ms);
@@ -84,6 +83,37 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
       on one 'mosquitto_sub -c -i reader -q 1 -t news -C 1'`);
     expect(output).toMatch(/^from the other machine$/m);
   });
+
+  it.skipIf(lacksProgram('haproxy', 'promtool', 'iptables'))(
+    'production: an imported user publishes over TLS through HAProxy, which takes out a node that is cut off',
+    async () => {
+      const page = 'docs/production.md';
+      const [node, prometheus] = blocks(page, 'yaml');
+      const [rights, publish] = blocks(page);
+      const ours = node!.replaceAll('/etc/shoalmq', directory).replace('/var/lib/shoalmq', 'data');
+      writeFileSync(join(directory, 'shoalmq.yaml'), ours);
+      writeFileSync(join(directory, 'haproxy.cfg'), blocks(page, 'haproxy')[0]!);
+      writeFileSync(join(directory, 'prometheus.yml'), prometheus!);
+      writeFileSync(join(directory, 'users.sh'), `${blocks('docs/logins.md')[1]}npx ${rights}`);
+      const output = await paste(`${MACHINES}
+        cp ${resolve('docs/deploy/prometheus-alerts.yaml')} . && promtool check config prometheus.yml || exit
+        ${blocks('docs/cluster.md').find(block => block.includes('openssl rand'))}
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout public.key -out public.pem -subj /CN=mqtt.example.com
+        ip addr add 10.0.0.100/24 dev br0; echo 10.0.0.100 mqtt.example.com >>hosts
+        export SHOALMQ_CONFIG=$PWD/shoalmq.yaml
+        machine a 10.0.0.1; machine b 10.0.0.2; machine c 10.0.0.3
+        for name in a b c; do mkdir $name; on $name 'cd $HOSTNAME; npx shoalmq start' >$name.log 2>&1 & done
+        for name in a b c; do on $name up; done
+        on a 'cd a; . ../users.sh'
+        until [ $(on a 'cd a; npx shoalmq kv ranges' | grep -c 'apply-0@a apply-0@b apply-0@c') = 3 ]; do sleep 0.2; done
+        haproxy -db -f haproxy.cfg 2>haproxy.log &
+        on c 'for peer in a b; do iptables -A INPUT -s $peer -j DROP; iptables -A OUTPUT -d $peer -j DROP; done'
+        until grep 'nodes/c is DOWN.*503' haproxy.log; do sleep 0.2; done
+        for attempt in 1 2 3; do ${publish!.trim()} --cafile public.pem -r 2>&1 && echo published; done`);
+      expect(output).toContain('users: 1 added');
+      expect(output).toMatch(/is DOWN.*\n(published\n){3}/);
+    },
+  );
 
   it('deployments: a session is kept by a node that serves no clients', async () => {
     const output = await paste(blocks('docs/deployments.md')[0]!);

@@ -1,8 +1,8 @@
-import { readFileSync } from 'node:fs';
 import { afterEach, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../src/base/metrics.js';
 import { guardHooks } from '../../../src/plugin/guard.js';
 import { type Hooks, permitAll } from '../../../src/plugin/plugin.js';
+import { blocks } from '../../markdown.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;
@@ -21,10 +21,7 @@ function open(hooks: Hooks, options: BrokerOptions = {}) {
 }
 
 function example(at: number): Hooks {
-  const [section] = /### Changing and refusing messages.*?\n## /s.exec(
-    readFileSync('docs/security.md', 'utf8'),
-  )!;
-  const [, code] = [...section.matchAll(/```js\n(.*?)```/gs)][at]!;
+  const code = blocks('docs/plugins.md', 'js')[1 + at]!;
   return new Function(code.replace('export const hooks =', 'return'))();
 }
 

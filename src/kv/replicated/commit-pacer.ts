@@ -9,10 +9,12 @@ const TRIAL_SHARE = 0.001;
 const CREDIT_PAUSES_MAX = 4;
 /** A pause is a loss if one silence takes more than this share of it. */
 const SILENCE_SHARE_MAX = 2 / 3;
+/** This many periodic pauses follow a measured pause that was a gain, if at least half of the credit is there. */
+const PERIODIC_PAUSES = 16;
 
 /**
  * Decides when a store's new proposals enter the Raft logs, so that requests which arrive one at a time share a commit.
- * A commit of LMDB costs two flushes and about seven pages, whatever it holds.
+ * A commit costs a flush, a page and several wake-ups of threads, whatever it holds.
  *
  * A request that closely follows the previous ones starts a *pause*. All requests wait until the pause has lasted
  * `delayMs`, or until there are enough of them. A request to an idle store never waits. Only proposals are held: Raft's
@@ -22,6 +24,10 @@ const SILENCE_SHARE_MAX = 2 / 3;
  * them, whereas those of independent publishers keep arriving. Pauses therefore need *credit*: a pause earns its length,
  * and pays for its longest silence. Independent publishers keep the credit positive from about three requests in a pause
  * on. Clients that wait use it up at once, and then meet only a trial pause about once a second.
+ *
+ * To measure the silences, the thread must wake for each request, which costs more than storing it. With ample credit, most
+ * pauses are therefore *periodic*: they follow each other at once, and the thread sleeps through them. They end when one
+ * has gathered nothing, or enough.
  *
  * The class is pure. The owner calls `turn` before it proposes anything, and takes another turn at `dueMs`.
  */
@@ -40,6 +46,8 @@ export class CommitPacer {
   /** The time at which requests last passed. */
   private releasedMs = Number.NEGATIVE_INFINITY;
   private creditMs = 0;
+  /** The number of periodic pauses that are left, including the current one. */
+  private periodicLeft = 0;
 
   /** With a `delayMs` of 0, nothing ever waits for more than the next `turn`. */
   constructor(delayMs: number, clock: Pick<Clock, 'monotonicMs'>) {
@@ -52,9 +60,14 @@ export class CommitPacer {
     return this.dueMs !== Number.POSITIVE_INFINITY;
   }
 
+  /** True during a pause in which new requests need not wake the thread. */
+  get isPeriodic(): boolean {
+    return this.periodicLeft > 0 && this.isPausing;
+  }
+
   /** True if `turn` has something to decide. */
   get pending(): boolean {
-    return this.hasNews || (this.isPausing && this.clock.monotonicMs() >= this.dueMs);
+    return this.hasNews || (this.isPausing ? this.clock.monotonicMs() >= this.dueMs : this.periodicLeft > 0);
   }
 
   /** Counts a request that waits in one of the store's own proposal queues. */
@@ -74,13 +87,14 @@ export class CommitPacer {
   /** Ends the current pause and starts no other, because the store is about to close. */
   stop(): void {
     this.release(this.clock.monotonicMs());
-    this.delayMs = 0;
+    this.delayMs = this.periodicLeft = 0;
   }
 
   turn(): void {
-    if (this.requests === 0) return;
+    if (this.requests + this.periodicLeft === 0) return;
     const nowMs = this.clock.monotonicMs();
-    if (this.isPausing) this.continuePause(nowMs);
+    if (this.periodicLeft > 0) this.continuePeriodic(nowMs);
+    else if (this.isPausing) this.continuePause(nowMs);
     else if (this.creditMs > 0 && nowMs - this.releasedMs < this.delayMs && !this.isEnough) {
       this.dueMs = nowMs + this.delayMs;
       this.arrivedMs = nowMs;
@@ -98,6 +112,15 @@ export class CommitPacer {
     if (nowMs < dueMs && !this.isEnough) return;
     const earnedMs = untilMs - (dueMs - delayMs) - this.silenceMs / SILENCE_SHARE_MAX;
     this.creditMs = Math.min(this.creditMs + earnedMs, CREDIT_PAUSES_MAX * delayMs);
+    if (earnedMs > 0 && 2 * this.creditMs >= CREDIT_PAUSES_MAX * delayMs && !this.isEnough)
+      this.periodicLeft = PERIODIC_PAUSES;
+    this.release(nowMs);
+  }
+
+  private continuePeriodic(nowMs: number): void {
+    if (!this.isPausing) this.dueMs = nowMs + this.delayMs;
+    if (nowMs < this.dueMs && !this.isEnough) return;
+    this.periodicLeft = this.requests === 0 || this.isEnough ? 0 : this.periodicLeft - 1;
     this.release(nowMs);
   }
 

@@ -350,6 +350,7 @@ class StoreWorker {
       this.diskGuard?.check(ranges.raft.failures);
       this.host.setFull(this.diskGuard?.isFull === true);
       this.host.turnAfterPause();
+      this.loop.ignoresBell = ranges.raft.pacer.isPeriodic;
       this.kv.turned();
       this.network?.turned();
       if (ranges.requests > this.requests)

@@ -9,14 +9,16 @@ const EAGER_READS_MAX = 8;
 /**
  * The turns of one thread: whatever brings work (a socket's bytes, a peer's bell) calls `schedule`, and when the
  * event loop has handed out all that was ready, the turn ends once: frames from peers are handled, `flushTurn`
- * writes what connections gathered, the rings are published. A turn that brought nothing from any peer lets the
- * thread sleep; otherwise the next follows at once, after a look at the sockets.
+ * writes what connections gathered, the rings are published. The thread then sleeps, unless more frames
+ * have arrived. Their turn follows after a look at the sockets.
  *
  * A read that wakes the thread is nearly always alone, so its turn ends within the read's own callback. That saves a
  * second call from the event loop into JavaScript. The few reads that follow it closely, such as the answers to its
  * output, end their turns at once too. Further reads share turns, until the thread has slept again.
  */
 export class TurnLoop {
+  /** While this is true, frames do not wake the thread. The owner must have set a timer that calls `schedule`. */
+  ignoresBell = false;
   private readonly mesh: Mesh;
   private readonly flushTurn: () => void;
   private immediate: NodeJS.Immediate | undefined;
@@ -72,10 +74,11 @@ export class TurnLoop {
 
   private readonly endTurn = (): void => {
     this.immediate = undefined;
-    const frames = this.mesh.poll();
+    this.mesh.poll();
     this.flushTurn();
     this.mesh.flush();
-    if (frames > 0 || this.mesh.more || !this.mesh.sleep()) this.schedule();
+    const maySleep = this.immediate === undefined && !this.ignoresBell;
+    if (this.mesh.more || (maySleep && !this.mesh.sleep())) this.schedule();
     this.endedMs = monotonicMs();
   };
 }

@@ -45,11 +45,14 @@ export class ScaleLoad {
   delivered = 0;
   disconnects = 0;
   private readonly ports: readonly number[];
+  private readonly publishers: number;
   private readonly sockets: Socket[] = [];
   private readonly packets: readonly Buffer[];
   private isPublishing = true;
 
-  constructor(ports: readonly number[], devices: number) {
+  /** Makes one of `parts` equal parts of the load. */
+  constructor(ports: readonly number[], devices: number, parts: number) {
+    this.publishers = PUBLISHERS / parts;
     this.ports = ports;
     const packet = {
       cmd: 'publish',
@@ -59,7 +62,7 @@ export class ScaleLoad {
       retain: false,
       dup: false,
     } as const;
-    this.packets = Array.from({ length: devices }, (_, device) =>
+    this.packets = Array.from({ length: devices / parts }, (_, device) =>
       generate({ ...packet, topic: topicOf(device) }),
     );
   }
@@ -70,7 +73,7 @@ export class ScaleLoad {
       while (next < this.packets.length) await this.addDevice(next++);
     };
     await Promise.all(Array.from({ length: CONNECTS_AT_ONCE }, work));
-    for (let at = 0; at < PUBLISHERS; at++) this.addPublisher(at);
+    for (let at = 0; at < this.publishers; at++) this.addPublisher(at);
   }
 
   private watch(socket: Socket): Socket {
@@ -103,7 +106,7 @@ export class ScaleLoad {
     const publish = () => {
       if (!this.isPublishing) return;
       const packet = withId(this.packets[device]!, (id = (id % 65_535) + 1));
-      device = device + PUBLISHERS < devices ? device + PUBLISHERS : number;
+      device = device + this.publishers < devices ? device + this.publishers : number;
       this.sent++;
       socket.write(packet);
     };

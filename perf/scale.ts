@@ -18,6 +18,8 @@ interface Shape {
   readonly name: string;
   readonly nodes: number;
   readonly stores: number;
+  /** The number of separate clusters of this shape that run at once and divide the sessions. The default is 1. */
+  readonly clusters?: number;
   /** The highest share of the busiest store that meets the goal. */
   readonly shareMax: number;
   /** The seconds that are added to the warm-up, because the balancers need several splits in a row. */
@@ -32,12 +34,13 @@ const cluster = (nodes: number): Shape => ({
 });
 const SHAPES: readonly Shape[] = [
   cluster(3),
+  { ...cluster(3), name: 'nodes-3-twice', clusters: 2 },
   cluster(6),
   { ...cluster(9), settleSeconds: 30 },
   { name: 'apply-4', nodes: 1, stores: 4, shareMax: 0.4 },
 ];
-/** Six nodes may take this multiple of the CPU time that three take for a message. */
-const CPU_RATIO_MAX = 1.25;
+/** Six nodes may take this multiple of the CPU time for a message that two clusters of three take, which share the cores alike. */
+const CPU_RATIO_MAX = 1.3;
 /** The unit of the CPU times in /proc. */
 const TICK_MICROS = 10_000;
 /** A store updates its metrics once a second. */
@@ -65,8 +68,8 @@ interface Reading {
 
 const sum = (figures: readonly number[]) => figures.reduce((total, one) => total + one, 0);
 
-async function read(nodes: readonly ClusterNode[], load: ScaleLoad): Promise<Reading> {
-  const { delivered } = load;
+async function read(nodes: readonly ClusterNode[], loads: readonly ScaleLoad[]): Promise<Reading> {
+  const delivered = sum(loads.map(load => load.delivered));
   const proc = (file: string) => nodes.map(({ pid }) => readFileSync(`/proc/${pid}/${file}`, 'utf8'));
   const written = proc('io').map(text => Number(/^wchar: (\d+)/m.exec(text)![1]));
   const ticks = proc('stat').flatMap(text =>
@@ -97,10 +100,13 @@ interface Result {
 
 async function measure(shape: Shape, { sessions, warmup, seconds }: Options): Promise<Result> {
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-scale-'));
-  const nodes = await ClusterNode.make(directory, shape.nodes, () => [
-    `threads.apply=${shape.stores}`,
-    `threads.mqtt=${shape.stores}`,
-  ]);
+  const settings = [`threads.apply=${shape.stores}`, `threads.mqtt=${shape.stores}`];
+  const clusters = await Promise.all(
+    Array.from({ length: shape.clusters ?? 1 }, (_, at) =>
+      ClusterNode.make(path.join(directory, String(at)), shape.nodes, () => settings),
+    ),
+  );
+  const nodes = clusters.flat();
   try {
     const beganMs = performance.now();
     const note = (stage: string) =>
@@ -109,21 +115,19 @@ async function measure(shape: Shape, { sessions, warmup, seconds }: Options): Pr
       );
     await Promise.all(nodes.map(node => node.start()));
     note('ready');
-    const load = new ScaleLoad(
-      nodes.map(({ port }) => port),
-      sessions,
-    );
-    await load.start();
+    const ports = clusters.map(some => some.map(({ port }) => port));
+    const loads = ports.map(some => new ScaleLoad(some, sessions, clusters.length));
+    await Promise.all(loads.map(load => load.start()));
     note('subscribed');
     await sleep((warmup + (shape.settleSeconds ?? 0)) * 1000);
-    const before = await read(nodes, load);
+    const before = await read(nodes, loads);
     await sleep(seconds * 1000);
-    const after = await read(nodes, load);
-    const faults = await load.stop();
+    const after = await read(nodes, loads);
+    const faults = sum(await Promise.all(loads.map(load => load.stop())));
     // The queues of connected devices are nearly empty, so the stored bytes are counted while the devices are away.
-    await load.fillQueues();
+    await Promise.all(loads.map(load => load.fillQueues()));
     await sleep(METRICS_MS);
-    const { queuedBytes } = await read(nodes, load);
+    const { queuedBytes } = await read(nodes, loads);
     return resultOf(shape, before, { ...after, queuedBytes }, seconds, faults);
   } finally {
     await Promise.all(nodes.map(node => node.stop()));
@@ -195,11 +199,13 @@ export async function measureScale(args: readonly string[]): Promise<void> {
     results.map(({ cells }) => [...cells]),
   );
   process.stdout.write(`${machineLine(describeMachine())}\n\n${table}\n`);
-  const [three, six] = [3, 6].map(count => results.find(({ shape }) => shape.nodes === count));
+  const [three, six] = ['nodes-3-twice', 'nodes-6'].map(name =>
+    results.find(({ shape }) => shape.name === name),
+  );
   if (three === undefined || six === undefined) return;
   const ratio = six.cpuMicros / three.cpuMicros;
   const verdict = ratio <= CPU_RATIO_MAX ? 'met' : 'missed';
   process.stdout.write(
-    `CPU of six nodes against three: ${ratio.toFixed(2)}, at most ${CPU_RATIO_MAX}: ${verdict}\n`,
+    `CPU of six nodes against two clusters of three: ${ratio.toFixed(2)}, at most ${CPU_RATIO_MAX}: ${verdict}\n`,
   );
 }

@@ -60,6 +60,15 @@ export class Shares {
     return this.fairMin < ALL;
   }
 
+  /** The fewest equal ranges that give each store its fair share: two for six stores, but five for five. */
+  get evenCount(): number {
+    const shares = [...this.fair.values()];
+    const isWhole = (replicas: number) => Math.abs(replicas - Math.round(replicas)) < 1 - ALL;
+    let count = 1;
+    while (count < shares.length && !shares.every(share => isWhole(share * count))) count++;
+    return count;
+  }
+
   /** Returns a range's shares. While no figure counts, all ranges weigh the same. */
   ofRange({ load }: ReplicaStatus): readonly number[] {
     if (this.totals.length === 0) return [1 / this.ranges.length];

@@ -99,8 +99,8 @@ function movableExcessOf(input: BalancerInput, replica: ReplicaStatus): number {
   const { rules } = input;
   const { load } = replica;
   if (serviceOf(replica) !== SERVICE.SESSIONS) return load.writesPerSecond / rules.splitWritesPerSecond;
-  // More ranges than stores would only make the batches of each smaller.
-  const { ranges, fair } = sharesOf(input);
+  // Further ranges would relieve no store, however busy or starved it is, and would make all batches smaller.
+  const { ranges, evenCount } = sharesOf(input);
   const busy = ranges.filter(other => sessionWork(other.replica.load, rules) >= 1 / 2).length;
-  return Math.max(sessionSize(load, rules), busy < fair.size ? sessionWork(load, rules) : 0);
+  return Math.max(sessionSize(load, rules), busy < evenCount ? sessionWork(load, rules) : 0);
 }

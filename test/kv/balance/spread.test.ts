@@ -116,10 +116,12 @@ describe('ranges of sessions', () => {
     expect([model.ranges.length, zonesOf(model)]).toEqual([2, [3, 3]]);
   });
 
-  it('split at their limits only where stores can share them, and for load into one for each store at most', () => {
+  it('split at their limits only where stores can share them, and for load only until each has its share', () => {
     expect(cluster({ nodes: 3, sessions: 900_000, micros: 900_000 }).ranges).toHaveLength(1);
     expect(cluster({ nodes: 4, sessions: 700_000 }).ranges).toHaveLength(8);
     expect(cluster({ nodes: 4, sessions: 400, micros: 9_000_000 }).ranges).toHaveLength(4);
+    const starved = cluster({ nodes: 6, micros: 900_000 });
+    expect([starved.ranges.length, busiest(starved)]).toEqual([2, 0.5]);
   });
 
   it('merge again when the cluster shrinks to three nodes', () => {

@@ -281,6 +281,7 @@ export class Shard {
     }
     this.egress?.tick();
     this.flusher.tick();
+    this.router.routes.reportUnregistered();
     this.paused.tick();
     this.outbox.tick();
     this.inputPacer?.tick();

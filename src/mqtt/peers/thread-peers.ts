@@ -8,6 +8,8 @@ export interface Links {
   readonly shard: number;
   /** The mesh peer of each mqtt shard, by shard number. */
   readonly shards: readonly number[];
+  /** True if this is the only mqtt thread of a standalone node, so that it has all clients. */
+  readonly isSole?: boolean;
   readonly main: number;
   readonly routesPeer: number;
   /** The store thread that holds the sessions and retained messages of all tenants that are not in `places`. */

@@ -5,6 +5,7 @@ import { readResult, readResultCount } from '../../contract/results.js';
 import { ROUTE_RESULT, type Route, writeRouteChange } from '../../contract/routes.js';
 import { groupKey, type ParsedFilter } from '../../topic/topic.js';
 import type { Call, Caller } from '../peers/caller.js';
+import type { Links } from '../peers/thread-peers.js';
 import type { Tenant } from '../tenant.js';
 
 /** A filter without its share prefix. */
@@ -76,6 +77,7 @@ export class RouteChange {
     if (route === undefined) {
       route = new LocalRoute(key, filter, group, ordered);
       tenant.routes.set(key, route);
+      if (!this.routes.registers(route)) this.routes.unregistered++;
     }
     route.count++;
     this.need(route, wants, group !== '');
@@ -91,6 +93,7 @@ export class RouteChange {
    * Adds the route to the request if the match thread lacks part of it, and waits for the route unless it is active.
    */
   private need(route: LocalRoute, wants: number, hasMembers: boolean): void {
+    if (!this.routes.registers(route)) return;
     const isMore = (wants & ~route.wants) !== 0 && route.group === '';
     if (isMore) {
       route.wants |= wants;
@@ -179,18 +182,39 @@ class RouteRequest implements Call {
   }
 }
 
-/** Registers this shard's routes with the match thread. The changes of a turn share requests, and keep their order. */
+/**
+ * Registers this shard's routes with the match thread. The changes of a turn share requests, and keep their order.
+ *
+ * An ordinary route only tells other threads and nodes to send their messages here. The sole mqtt thread therefore
+ * registers none, and reports only their number.
+ */
 export class LocalRoutes {
   readonly caller: Caller;
   readonly routesPeer: number;
+  unregistered = 0;
+  private reported = 0;
   private readonly shard: number;
+  private readonly isSole: boolean;
   /** The request that is not sent yet. */
   private open: RouteRequest | null = null;
 
-  constructor(caller: Caller, routesPeer: number, shard: number) {
+  constructor(caller: Caller, { routesPeer, shard, isSole = false }: Links) {
     this.caller = caller;
     this.routesPeer = routesPeer;
     this.shard = shard;
+    this.isSole = isSole;
+  }
+
+  registers({ group }: LocalRoute): boolean {
+    return !this.isSole || group !== '';
+  }
+
+  /** Tells the match thread the number of unregistered routes, if that has changed. */
+  reportUnregistered(): void {
+    if (this.reported === this.unregistered) return;
+    this.reported = this.unregistered;
+    this.caller.begin(OP.ROUTES_UNREGISTERED, null).u32(this.reported);
+    this.caller.send(this.routesPeer);
   }
 
   change(tenant: Tenant, done: (refused: readonly string[]) => void): RouteChange {
@@ -204,14 +228,17 @@ export class LocalRoutes {
     route.count--;
     if (route.count === 0) {
       tenant.routes.delete(route.key);
-      this.send(OP.ROUTES_REMOVE, tenant, [this.shardRoute(route)]);
+      if (this.registers(route)) this.send(OP.ROUTES_REMOVE, tenant, [this.shardRoute(route)]);
+      else this.unregistered--;
     } else if (group !== '') this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
   }
 
   /** Resends all routes to a restarted match thread, which has lost them. */
   repeatAll(tenants: Iterable<Tenant>): void {
+    this.reported = 0;
     for (const tenant of tenants)
-      for (const route of tenant.routes.values()) this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
+      for (const route of tenant.routes.values())
+        if (this.registers(route)) this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
     this.flush(); // ROUTES_SYNCED must follow all of them.
   }
 

@@ -100,7 +100,7 @@ export class Router {
     const [entriesMax, bytesMax] = [topicCacheEntriesMax, topicCacheBytesMax / 2];
     this.cache = new RouteCache({ links, caller, keys, hashes, entriesMax, bytesMax });
     this.subscribers = new LocalSubscribers(keys, hashes, entriesMax, bytesMax);
-    this.routes = new LocalRoutes(caller, links.routesPeer, links.shard);
+    this.routes = new LocalRoutes(caller, links);
     this.shared = new SharedRouter(this);
   }
 

@@ -109,11 +109,13 @@ export class ThreadInputs {
 
   private linksOf(shard: number): Links {
     const [store] = this.peersOf('apply');
-    const { node } = this.options.config;
+    const { config } = this.options;
+    const shards = this.peersOf('mqtt');
     return {
-      node: node.name,
+      node: config.node.name,
       shard,
-      shards: this.peersOf('mqtt'),
+      shards,
+      isSole: shards.length === 1 && !isClustered(config),
       main: 0,
       routesPeer: this.peersOf('match')[0]!,
       store: store!,

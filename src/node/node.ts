@@ -42,6 +42,7 @@ import { randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../api/io/http.js';
 import type { Env, Log } from '../base/env.js';
+import { everyTick } from '../base/io/every-tick.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
 import { CONNECTIONS_MAX, STORE_FULL, THREAD_RESTARTS, total } from '../base/metrics.js';
@@ -62,7 +63,7 @@ import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
 import { type ExtraStore, Gateways, planWithStores } from './extra-stores.js';
 import { sampleRings } from './metrics/rings.js';
-import { startVitals, type Vitals } from './metrics/vitals.js';
+import { QUIET_BEAT_MS, startVitals, type Vitals } from './metrics/vitals.js';
 import { configOf, groupsOf } from './modules.js';
 import { NodeListeners } from './node-listeners.js';
 import { dieBy } from './process/die.js';
@@ -263,7 +264,7 @@ class Node {
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(authSettingsOf(config), env)).close();
     await control.features.check(config);
-    this.vitals = scope.own(startVitals(this.control.threads.block));
+    this.vitals = scope.own(startVitals(this.control.threads.block, QUIET_BEAT_MS));
     scope.own(watchDescriptors(log));
     this.startSampling();
     await control.open(this.time);
@@ -450,11 +451,11 @@ class Node {
     const { scope, control, memoryWatch } = this;
     const { block } = control.threads;
     const watch = memoryWatch && scope.own(new MemoryWatch(memoryWatch, MAIN, block));
-    const sampling = setInterval(() => {
+    const sampling = everyTick(SAMPLE_MS, () => {
       sampleRings(control.mesh, block);
       watch?.report();
-    }, SAMPLE_MS);
-    scope.own({ close: () => clearInterval(sampling) });
+    });
+    scope.own(sampling);
   }
 
   private async openAdmin(): Promise<AdminListener> {

@@ -61,6 +61,28 @@ describe('the turn of a read', () => {
     await arrived;
   });
 
+  it('is not followed by an empty turn when frames have arrived', async () => {
+    meshes[1]!.send(0, Buffer.alloc(8), 0, 8);
+    meshes[1]!.flush();
+    await new Promise<void>(resolve => (onFrame = resolve));
+    await nextTurn();
+    await nextTurn();
+    expect(turns).toBe(1);
+  });
+
+  it('leaves frames for the next scheduled turn while the bell is ignored', async () => {
+    let frames = 0;
+    onFrame = () => frames++;
+    loop.ignoresBell = true;
+    loop.schedule();
+    await nextTurn();
+    meshes[1]!.send(0, Buffer.alloc(8), 0, 8);
+    meshes[1]!.flush();
+    loop.schedule();
+    await nextTurn();
+    expect([meshes[1]!.rings, frames]).toEqual([0, 1]);
+  });
+
   it('goes on with a backlog that a full ring has left', async () => {
     let frames = 0;
     onFrame = () => frames++;

@@ -1,6 +1,7 @@
 import { readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
+import { everyTick } from '../../base/io/every-tick.js';
 import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 import { decodeOverrides, encodeOverrides, NO_OVERRIDES, RULES_KEY } from '../../kv/balance/rules-entry.js';
@@ -25,7 +26,7 @@ export class RulesFile implements Closable {
   private readonly kv: RulesSource;
   private readonly log: Log;
   private saved = NO_OVERRIDES;
-  private readonly timer: NodeJS.Timeout;
+  private readonly timer: Closable;
 
   /** `isMapReady` returns whether the shared map exists, or the node is standalone and will never have one. */
   constructor(dataDir: string, kv: RulesSource, log: Log, isMapReady: () => boolean) {
@@ -33,9 +34,9 @@ export class RulesFile implements Closable {
     this.kv = kv;
     this.log = log;
     this.read();
-    this.timer = setInterval(() => {
+    this.timer = everyTick(CHECK_MS, () => {
       if (isMapReady()) this.sync();
-    }, CHECK_MS);
+    });
   }
 
   private read(): void {
@@ -73,6 +74,6 @@ export class RulesFile implements Closable {
   }
 
   close(): void {
-    clearInterval(this.timer);
+    this.timer.close();
   }
 }

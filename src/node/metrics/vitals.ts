@@ -1,5 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { getHeapStatistics } from 'node:v8';
+import { everyTick } from '../../base/io/every-tick.js';
 import {
   type CounterBlock,
   EXTERNAL_BYTES,
@@ -12,7 +13,9 @@ import type { Closable } from '../../base/scope.js';
 import { kernelThreadId } from '../../rings/io/pin.js';
 
 const BEAT_MS = 100;
-const BEATS_PER_SAMPLE = 10;
+/** The interval for a thread that nothing else wakes ten times a second. */
+export const QUIET_BEAT_MS = 250;
+const SAMPLE_MS = 1000;
 const SAMPLES_KEPT = 10;
 
 export interface Vitals extends Closable {
@@ -21,35 +24,31 @@ export interface Vitals extends Closable {
 }
 
 /**
- * Measures the calling thread into its counter block: the event-loop delay ten times a second, and memory and loop
+ * Measures the calling thread into its counter block: the event-loop delay every `beatMs`, and memory and loop
  * utilization once a second. The timer does not keep the thread alive. Until the result is closed, the watchdog
  * (threads/watchdog.ts) expects this thread to wake regularly.
  */
-export function startVitals(block: CounterBlock): Vitals {
+export function startVitals(block: CounterBlock, beatMs = BEAT_MS): Vitals {
+  const beatsPerSample = SAMPLE_MS / beatMs;
   const recent = new Float64Array(SAMPLES_KEPT);
   let beat = 0;
-  let expectedMs = performance.now() + BEAT_MS;
   let before = performance.eventLoopUtilization();
-  const timer = setInterval(() => {
-    const nowMs = performance.now();
-    const lateMs = Math.max(0, nowMs - expectedMs);
+  const timer = everyTick(beatMs, lateMs => {
     block.observe(LOOP_DELAY_SECONDS, lateMs / 1000);
-    expectedMs = nowMs + BEAT_MS;
-    const sample = Math.floor(beat / BEATS_PER_SAMPLE) % SAMPLES_KEPT;
-    recent[sample] = beat % BEATS_PER_SAMPLE === 0 ? lateMs : Math.max(recent[sample]!, lateMs);
+    const sample = Math.floor(beat / beatsPerSample) % SAMPLES_KEPT;
+    recent[sample] = beat % beatsPerSample === 0 ? lateMs : Math.max(recent[sample]!, lateMs);
     beat += 1;
-    if (beat % BEATS_PER_SAMPLE !== 0) return;
+    if (beat % beatsPerSample !== 0) return;
     const after = performance.eventLoopUtilization();
     block.values[LOOP_UTILIZATION] = performance.eventLoopUtilization(after, before).utilization;
     before = after;
     sampleMemory(block);
-  }, BEAT_MS);
-  timer.unref();
+  });
   block.values[KERNEL_THREAD] = kernelThreadId();
   sampleMemory(block);
   return {
     close: () => {
-      clearInterval(timer);
+      timer.close();
       block.values[KERNEL_THREAD] = 0;
     },
     loopDelayMs: () => Math.max(...recent),

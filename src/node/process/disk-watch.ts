@@ -1,4 +1,5 @@
 import type { Log } from '../../base/env.js';
+import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
 import { diskOf, keepReserve, nameOfDisk } from '../../kv/io/disk.js';
 
@@ -9,14 +10,14 @@ export class DiskWatch implements Closable {
   private readonly dataDir: string;
   private readonly log: Log;
   private readonly isFull: () => boolean;
-  private readonly timer: NodeJS.Timeout;
+  private readonly timer: Closable;
   private message: string | undefined;
 
   constructor(dataDir: string, log: Log, isFull: () => boolean) {
     this.dataDir = dataDir;
     this.log = log;
     this.isFull = isFull;
-    this.timer = setInterval(() => this.fault(), CHECK_MS);
+    this.timer = everyTick(CHECK_MS, () => this.fault());
   }
 
   /** Returns a message while the disk is full, and undefined otherwise. Logs each change. */
@@ -37,6 +38,6 @@ export class DiskWatch implements Closable {
   }
 
   close(): void {
-    clearInterval(this.timer);
+    this.timer.close();
   }
 }

@@ -5,8 +5,10 @@
  * V8 lets the dead buffers of each thread grow by 64 MB before it collects them, and an idle thread never collects. Malloc
  * then keeps that memory, so a thread collects by itself well before the limit.
  */
+
 import { getHeapStatistics } from 'node:v8';
 import { threadId } from 'node:worker_threads';
+import { everyTick } from '../../base/io/every-tick.js';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
@@ -77,6 +79,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private readonly peer: number;
   private readonly counters: CounterBlock;
   private readonly ownsHeap: boolean;
+  private readonly ticker: Closable;
   private timer: NodeJS.Timeout;
   /** The buffers that the thread has always had. Most of their pages are never touched. */
   private initialBytes = Number.POSITIVE_INFINITY;
@@ -97,6 +100,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.counters = counters;
     this.ownsHeap = peer === 0 || threadId !== input.mainThreadId;
     this.freeBytes = input.limit.bytes;
+    this.ticker = everyTick(IDLE_MS, this.tick);
     this.timer = setTimeout(this.tick, 0).unref();
   }
 
@@ -104,7 +108,9 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const before = this.bufferBytes;
     this.measure();
     const isBusy = Math.abs(this.bufferBytes - before) >= BUSY_BYTES;
-    this.timer = setTimeout(this.tick, isBusy ? BUSY_MS : IDLE_MS).unref();
+    if (!isBusy) return;
+    clearTimeout(this.timer);
+    this.timer = setTimeout(this.tick, BUSY_MS).unref();
   };
 
   measure(): void {
@@ -179,6 +185,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
   }
 
   close(): void {
+    this.ticker.close();
     clearTimeout(this.timer);
   }
 }

@@ -15,7 +15,7 @@ import { Origin } from '../../routes/origin.js';
 import { RoutesService } from '../../routes/service.js';
 import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
-import { startVitals } from '../metrics/vitals.js';
+import { QUIET_BEAT_MS, startVitals } from '../metrics/vitals.js';
 import { MemoryWatch } from '../process/memory-watch.js';
 import { listenForLinks, ThreadLinks } from './links.js';
 import {
@@ -64,7 +64,7 @@ class MatchWorker {
     const { config, part, metrics, mqttPeers } = input;
     this.port = input.port;
     this.counters = new CounterBlock(metrics);
-    scope.own(startVitals(this.counters));
+    scope.own(startVitals(this.counters, QUIET_BEAT_MS));
     if (input.memoryWatch) scope.own(new MemoryWatch(input.memoryWatch, part.self, this.counters));
     this.stopped = new Promise((resolve, reject) => {
       this.stop = resolve;

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
+import { everyTick } from '../../base/io/every-tick.js';
 import { monotonicMs, SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
@@ -164,7 +165,7 @@ class MqttWorker implements ThreadContext {
   readonly shard: Shard;
   readonly openSinkPool: ThreadContext['openSinkPool'];
   private readonly loop: TurnLoop;
-  private readonly timer: NodeJS.Timeout;
+  private readonly timer: Closable;
   private readonly vitals: Closable;
   private readonly memoryWatch: MemoryWatch | undefined;
   private readonly admission: Admission;
@@ -207,7 +208,7 @@ class MqttWorker implements ThreadContext {
       this.shard.onFrame(peer, bytes, start, end),
     );
     if (linkPort !== undefined) this.links = this.openLinks(input, env, linkPort);
-    if (input.remote === undefined && links.shards.length === 1) this.ownClients = this.openOwn(links);
+    if (links.isSole) this.ownClients = this.openOwn(links);
     else this.claims = this.openClaims(links);
     const keys = hashKeys(input.hashSeed);
     this.shard = new Shard({
@@ -234,7 +235,7 @@ class MqttWorker implements ThreadContext {
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.mesh.onDrained = () => this.shard.onDrained();
     this.loop = new TurnLoop(this.mesh, this.flushTurn);
-    this.timer = setInterval(this.tick, TICK_MS);
+    this.timer = everyTick(TICK_MS, this.tick);
     this.vitals = startVitals(this.counters);
     this.memoryWatch = this.watchMemory(input);
     this.features = THREAD_FEATURES.flatMap(start => start(this) ?? []);
@@ -416,7 +417,7 @@ class MqttWorker implements ThreadContext {
   }
 
   async close(): Promise<void> {
-    clearInterval(this.timer);
+    this.timer.close();
     this.main.close();
     for (const feature of this.features) await feature.close?.();
     await this.vitals.close();

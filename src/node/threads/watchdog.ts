@@ -31,7 +31,7 @@ const IDLE_CHECKS_MAX = 5;
  * transaction open, its clean-up waits forever for a lock that the thread itself holds, and neither `error` nor `exit`
  * is emitted. The next thread to open that database blocks too.
  *
- * A healthy thread wakes ten times a second for its vitals (metrics/vitals.ts), or is busy, or waits for the disk for
+ * A healthy thread wakes several times a second for its vitals (metrics/vitals.ts), or is busy, or waits for the disk for
  * any length of time. A thread that sleeps through several checks in a row does none of these. The watchdog counts
  * checks rather than time, so that a paused machine raises no false alarm.
  */

@@ -21,12 +21,14 @@ interface Load {
 
 /** Plays a store whose thread is blocked during each commit, and returns how long each request waited for its commit. */
 function play({ arrivalsMs, replyMs, bytes = 100 }: Load, untilMs: number, delayMs = DELAY_MS) {
-  let [nowMs, commits] = [0, 0];
+  let [nowMs, commits, wakeUps] = [0, 0, 0];
   const pacer = new CommitPacer(delayMs, { monotonicMs: () => nowMs });
   const coming = arrivalsMs.toSorted((one, other) => other - one);
   const waiting: number[] = [];
   const waitsMs: number[] = [];
-  while ((nowMs = Math.max(nowMs, Math.min(coming.at(-1) ?? untilMs, pacer.dueMs))) < untilMs) {
+  const nextMs = () => Math.min(pacer.isPeriodic ? untilMs : (coming.at(-1) ?? untilMs), pacer.dueMs);
+  while (nowMs < untilMs) {
+    if (!pacer.pending && nextMs() > nowMs) [nowMs, wakeUps] = [nextMs(), wakeUps + 1];
     while (coming.at(-1)! <= nowMs) {
       const arrivedMs = coming.pop()!;
       pacer.defer(bytes, () => waiting.push(arrivedMs));
@@ -41,7 +43,7 @@ function play({ arrivalsMs, replyMs, bytes = 100 }: Load, untilMs: number, delay
     if (replyMs !== undefined) coming.sort((one, other) => other - one);
     nowMs += COMMIT_MS;
   }
-  return { commits, requests: waitsMs.length, waitsMs: waitsMs.sort((one, other) => one - other) };
+  return { commits, wakeUps, requests: waitsMs.length, waitsMs: waitsMs.sort((one, other) => one - other) };
 }
 
 function independent(perSecond: number, untilMs: number): number[] {
@@ -53,9 +55,10 @@ function independent(perSecond: number, untilMs: number): number[] {
 
 describe('CommitPacer', () => {
   it.each([3000, 6000])('bounds the commits of %i independent requests a second, and their waits', rate => {
-    const { commits, requests, waitsMs } = play({ arrivalsMs: independent(rate, 5000) }, 5000);
+    const { commits, wakeUps, requests, waitsMs } = play({ arrivalsMs: independent(rate, 5000) }, 5000);
     expect(requests).toBeGreaterThan(4.5 * rate);
     expect(commits).toBeLessThan(5000 / DELAY_MS);
+    expect(wakeUps).toBeLessThan(requests / 2);
     expect(waitsMs.at(-1)).toBeLessThan(DELAY_MS + COMMIT_MS + 1e-6);
   });
 

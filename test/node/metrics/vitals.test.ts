@@ -16,12 +16,12 @@ afterEach(() => {
 it('measures a blocked event loop and memory, and stops when closed', async () => {
   // The event loop's utilization is 0 until the loop has started.
   await new Promise(setImmediate);
-  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
-  let nowMs = 0;
-  vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'], now: 0 });
+  let blockedMs = 0;
+  vi.spyOn(process.hrtime, 'bigint').mockImplementation(() => BigInt(Date.now() + blockedMs) * 1_000_000n);
   const beatAfter = (ms: number) => {
-    nowMs += ms;
-    vi.advanceTimersByTime(100);
+    blockedMs += ms - 100;
+    vi.advanceTimersToNextTimer();
   };
   const block = new CounterBlock();
   const vitals = startVitals(block);

@@ -19,6 +19,7 @@ const OF_PRODUCT: readonly Fault[] = [
     test: 'does not let a clean start that was held up',
     edits: [
       edit('src/inbox/service/claims', 'context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS', 'false'),
+      edit('src/inbox/service/claims', 'isNewer(otherMs, request.nowMs)', 'false'),
     ],
   },
   {

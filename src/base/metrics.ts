@@ -103,6 +103,7 @@ export const DROP = {
   PLUGIN_FAILED: 12,
   DELAY_INVALID: 13,
   DELAY_UNSUPPORTED: 14,
+  SUPERSEDED: 15,
 } as const;
 export type Drop = (typeof DROP)[keyof typeof DROP];
 

@@ -88,6 +88,9 @@ export const OP = {
    * released.
    */
   DICT_KICK: 52,
+  /** An mqtt thread asks main whether a will is superseded, and main asks the thread that has the client's connection. */
+  DICT_CHECK: 53,
+  DICT_PROBE: 54,
 
   /** Carries a message to the subscribers of another mqtt thread. The optional reply is OK or FULL. */
   SHARD_PUBLISH: 60,

@@ -20,6 +20,7 @@
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
  *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
  *   stored. An expired session counts as absent.
+ * - In a cluster, nowMs is the time of the CONNECT. The reply is GONE if a newer connection has attached (fence.ts).
  * - The owner sends PULL next. It stays attached until DETACH, or until another connection's ATTACH replaces it, by
  *   which time session-dict has kicked it.
  * - A node without a cluster skips the request if expirySeconds is 0 and the client has nothing stored
@@ -99,7 +100,7 @@
  * - The publisher's PUBREL has arrived, so the packet id's received mark is removed.
  *
  * INBOX_WILL
- *   push: tenant, Message, [WillOrigin (contract/will.ts)]
+ *   push: tenant, Message, [WillOrigin (contract/will.ts), [ConnectionStamp (contract/fence.ts)]]
  * - The mqtt thread replies once it has published the will, or has dropped it because its client has lost the right.
  *
  * INBOX_RETURNED
@@ -114,7 +115,7 @@
  * | --- | --- |
  * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest), u53 messages, u53 bytes |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
- * | Will | u32 delaySeconds, Message, [WillOrigin] |
+ * | Will | u32 delaySeconds, Message, [WillOrigin, [ConnectionStamp]] |
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
  */
 

@@ -1,19 +1,21 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
 import type { Status } from './contract.js';
+import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
 import { type Message, writeMessage } from './message.js';
-import { readDeduplicationId, writeDeduplicationId } from './will.js';
+import { writeDeduplicationId } from './will.js';
 
 /**
  * Defines the requests for retained messages, of which there is one per tenant and topic.
  *
  * RETAIN_SET
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
- *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant]]
+ *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant, [ConnectionStamp, u8 SET_BY, u53 sentMs]]]
  *   reply:   u8 STATUS, [u8 the exceeded quota]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
  * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
  *   or a quota. Older releases ignore the quotas.
+ * - The status is GONE if a newer connection has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
  *
  * RETAIN_LOOKUP
  *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
@@ -40,26 +42,48 @@ export interface RetainQuotas {
 const QUOTAS = ['retainedMessages', 'retainedBytes'] as const;
 export type RetainQuota = (typeof QUOTAS)[number];
 
+/** A LATE_WILL is repeated after a time without a majority. It does not replace what others have published meanwhile. */
+export const SET_BY = { CLIENT: 0, WILL: 1, LATE_WILL: 2 } as const;
+
+/** Names the connection that sets the topic of its retained will. */
+export interface RetainFence {
+  readonly stamp: ConnectionStamp;
+  /** One of {@link SET_BY}. */
+  readonly setBy: number;
+  readonly sentMs: number;
+}
+
 export function writeRetain(
   writer: ByteWriter,
   tenant: string,
   message: Message,
   deduplicationId = 0,
   quotas?: RetainQuotas,
+  fence?: RetainFence,
 ): void {
   writeMessage(writer.text(tenant), message);
-  if (quotas?.retainedMessagesMax === undefined && quotas?.retainedBytesMax === undefined)
+  if (
+    fence === undefined &&
+    quotas?.retainedMessagesMax === undefined &&
+    quotas?.retainedBytesMax === undefined
+  )
     return writeDeduplicationId(writer, deduplicationId);
   const { retainedMessagesMax = Number.MAX_SAFE_INTEGER, retainedBytesMax = Number.MAX_SAFE_INTEGER } =
-    quotas;
+    quotas ?? {};
   writer.u53(deduplicationId).u53(retainedMessagesMax).u53(retainedBytesMax);
+  if (fence !== undefined) writeConnectionStamp(writer, fence.stamp).u8(fence.setBy).u53(fence.sentMs);
 }
 
-/** Reads the rest of a RETAIN_SET after its Message. */
+/** Reads the fields of a RETAIN_SET after its deduplication id. */
 export function readRetainQuotas(reader: ByteReader): Required<RetainQuotas> | undefined {
-  readDeduplicationId(reader);
   if (reader.remaining === 0) return undefined;
   return { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
+}
+
+/** Reads the fields of a RETAIN_SET after its quotas. */
+export function readRetainFence(reader: ByteReader): RetainFence | undefined {
+  const stamp = readConnectionStamp(reader);
+  return stamp === null ? undefined : { stamp, setBy: reader.u8(), sentMs: reader.u53() };
 }
 
 export function writeExceededQuota(writer: ByteWriter, quota: RetainQuota): void {

@@ -4,7 +4,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * Defines the requests that ensure at most one live connection per tenant and client id in the whole cluster.
  *
  * DICT_CLAIM
- *   request: Ownership, [Message]
+ *   request: Ownership, [Message, WillOrigin, ConnectionStamp]
  *   reply:   u8 STATUS
  * - The Message is the will of a client without a stored session, and is sent only in a cluster.
  * - The status is OK once the previous owner, if any, has released the id. It is GONE if another connection has claimed
@@ -18,12 +18,22 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  *   push to the previous owner: u32 connection, u8 KICK
  *   reply: u8 STATUS
  * - The reply is sent once the connection is closed, its will is published and its session is detached.
+ *
+ * DICT_CHECK
+ *   request: Ownership, whose connection is 0
+ *   reply:   u8 STATUS, which is GONE if any node has a newer connection of the client (fence.ts)
+ *
+ * DICT_PROBE
+ *   push to the owner: u32 connection, u53 connectedMs of a will
+ *   reply: u8 STATUS, which is GONE if the connection is newer and has got its CONNACK
  */
 export interface Ownership {
   tenant: string;
   clientId: string;
   /** The connection's number, which is unique within its mqtt thread. */
   connection: number;
+  /** The cluster time of the CONNECT. Without it, or with 0, a claim counts from its arrival. */
+  connectedMs?: number;
 }
 
 /** The reasons for which a connection can be kicked. */
@@ -34,10 +44,18 @@ export const KICK = {
   HELD_FOR_DEAD: 1,
 } as const;
 
-export function writeOwnership(writer: ByteWriter, { tenant, clientId, connection }: Ownership): void {
-  writer.text(tenant).text(clientId).u32(connection);
+export function writeOwnership(
+  writer: ByteWriter,
+  { tenant, clientId, connection, connectedMs = 0 }: Ownership,
+): void {
+  writer.text(tenant).text(clientId).u32(connection).u53(connectedMs);
 }
 
-export function readOwnership(reader: ByteReader): Ownership {
-  return { tenant: reader.text(), clientId: reader.text(), connection: reader.u32() };
+export function readOwnership(reader: ByteReader): Required<Ownership> {
+  return {
+    tenant: reader.text(),
+    clientId: reader.text(),
+    connection: reader.u32(),
+    connectedMs: reader.u53(),
+  };
 }

@@ -39,6 +39,7 @@ import { Router } from './routing/router.js';
 import { ClosingSessions } from './session/closing.js';
 import type { WillPolicy } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
+import { Fence } from './session/fence.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
 import { QueueBudget } from './session/queue-budget.js';
@@ -120,7 +121,7 @@ export class Shard {
   private isTurnEnding = false;
   /** True if the wall clock was read in this turn. */
   private hasReadClock = false;
-  private draining = false;
+  draining = false;
 
   constructor(options: ShardOptions) {
     const { env, limits, wire, counters, links, remote } = options;
@@ -165,6 +166,7 @@ export class Shard {
       this.egress = new Egress(remote, this.caller, counters, wallMs, () => this.monotonicMs());
       this.ingress = new Ingress(remote, this.router, this.outbox, wallMs, () => this.wire.congested);
       this.router.egress = this.egress;
+      this.router.fence = new Fence(this);
       this.router.cacheLease.watch(() => this.monotonicMs());
     }
     const policyOf = (tenant: string) => this.tenants.policyOf(tenant);
@@ -282,6 +284,7 @@ export class Shard {
     this.egress?.tick();
     this.flusher.tick();
     this.router.routes.reportUnregistered();
+    this.router.fence?.tick(nowMs);
     this.paused.tick();
     this.outbox.tick();
     this.inputPacer?.tick();

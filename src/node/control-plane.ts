@@ -74,7 +74,6 @@ export class ControlPlane implements Closable {
   private readonly scope = new Scope();
   private readonly loop: TurnLoop;
   private readonly dict: SessionDict;
-  private readonly clientIds: ClientIds;
   private readonly options: ControlPlaneOptions;
 
   constructor(options: ControlPlaneOptions) {
@@ -95,8 +94,6 @@ export class ControlPlane implements Closable {
     scope.own({ close: () => this.loop.close() });
     this.groups = scope.own(this.makeGroups(options));
     this.data = new StoredData(this.groups.byName);
-    const publishers = Array.from({ length: mqttThreads }, (_, at) => at + 1);
-    this.clientIds = scope.own(new ClientIds(this.dict, env, publishers, this.loop.schedule));
     const self = { id: newHostId(), name: config.node.name };
     const names = this.groups.names.map((name, at) => ({ name, modules: modulesOf(stores[at + 1]!) }));
     const extra = options.extra.map(({ number }) => number);
@@ -147,13 +144,16 @@ export class ControlPlane implements Closable {
   private async makeCluster(time: PersistentClock, nodes: Nodes): Promise<Cluster> {
     const { config, env, scope, remote, options } = this;
     const { makeCluster } = await import('./cluster/cluster.js');
+    const publishers = Array.from({ length: options.mqttThreads }, (_, at) => at + 1);
+    const clock = { wallMs: () => time.tell().nowMs, monotonicMs: () => env.clock.monotonicMs() };
+    const clientIds = scope.own(new ClientIds(this.dict, { ...env, clock }, publishers, this.loop.schedule));
     return makeCluster(config, env, {
       id: nodes.self.id,
       time,
       stores: this.groups,
       links: () => ({ links: remote.broken(), laggards: remote.laggards }),
       modules: () => remote.modulesByHost(),
-      parts: [this.clientIds, remote, nodes],
+      parts: [clientIds, remote, nodes],
       data: this.data,
       membersFile: hasDataFiles(config)
         ? scope.own(new MembersFile(config.node.dataDir, config.cluster, env.log))

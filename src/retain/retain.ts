@@ -5,7 +5,7 @@ import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
-import { beginPage, endPage, readLookup } from '../contract/retain.js';
+import { beginPage, endPage, readLookup, readRetainFence, readRetainQuotas } from '../contract/retain.js';
 import { readDeduplicationId } from '../contract/will.js';
 import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
@@ -33,7 +33,9 @@ import {
   type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
+import { FENCE_VERSION } from '../kv/replicated/records.js';
 import { type Replay, replayOf } from '../kv/replicated/replay.js';
+import { fencedStatus, messageBytesOf, writeSetter } from './fence.js';
 import { Scan } from './scan.js';
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
@@ -47,7 +49,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *
  * | key | value |
  * | --- | --- |
- * | `t tenant 0 t topic` | Message (contract/message.ts); 0x00 separates the levels of the topic in the key |
+ * | `t tenant 0 t topic` | Message (contract/message.ts), [its connection (fence.ts)]; 0x00 separates the levels of the topic in the key |
  * | `t tenant 0 x due topic` | empty; marks an expiry time, if the key lies in the message's range (otherwise see expiry.ts) |
  * | `L t range 0x63` | u53 messages, u53 bytes: the range's totals, written once per transaction |
  *
@@ -110,6 +112,7 @@ export class RetainCoprocessor implements Coprocessor {
   private countsDirty = false;
   private boundary = wholeService(SERVICE.RETAINED);
   private replay: Replay | undefined;
+  private version = 0;
   private readonly sample = new KeySample([BY_TENANT, BY_KEY]);
   private readonly due = new Writer(256);
   private readonly key = new Writer(256);
@@ -154,9 +157,14 @@ export class RetainCoprocessor implements Coprocessor {
     const messageAt = input.position;
     readMessage(input, message);
     const messageEnd = input.position;
-    if (this.isRepeated(readDeduplicationId(input), message, writer)) return STATUS.OK;
+    const deduplicationId = readDeduplicationId(input);
+    readRetainQuotas(input);
+    const fence = this.version >= FENCE_VERSION ? readRetainFence(input) : undefined;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
+    const isRepeated = this.isRepeated(deduplicationId, message, writer);
     const previous = writer.get(key);
+    const fenced = fence && previous && fencedStatus(fence, message.publishedAtMs, previous);
+    if (fenced !== undefined || isRepeated) return fenced ?? STATUS.OK;
     if (
       previous !== undefined &&
       limits === undefined &&
@@ -172,14 +180,15 @@ export class RetainCoprocessor implements Coprocessor {
       this.countTopic(tenant, key, -1, -previousBytes);
       return STATUS.OK;
     }
-    const newBytes = key.length + (messageEnd - messageAt);
-    const grows = newBytes > previousBytes;
+    this.value.reset().raw(input.bytes, messageAt, messageEnd);
+    const grows = previous === undefined || this.value.length > messageBytesOf(previous);
+    if (fence !== undefined) writeSetter(this.value, fence);
+    const newBytes = key.length + this.value.length;
     const { messagesMax, bytesMax } = limits ?? NO_LIMITS;
     if (previous === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
     if (grows && this.bytes + newBytes - previousBytes > bytesMax) return STATUS.LIMIT;
     const previousDue = previous === undefined ? -1 : this.dueOf(previous);
     const due = dueOf(message);
-    this.value.reset().raw(input.bytes, messageAt, messageEnd);
     this.put(key, this.value.view(), writer);
     if (previousDue >= 0 && previousDue !== due)
       this.remove(this.dueKey(tenant, previousDue, message.topic), writer);
@@ -310,6 +319,7 @@ export class RetainCoprocessor implements Coprocessor {
 
   setVersion(version: number): void {
     this.replay = replayOf(version);
+    this.version = version;
   }
 
   hints(reader: KvReader): RangeHints {

@@ -151,7 +151,7 @@ export class Scan {
   private take(value: Uint8Array): void {
     this.message.read(this.reader.over(value));
     if (remainingSeconds(this.message, this.nowMs) === 0) return;
-    this.output.raw(value);
+    this.output.raw(value, 0, this.message.payloadEnd);
     this.bytes += value.length;
     this.count++;
     this.visits += TAKE_VISITS;

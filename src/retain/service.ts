@@ -6,7 +6,15 @@ import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { type Placement, writePlacement } from '../contract/placement.js';
-import { type RetainQuota, readLookup, readRetainQuotas, writeExceededQuota } from '../contract/retain.js';
+import {
+  type RetainQuota,
+  readLookup,
+  readRetainFence,
+  readRetainQuotas,
+  SET_BY,
+  writeExceededQuota,
+} from '../contract/retain.js';
+import { readDeduplicationId } from '../contract/will.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import { STEP_END, stepsInAll, writeStep } from '../kv/coprocessor/import-progress.js';
 import {
@@ -21,7 +29,9 @@ import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import { contains, wholeService } from '../kv/kv.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
+import { FENCE_VERSION } from '../kv/replicated/records.js';
 import { Expiry } from './expiry.js';
+import { messageBytesOf } from './fence.js';
 import { RETAIN_COMMAND, RetainCoprocessor, type RetainLimits } from './retain.js';
 import { topicKey } from './topic-key.js';
 
@@ -188,6 +198,10 @@ export class RetainService implements RangeProposerOwner {
     else {
       const quota = this.exceededQuota(tenant, body.position - messageAt, body);
       if (quota !== undefined) return this.reply(peer, callId, STATUS.LIMIT, quota);
+      const { version } = proposer.directory;
+      // Nothing in an older range would keep a late will from replacing the state of a newer connection.
+      if (readRetainFence(body)?.setBy === SET_BY.LATE_WILL && version > 0 && version < FENCE_VERSION)
+        return this.reply(peer, callId, STATUS.UNAVAILABLE);
       this.beginSet(proposer.begin(peer, callId)).raw(body.bytes, at, body.end);
       proposer.end();
     }
@@ -198,12 +212,14 @@ export class RetainService implements RangeProposerOwner {
    * proposed and not applied yet do not count.
    */
   private exceededQuota(tenant: string, messageBytes: number, rest: ByteReader): RetainQuota | undefined {
+    readDeduplicationId(rest);
     const quotas = readRetainQuotas(rest);
     const { topic, payload } = this.message;
     if (quotas === undefined || payload.length === 0) return undefined;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, topic).view();
     const previous = this.options.engine.get(key);
-    const growth = previous === undefined ? key.length + messageBytes : messageBytes - previous.length;
+    const growth =
+      previous === undefined ? key.length + messageBytes : messageBytes - messageBytesOf(previous);
     let [messages, bytes] = [0, 0];
     for (const { tenants } of this.proposer.coprocessors) {
       messages += tenants.byTenant.get(tenant)?.messages ?? 0;

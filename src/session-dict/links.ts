@@ -16,6 +16,8 @@ export interface DictHost {
   readonly id: number;
   /** True if the host can act as a will backup. */
   readonly takesWills: boolean;
+  /** True if the host has clients and understands CHECK, which release 0.4.0 does not. */
+  readonly answersChecks?: boolean;
 }
 
 /**
@@ -31,7 +33,7 @@ export type SendBatch = (
 export interface LinkEvents {
   /** Handles a message about the sender's connections. Its `value` is already a time on the local clock. */
   onOwnerMessage(inbound: InboundLink, message: DictMessage): void;
-  /** Handles a message that needs no order: GRANTED, CLOSE, CLOSED or WILLS_PUBLISHED. */
+  /** Handles a message that needs no order: GRANTED and all later kinds. */
   onControlMessage(host: number, message: DictMessage): void;
   /** Reports that everything received over the link is void, because the sender left or began a new epoch. */
   onInboundClosed(inbound: InboundLink): void;

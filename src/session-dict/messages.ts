@@ -18,6 +18,8 @@ import { VarintReader, VarintWriter } from '../base/varint.js';
  * | CLOSE | registrar → owner | key, claim, close id | The id's connections up to this claim must end. |
  * | CLOSED | owner → registrar | close id | They have ended, and their wills are published. |
  * | WILLS_PUBLISHED | backup → owner | epoch | The owner was declared dead, and that epoch's wills are published. |
+ * | CHECK | any → all | key, check id, cluster time of a CONNECT | That connection's will is due (will-checks.ts). |
+ * | SUPERSEDED, NOT_SUPERSEDED | the answers | check id | The host has a newer connection of the client, or has none. |
  *
  * A key is the tenant, a zero byte and the client id. A claim is a number that the owner increments for each
  * connection.
@@ -31,6 +33,9 @@ export const MESSAGE = {
   CLOSE: 5,
   CLOSED: 6,
   WILLS_PUBLISHED: 7,
+  CHECK: 8,
+  SUPERSEDED: 9,
+  NOT_SUPERSEDED: 10,
 } as const;
 
 export const RESPONSE = {
@@ -44,12 +49,13 @@ export const BATCH_VERSION = 2;
 
 export interface DictMessage {
   readonly kind: number;
-  /** The tenant and client id. It is '' in GRANTED, CLOSED and WILLS_PUBLISHED. */
+  /** The tenant and client id. It is '' in the messages that have no key. */
   readonly key: string;
-  /** The claim number. CLOSED carries the close id here, and WILLS_PUBLISHED the epoch. */
+  /** The claim number. Messages without one carry their close id, epoch or check id here. */
   readonly claim: number;
   /**
    * In CLAIM, REGISTER and WILL, the time at which the connection began, on the local clock. In CLOSE, the close id.
+   * In CHECK, the cluster time.
    */
   readonly value: number;
   /** The will's bytes as a latin1 string, which takes a tenth of the memory of a small buffer. Only WILL has it. */
@@ -114,7 +120,7 @@ function writeMessages(writer: VarintWriter, messages: readonly DictMessage[], n
     if (isWithoutKey(kind)) continue;
     writeKey(writer, key);
     if (kind === MESSAGE.WILL) writer.blob(Buffer.from(will!, 'latin1'));
-    if (kind === MESSAGE.CLOSE) writer.number(value);
+    if (kind === MESSAGE.CLOSE || kind === MESSAGE.CHECK) writer.number(value);
     else if (kind !== MESSAGE.RELEASE) writer.number(Math.max(0, Math.floor(nowMs - value)));
   }
 }
@@ -126,7 +132,7 @@ function readMessages(reader: VarintReader): DictMessage[] {
   for (let at = 0; at < count && !reader.broken; at++) {
     const kind = reader.byte();
     const claim = reader.number();
-    if (kind > MESSAGE.WILLS_PUBLISHED) reader.broken = true;
+    if (kind > MESSAGE.NOT_SUPERSEDED) reader.broken = true;
     if (isWithoutKey(kind)) messages.push({ kind, key: '', claim, value: 0 });
     else {
       const key = readKey(reader);
@@ -140,7 +146,7 @@ function readMessages(reader: VarintReader): DictMessage[] {
 }
 
 function isWithoutKey(kind: number): boolean {
-  return kind === MESSAGE.GRANTED || kind === MESSAGE.CLOSED || kind === MESSAGE.WILLS_PUBLISHED;
+  return kind >= MESSAGE.GRANTED && kind !== MESSAGE.CLOSE && kind !== MESSAGE.CHECK;
 }
 
 /** Writes a key as UTF-8. Most keys are ASCII, for which a loop is faster than `Buffer.from`. */

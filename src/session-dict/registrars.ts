@@ -1,5 +1,6 @@
 import type { Clock, Log } from '../base/env.js';
 import { rendezvousPick } from '../base/rendezvous.js';
+import { isNewer } from '../contract/fence.js';
 import { type DictHost, HostLinks, InboundLink, OutboundLink, type SendBatch } from './links.js';
 import { type DictMessage, MESSAGE } from './messages.js';
 import { Registrar } from './registrar.js';
@@ -10,6 +11,7 @@ import { WillQuota } from './will-quota.js';
 export interface DictCluster {
   /** The id of this host. */
   readonly self: number;
+  /** Its wall clock shows the cluster's time. */
   readonly clock: Clock;
   readonly log: Log;
   readonly sendBatch: SendBatch;
@@ -24,7 +26,7 @@ export interface DictCluster {
 export interface OwnerEvents {
   /** Returns whether the client id has a connection on this node. */
   isHere(key: string): boolean;
-  /** Handles a message about local connections: GRANTED, CLOSE or WILLS_PUBLISHED. */
+  /** Handles a message about local connections or their wills. */
   onControlMessage(host: number, message: DictMessage): void;
   /** Reports that a link closed before the WILL message for this client id was sent. */
   onWillUnsent(link: OutboundLink, key: string): void;
@@ -84,6 +86,12 @@ export class Registrars {
     return this.cluster.clock.monotonicMs();
   }
 
+  /** Returns the monotonic time from which a claim counts: that of its CONNECT if it was held up, and otherwise now. */
+  sinceMsOf(connectedMs: number): number {
+    const wallMs = this.cluster.clock.wallMs();
+    return this.nowMs - (connectedMs > 0 && isNewer(wallMs, connectedMs) ? wallMs - connectedMs : 0);
+  }
+
   counts(): Readonly<Record<string, number>> {
     return { ...this.local.counts(), messages: this.links.pending, willCopies: this.willBackup.size };
   }
@@ -140,8 +148,9 @@ export class Registrars {
     return id === undefined ? null : this.links.linkTo(id)!;
   }
 
-  isSilent(registrar: OutboundLink): boolean {
-    return this.links.isSilent(registrar, this.nowMs);
+  isSilent(host: number): boolean {
+    const link = this.links.linkTo(host);
+    return link !== undefined && this.links.isSilent(link, this.nowMs);
   }
 
   /** Queues an ordered message about a local connection for a registrar or a will backup. */
@@ -151,7 +160,7 @@ export class Registrars {
     this.cluster.schedule();
   }
 
-  /** Queues a message that needs no order: GRANTED, CLOSE or CLOSED. */
+  /** Queues a message that needs no order. */
   reply(host: number, message: DictMessage): void {
     if (host === this.cluster.self) this.localMessages.push(message);
     else this.links.reply(host, message);
@@ -202,8 +211,8 @@ export class Registrars {
   }
 
   /** Records that a client has connected to this host, which cancels its will from another host. */
-  onConnectedHere(key: string): void {
-    this.willBackup.onConnected(this.cluster.self, key, this.nowMs);
+  onConnectedHere(key: string, sinceMs: number): void {
+    this.willBackup.onConnected(this.cluster.self, key, sinceMs);
   }
 
   tick(): void {

@@ -2,12 +2,14 @@ import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { renewedMap } from '../base/renewed-map.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS, type Status } from '../contract/contract.js';
-import { KICK, readOwnership } from '../contract/session-dict.js';
+import { isNewer } from '../contract/fence.js';
+import { KICK, type Ownership, readOwnership } from '../contract/session-dict.js';
 import type { DictHost, OutboundLink } from './links.js';
 import { type DictMessage, MESSAGE } from './messages.js';
 import { OwnWills } from './own-wills.js';
 import { PendingWills, WILL_PEER } from './pending-wills.js';
 import { type DictCluster, Registrars } from './registrars.js';
+import { WillChecks } from './will-checks.js';
 import { WillQuota } from './will-quota.js';
 
 /**
@@ -26,6 +28,7 @@ import { WillQuota } from './will-quota.js';
  * | links.ts, messages.ts | messages between hosts, delivered once and in order |
  * | service.ts, streams.ts | the RPC service and the streams that carry those messages |
  * | own-wills.ts, will-backup.ts | wills without a stored session: this node's own, and copies from other nodes |
+ * | will-checks.ts | asks all hosts whether a newer connection has superseded a will |
  * | pending-wills.ts, will-quota.ts | wills of dead nodes that are being published; the memory limit for wills |
  *
  * Within a node, the mqtt threads send these frames (contract/session-dict.ts):
@@ -35,6 +38,7 @@ import { WillQuota } from './will-quota.js';
  * | DICT_CLAIM | Kicks the previous owner, or answers its waiting claim GONE. Is answered OK when they are gone. |
  * | DICT_RELEASE | Removes the entry if the connection still owns it. |
  * | reply to DICT_KICK | Confirms that the kicked connection has ended. |
+ * | DICT_CHECK | Is answered GONE if a host has accepted a newer connection, which it learns by DICT_PROBE. |
  * | a thread dies | Removes the entries of that thread. |
  *
  * Between nodes, each id has a *registrar*: the host of the membership view that rendezvous hashing picks for it. The
@@ -42,6 +46,7 @@ import { WillQuota } from './will-quota.js';
  * `TIMINGS.claimWaitMs` for the cluster, and not at all for a registrar that has been silent that long. No quorum is
  * needed. When the view changes, each node registers its connections with their new registrars, `ENTRIES_PER_TURN` at a
  * time. It sends their age and never a timestamp. The youngest connection of an id stays, and the others are closed.
+ * contract/fence.ts describes what stops the late effects of a connection for which a claim has not waited.
  *
  * A will without a stored session is copied to another host, its *backup*, within a tick or two. When the client's node
  * dies, the backup waits `TIMINGS.reconnectGraceMs`, claims the client id as if it were the oldest possible connection,
@@ -108,6 +113,15 @@ interface Kick {
   readonly peer: number;
 }
 
+/** A host's CHECK, which waits for the thread that has the client's connection. */
+interface Probe {
+  readonly peer: number;
+  readonly host: number;
+  readonly checkId: number;
+}
+
+/** A kicked connection of this node may wait for a majority. An overdue claim gives it this much longer. */
+const EVICTION_WAIT_MS = 2 * TIMINGS.claimWaitMs;
 const ENTRIES_PER_TURN = 1_000;
 /** The age with which a will backup claims a client id, so that it loses to every real connection. */
 const LONG_AGO_MS = 1e12;
@@ -118,7 +132,9 @@ export class SessionDict {
   private waiting = new Map<number, PendingClaim>();
   private readonly evictions = new Map<string, Eviction>();
   private readonly kicks = new Map<number, Kick>();
+  private readonly probes = new Map<number, Probe>();
   private readonly send: Send;
+  private willChecks: WillChecks | undefined;
   private registrars: Registrars | undefined;
   private wills: OwnWills | undefined;
   private pendingWills: PendingWills | undefined;
@@ -150,6 +166,13 @@ export class SessionDict {
     const quota = new WillQuota(willBytesMax, clock, log);
     this.wills = new OwnWills(this.registrars, quota, key => this.onPublishedElsewhere(key));
     this.pendingWills = new PendingWills(publishers, this.send);
+    this.willChecks = new WillChecks({
+      self: cluster.self,
+      nowMs: () => clock.monotonicMs(),
+      isSilent: host => this.registrars!.isSilent(host),
+      ask: (host, claim, { key, connectedMs: value }) =>
+        this.registrars!.reply(host, { kind: MESSAGE.CHECK, key, claim, value }),
+    });
   }
 
   /** The number of client ids that have a connection on this node. */
@@ -165,6 +188,7 @@ export class SessionDict {
       waiting: waiting.size,
       evictions: evictions.size,
       kicks: kicks.size,
+      willChecks: (this.willChecks?.size ?? 0) + this.probes.size,
     };
     return {
       ...own,
@@ -176,18 +200,22 @@ export class SessionDict {
 
   // -- threads -----------------------------------------------------------------------------------------------
 
-  /** Handles a frame from an mqtt thread: DICT_CLAIM, DICT_RELEASE, or the REPLY to a kick or a will. */
+  /** Handles a frame from an mqtt thread: DICT_CLAIM, DICT_CHECK, DICT_RELEASE, or the REPLY to a kick, a probe or a will. */
   onFrame(peer: number, bytes: Uint8Array, start: number, end: number): void {
     const reader = this.reader.over(bytes, start + 1, end);
     const callId = reader.u32();
     const op = bytes[start];
     if (op === OP.REPLY) {
-      this.onPublished(callId, reader.u8() as Status);
+      const status = reader.u8() as Status;
+      this.onProbed(callId, status === STATUS.GONE);
+      this.onPublished(callId, status);
       this.onKickAnswered(callId);
     } else {
-      const { tenant, clientId, connection } = readOwnership(reader);
+      const ownership = readOwnership(reader);
+      const { tenant, clientId, connection, connectedMs } = ownership;
       const key = `${tenant}\0${clientId}`;
-      if (op === OP.DICT_CLAIM) this.claim(key, peer, connection, callId, readWill(reader));
+      if (op === OP.DICT_CLAIM) this.claim(key, peer, ownership, callId, readWill(reader));
+      else if (op === OP.DICT_CHECK) this.checkWill(key, connectedMs, peer, callId);
       else {
         const owner = this.entries.get(key);
         if (owner?.peer === peer && owner.connection === connection) this.release(key, owner);
@@ -196,23 +224,31 @@ export class SessionDict {
     this.registrars?.drainLocal();
   }
 
-  private claim(key: string, peer: number, connection: number, callId: number, will: string): void {
+  private claim(
+    key: string,
+    peer: number,
+    { connection, connectedMs }: Required<Ownership>,
+    callId: number,
+    will: string,
+  ): void {
     const { registrars } = this;
-    const sinceMs = registrars?.nowMs ?? 0;
+    const sinceMs = registrars?.sinceMsOf(connectedMs) ?? 0;
     const previous = this.entries.get(key);
+    if (registrars !== undefined && previous !== undefined && isNewer(previous.sinceMs, sinceMs))
+      return this.reply(peer, callId, STATUS.GONE);
     const owner = new Owner(peer, connection, ++this.lastClaim, sinceMs);
     if (this.cursor === undefined) this.entries = renewedMap(this.entries, owner.claim);
     this.waiting = renewedMap(this.waiting, owner.claim);
     this.entries.set(key, owner);
-    registrars?.onConnectedHere(key);
+    registrars?.onConnectedHere(key, sinceMs);
     this.wills?.set(key, will);
     if (previous !== undefined) this.displace(key, previous);
     const registrar = registrars?.registrarOf(key) ?? null;
     if (previous !== undefined && previous.registeredAt !== registrar)
       this.notify(key, previous, MESSAGE.RELEASE);
-    const awaitsRegistrar = registrar !== null && !registrars!.isSilent(registrar);
+    const awaitsRegistrar = registrar !== null && !registrars!.isSilent(registrar.host);
     this.grantOrQueue(
-      { key, owner, callId, dueMs: sinceMs + TIMINGS.claimWaitMs, awaitsRegistrar },
+      { key, owner, callId, dueMs: (registrars?.nowMs ?? 0) + TIMINGS.claimWaitMs, awaitsRegistrar },
       registrar,
     );
   }
@@ -231,20 +267,25 @@ export class SessionDict {
   }
 
   private answer(owner: Owner, callId: number, status: Status): void {
-    const { writer } = this;
     owner.isOpen = status === STATUS.OK;
-    if (owner.peer === WILL_PEER) {
-      this.pendingWills!.onClaimed(callId, status);
-      return;
-    }
-    writer.reset().u8(OP.REPLY).u32(callId).u8(status);
-    this.send(owner.peer, writer.bytes, 0, writer.length);
+    if (owner.peer === WILL_PEER) this.pendingWills!.onClaimed(callId, status);
+    else this.reply(owner.peer, callId, status);
+  }
+
+  private reply(peer: number, callId: number, status: Status): void {
+    const writer = this.writer.reset().u8(OP.REPLY).u32(callId).u8(status);
+    this.send(peer, writer.bytes, 0, writer.length);
   }
 
   /** Grants a waiting claim if neither the registrar nor a kicked connection holds it up any longer. */
-  private settle(owner: Owner): void {
+  private settle(owner: Owner, awaitsEviction = true): void {
     const waiting = this.waiting.get(owner.claim);
-    if (waiting === undefined || waiting.awaitsRegistrar || this.evictions.has(waiting.key)) return;
+    if (
+      waiting === undefined ||
+      waiting.awaitsRegistrar ||
+      (awaitsEviction && this.evictions.has(waiting.key))
+    )
+      return;
     this.waiting.delete(owner.claim);
     this.answer(owner, waiting.callId, STATUS.OK);
   }
@@ -310,6 +351,7 @@ export class SessionDict {
   peerLost(peer: number): void {
     for (const [key, owner] of this.entries) if (owner.peer === peer) this.release(key, owner);
     for (const [callId, kick] of [...this.kicks]) if (kick.peer === peer) this.onKickAnswered(callId);
+    for (const [callId, probe] of this.probes) if (probe.peer === peer) this.onProbed(callId, false);
     for (const callId of this.pendingWills?.callsTo(peer) ?? []) {
       this.onPublished(callId, STATUS.UNAVAILABLE);
       this.onKickAnswered(callId);
@@ -322,6 +364,7 @@ export class SessionDict {
   /** Sets the other hosts of the view that serve session-dict. It is called whenever they change. */
   hosts(others: readonly DictHost[]): void {
     this.registrars?.hosts(others);
+    this.willChecks?.hosts(others.filter(({ answersChecks }) => answersChecks).map(({ id }) => id));
   }
 
   /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
@@ -332,7 +375,8 @@ export class SessionDict {
   /** Leaves the cluster for good. From now on, claims are decided on this node alone. */
   part(): void {
     for (const owner of this.entries.values()) owner.registeredAt = null;
-    this.registrars = this.wills = undefined;
+    this.willChecks?.close();
+    this.registrars = this.wills = this.willChecks = undefined;
     for (const waiting of this.waiting.values()) {
       waiting.awaitsRegistrar = false;
       this.settle(waiting.owner);
@@ -354,6 +398,8 @@ export class SessionDict {
   }
 
   private onControlMessage(host: number, { kind, key, claim, value }: DictMessage): void {
+    if (kind === MESSAGE.CHECK) return this.probe(key, value, host, claim);
+    if (kind > MESSAGE.CHECK) return this.willChecks!.onAnswer(host, claim, kind === MESSAGE.SUPERSEDED);
     if (kind === MESSAGE.CLOSE) {
       this.close(key, claim, host, value);
       return;
@@ -386,6 +432,37 @@ export class SessionDict {
     this.registrars?.reply(host, { kind: MESSAGE.CLOSED, key: '', claim: closeId, value: 0 });
   }
 
+  // -- superseded wills --------------------------------------------------------------------------------------
+
+  private checkWill(key: string, connectedMs: number, peer: number, callId: number): void {
+    const done = (isSuperseded: boolean) => this.reply(peer, callId, isSuperseded ? STATUS.GONE : STATUS.OK);
+    if (this.willChecks === undefined) return done(false);
+    this.willChecks.add({ key, connectedMs, done });
+    this.registrars!.wake();
+  }
+
+  /** Handles CHECK. An owner may be waiting for this very will, and only its thread knows whether it has been accepted. */
+  private probe(key: string, connectedMs: number, host: number, checkId: number): void {
+    const owner = this.entries.get(key);
+    if (!owner?.isOpen || owner.peer === WILL_PEER) return this.answerCheck(host, checkId, false);
+    const callId = this.nextCall();
+    this.probes.set(callId, { peer: owner.peer, host, checkId });
+    const writer = this.writer.reset().u8(OP.DICT_PROBE).u32(callId).u32(owner.connection).u53(connectedMs);
+    this.send(owner.peer, writer.bytes, 0, writer.length);
+  }
+
+  private onProbed(callId: number, isSuperseded: boolean): void {
+    const probe = this.probes.get(callId);
+    if (probe === undefined) return;
+    this.probes.delete(callId);
+    this.answerCheck(probe.host, probe.checkId, isSuperseded);
+  }
+
+  private answerCheck(host: number, checkId: number, isSuperseded: boolean): void {
+    const kind = isSuperseded ? MESSAGE.SUPERSEDED : MESSAGE.NOT_SUPERSEDED;
+    this.registrars?.reply(host, { kind, key: '', claim: checkId, value: 0 });
+  }
+
   // -- wills of dead nodes -----------------------------------------------------------------------------------
 
   /**
@@ -401,7 +478,13 @@ export class SessionDict {
     this.entries.set(key, owner);
     const registrar = registrars.registrarOf(key);
     this.grantOrQueue(
-      { key, owner, callId, dueMs: Number.POSITIVE_INFINITY, awaitsRegistrar: registrar !== null },
+      {
+        key,
+        owner,
+        callId,
+        dueMs: registrars.nowMs + TIMINGS.refuseAfterMs,
+        awaitsRegistrar: registrar !== null,
+      },
       registrar,
     );
   }
@@ -447,6 +530,7 @@ export class SessionDict {
       this.claimForWill(key, message, isRetry),
     );
     if (isMore && count > 0) registrars.wake();
+    this.willChecks!.turn();
     registrars.drainLocal();
     registrars.flush();
   }
@@ -457,11 +541,13 @@ export class SessionDict {
     const { nowMs } = registrars;
     registrars.tick();
     this.wills!.tick();
+    this.willChecks!.tick();
     for (const waiting of this.waiting.values()) {
-      if (waiting.dueMs === Number.POSITIVE_INFINITY) continue;
+      // The claims of wills wait longer, so they are not in the order of their deadlines.
+      if (waiting.dueMs > nowMs && waiting.owner.peer === WILL_PEER) continue;
       if (waiting.dueMs > nowMs) break;
       waiting.awaitsRegistrar = false;
-      this.settle(waiting.owner);
+      this.settle(waiting.owner, nowMs < waiting.dueMs + EVICTION_WAIT_MS);
     }
     if (!this.isMoving) registrars.sweep(ENTRIES_PER_TURN);
     registrars.wake();

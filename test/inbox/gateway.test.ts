@@ -225,7 +225,11 @@ describe('a gateway without a replica', () => {
     const attachment = cluster.connect('ann', 't');
     const leader = cluster.leaderOf('ann');
     intercept(cluster, GATEWAY_MESSAGE.PUSH);
-    cluster.stores[leader].ask(1, OP.INBOX_ATTACH, attachRequest({ clientId: 'ann' }));
+    cluster.stores[leader].ask(
+      1,
+      OP.INBOX_ATTACH,
+      attachRequest({ clientId: 'ann', nowMs: cluster.gateway.nowMs }),
+    );
     cluster.settle();
     cluster.cutOff.add(leader);
     heal(cluster);
@@ -249,7 +253,30 @@ describe('a gateway without a replica', () => {
     const { status } = readAttachReply(cluster.reply(abandoned));
     cluster.pass(500);
     expect([...other.ranges.inbox.localSessions.attached.keys()]).toEqual([attachment]);
-    expect(status).toBe(STATUS.UNAVAILABLE);
+    expect(status).toBe(STATUS.GONE);
+  });
+
+  it.each([
+    ['refuses a late clean start although it knows of the newer attachment', 0, -2000, STATUS.GONE],
+    ['accepts a client whose last attachment lies in the future', 3_600_000, 0, STATUS.OK],
+  ])('%s', (_, firstMs, secondMs, status) => {
+    const cluster = new GatewayCluster();
+    const attach = (offsetMs: number) => {
+      const request = { clientId: 'ann', cleanStart: true, nowMs: cluster.gateway.nowMs + offsetMs };
+      return readAttachReply(cluster.call(OP.INBOX_ATTACH, attachRequest(request))).status;
+    };
+    expect([attach(firstMs), attach(secondMs)]).toEqual([STATUS.OK, status]);
+  });
+
+  it('accepts a connection that was held up while an older one attached', () => {
+    const cluster = new GatewayCluster();
+    const { gateway, stores } = cluster;
+    cluster.cutOff.add(GATEWAY);
+    const newer = gateway.ask(1, OP.INBOX_ATTACH, attachRequest({ clientId: 'ann', nowMs: gateway.nowMs }));
+    stores[0].ask(1, OP.INBOX_ATTACH, attachRequest({ clientId: 'ann', nowMs: gateway.nowMs - 900 }));
+    cluster.pass(2000);
+    cluster.cutOff.clear();
+    expect(readAttachReply(cluster.reply(newer))).toMatchObject({ status: STATUS.OK, sessionPresent: true });
   });
 
   it('takes no more than a window of messages while its thread reads none', { tags: 'long' }, () => {

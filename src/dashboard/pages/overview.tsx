@@ -32,6 +32,7 @@ const DROP_LABELS: Readonly<Record<string, string>> = {
   store_unavailable: 'Store unavailable (store_unavailable)',
   payload_format: 'Payload is not UTF-8 (payload_format)',
   delay_invalid: 'Invalid $delayed topic (delay_invalid)',
+  superseded: 'The client has a newer connection (superseded)',
   delay_unsupported: 'Delay needs the upgrade to finish (delay_unsupported)',
   link_congested: 'Link to a node congested (link_congested)',
 };

@@ -1,7 +1,15 @@
 import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
-import { NOT_ATTACHED, readAttach, readAttached, WILL, writeAttached } from '../../contract/inbox.js';
+import { isNewer } from '../../contract/fence.js';
+import {
+  type AttachRequest,
+  NOT_ATTACHED,
+  readAttach,
+  readAttached,
+  WILL,
+  writeAttached,
+} from '../../contract/inbox.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
@@ -11,7 +19,7 @@ import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/p
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
 import { type Client, InboxKeys, nameOf } from '../state/keys.js';
-import { ATTACH } from '../state/lifecycle.js';
+import { ATTACH, SEEN_ALL } from '../state/lifecycle.js';
 import type { Sessions } from '../state/sessions.js';
 import type { AttachmentNumbers } from './attachment-numbers.js';
 import type { Attachments, Connection } from './attachments.js';
@@ -36,8 +44,8 @@ export interface ClaimsContext {
 }
 
 /**
- * A superseded ATTACH older than this is not retried. Its client may have given up, and a retry would end the newer
- * session.
+ * Unless it is known to be the newer one, a superseded ATTACH older than this is not retried. Its client may have given
+ * up, and a retry would end the newer session.
  */
 const SUPERSEDED_RETRY_MS = 1000;
 /** A replica holds a READ.WILL_PUBLISHED until the gateway has repeated it. */
@@ -96,9 +104,14 @@ export class Claims {
     });
   }
 
-  private claim(peer: number, callId: number, client: Client, body: Uint8Array): void {
-    const { proposer, numbers, attachments, store } = this.context;
-    const newest = attachments.newestFor(client);
+  private claim(
+    peer: number,
+    callId: number,
+    client: Client,
+    body: Uint8Array,
+    newest = this.context.attachments.newestFor(client),
+  ): void {
+    const { proposer, numbers, store } = this.context;
     this.lastClaim = (this.lastClaim + 1) >>> 0;
     const command = this.command.reset().u8(INBOX_COMMAND.ATTACH);
     command.u53(store()).u53(proposer.incarnation).u32(this.lastClaim).u53(newest).raw(body);
@@ -121,18 +134,32 @@ export class Claims {
     const outcome = output.u8();
     if (outcome === ATTACH.DONE) return this.attached(peer, callId, request, output);
     if (peer === NO_CALLER) return;
-    if (outcome === ATTACH.SUPERSEDED) {
-      context.attachments.heard(request, output.u53());
-      if (context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS) context.reply(peer, callId, UNAVAILABLE);
-      else this.claim(peer, callId, request, body);
-      return;
-    }
+    if (outcome === ATTACH.SUPERSEDED) return this.superseded(peer, callId, request, body, output);
     const kept = Buffer.from(body);
     this.ask(peer, request, { kind: READ.WILL_PUBLISHED, body: kept }, answer =>
       answer === undefined
         ? context.reply(peer, callId, UNAVAILABLE)
         : this.claim(peer, callId, request, kept),
     );
+  }
+
+  /** Repeats or refuses an ATTACH that has met another connection's, by the rule of contract/fence.ts. */
+  private superseded(
+    peer: number,
+    callId: number,
+    request: AttachRequest,
+    body: Uint8Array,
+    output: ByteReader,
+  ): void {
+    const { context } = this;
+    context.attachments.heard(request, output.u53());
+    const otherMs = output.remaining > 0 ? output.u53() : request.nowMs;
+    const isLate = context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS;
+    // A time in the future shows that the cluster's time has gone back, which must not lock the client out.
+    if (isNewer(otherMs, context.nowMs()) && !isLate) this.claim(peer, callId, request, body, SEEN_ALL);
+    else if (isNewer(otherMs, request.nowMs)) context.reply(peer, callId, GONE);
+    else if (isLate && !isNewer(request.nowMs, otherMs)) context.reply(peer, callId, UNAVAILABLE);
+    else this.claim(peer, callId, request, body);
   }
 
   private attached(
@@ -192,6 +219,7 @@ export class Claims {
   }
 }
 
+const GONE = Uint8Array.of(STATUS.GONE);
 const UNAVAILABLE = Uint8Array.of(STATUS.UNAVAILABLE);
 const NOT_ATTACHED_REPLY = (() => {
   const writer = new ByteWriter(64).u8(STATUS.OK);

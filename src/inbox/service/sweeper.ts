@@ -241,7 +241,6 @@ export class Sweeper {
       OP.INBOX_WILL,
       body => body.text(will.tenant).raw(value.bytes, value.position, value.end),
       status => this.answered(will, deduplicationId, status),
-      Number.POSITIVE_INFINITY,
     );
   }
 

@@ -6,7 +6,7 @@ import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 const IN_FLIGHT_MAX = 256;
 /** The highest call id, after which the ids wrap around to 1. */
 const CALL_ID_MAX = 0xffff_ffff;
-/** A call fails after this many ticks, because a node of an older release ignores the requests that it does not know. */
+/** A call fails after this many ticks, and its sender repeats it. Receivers drop a repeat by its deduplication id. */
 const TICKS_MAX = 30;
 
 /** Receives the STATUS of a reply, or undefined if the thread is lost or has not answered in time. */
@@ -39,12 +39,12 @@ export class ThreadCalls {
   }
 
   /** Sends a request to the next thread. If that thread is being replaced, `peerLost` reports the loss. */
-  ask(op: Op, write: (body: ByteWriter) => unknown, done: CallDone, ticksMax = TICKS_MAX): void {
+  ask(op: Op, write: (body: ByteWriter) => unknown, done: CallDone): void {
     if (this.peers.length === 0) return done(undefined);
     this.lastPeer = (this.lastPeer + 1) % this.peers.length;
     this.lastCallId = (this.lastCallId % CALL_ID_MAX) + 1;
     const peer = this.peers[this.lastPeer]!;
-    this.calls.set(this.lastCallId, { peer, dueTick: this.ticks + ticksMax, done });
+    this.calls.set(this.lastCallId, { peer, dueTick: this.ticks + TICKS_MAX, done });
     write(this.out.begin(peer, op, this.lastCallId));
     this.out.end();
   }
@@ -54,7 +54,7 @@ export class ThreadCalls {
     const reply: CallDone = status =>
       this.out.reply(peer, callId, Uint8Array.of(status ?? STATUS.UNAVAILABLE));
     if (!this.hasRoom) return reply(undefined);
-    this.ask(op, writer => writer.raw(body.bytes, body.position, body.end), reply, Number.POSITIVE_INFINITY);
+    this.ask(op, writer => writer.raw(body.bytes, body.position, body.end), reply);
   }
 
   answered(peer: number, callId: number, status: Status): void {

@@ -3,6 +3,7 @@ import { readUtf8 } from '../../base/short-text.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
+import { isNewer } from '../../contract/fence.js';
 import {
   type AttachRequest,
   NOT_ATTACHED,
@@ -17,6 +18,7 @@ import { PHASE, readPlacement } from '../../contract/placement.js';
 import { readDeduplicationId } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
+import { FENCE_VERSION } from '../../kv/replicated/records.js';
 import { Garbage } from './garbage.js';
 import { DATA, type KeyKind, KIND, nameOf, OWED_FROM, type SessionAddress } from './keys.js';
 import type { PublisherDedup } from './publisher-dedup.js';
@@ -42,11 +44,14 @@ export const ATTACH = {
    */
   LATER: 1,
   /**
-   * Another connection has attached since this ATTACH was proposed. A caller that still waits must repeat it with the
-   * range's newest number, which follows as a u53.
+   * A newer connection has attached, or any other since this ATTACH was proposed. The range's newest number follows as a
+   * u53, with which the gateway may repeat the command, and then the session's u53 connectedMs if it has one.
    */
   SUPERSEDED: 2,
 } as const;
+
+/** An ATTACH that names this as the range's newest number is never superseded. */
+export const SEEN_ALL = Number.MAX_SAFE_INTEGER;
 
 /** A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. */
 export type SessionEnd = 'expired' | 'discarded' | 'disconnected';
@@ -94,8 +99,9 @@ export class SessionLifecycle {
       this.answer(output.u8(ATTACH.DONE), session, !session.isNew, writer);
       return;
     }
-    if (session !== undefined && session.lastAttachment > seen) {
+    if (session !== undefined && isSuperseded(session, seen, nowMs)) {
       output.u8(ATTACH.SUPERSEDED).u53(this.meta.newest);
+      if (session.connectedMs !== 0) output.u53(session.connectedMs);
       return;
     }
     if (session?.isAttached) this.lose(session, nowMs, writer);
@@ -118,6 +124,7 @@ export class SessionLifecycle {
     else this.resume(session, writer);
     const lastAttachment = this.meta.nextNumber();
     Object.assign(session, owner, { isNew: !isPresent, attachment: given ?? lastAttachment, lastAttachment });
+    if (this.meta.version >= FENCE_VERSION) session.connectedMs = nowMs;
     this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
     this.answer(output, session, isPresent, writer);
@@ -453,6 +460,10 @@ export function deduplicationIdOfWill(stored: Uint8Array): number {
   const reader = new ByteReader(stored);
   reader.text();
   return readMessage(reader, new Message()).publishedAtMs;
+}
+
+function isSuperseded(session: Session, seen: number, connectedMs: number): boolean {
+  return seen !== SEEN_ALL && (session.lastAttachment > seen || isNewer(session.connectedMs, connectedMs));
 }
 
 function isSame(session: Session, owner: Pick<Session, 'store' | 'storeIncarnation' | 'claim'>): boolean {

@@ -19,6 +19,8 @@ export class Session {
   attachment = 0;
   /** Rises each time a connection attaches to a session of this client. */
   lastAttachment = 0;
+  /** The time of the CONNECT that attached the session last, or 0 if its range was below version 9 then. */
+  connectedMs = 0;
   /** These three identify the ATTACH request: the store that proposed it, its incarnation, and its request counter. */
   store = 0;
   storeIncarnation = 0;
@@ -114,6 +116,7 @@ export class Session {
     this.queueBytes = reader.u53();
     if ((flags & IS_IMPORTED) !== 0) this.source = reader.u53();
     this.queueLimits = (flags & HAS_QUEUE_LIMITS) === 0 ? undefined : readQueueLimits(reader);
+    this.connectedMs = (flags & HAS_CONNECTED_MS) === 0 ? 0 : reader.u53();
     return this;
   }
 
@@ -124,6 +127,7 @@ export class Session {
         (this.isWillDeferred ? WILL_DEFERRED : 0) |
         (this.isStalled ? IS_STALLED : 0) |
         (this.hasGroupMessages ? HAS_GROUP_MESSAGES : 0) |
+        (this.connectedMs === 0 ? 0 : HAS_CONNECTED_MS) |
         (this.source === 0 ? 0 : IS_IMPORTED) |
         (this.queueLimits === undefined ? 0 : HAS_QUEUE_LIMITS),
     );
@@ -134,6 +138,7 @@ export class Session {
     writer.u32(this.queueMessages).u53(this.queueBytes);
     if (this.source !== 0) writer.u53(this.source);
     if (this.queueLimits !== undefined) writeQueueLimits(writer, this.queueLimits);
+    if (this.connectedMs !== 0) writer.u53(this.connectedMs);
   }
 }
 
@@ -142,6 +147,7 @@ const IS_NEW = 1;
 const HAS_WILL = 2;
 const WILL_DEFERRED = 4;
 const IS_IMPORTED = 8;
+const HAS_CONNECTED_MS = 16;
 const IS_STALLED = 64;
 const HAS_GROUP_MESSAGES = 32;
 const HAS_QUEUE_LIMITS = 128;

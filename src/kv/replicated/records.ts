@@ -58,5 +58,7 @@ export const DELAYED_VERSION = 8;
 export const BODIES_VERSION = 9;
 /** From this version on, a stored user may have a hash of another system (plugin/foreign-hashes.ts). */
 export const FOREIGN_HASHES_VERSION = 9;
+/** Sessions, and the topics of retained wills, name their newest connections (contract/fence.ts). */
+export const FENCE_VERSION = 9;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

@@ -12,6 +12,8 @@ import type { Peer } from './transport.js';
 export const TICKS_PER_ROUND = 10;
 /** The number of connections that are checked after one turn. It takes about as long as one message. */
 const SWEEP_SLICE = 32;
+/** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
+const SLOW_CONNECT_MS = 500;
 
 /**
  * The open connections of one shard, with the operations that visit all of them.
@@ -122,7 +124,10 @@ export class ConnectionTable {
     const { versions } = connection.access;
     if (session !== null && session.authVersions !== versions) recheck(session, versions);
     if (session === null) {
-      if (connection.connect?.waiter.cancel !== undefined) connection.onStillQueued(nowMs);
+      const isQueued = connection.connect?.waiter.cancel !== undefined;
+      if (connection.stopped && (isQueued || silentMs > SLOW_CONNECT_MS)) connection.watchForClose();
+      // The wait for a password check does not count against the client.
+      if (isQueued) connection.lastReceivedMs = nowMs;
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
     } else if (connection.isPaused) {
       connection.lastReceivedMs = nowMs; // Silence means nothing while reading is paused.

@@ -169,7 +169,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     const nowMs = this.shard.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.
     if (this.session !== null) this.lastReceivedMs = nowMs;
-    else if (this.stopped) this.peer.pause(); // `onStillQueued` has resumed the socket.
+    else if (this.stopped) this.peer.pause(); // `watchForClose` has resumed the socket.
     this.receivedBytes += end - start;
     const { inputPacer, counters } = this.shard;
     const publishedBefore = counters.values[BYTES_RECEIVED + PUBLISH]!;
@@ -538,12 +538,13 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   }
 
   /**
-   * Restarts the time-out of a client that waits for its password check. If the client has sent nothing after CONNECT,
-   * the socket is read until it does, so that a client that gives up is noticed and costs no hash.
+   * Reads the socket of a waiting CONNECT, so that a client that gives up is noticed, costs no hash and ends nothing.
+   * Returns false if the client has sent more: it may have published and left without waiting for the CONNACK.
    */
-  onStillQueued(nowMs: number): void {
-    this.lastReceivedMs = nowMs;
-    if (this.decoder.bufferedBytes === 0) this.peer?.resume();
+  watchForClose(): boolean {
+    if (this.decoder.bufferedBytes > 0) return false;
+    this.peer?.resume();
+    return true;
   }
 
   /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */

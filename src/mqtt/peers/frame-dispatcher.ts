@@ -66,6 +66,8 @@ export class FrameDispatcher {
         return this.router.shared.onOffer(peer, callId, reader);
       case OP.DICT_KICK:
         return this.onKick(peer, callId, reader);
+      case OP.DICT_PROBE:
+        return this.router.fence!.onProbe(peer, callId, reader);
       case OP.INBOX_WILL:
         return publishStoredWill(this.shard, peer, callId, reader);
       case OP.INBOX_RETURNED:

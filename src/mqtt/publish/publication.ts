@@ -1,5 +1,6 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { compacted, copyAll } from '../../base/word-copy.js';
+import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';
 import type { FrameStatuses } from '../../contract/remote.js';
@@ -108,6 +109,8 @@ export class Publication {
    * True for a will. No client resends it, so the store accepts it even if another connection has the session by then.
    */
   isWill = false;
+  /** In a cluster, the connection of a retained will, or of a retained message on the topic of that will. */
+  stamp: ConnectionStamp | null = null;
   /** The id of a stored will, a delayed or a returned message (contract/will.ts); 0 for all other messages. */
   deduplicationId = 0;
   /** For a message from another node, the publisher's `Source.sourceKey`. */

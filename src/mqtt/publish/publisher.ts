@@ -1,4 +1,5 @@
 import { STATUS } from '../../contract/contract.js';
+import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Origin } from '../../contract/origin.js';
 import type { Router } from '../routing/router.js';
 import type { Topic } from '../tenant.js';
@@ -26,6 +27,10 @@ export interface Source {
   readonly closesOnRefusal?: boolean;
   /** True if a message that is not retained counts as refused, at every QoS and whichever limit is the reason. */
   readonly insistsOnRetain?: boolean;
+  /** Returns the source's stamp if it has a retained will on this topic (contract/fence.ts). */
+  stampFor?(topic: Buffer): ConnectionStamp | null;
+  /** Called when the retained store knows a newer connection of the client, or has the will of this one. */
+  onSuperseded?(): void;
 }
 
 /**

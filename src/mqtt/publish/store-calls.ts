@@ -114,6 +114,11 @@ export class RetainCall extends AckCall {
    * is told only if a quota of its tenant is the reason.
    */
   override onReply(status: Status, body: ByteReader): void {
+    if (status === STATUS.GONE) {
+      countRefusal(this.router.counters, status);
+      this.publisher.onSuperseded?.();
+      return this.publisher.settle(this.publication);
+    }
     if (status === STATUS.LIMIT) {
       this.countRefusal(status);
       const quota = readExceededQuota(body);
@@ -130,16 +135,19 @@ export class RetainCall extends AckCall {
   }
 }
 
-/** The one call object for all retained QoS 0 messages. Their publishers do not wait, so it only counts refusals. */
+/** The call for retained QoS 0 messages, whose publishers do not wait. Those without a stamp share one object. */
 export class Qos0RetainCall implements Call {
   private readonly counters: CounterBlock;
+  private readonly publisher: Source | undefined;
 
-  constructor(counters: CounterBlock) {
+  constructor(counters: CounterBlock, publisher?: Source) {
     this.counters = counters;
+    this.publisher = publisher;
   }
 
   onReply(status: Status): void {
     if (status !== STATUS.OK) countRefusal(this.counters, status);
+    if (status === STATUS.GONE) this.publisher?.onSuperseded?.();
   }
 
   onLost(): void {
@@ -149,6 +157,7 @@ export class Qos0RetainCall implements Call {
 
 export function countRefusal(counters: CounterBlock, status: Status): void {
   if (status === STATUS.LIMIT) countLimitDrop(counters, 'retain_limit');
+  else if (status === STATUS.GONE) counters.values[DROPS + DROP.SUPERSEDED]! += 1;
   else counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += 1;
 }
 

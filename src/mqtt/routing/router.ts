@@ -12,7 +12,7 @@ import { OP, STATUS } from '../../contract/contract.js';
 import { WAITS } from '../../contract/inbox.js';
 import { writeAddressees, writeInsert } from '../../contract/inbox-messages.js';
 import { Message } from '../../contract/message.js';
-import { writeRetain } from '../../contract/retain.js';
+import { SET_BY, writeRetain } from '../../contract/retain.js';
 import { writePackets, writePublish } from '../../contract/shard.js';
 import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import { LevelHashes } from '../../topic/fingerprint.js';
@@ -28,6 +28,7 @@ import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { AckCall, DelayedCall, InsertCall, Qos0RetainCall, RetainCall } from '../publish/store-calls.js';
 import type { DropLog } from '../session/drop-log.js';
+import type { Fence } from '../session/fence.js';
 import type { DeduplicationIds, RetainWillStep } from '../session/will.js';
 import { type InboxTarget, Tenant, type Topic } from '../tenant.js';
 import { CacheLease } from './cache-lease.js';
@@ -70,6 +71,8 @@ export class Router {
   private readonly chosen: InboxTarget[] = [];
   /** Sends messages to other nodes. Null outside a cluster. */
   egress: Egress | null = null;
+  /** Null outside a cluster. */
+  fence: Fence | null = null;
   /** The number of messages that were sent to a store. */
   storeCalls = 0;
   /** The wills that were sent to the retained store and are not dispatched yet. The next flush takes them. */
@@ -231,9 +234,15 @@ export class Router {
     publication.dispatched = true;
     if (publication.retain && publication.deduplicationId === 0) this.setRetained(publication, publisher);
     // A marked message is never published again, so its insert waits until it is retained and transient receivers have
-    // it.
-    const isDeferred = publication.isBehind || (publication.markAttachment !== 0 && publication.waits > 0);
-    if (publication.qos > 0 && !topic.isReserved) this.insertAll(publication, spans, publisher, isDeferred);
+    // it. A retained will is queued only once the retained store has found that it is not superseded.
+    const isFenced = publication.isWill && publication.stamp !== null;
+    const isDeferred =
+      publication.isBehind ||
+      ((publication.markAttachment !== 0 || (isFenced && publication.deduplicationId === 0)) &&
+        publication.waits > 0);
+    const isRepeatedLater = isFenced && publication.failure === STATUS.NO_QUORUM;
+    if (publication.qos > 0 && !topic.isReserved && !isRepeatedLater)
+      this.insertAll(publication, spans, publisher, isDeferred);
     if (publication.receivers === 0 && !topic.isReserved && spans === null) {
       this.counters.values[DROPS + DROP.NO_RECEIVER]! += publication.count;
       this.monitor?.droppedFrom(publisher, publication, 'no_receiver');
@@ -358,13 +367,19 @@ export class Router {
   }
 
   private setRetained(publication: Publication, publisher: Source): void {
+    if (!publication.isWill) publication.stamp = publisher.stampFor?.(publication.topicBytes) ?? null;
+    else if (publication.stamp !== null) return this.fence!.retainWill(publication, publisher);
     if (publication.qos === 0 && publisher.insistsOnRetain !== true)
-      return this.sendRetained(publication, this.qos0RetainCall);
+      return this.sendRetained(
+        publication,
+        publication.stamp === null ? this.qos0RetainCall : new Qos0RetainCall(this.counters, publisher),
+      );
     publication.waits++;
     new RetainCall(this, publication, publisher).send();
   }
 
-  sendRetained(publication: Publication, call: Call): void {
+  sendRetained(publication: Publication, call: Call, setBy: number = SET_BY.CLIENT): void {
+    const { stamp } = publication;
     const { name, retainStore, account } = publication.topic!.tenant;
     const message = publication.toMessage(this.message);
     message.origin = null;
@@ -374,6 +389,7 @@ export class Router {
       message,
       publication.deduplicationId,
       account?.policy.quotas,
+      stamp === null ? undefined : { stamp, setBy, sentMs: this.wallMs() },
     );
     // The store must get this before this turn's other frames: a confirmed change of routes may trigger a retained lookup.
     this.caller.sendAhead(retainStore);

@@ -41,6 +41,7 @@ const NO_ATTRIBUTES = {};
 export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake {
   readonly connection: Connection;
   isOver = false;
+  connectedMs = 0;
   exchange: object | null = null;
   exchangeSteps = 0;
   readonly waiter: Waiter = { cancel: undefined };
@@ -103,7 +104,18 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
       return this.refuse(REASON.quotaExceeded, 'this node is short of memory');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
-    this.logIn();
+    this.connectedMs = shard.wallMs();
+    const unreadMs = this.isBridge ? 0 : (shard.router.fence?.unreadMs() ?? 0);
+    if (unreadMs === 0) this.logIn();
+    else this.logInAfterStall(unreadMs);
+  }
+
+  /** A CONNECT whose client may have left counts as older than all connections that were made during the stall. */
+  private logInAfterStall(unreadMs: number): void {
+    this.connection.shard.router.fence!.afterLookAt(this.connection, isVisible => {
+      if (!isVisible) this.connectedMs -= unreadMs;
+      if (!this.isOver) this.passGate();
+    });
   }
 
   passGate(): void {

@@ -111,7 +111,12 @@ function decideWill(
   // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
   if (isPutOff && !persists && !will.retain) return proceed(WILL.DISCARD);
   shard.willRights.judge(session, will, decision => {
-    if (decision) return proceed('publish');
+    const { stamp } = session;
+    if (decision && stamp === null) return proceed('publish');
+    if (decision)
+      return shard.router.fence!.checkWill(tenant.name, clientId, stamp!, isSuperseded =>
+        proceed(isSuperseded ? WILL.DISCARD : 'publish'),
+      );
     // The store repeats its request until the authorizer has answered.
     if (decision === null && persists) return proceed(WILL.KEEP);
     shard.willRights.countDropped(tenant.name, clientId, Buffer.from(will.topic));
@@ -126,6 +131,12 @@ function publishWill(session: Session, done: () => void): void {
   const publication = willToPublication(will!, shard.wallMs());
   shard.monitor?.published(tenant.name, session.clientId, publication, 'will');
   wrapIfDelayed(shard, tenant.name, publication, () => originOf(session.connection, session.identity, will!));
+  if (publication.retain) publication.stamp = session.stamp;
+  // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
+  if (publication.stamp !== null && session.inboxConsumer === null) {
+    session.publishWill(publication, () => undefined);
+    return done();
+  }
   // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
   session.publishWill(publication, () =>
     detachInbox(session, publication.failure === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),

@@ -1,4 +1,6 @@
+import type { ByteWriter } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
+import { type ConnectionStamp, writeConnectionStamp } from '../../contract/fence.js';
 import {
   type Attached,
   NOT_ATTACHED,
@@ -47,6 +49,8 @@ export interface OpeningHandshake {
   readonly connection: Connection;
   /** True once the handshake has ended, so that the opener must undo its work instead of continuing. */
   readonly isOver: boolean;
+  /** The cluster time at which the CONNECT arrived. */
+  readonly connectedMs: number;
   /** Takes the session when its routes are in effect. `owed` lists the sequence numbers whose PUBREL must be resent. */
   onSessionReady(session: Session, present: boolean, owed: readonly number[]): void;
   refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
@@ -62,6 +66,7 @@ export class SessionOpener {
   private readonly connection: Connection;
   private packet: ConnectPacket;
   private readonly identity: Identity;
+  private readonly stamp: ConnectionStamp | null;
   /** The will with its deduplication id if the inbox stores it, otherwise null. */
   private will: Will | null = null;
   /** True once the claim on the client id has been sent. */
@@ -82,6 +87,7 @@ export class SessionOpener {
     this.connection = handshake.connection;
     this.packet = packet;
     this.identity = identity;
+    this.stamp = this.connection.shard.router.fence?.stampOf(identity, handshake.connectedMs) ?? null;
   }
 
   /** Begins with the check that the client may publish its will. */
@@ -160,12 +166,17 @@ export class SessionOpener {
     // node.
     if (will !== null && this.expirySeconds === 0 && shard.router.egress !== null) {
       writeMessage(writer, willToStoredMessage(will));
-      writeWillOrigin(writer, originOf(this.connection, this.identity, will));
+      this.writeOrigin(writer, will);
     }
     shard.caller.send(shard.links.main);
   }
 
-  /** Handles a claim that failed because another connection claimed the client id before this one had obtained it. */
+  private writeOrigin(writer: ByteWriter, will: Will): void {
+    writeWillOrigin(writer, originOf(this.connection, this.identity, will));
+    if (this.stamp !== null) writeConnectionStamp(writer, this.stamp);
+  }
+
+  /** Handles a claim or an attachment that failed because the client has a newer connection. */
   private onSuperseded(): void {
     this.isAwaitingReply = false;
     if (this.handshake.isOver) this.releaseClaim();
@@ -174,7 +185,7 @@ export class SessionOpener {
 
   private get ownership(): Ownership {
     const { tenant, clientId } = this.identity;
-    return { tenant, clientId, connection: this.connection.id };
+    return { tenant, clientId, connection: this.connection.id, connectedMs: this.stamp?.connectedMs ?? 0 };
   }
 
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
@@ -209,6 +220,7 @@ export class SessionOpener {
     const call = callback(
       (status, body) => {
         if (status === STATUS.OK) this.onAttached(store, readAttached(body));
+        else if (status === STATUS.GONE) this.onSuperseded();
         else this.onStoreLost('the session cannot be stored now');
       },
       () => this.onStoreLost('the session store was restarted'),
@@ -217,7 +229,7 @@ export class SessionOpener {
     const hasWill = will !== null && expiry > 0;
     if (hasWill) this.will = { ...will, deduplicationId: shard.router.deduplicationIds.next() };
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
-    const nowMs = shard.wallMs();
+    const nowMs = this.stamp?.connectedMs ?? shard.wallMs();
     const writer = shard.caller.begin(OP.INBOX_ATTACH, call);
     writeAttach(writer, {
       tenant: identity.tenant,
@@ -229,7 +241,7 @@ export class SessionOpener {
     });
     if (hasWill) {
       writeWill(writer, will.delaySeconds, willToStoredMessage(this.will!));
-      writeWillOrigin(writer, originOf(connection, identity, will));
+      this.writeOrigin(writer, will);
     }
     shard.caller.send(store);
   }
@@ -257,6 +269,7 @@ export class SessionOpener {
     const session = new Kind(shard, connection, tenant, identity, packet.receiveMax);
     session.expirySeconds = this.expirySeconds;
     session.will = this.will ?? packet.will;
+    session.stamp = this.stamp;
     session.authMethod = packet.authenticationMethod;
     session.isBridge = packet.isBridge;
     restoreReceived(session, received);

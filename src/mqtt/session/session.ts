@@ -1,4 +1,5 @@
 import { STATUS } from '../../contract/contract.js';
+import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { AuthVersions } from '../auth/listener-access.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
@@ -43,6 +44,8 @@ export class Session extends Publisher {
   /** True if the client has announced itself as a bridge (`ConnectPacket.isBridge`). */
   isBridge = false;
   will: Will | null = null;
+  /** Null outside a cluster. */
+  stamp: ConnectionStamp | null = null;
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;
   inboxConsumer: InboxConsumer | null = null;
@@ -131,6 +134,16 @@ export class Session extends Publisher {
   whenDelivered(done: () => void): void {
     if (this.published === null && this.finalMessage === null) done();
     else this.whenDispatched(() => this.shard.flusher.thread(done));
+  }
+
+  stampFor(topic: Buffer): ConnectionStamp | null {
+    const { stamp, will } = this;
+    if (stamp === null || !will?.retain || Buffer.byteLength(will.topic) !== topic.length) return null;
+    return topic.toString() === will.topic ? stamp : null;
+  }
+
+  onSuperseded(): void {
+    this.connection.declaredDead();
   }
 
   override beginSteps(): void {

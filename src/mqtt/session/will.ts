@@ -2,6 +2,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
+import { SET_BY } from '../../contract/retain.js';
 import { WILL_ID_MIN } from '../../contract/will.js';
 import type { WillMessage } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
@@ -79,12 +80,15 @@ export class RetainWillStep extends Step {
 
   begin(): void {
     this.publisher.router.undispatchedWills.add(this);
-    this.publisher.router.sendRetained(this.publication, this);
+    this.publisher.router.sendRetained(this.publication, this, SET_BY.WILL);
   }
 
   onReply(status: Status, body: ByteReader): void {
     if (status !== STATUS.OK) countRefusal(this.publisher.router.counters, status);
-    if (status !== STATUS.OK && status !== STATUS.LIMIT) this.publication.refuse(failureOfWill(status, body));
+    // A superseded will has no topic, so it is finished without being dispatched.
+    if (status === STATUS.GONE) this.publication.topic = null;
+    else if (status !== STATUS.OK && status !== STATUS.LIMIT)
+      this.publication.refuse(failureOfWill(status, body));
     this.publisher.end(this);
   }
 

@@ -55,7 +55,10 @@ export class ClientIds implements ClusterPart, Closable {
       dict.tick();
     }, TICK_MS);
     const handlers = batchHandlers(batch => dict.receive(batch));
-    const attributes = { level: String(BATCH_VERSION), ...(publishers.length > 0 && { wills: 'yes' }) };
+    const attributes = {
+      level: String(BATCH_VERSION),
+      ...(publishers.length > 0 && { wills: 'yes', checks: 'yes' }),
+    };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));
     this.updateHosts();
   }
@@ -78,6 +81,7 @@ export class ClientIds implements ClusterPart, Closable {
       .map(({ host, announcement: { attributes } }) => ({
         id: host,
         takesWills: attributes.wills !== undefined,
+        answersChecks: attributes.checks !== undefined,
       }));
     this.streams?.keepOnly(others.map(({ id }) => id));
     this.dict.hosts(others);

@@ -176,7 +176,8 @@ export class StoredState {
       for (const [, value] of this.entriesOf(retained, tenant, KIND_TOPIC)) {
         const { topic } = readMessage(this.reader.over(value), message);
         // Skip `$SYS/` messages, because each node publishes its own again.
-        if (Buffer.compare(topic.subarray(0, SYS.length), SYS) !== 0) yield { tenant, message: value };
+        if (Buffer.compare(topic.subarray(0, SYS.length), SYS) !== 0)
+          yield { tenant, message: value.subarray(0, this.reader.position) };
       }
   }
 

@@ -1,0 +1,42 @@
+import type { ByteReader, ByteWriter } from '../base/bytes.js';
+
+/**
+ * The newest connection of a client id wins, and nothing of an older one takes effect after it.
+ *
+ * Normally session-dict ends the older connection before it lets the newer one in. It does not wait long for a node that
+ * is cut off or stands still, so the effects of a connection there can arrive late. Each effect therefore carries the
+ * cluster time of its CONNECT, and the place that applies it refuses it if it knows a newer connection.
+ *
+ * | effect | is refused by | which knows |
+ * | --- | --- | --- |
+ * | a takeover | session-dict/registrar.ts | the connection that owns the id |
+ * | an attachment, a Clean Start | inbox/state/lifecycle.ts | the connection that attached the session last |
+ * | the delivery of a will | session-dict/will-checks.ts | the connections of all nodes that answer |
+ * | a retained will, or another retained message on its topic | retain/fence.ts | the connection that set the topic last |
+ */
+export interface ConnectionStamp {
+  /** The cluster time at which the CONNECT arrived. */
+  readonly connectedMs: number;
+  /** A digest of the tenant and the client id. */
+  readonly client: number;
+  /** Distinguishes connections with equal times. */
+  readonly nonce: number;
+}
+
+/** The cluster times of two nodes differ by the delay between them (base/common-time.ts). */
+const SKEW_MS = 250;
+
+/** Returns true if a time is later than another by more than the clocks differ. Closer effects apply as they arrive. */
+export function isNewer(oneMs: number, otherMs: number): boolean {
+  return oneMs > otherMs + SKEW_MS;
+}
+
+export function writeConnectionStamp(writer: ByteWriter, stamp: ConnectionStamp): ByteWriter {
+  return writer.u53(stamp.connectedMs).u32(stamp.client).u32(stamp.nonce);
+}
+
+/** Returns null at the end of the bytes, because lone nodes and those of release 0.4.0 write no stamp. */
+export function readConnectionStamp(reader: ByteReader): ConnectionStamp | null {
+  if (reader.remaining === 0) return null;
+  return { connectedMs: reader.u53(), client: reader.u32(), nonce: reader.u32() };
+}

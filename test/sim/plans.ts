@@ -85,6 +85,13 @@ const SESSIONS: Plan = {
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };
 
+const DEVICES: Plan = {
+  variants: scenarios =>
+    scenarios.map(({ name }) => ({ scenario: name, seeds: 30, brief: { hosts: 3, forMs: 20_000 } })),
+  briefRuns: 1,
+  repeated: { scenario: 'device-faults', hosts: 3, forMs: 20_000, isLong: true },
+};
+
 const DISASTERS: Plan = {
   variants: () => [
     { scenario: 'disaster', seeds: 30 },
@@ -110,6 +117,7 @@ export const PLANS: Readonly<Record<string, Plan>> = {
   kv: KV,
   ranges: RANGES,
   sessions: SESSIONS,
+  devices: DEVICES,
   disasters: DISASTERS,
   interest: INTEREST,
 };

@@ -2,7 +2,7 @@ import type { Outcome } from './played.js';
 import type { ClusterSettings } from './underlay/world.js';
 
 export interface RunSettings extends ClusterSettings {
-  /** The simulated duration of a run. Only the suites `ranges`, `sessions` and `interest` read it. */
+  /** The simulated duration of a run. Only the suites `ranges`, `sessions`, `devices` and `interest` read it. */
   readonly forMs?: number;
 }
 

@@ -69,6 +69,9 @@ ${listOf(SUITES.ranges!)}
 The suite sessions plays MQTT clients with sessions, queues and retained messages on nodes that fail:
 ${listOf(SUITES.sessions!)}
 
+The suite devices plays whole nodes that are cut off or sick, and devices with wills that move between them:
+${listOf(SUITES.devices!)}
+
 The suite interest plays clients that subscribe and publish on several nodes, whose threads pause and restart:
 ${listOf(SUITES.interest!)}
 

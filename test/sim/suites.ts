@@ -1,4 +1,5 @@
 import { IDS_SCENARIOS, playIds } from './client-ids/scenarios.js';
+import { SUITE as DEVICES } from './devices/suite.js';
 import { SUITE as DISASTERS } from './disasters/suite.js';
 import { SUITE as INTEREST } from './interest/suite.js';
 import { SUITE as OVERLAY } from './overlay/suite.js';
@@ -15,6 +16,7 @@ export const SUITES: Readonly<Record<string, readonly Playable[]>> = {
   kv: KV,
   ranges: RANGES,
   sessions: SESSIONS,
+  devices: DEVICES,
   disasters: DISASTERS,
   interest: INTEREST,
   'client-ids': IDS_SCENARIOS.map(one => ({

@@ -1,0 +1,122 @@
+import { SERVICE } from '../../../src/kv/keys.js';
+import { LAN } from '../network.js';
+import type { RunSettings } from '../playable.js';
+import { type Outcome, played } from '../played.js';
+import { SeededRandom } from '../random.js';
+import type { Figure } from '../underlay/story.js';
+import { Device } from './device.js';
+import { DeviceWorld, type Repair } from './world.js';
+
+type Fault = (world: DeviceWorld) => Repair;
+
+const anyOf = ({ random, nodes }: DeviceWorld) => random.pick(nodes);
+const minorityOf = ({ random, nodes }: DeviceWorld) =>
+  random.sample(nodes, 1 + random.below(nodes.length >> 1));
+
+const cut: Fault = world => world.cut(minorityOf(world));
+const freeze: Fault = world => world.freeze(anyOf(world));
+const slowDisk: Fault = world => world.slowDisk(anyOf(world), world.random.pick([200, 500, 2000]));
+const tcpOnly: Fault = world => world.cut([anyOf(world)], undefined, { isCut: true, path: 'stream' });
+
+const oneWay: Fault = world => {
+  const some = minorityOf(world);
+  return world.random.chance(0.5)
+    ? world.block(some, world.others(some))
+    : world.block(world.others(some), some);
+};
+
+const singleLink: Fault = world => {
+  const [one, other] = world.random.sample(world.nodes, 2);
+  return world.cut([one!], [other!]);
+};
+
+const flapping: Fault = world => {
+  const [upMs, downMs] = [world.random.between(500, 4000), world.random.between(500, 8000)];
+  return world.cut(minorityOf(world), undefined, { flapping: { upMs, downMs, offsetMs: 0 } });
+};
+
+export const DEVICE_SCENARIOS = [
+  {
+    name: 'device-faults',
+    about: 'cuts, one-way cuts, single links, lost TCP, freezes, slow disks and flapping',
+    faults: [cut, oneWay, singleLink, tcpOnly, freeze, slowDisk, flapping],
+  },
+  { name: 'device-freezes', about: 'a node stands still while its devices move to others', faults: [freeze] },
+  {
+    name: 'device-cuts',
+    about: 'a minority is cut off, which may hold the majority of a range',
+    faults: [cut],
+  },
+];
+
+const DEVICES = 12;
+const FAULTS_MS = 40_000;
+const SERVED_MS = 15_000;
+/** The keep-alive of a dead device ends, and its will is published, within this time after all others are served. */
+const TRUE_MS = 15_000;
+/** Late effects get this long to make a true state false again. */
+const WATCHED_MS = 10_000;
+
+export function playDevices(
+  { faults }: { readonly faults: readonly Fault[] },
+  { seed, hosts, forMs = FAULTS_MS }: RunSettings,
+  follow?: (line: string) => void,
+): Outcome {
+  const random = new SeededRandom(seed).fork('settings');
+  const world = new DeviceWorld(seed, hosts || random.pick([3, 5]), random.pick([LAN.delayMs, 15]));
+  world.time.trace.follow = follow;
+  return played(world.time, () => live(world.form(), faults, forMs));
+}
+
+function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): readonly Figure[] {
+  const { time, random } = world;
+  const devices = Array.from(
+    { length: DEVICES },
+    (_, at) => new Device(world, `${at}-${at % 2 ? 'kept' : 'clean'}`, at % 2 === 1),
+  );
+  if (random.chance(0.7)) world.split(SERVICE.SESSIONS, '4');
+  if (random.chance(0.3)) world.split(SERVICE.RETAINED, 'state/6');
+  world.until(() => unserved(devices, 0), SERVED_MS);
+  for (const device of devices) {
+    for (let moves = random.below(4); moves > 0; moves--)
+      time.after(random.between(0, forMs), () => device.leave('moves'));
+    if (random.chance(0.3)) time.after(random.between(0, forMs), () => device.die());
+  }
+  const healMs = time.nowMs + forMs;
+  while (healMs - time.nowMs > 1) {
+    time.run(random.between(0, Math.min(5000, (healMs - time.nowMs) / 2)));
+    const repair = random.pick(faults)(world);
+    time.run(
+      Math.min(random.pick([2000, 5000, 12_000, 25_000]) * random.between(0.8, 1.2), healMs - time.nowMs),
+    );
+    repair();
+  }
+  const servedMs = world.until(() => unserved(devices, healMs), SERVED_MS);
+  world.until(() => untrue(world, devices), TRUE_MS);
+  time.run(WATCHED_MS);
+  world.until(() => untrue(world, devices), TRUE_MS);
+  return [
+    { what: 'connections', text: String(devices.reduce((sum, { connections }) => sum + connections, 0)) },
+    { what: 'served after', text: `${(servedMs / 1000).toFixed(1)} s` },
+  ];
+}
+
+function unserved(devices: readonly Device[], sinceMs: number): string | undefined {
+  const device = devices.find(
+    ({ isDead, isAnnounced, echoedMs }) => !isDead && (!isAnnounced || echoedMs <= sinceMs),
+  );
+  return device && `everybody is served: ${device.id} still waits`;
+}
+
+function untrue(world: DeviceWorld, devices: readonly Device[]): string | undefined {
+  for (const { id, topic, isDead, connections, missing } of devices) {
+    const isTrue = (state: string) =>
+      isDead ? state.startsWith('offline') : state === `online ${connections}`;
+    const wrong = world.retained(topic).find(state => !isTrue(state));
+    if (wrong !== undefined)
+      return `the retained state is true: ${id} is "${wrong}", and its connection ${connections} is ${isDead ? 'dead' : 'open'}`;
+    if (!isDead && missing !== undefined)
+      return `sessions lose nothing: ${id} lacks its echo of ${missing} ms`;
+  }
+  return undefined;
+}

@@ -104,6 +104,7 @@ export const DROP = {
   DELAY_INVALID: 13,
   DELAY_UNSUPPORTED: 14,
   SUPERSEDED: 15,
+  LINK_LOST: 16,
 } as const;
 export type Drop = (typeof DROP)[keyof typeof DROP];
 
@@ -172,6 +173,12 @@ export const DISCONNECTS = counter('disconnects_total', 'Connections ended.', {
   name: 'by',
   values: ['client', 'server', 'network', 'takeover'],
 });
+export const UNSERVED = { REFUSED: 0, UNREACHED: 1, GAP: 2 } as const;
+export const UNSERVED_CLIENTS = counter(
+  'unserved_clients_total',
+  'Clients refused because their session could not be stored, or disconnected because their range was not reached or they may have missed messages.',
+  reasons(UNSERVED),
+);
 export const TAKEOVERS = counter(
   'session_takeovers_total',
   'Connections replaced by one with the same client id.',

@@ -192,6 +192,10 @@ const cluster = z.strictObject({
     30_000,
     'time to wait for a direct answer before other hosts are asked to probe',
   ),
+  disconnectUnserved: flag(
+    true,
+    'disconnect the QoS 1 and 2 subscribers that this node cannot serve, or that have missed messages, because it is or was cut off',
+  ),
   seedRetryMsMax: whole(
     30_000,
     100,

@@ -25,6 +25,7 @@ export const DROP_TEXTS = {
   plugin_refused: 'the plugin refuses the message',
   plugin_failed: 'the plugin has failed on the message',
   link_congested: 'the link to another node is congested, so the subscribers there miss the message',
+  link_lost: 'the link to another node was given up, so the subscribers there may miss the message',
 } as const;
 
 export type DropReason = keyof typeof DROP_TEXTS;

@@ -294,6 +294,16 @@ export class HostPublish {
   }
 }
 
+/** Returns the number of messages in a HOST_PUBLISH, or 0 if the frame asks for a reply. */
+export function countWithoutReply(bytes: Uint8Array, start: number, end: number): number {
+  const frame = new HostPublish();
+  if (u32(bytes, start + 1) !== 0 || !frame.read(bytes, start, end)) return 0;
+  if (!frame.hasPackets) return 1;
+  let count = 0;
+  for (let at = frame.packetStart; at >= 0 && at < end; at = frame.readPacket(bytes, at, end)) count++;
+  return count;
+}
+
 function u16(bytes: Uint8Array, at: number): number {
   return bytes[at]! | (bytes[at + 1]! << 8);
 }

@@ -69,6 +69,10 @@ export interface BrokenLink {
   readonly from: string;
   /** The name of the other node. */
   readonly host: string;
+  /** The other end's id on links (`linkIdOf`). */
+  readonly id: number;
+  /** True once the link has made no progress for so long that an mqtt thread drops its messages. */
+  readonly isStalled: boolean;
   /** The wall-clock time at which the link went down, in milliseconds. */
   readonly sinceMs: number;
   /** The system's error message, or '' if no connection has been attempted yet. */

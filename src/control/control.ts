@@ -64,6 +64,8 @@ export interface Hooks {
   readonly unready?: string | undefined;
   /** A problem that `/readyz` names although the node stays ready. */
   readonly fault?: string | undefined;
+  /** The reason why the node cannot serve stored sessions, for `/readyz?strict=1`. */
+  readonly unserved?: string | undefined;
 }
 
 /** The node as a feature sees it. */
@@ -165,7 +167,7 @@ export class Features implements Closable {
     for (const hooks of this.hooks) hooks[hook]?.();
   }
 
-  reasons(kind: 'unready' | 'fault'): string[] {
+  reasons(kind: 'unready' | 'fault' | 'unserved'): string[] {
     return this.hooks.flatMap(hooks => hooks[kind] ?? []);
   }
 

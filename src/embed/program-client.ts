@@ -28,6 +28,7 @@ export class ProgramClient implements Peer {
   readonly remotePort = 0;
   readonly certificate = undefined;
   readonly admitted = true;
+  readonly isProgram = true;
   readonly pendingBytes = 0;
   private readonly handler: PeerHandler;
   private readonly parser = parser(VERSION);

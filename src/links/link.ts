@@ -10,6 +10,10 @@ const OWED_BYTES_MIN = 4096;
 const BACKLOG_BYTES_MAX = 256 * 1024 * 1024;
 /** A heartbeat is sent after this many ticks without a write. */
 const HEARTBEAT_TICKS = 5;
+/** A connected peer may be pushing back on purpose, so it has this many times as long to make progress. */
+const CONNECTED_FACTOR = 3;
+/** Only whole frames are acknowledged, so a large one gets the time that it takes at about 1 Mbit/s. */
+const BYTES_PER_TICK_MIN = 12_500;
 
 /** A byte stream to and from one remote thread. `io/` and the simulator implement it. */
 export interface Connection {
@@ -64,6 +68,8 @@ export class Link implements FrameSink {
   silentTicks = 0;
   /** Ticks in which it was congested and nothing was acknowledged. */
   stuckTicks = 0;
+  /** Ticks since anything was acknowledged. Heartbeats are acknowledged too, so this stays low on an idle link. */
+  unacknowledgedTicks = 0;
   /** The id of the last frame among all links of the thread, for `extend`. It is 0 if the last frame is an ACK. */
   lastFrame = 0;
   private readonly owner: LinkOwner;
@@ -73,6 +79,7 @@ export class Link implements FrameSink {
   private largestBytes = 0;
   private quietTicks = 0;
   private stuckAt = 0;
+  private acknowledgedAtTick = 0;
   private readonly ack = Buffer.alloc(8);
 
   constructor(owner: LinkOwner, peer: number, incarnation: number, frameVersion: number, bytesMax: number) {
@@ -145,6 +152,7 @@ export class Link implements FrameSink {
     this.isBlocked = false;
     this.silentTicks = this.quietTicks = 0;
     this.outgoing.rewind(taken);
+    if (this.outgoing.end === 0) this.unacknowledgedTicks = 0;
     this.incoming.begin(announced);
     if (this.isHeld) connection.pause();
     this.checkDrained();
@@ -206,8 +214,10 @@ export class Link implements FrameSink {
 
   /** Advances the timers by one tick. Ticks are counted, not measured, so a stall of this thread causes no time-out. */
   tick(): void {
+    const { acknowledged } = this.outgoing;
+    this.unacknowledgedTicks = acknowledged === this.acknowledgedAtTick ? this.unacknowledgedTicks + 1 : 0;
+    this.acknowledgedAtTick = acknowledged;
     if (this.congested) {
-      const { acknowledged } = this.outgoing;
       if (acknowledged === this.stuckAt) this.stuckTicks++;
       else this.stuckTicks = 0;
       this.stuckAt = acknowledged;
@@ -219,6 +229,13 @@ export class Link implements FrameSink {
       this.appendAck();
       if (!this.isDirty) this.owner.onDirty(this);
     } else if (this.outgoing.pendingBytes === 0) this.outgoing.releaseIfIdle();
+  }
+
+  /** Returns whether the link has made no progress for too long. `ticksMax` applies while it has no connection. */
+  isStalled(ticksMax: number): boolean {
+    if (this.connection === null) return this.unacknowledgedTicks > ticksMax;
+    const frameTicks = Math.min(this.largestBytes, this.outgoing.pendingBytes) / BYTES_PER_TICK_MIN;
+    return this.unacknowledgedTicks > ticksMax * CONNECTED_FACTOR + frameTicks;
   }
 
   /** Closes the connection. The opener will make a new one. */

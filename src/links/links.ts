@@ -49,7 +49,7 @@ import { SlabPool } from './outgoing.js';
  *   loses nothing, because unacknowledged frames are sent again on the next one.
  * - `onReset(peer)` means that the remote thread was replaced or had given up the link. Unanswered frames may or may
  *   not have been handled. Frames sent from now on arrive in order.
- * - `onLost(peer)` means that the host has left the list for good. No more frames arrive, and `send` refuses.
+ * - `onLost(peer)` means that `send` refuses: the host has left the list for good, or its link has stalled.
  * - Nothing is dropped silently. A link above its limit is `congested`, and `onDrained` follows. If the user keeps
  *   sending up to 256 MiB, the link is given up and both ends get `onReset`.
  * - The handler is called when bytes arrive, from `tick` and from `hosts`, but never from within `send` or `flush`.
@@ -66,6 +66,11 @@ import { SlabPool } from './outgoing.js';
  * resumes. A connection that is silent for {@link SILENT_TICKS} is closed and reopened, because after a partition TCP
  * would retransmit only after its exponential back-off.
  *
+ * **Stalls.** A link has stalled when nothing was acknowledged for {@link STALL_TICKS}, or for three times as long if the
+ * peer still sends heartbeats. An mqtt thread then gives the peer up, so that no publisher waits for it: the link takes no
+ * frames until it makes progress again, and is discarded if it has no connection. Match and store threads have
+ * time-outs of their own, and keep their links.
+ *
  * **Limits.** The links of a thread share `bytesMax` in equal parts, between {@link LINK_BYTES_MIN} and
  * {@link LINK_BYTES_MAX} each, so a slow node cannot starve the others. At most 256 connections may be waiting for
  * their greeting, each for five seconds and with at most 514 bytes (callers.ts).
@@ -79,6 +84,8 @@ import { SlabPool } from './outgoing.js';
 const LINK_BYTES_MAX = 4 * 1024 * 1024;
 const LINK_BYTES_MIN = 64 * 1024;
 const SILENT_TICKS = 30;
+/** The membership protocol needs about as long to declare a host dead. */
+export const STALL_TICKS = 80;
 /** The time-out for opening a connection. TCP repeats its SYN after one second, so a longer wait gains little. */
 const OPENING_TICKS = 20;
 const RETRY_TICKS_MAX = 10;
@@ -89,12 +96,14 @@ const REFUSAL_LOG_TICKS = 100;
 export interface LinkSetHandler {
   /** One frame; `bytes` from `start` to `end` are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void;
-  /** The peer's process has left the view for good. */
+  /** The peer's process has left the view for good, or was given up until its link makes progress again. */
   onLost(peer: number): void;
   /** The peer's thread was replaced or has given up the link. Unanswered frames may be lost. */
   onReset(peer: number): void;
   /** The link is below its limit again. */
   onDrained(peer: number): void;
+  /** Receives each unacknowledged frame of a discarded link that this thread had opened. It must not send. */
+  onDiscarded?(bytes: Buffer, start: number, end: number): void;
 }
 
 /** Opens connections. `io/` and the simulator implement it. */
@@ -116,12 +125,17 @@ export interface LinkSetOptions {
   readonly schedule: () => void;
   /** The number of unacknowledged bytes that all links of this thread may hold together. */
   readonly bytesMax: number;
+  /** The default is {@link STALL_TICKS}. */
+  readonly stallTicks?: number;
 }
 
 /** The state of this thread's link to one other node, for `cluster doctor`. */
 export interface LinkState {
   readonly host: string;
+  readonly id: number;
+  /** True if the link has a connection and has not stalled. */
   readonly isUp: boolean;
+  readonly isStalled: boolean;
   /** How long the link has been in this state, in milliseconds. */
   readonly forMs: number;
   /** Why the link is down, such as a system error code. Empty while it is up or has never been tried. */
@@ -141,6 +155,7 @@ class Host {
   failures = 0;
   sinceMs: number;
   why = '';
+  isStalled = false;
 
   constructor(number: number, own: Link, nowMs: number) {
     this.number = number;
@@ -193,7 +208,10 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
       host.remote = remote;
       host.own.frameVersion = Math.min(FRAME_VERSION, remote.frameVersion);
       host.own.bytesMax = this.linkBytesMax;
-      if (isMoved) host.retryTicks = host.failures = 0;
+      if (isMoved) {
+        host.retryTicks = host.failures = host.own.unacknowledgedTicks = 0;
+        this.resume(host);
+      }
       this.open(host);
     }
     this.callers.retry();
@@ -235,11 +253,16 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   private lose(host: Host): void {
     this.byNumber.delete(host.number);
     host.opener?.drop();
-    host.own.close();
+    this.discard(host.own);
     const peers = new Set([host.own.peer]);
     for (const { peer } of this.callers.lose(host.number)) peers.add(peer);
     for (const peer of peers) this.byPeer.delete(peer);
     for (const peer of peers) this.handler.onLost(peer);
+  }
+
+  private discard(link: Link): void {
+    link.outgoing.forEachPending((bytes, start, end) => this.handler.onDiscarded?.(bytes, start, end));
+    link.close();
   }
 
   // -- the user's frames -------------------------------------------------------------------------------------
@@ -286,6 +309,11 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   isUp(peer: number): boolean {
     const link = this.byPeer.get(peer);
     return link !== undefined && link.connection !== null;
+  }
+
+  /** Returns whether the link that this thread opens to the peer has made no progress for seconds. */
+  isStalled(peer: number): boolean {
+    return this.byNumber.get(peer - HOST_PEER)?.isStalled === true;
   }
 
   /** Returns whether the link to this peer is over its limit. If so, `onDrained` will be called. */
@@ -379,6 +407,7 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
       return null;
     }
     own.otherIncarnation = welcome.incarnation;
+    if (own.outgoing.end === 0) this.resume(host);
     if (host.why !== '')
       this.options.env.log.info({ host: host.remote?.name }, 'the link to another node is up again');
     host.sinceMs = this.options.env.clock.monotonicMs();
@@ -393,8 +422,9 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
     const { own } = host;
     host.opener?.drop();
     host.opener = null;
-    own.close();
+    this.discard(own);
     host.own = this.ownLink(own.peer, own.frameVersion);
+    if (this.isGivenUp(host)) this.byPeer.delete(own.peer);
     host.retryTicks = 1;
     this.onReset(own);
   }
@@ -444,13 +474,43 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   private tickHost(host: Host): void {
     const { own, opener } = host;
     own.tick();
-    if (own.isOverfull) return this.renew(host);
+    this.checkProgress(host);
+    const isAbandoned = this.isGivenUp(host) && own.connection === null && own.outgoing.end > 0;
+    if (own.isOverfull || isAbandoned) return this.renew(host);
     if (opener === null) {
       if (host.retryTicks > 0) host.retryTicks--;
       this.open(host);
     } else if (opener.link === null) {
       if (++opener.ticks > OPENING_TICKS) opener.fail('no answer');
     } else if (own.silentTicks > SILENT_TICKS) opener.fail('it has fallen silent');
+  }
+
+  private checkProgress(host: Host): void {
+    const { own, remote } = host;
+    const { env, stallTicks = STALL_TICKS } = this.options;
+    if (own.unacknowledgedTicks === 0) this.resume(host);
+    if (host.isStalled || remote === null || !own.isStalled(stallTicks)) return;
+    // A node without a thread of this role needs no link.
+    if (portOf(remote, this.shard) === 0 && own.outgoing.end === 0) return;
+    host.isStalled = true;
+    if (own.connection !== null) host.sinceMs = env.clock.monotonicMs();
+    if (!this.isGivenUp(host)) return;
+    env.log.warn(
+      { host: remote.name },
+      'a link to another node makes no progress: live messages for that node are dropped until it does',
+    );
+    this.byPeer.delete(own.peer);
+    this.handler.onLost(own.peer);
+  }
+
+  private isGivenUp({ isStalled }: Host): boolean {
+    return isStalled && this.shard >= 0;
+  }
+
+  private resume(host: Host): void {
+    if (!host.isStalled) return;
+    host.isStalled = false;
+    this.byPeer.set(host.own.peer, host.own);
   }
 
   private count(): void {
@@ -472,11 +532,19 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   states(): LinkState[] {
     const states: LinkState[] = [];
     const nowMs = this.options.env.clock.monotonicMs();
-    for (const { remote, own, sinceMs, why } of this.byNumber.values()) {
+    for (const { remote, own, sinceMs, why, isStalled } of this.byNumber.values()) {
       if (remote === null || portOf(remote, this.shard) === 0) continue;
       const { pendingBytes } = own.outgoing;
-      const isUp = own.connection !== null;
-      states.push({ host: remote.name, isUp, forMs: nowMs - sinceMs, why, pendingBytes });
+      const isConnected = own.connection !== null;
+      states.push({
+        host: remote.name,
+        id: remote.id,
+        isUp: isConnected && !isStalled,
+        isStalled,
+        forMs: nowMs - sinceMs,
+        why: isConnected && isStalled ? 'it is connected, but reads nothing' : why,
+        pendingBytes,
+      });
     }
     return states;
   }

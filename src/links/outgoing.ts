@@ -1,6 +1,6 @@
 import { assert } from '../base/assert.js';
 import { viewOf, WordCopy } from '../base/word-copy.js';
-import { HEADER_BYTES, writeHeader, writeLength } from './frames.js';
+import { HEADER_BYTES, KIND, kindAt, lengthAt, writeHeader, writeLength } from './frames.js';
 
 const SLAB_BYTES = 64 * 1024;
 /** Slabs that a thread keeps for its next frames: 4 MiB. */
@@ -163,6 +163,17 @@ export class Outgoing {
     if (only === undefined || this.acknowledged !== this.end) return;
     this.pool.give(only.bytes);
     this.slabs.length = this.writing = 0;
+  }
+
+  /** Calls `visit` with the body of each of the user's frames that is not acknowledged. */
+  forEachPending(visit: (bytes: Buffer, start: number, end: number) => void): void {
+    for (const { bytes, begin, used } of this.slabs)
+      for (let at = 0; at < used; ) {
+        const end = at + HEADER_BYTES + lengthAt(bytes, at);
+        if (begin + end > this.acknowledged && kindAt(bytes, at) === KIND.DATA)
+          visit(bytes, at + HEADER_BYTES, end);
+        at = end;
+      }
   }
 
   /** Discards all pending frames. */

@@ -32,6 +32,7 @@ import { Flusher } from './peers/flusher.js';
 import { FrameDispatcher } from './peers/frame-dispatcher.js';
 import { Ingress } from './peers/ingress.js';
 import { JoinedWire } from './peers/remote.js';
+import { STORE_LOSS } from './peers/store-loss.js';
 import type { Links, StorePeers } from './peers/thread-peers.js';
 import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Publication } from './publish/publication.js';
@@ -393,7 +394,7 @@ export class Shard {
   peerLost(peer: number): void {
     if (peer === this.links.routesPeer) this.router.routesReplaced();
     this.caller.peerLost(peer);
-    this.inboxConsumers.disconnectWhere(({ store }) => store === peer);
+    this.inboxConsumers.disconnectWhere(({ store }) => store === peer, STORE_LOSS.RESTARTED);
     if (peer === this.links.main) this.connections.closeAll();
     this.onDrained();
     this.endTurn();
@@ -402,7 +403,10 @@ export class Shard {
   /** Applies a new assignment of tenants to store threads, and disconnects the persistent sessions that moved. */
   onTenantsMoved(places: StorePeers): void {
     this.router.onTenantsMoved(places);
-    this.inboxConsumers.disconnectWhere(({ store, session }) => store !== session.tenant.store);
+    this.inboxConsumers.disconnectWhere(
+      ({ store, session }) => store !== session.tenant.store,
+      STORE_LOSS.MOVED,
+    );
     this.endTurn();
   }
 

@@ -478,10 +478,10 @@ class Node {
       ...listenerMetrics(this.listeners, this.config),
       ...(await this.control.features.metrics()),
     ];
-    return openMetricsServer({ host, port, threads, status: () => this.status(), more });
+    return openMetricsServer({ host, port, threads, status: isStrict => this.status(isStrict), more });
   }
 
-  private status(): NodeStatus {
+  private status(isStrict = false): NodeStatus {
     const reasons = [...this.down].map(name => `thread ${name} is down`);
     const healthy = ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
@@ -490,6 +490,7 @@ class Node {
     const yielded = cluster?.yielded;
     if (yielded !== undefined) reasons.push(`${yielded.what} ${yielded.remedy}`);
     reasons.push(...features.reasons('unready'));
+    if (isStrict) reasons.push(...features.reasons('unserved'));
     const ready = reasons.length === 0;
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
     for (const fault of [this.disk?.fault(), this.noQuorumReason, ...features.reasons('fault')])

@@ -31,6 +31,7 @@ import { monitorFeature } from './monitor/feature.js';
 import { placesFeature } from './places/feature.js';
 import { queuesFeature } from './queues/feature.js';
 import { recordsFeature } from './records/feature.js';
+import { servingFeature } from './serving/feature.js';
 import { storageFeature } from './storage/feature.js';
 import { tenantsFeature } from './tenants/feature.js';
 import { ticketsFeature } from './tickets/feature.js';
@@ -43,6 +44,7 @@ import { tracesFeature } from './traces/feature.js';
 export const FEATURES = [
   healthFeature,
   membersFeature,
+  servingFeature,
   maintenanceFeature,
   recordsFeature,
   storageFeature,

@@ -6,6 +6,7 @@ import { monitorInThread } from './monitor/thread.js';
 import { placesInThread } from './places/thread.js';
 import { queuesInThread } from './queues/thread.js';
 import { recordsInThread } from './records/thread.js';
+import { servingInThread } from './serving/thread.js';
 import { tenantsInThread } from './tenants/thread.js';
 import { ticketsInThread } from './tickets/thread.js';
 import { tracesInThread } from './traces/thread.js';
@@ -19,6 +20,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   placesInThread,
   queuesInThread,
   recordsInThread,
+  servingInThread,
   tenantsInThread,
   ticketsInThread,
   tracesInThread,

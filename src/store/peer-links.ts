@@ -67,10 +67,16 @@ export class StoreWire implements WriteBarrierWire {
     this.send(peer);
   };
 
+  /** Returns whether the link to a store of another node is connected. */
+  reaches(store: number): boolean {
+    const { linkSet, linkIdOf } = this.options;
+    return linkSet.isUp(this.peerOfLinkId.get(linkIdOf(store)) ?? 0);
+  }
+
   // -- Write barriers ------------------------------------------------------------------------------------------
 
   peers(): Iterable<number> {
-    return this.firstPeers;
+    return this.firstPeers.filter(peer => !this.options.linkSet.isStalled(peer));
   }
 
   ask(peer: number, round: number): void {

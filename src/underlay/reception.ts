@@ -181,15 +181,26 @@ export class Reception {
     return this.sender;
   }
 
-  private hear(member: Member, { wallMs, incarnation, claim }: Packet, nowMs: number): void {
+  private hear(member: Member, { from, wallMs, incarnation, claim, messages }: Packet, nowMs: number): void {
     const { suspicion } = member;
     member.store = claim?.store ?? 0;
     if (suspicion !== null && incarnation <= suspicion.incarnation) this.parts.joins.accuse(member);
     const clockSkewMs = wallMs - this.parts.env.clock.wallMs();
     if (member.link === null)
-      member.link = { roundTripMs: -1, clockSkewMs, heardMs: nowMs, indirectOnly: 0, unmeasured: 0 };
+      member.link = {
+        roundTripMs: -1,
+        clockSkewMs,
+        heardMs: nowMs,
+        indirectOnly: 0,
+        relayedSinceMs: 0,
+        unmeasured: 0,
+      };
     else {
-      member.link.clockSkewMs = clockSkewMs;
+      const { detector } = this.parts;
+      const isPrompt = messages.some(
+        one => one.kind === 'ack' && detector.isPrompt(one.sequence, from, nowMs),
+      );
+      if (isPrompt || clockSkewMs > member.link.clockSkewMs) member.link.clockSkewMs = clockSkewMs;
       member.link.heardMs = nowMs;
     }
   }

@@ -12,7 +12,7 @@ import { Joins } from './joins/joins.js';
 import { Departure } from './joins/leave.js';
 import { MissingStores } from './joins/missing-stores.js';
 import type { Address, Claim, GoneReason, HostId, HostRecord, Message, Packet, Path } from './message.js';
-import { Outbox } from './outbox.js';
+import { Outbox, type PendingPacket } from './outbox.js';
 import { Reception } from './reception.js';
 import { Gossip } from './view/gossip.js';
 import { HostMap } from './view/host-map.js';
@@ -74,6 +74,7 @@ import { View } from './view/view.js';
  * - Being suspected counts against the local health; a nack is expected from relays (Lifeguard, both in full). Missing
  *   nacks count once a probe: in half of a cluster half of the relays are cut off, and nobody is slow for that.
  * - The ping is sent again by both paths beside indirect probes: lost datagrams alone make nobody suspect.
+ * - Lost hosts are also looked for by stream, and a host that only streams reach gets its rumours and maps that way.
  * - Suspects are reminded by a few hosts, and silence confirms, instead of taking turns in the round of probes: halves of
  *   1,000 hosts see themselves alone after 40 s, where the round alone took seven minutes (test/sim, halves).
  * - Where round trips are long, a probe ends after the next one has begun (test/sim, wan: no suspicions at 150 ms).
@@ -115,10 +116,12 @@ export interface HostView {
   readonly sinceMs: number;
   /** Smoothed round-trip time of probes by datagram, milliseconds; -1 while none comes back. */
   readonly roundTripMs: number;
-  /** Its clock minus ours when last heard from, milliseconds, network delay included; 0 when never heard from. */
+  /** Its clock minus ours in milliseconds, network delay included; 0 when never heard from. */
   readonly clockSkewMs: number;
   /** True when probes reach it only through others while its own packets arrive here, or the other way round. */
   readonly oneWay: boolean;
+  /** True if only other hosts got an answer to the last probe. */
+  readonly isRelayed: boolean;
 }
 
 /** Exactly one for each change of the view. The host itself is in its own view from the start, without an event. */
@@ -229,6 +232,7 @@ export interface UnderlayCounters {
 
 /** The number of hosts that receive this host's last message by stream. */
 const TOLD_DIRECTLY = 3;
+const REPEATED: ReadonlySet<Message['kind']> = new Set(['alive', 'suspect', 'gone', 'crdt']);
 
 export class Underlay implements UnderlayMachine {
   readonly counters: UnderlayCounters = newCounters();
@@ -341,12 +345,22 @@ export class Underlay implements UnderlayMachine {
     if (!this.isSilent) this.hostMap.settle();
     const sends = this.outbox.take();
     if (!this.isSilent) this.gossip.piggyback(sends);
+    this.repeatByStream(sends);
     const { events } = this.view;
     const { payloads, crdt } = this.reception;
     if (events.length > 0) this.view.events = [];
     if (payloads.length > 0) this.reception.payloads = [];
     if (crdt.length > 0) this.reception.crdt = [];
     return { sends, events, payloads, crdt };
+  }
+
+  /** Adds a copy by stream of the datagrams for hosts that none may reach. Probes and payloads choose their own paths. */
+  private repeatByStream(sends: PendingPacket[]): void {
+    for (const packet of sends) {
+      if (packet.path !== 'datagram' || this.view.members.get(packet.toId)?.needsStream !== true) continue;
+      const messages = packet.messages.filter(({ kind }) => REPEATED.has(kind));
+      if (messages.length > 0) sends.push({ ...packet, path: 'stream', messages });
+    }
   }
 
   // -- Orders ----------------------------------------------------------------------------------------------
@@ -431,6 +445,7 @@ export class Underlay implements UnderlayMachine {
       roundTripMs: -1,
       clockSkewMs: 0,
       oneWay: false,
+      isRelayed: false,
     };
     return [self, ...this.view.members.list.map(member => hostView(member, nowMs, silenceMs))];
   }

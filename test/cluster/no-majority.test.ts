@@ -8,7 +8,8 @@ import { eventually } from '../e2e/deadline.js';
 const QUOTA_EXCEEDED = 0x97;
 const SERVER_UNAVAILABLE = 0x88;
 
-const hosts = useCluster();
+// The survivor cannot tell that it is not the one that is cut off, and would send its subscriber away.
+const hosts = useCluster({ 'cluster.disconnectUnserved': false });
 
 function client(options: ConnectOptions = {}): Promise<TestClient> {
   return connect(hosts[0].broker, { version: 5, ...options });
@@ -37,12 +38,23 @@ it('without a majority nothing is stored, MQTT 5 clients are refused, and live m
   await writer.expect('puback', { reasonCode: QUOTA_EXCEEDED });
   await newcomer.expect('connack', { reasonCode: SERVER_UNAVAILABLE });
   await eventually(async () => {
+    // The finding lasts only while clients keep trying.
+    (await open(survivor.broker, { version: 5 })).sendConnect({ ...session, clientId: unique('new') });
+    expect((await survivor.findings()).map(({ what }) => what).join()).toContain(
+      'sessions could not be stored',
+    );
+  });
+  await eventually(async () => {
     const findings = (await survivor.findings()).map(({ what }) => what);
     expect(findings.join('\n')).toMatch(/all of sessions\) can be neither read nor written/);
     const readiness = await get(survivor.broker.metricsPort, '/readyz');
     expect(readiness).toMatchObject({
       status: 200,
       body: expect.stringContaining('no majority of the nodes'),
+    });
+    expect(await get(survivor.broker.metricsPort, '/readyz?strict=1')).toMatchObject({
+      status: 503,
+      body: expect.stringContaining('cannot serve stored sessions'),
     });
   });
   await oldWriter.ping();
@@ -52,6 +64,9 @@ it('without a majority nothing is stored, MQTT 5 clients are refused, and live m
   await oldWriter.expect('puback');
   await device.receive({ payload: 'withheld' });
   await expectReplicated(hosts);
+  await eventually(async () =>
+    expect((await get(survivor.broker.metricsPort, '/readyz?strict=1')).status).toBe(200),
+  );
   await reader.subscribe(topic, { qos: 1 });
   await reader.receive({ payload: 'old', retain: true });
 });

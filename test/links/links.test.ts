@@ -1,4 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
+import { callerPeer } from '../../src/contract/hosts.js';
 import { cases, SEED } from '../seed.js';
 import { SeededRandom } from '../sim/random.js';
 import { pair, peerOf, type Thread, World } from './world.js';
@@ -165,5 +166,49 @@ describe('links between the threads of nodes', () => {
     expect(sender!.linkSet.congested(peerOf(a!, b!))).toBe(false);
     expect(sender!.drained).toBe(1);
     expectAll(world);
+  });
+});
+
+describe('a link without progress', () => {
+  function open() {
+    const world = new World(new SeededRandom(9), ['a', 'b'], 1);
+    const [a, b] = world.hosts;
+    const peer = peerOf(a, b);
+    a.mqtt[0].send(peer);
+    world.run(1_000);
+    return { world, a, b, peer, sender: a.mqtt[0] };
+  }
+
+  it('is given up by an mqtt thread, which hears what it held, and is used again after the cut', () => {
+    const { world, a, b, peer, sender } = open();
+    world.cuts.add(pair(a, b));
+    for (const padding of [0, 100_000, 0]) for (const thread of a.threads) thread.send(peer, padding);
+    world.run(6_000);
+    expect(sender.linkSet.has(peer)).toBe(true);
+    world.run(3_000);
+    expect([sender.linkSet.has(peer), sender.lost, sender.discarded]).toEqual([false, 1, 3]);
+    expect([a.match.linkSet.isStalled(peer), a.match.discarded]).toEqual([true, 0]);
+    world.cuts.clear();
+    world.run(3_000);
+    expect(a.threads.map(({ linkSet }) => linkSet.isStalled(peer))).toEqual([false, false]);
+    sender.send(peer);
+    world.run(500);
+    expect(sender.sending.get(peer).last).toBe(1);
+    expectAll(world);
+  });
+
+  it('has much longer while its peer pushes back, and keeps what it holds', () => {
+    const { world, a, b, peer, sender } = open();
+    const caller = callerPeer(b.numbers.get(a), 0);
+    b.mqtt[0].linkSet.hold(caller);
+    sender.send(peer);
+    world.run(20_000);
+    expect(sender.linkSet.has(peer)).toBe(true);
+    world.run(6_000);
+    expect(sender.linkSet.has(peer)).toBe(false);
+    b.mqtt[0].linkSet.release(caller);
+    world.run(1_000);
+    expect([sender.linkSet.has(peer), sender.discarded]).toEqual([true, 0]);
+    expect(b.mqtt[0].lost, 'the idle link in the other direction').toBe(0);
   });
 });

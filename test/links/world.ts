@@ -109,6 +109,7 @@ export class Thread implements LinkSetHandler {
   resets = 0;
   lost = 0;
   drained = 0;
+  discarded = 0;
   /** By peer that it sends to. */
   readonly sending = new Map<number, Stream>();
   /** The received streams, by the sender's incarnation. */
@@ -216,6 +217,10 @@ export class Thread implements LinkSetHandler {
   onLost(peer: number): void {
     this.lost++;
     this.sending.delete(peer);
+  }
+
+  onDiscarded(): void {
+    this.discarded++;
   }
 
   onDrained(): void {

@@ -43,6 +43,33 @@ describe('a cluster', () => {
     }
   });
 
+  it('takes a lost host back over streams alone, and goes on hearing of its changes', () => {
+    const loop = cluster(3, SEED);
+    const [a, b, c] = loop.hosts;
+    for (const { machine } of loop.hosts) machine.setSeeds([]);
+    loop.fault = (from, to) => from === c || to === c;
+    loop.runFor(60_000);
+    expect([seeEachOther([a, b]), c.view()]).toEqual([true, []]);
+    loop.fault = (from, to, path) => path === 'datagram' && (from === c || to === c);
+    loop.runFor(10_000);
+    expect(seeEachOther(loop.hosts)).toBe(true);
+    c.machine.setAgents(['new']);
+    loop.flush(c);
+    loop.runFor(2_000);
+    expect(a.machine.hosts().find(({ record }) => record.id === c.id).record.agents).toEqual(['new']);
+  });
+
+  it('does not take late packets for a wrong clock', () => {
+    const loop = cluster(2, SEED);
+    const [a] = loop.hosts;
+    loop.runFor(3_000);
+    a.isPaused = true;
+    loop.runFor(3_500);
+    a.held.length = 1;
+    loop.resume(a);
+    expect(a.machine.hosts()[1].clockSkewMs).toBeGreaterThan(-100);
+  });
+
   it('removes the record of a dead one once, by one survivor', () => {
     const removals = vi.spyOn(Replicator.prototype, 'remove');
     for (let seed = SEED; seed < SEED + cases(3); seed++) {

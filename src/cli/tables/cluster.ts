@@ -85,12 +85,18 @@ function memberCells(member: MemberRow): string[] {
     address,
     oneWay ? `${state}, one-way` : state,
     String(incarnation),
-    health === null ? UNKNOWN : String(health),
+    healthCell(health),
     ...loadCells(load),
     roundTripMs === null ? UNKNOWN : `${roundTripMs.toFixed(1)} ms`,
     time(sinceMs),
     version,
   ];
+}
+
+/** Puts Lifeguard's score into words, because 0 is the best one. A single lost packet can cause a score of 1. */
+function healthCell(score: number | null): string {
+  if (score === null) return UNKNOWN;
+  return score === 0 ? 'good' : score === 1 ? 'fair' : 'poor';
 }
 
 function modulesCell({ modules }: MemberRow): string {

@@ -20,10 +20,14 @@ export interface StoreStatus {
    * (store-statuses.ts).
    */
   readonly sinceMs: number;
+  /** The same time, if brief returns count. */
+  readonly changedMs?: number;
   /** True if the store is about to leave. It then takes no new replicas and avoids leadership. */
   readonly draining: boolean;
   /** True while the store's disk is too full for new messages. */
   readonly isFull: boolean;
+  /** Undefined for a store of release 0.4.0 or older. */
+  readonly delays?: Delays | undefined;
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;
@@ -37,6 +41,20 @@ export interface StoreStatus {
   readonly version: number;
   /** The store's replicas, sorted by range id. */
   readonly replicas: readonly ReplicaStatus[];
+}
+
+export const SLOW = { NONE: 0, DISK: 1, PROCESS: 2 } as const;
+
+/** The usual delays of a store, in milliseconds and rounded to a power of two (slowness.ts). */
+export interface Delays {
+  readonly flushMs: number;
+  readonly stallMs: number;
+  /** The part that is much slower than at other stores, as one of {@link SLOW}. */
+  readonly slow: number;
+}
+
+export function isSlow(status: StoreStatus | undefined): boolean {
+  return (status?.delays?.slow ?? SLOW.NONE) !== SLOW.NONE;
 }
 
 export interface ReplicaStatus {

@@ -9,6 +9,7 @@ import {
 } from './balancer.js';
 import {
   eligible,
+  isSlow,
   type Leadership,
   leadersOf,
   ledBy,
@@ -102,7 +103,7 @@ function towards(
     if (!voters.every(voter => open.some(({ store }) => store === voter))) return undefined;
     return { kind: 'change', range, membersAt, voters, learners: storesOf(replica.members, MEMBER.LEARNER) };
   }
-  if (status.store === self || silent.length > 0) return undefined;
+  if (status.store === self || silent.length > 0 || isSlow(status)) return undefined;
   return { kind: 'transfer', range, term, to: status.store };
 }
 

@@ -4,7 +4,14 @@ import { RangeMember } from '../../schema/gen/range-member.js';
 import { ReplicaRecord } from '../../schema/gen/replica-record.js';
 import { StoreRecord } from '../../schema/gen/store-record.js';
 import type { MessageBuilder } from '../../schema/schema.js';
-import { LOAD_FIGURES, MEMBER, type Member, type MemberRole, type ReplicaStatus } from './cluster-view.js';
+import {
+  type Delays,
+  LOAD_FIGURES,
+  MEMBER,
+  type Member,
+  type MemberRole,
+  type ReplicaStatus,
+} from './cluster-view.js';
 
 /**
  * The statuses are published in the shared map of the stores' agent, with one entry per store and one per replica, so
@@ -27,6 +34,7 @@ export interface PublishedStore {
   readonly draining: boolean;
   /** True while the store's disk is too full for new messages (store/io/disk-guard.ts). */
   readonly isFull: boolean;
+  readonly delays?: Delays | undefined;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports. */
@@ -132,7 +140,7 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
 }
 
 const stores = table<PublishedStore>({
-  write(builder, { host, node, thread, zone, name, cores, draining, isFull, services, version }) {
+  write(builder, { host, node, thread, zone, name, cores, draining, isFull, delays, services, version }) {
     const words = builder.createString(name);
     const place = builder.createString(zone);
     const taken = StoreRecord.createServicesVector(builder, services as number[]);
@@ -148,6 +156,9 @@ const stores = table<PublishedStore>({
       thread,
       place,
       isFull,
+      delays?.flushMs ?? 0,
+      delays?.stallMs ?? 0,
+      delays?.slow ?? 0,
     );
   },
   read(buffer) {
@@ -161,6 +172,10 @@ const stores = table<PublishedStore>({
       cores: found.cores(),
       draining: found.draining(),
       isFull: found.full(),
+      delays:
+        found.flushMs() === 0
+          ? undefined
+          : { flushMs: found.flushMs(), stallMs: found.stallMs(), slow: found.slow() },
       services: [...bytesOf(found.servicesArray())],
       version: found.version(),
     };

@@ -22,6 +22,7 @@ import { recreate, tenantsOf } from './recovery-orders.js';
 import { replacementOf } from './redundant.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_OVERRIDES, type RuleOverrides, rulesOf } from './rules-entry.js';
+import { type DelaySample, Slowness } from './slowness.js';
 import type { PublishedStore } from './status-codec.js';
 import { type Publication, StoreStatuses } from './store-statuses.js';
 import { versionOfNewRange } from './upgrade.js';
@@ -74,6 +75,7 @@ export class StoreManager {
   private unready: { readonly of: PublishedStore; readonly shown: PublishedStore } | undefined;
   private lastSequence = 0;
   private rangeRequest: RangeRequest | undefined;
+  private readonly slowness = new Slowness();
   private readonly ownStatus: OwnStatus;
   /** Caches the effective rules together with the overrides and base rules that they were built from. */
   private inEffect:
@@ -106,6 +108,12 @@ export class StoreManager {
     if (isFull === this.status.isFull) return false;
     this.status = { ...this.status, isFull };
     return true;
+  }
+
+  /** Takes the delays of the last second, and publishes with the next tick whether the store is slow. */
+  measured(sample: DelaySample): void {
+    const delays = this.slowness.second(sample, this.statuses.view(), this.options.store.id);
+    if (delays !== this.status.delays) this.status = { ...this.status, delays };
   }
 
   tick(): void {

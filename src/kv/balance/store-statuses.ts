@@ -31,6 +31,7 @@ interface Known {
   store: PublishedStore | undefined;
   alive: boolean;
   sinceMs: number;
+  changedMs: number;
   /** The time at which the store was last lost. */
   lostMs: number;
   /** The host on which the store was last seen alive, or 0. */
@@ -201,6 +202,7 @@ export class StoreStatuses {
     const wasBack = known.alive && nowMs - known.sinceMs >= RETURN_MS;
     if (!alive && (wasBack || known.lostMs === NEVER)) known.lostMs = nowMs;
     known.alive = alive;
+    known.changedMs = nowMs;
     known.sinceMs = alive ? nowMs : known.lostMs;
     this.changed(known);
   }
@@ -244,8 +246,10 @@ export class StoreStatuses {
       store: id,
       alive: known.alive,
       sinceMs: known.sinceMs,
+      changedMs: known.changedMs,
       draining: store?.draining ?? false,
       isFull: store?.isFull ?? false,
+      delays: store?.delays,
       cores: store?.cores ?? 1,
       name: store?.name ?? '',
       node: store?.node || id,
@@ -353,6 +357,7 @@ function newKnown(nowMs: number, alive: boolean): Known {
     store: undefined,
     alive,
     sinceMs: nowMs,
+    changedMs: nowMs,
     lostMs: NEVER,
     seenHost: 0,
     replicas: new Map(),

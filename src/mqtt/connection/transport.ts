@@ -51,6 +51,8 @@ export interface Peer {
   readonly admitted: boolean;
   /** Set only for the local end of one of this broker's bridges. */
   readonly bridge?: LocalBridge;
+  /** True for a client of the program that embeds the broker. */
+  readonly isProgram?: boolean;
   /** Bytes accepted by `write` that the kernel has not taken yet. */
   readonly pendingBytes: number;
   /**

@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { OP, type Op, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
 import { CallTable } from './call-table.js';
+import { STORE_LOSS, type StoreLoss } from './store-loss.js';
 
 /** Sends frames to other threads through the mesh. */
 export interface Wire {
@@ -18,8 +19,11 @@ export interface Wire {
 export interface Call {
   /** `status` is a STATUS. `body` is positioned after it, and is valid during the call only. */
   onReply(status: Status, body: ByteReader): void;
-  /** Called if the peer died, so that it is unknown whether it carried out the request. */
-  onLost(): void;
+  /**
+   * Called if the peer died, so that it is unknown whether it carried out the request. `why` applies if the
+   * peer is a store.
+   */
+  onLost(why: StoreLoss): void;
 }
 
 interface Waiting {
@@ -175,11 +179,11 @@ export class Caller {
   /** Fails all calls to a dead peer. Their `onLost` may send again at once, and reaches the peer's replacement. */
   peerLost(peer: number): void {
     this.incarnations.set(peer, this.incarnationOf(peer) + 1);
-    this.giveUp(peer, () => true);
+    this.giveUp(peer, () => true, STORE_LOSS.RESTARTED);
   }
 
   /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
-  giveUp(peer: number, isLost: (op: Op, call: Call) => boolean): void {
+  giveUp(peer: number, isLost: (op: Op, call: Call) => boolean, why: StoreLoss): void {
     const lost: Waiting[] = [];
     for (const waiting of this.waiting.all()) {
       if (waiting.peer !== peer || !isLost(waiting.op, waiting.call)) continue;
@@ -187,13 +191,13 @@ export class Caller {
       lost.push(waiting);
     }
     for (const waiting of lost) {
-      waiting.call.onLost();
+      waiting.call.onLost(why);
       this.unwatch(waiting);
     }
   }
 }
 
 /** Builds a `Call` from two functions. Calls made per message use classes instead, to avoid the closures. */
-export function callback(onReply: (status: Status, body: ByteReader) => void, onLost: () => void): Call {
+export function callback(onReply: (status: Status, body: ByteReader) => void, onLost: Call['onLost']): Call {
   return { onReply, onLost };
 }

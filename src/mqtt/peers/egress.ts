@@ -1,8 +1,14 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { type CounterBlock, HOST_HOPS, LINK_DROPS } from '../../base/metrics.js';
+import { type CounterBlock, DROP, DROPS, HOST_HOPS, LINK_DROPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { WANTS } from '../../contract/interest.js';
-import { ASKS_NAME, isPacket, readStatuses, writeHostPublish } from '../../contract/remote.js';
+import {
+  ASKS_NAME,
+  countWithoutReply,
+  isPacket,
+  readStatuses,
+  writeHostPublish,
+} from '../../contract/remote.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
@@ -64,7 +70,8 @@ interface Waiting {
  * - If one wants QoS 1 or 2, the message waits here in order, and `pendingPublishMax` eventually pauses its publisher.
  *
  * A reply is awaited for at most 750 ms after the link has taken the message. After that the message is lost only if
- * this process dies before the link has delivered it.
+ * this process dies before the link has delivered it, or if the link is given up (links/links.ts). The messages of such a
+ * link are counted as dropped, although some may have arrived, and so are later ones, for which nobody waits.
  *
  * If the receiving thread dies, its unanswered QoS 1 messages are resent. QoS 2 messages are not, because they must not
  * arrive twice.
@@ -109,6 +116,10 @@ export class Egress {
       const { peer } = target;
       // Stored sessions on that node get the message from their inbox instead.
       if (publication.qos > 0 && (target.wants & LIVE) === 0) continue;
+      if (!this.remote.has(peer)) {
+        this.drop(publication, source);
+        continue;
+      }
       const needsReply = publication.qos > 0 && (target.wants & QUEUED) !== 0;
       const isFull = this.remote.congested(peer);
       if (needsReply && (isFull || this.waiting.has(peer))) {
@@ -273,8 +284,24 @@ export class Egress {
    */
   onLost(publication: Publication, source: Source, target: HostTarget): void {
     if (publication.qos === 1 && this.remote.has(target.peer))
-      this.sendWaiting({ publication, source, target });
-    else source.settle(publication);
+      return this.sendWaiting({ publication, source, target });
+    this.drop(publication, source);
+    source.settle(publication);
+  }
+
+  /** Counts a message that was lost with its link, and reports it to traces and events. */
+  drop(publication: Publication, source: Source): void {
+    this.countLost(publication.count);
+    this.monitor?.droppedFrom(source, publication, 'link_lost');
+  }
+
+  countLost(messages: number): void {
+    this.counters.values[DROPS + DROP.LINK_LOST]! += messages;
+  }
+
+  /** Handles a frame of a discarded link. Messages that await a reply are left to their calls. */
+  onDiscarded(bytes: Buffer, start: number, end: number): void {
+    if (bytes[start] === OP.HOST_PUBLISH) this.countLost(countWithoutReply(bytes, start, end));
   }
 
   /** Returns the peers that were sent a message since the last call. */
@@ -284,12 +311,12 @@ export class Egress {
     return peers;
   }
 
-  /** Stops waiting for a node that has left the cluster. */
+  /** Stops waiting for a node that has left the cluster or was given up. */
   lose(peer: number): void {
     this.frames.delete(peer);
     const queue = this.waiting.get(peer) ?? [];
     this.waiting.delete(peer);
-    for (const { publication, source } of queue) source.settle(publication);
+    for (const { publication, source, target } of queue) this.onLost(publication, source, target);
   }
 
   tick(): void {
@@ -322,6 +349,8 @@ class HostCall implements FrameCall {
   readonly dueMs: number;
   isDone = false;
   private publications: Publication[];
+  /** The number of messages that were acknowledged without a reply. */
+  private expired = 0;
   readonly source: Source;
   private readonly target: HostTarget;
   private readonly egress: Egress;
@@ -357,12 +386,16 @@ class HostCall implements FrameCall {
   }
 
   onLost(): void {
+    this.egress.countLost(this.expired);
     for (const publication of this.end()) this.egress.onLost(publication, this.source, this.target);
   }
 
   /** Acknowledges the messages without a reply, because the time-out has passed. */
   expire(): void {
-    for (const publication of this.end()) this.source.settle(publication);
+    for (const publication of this.end()) {
+      this.expired += publication.count;
+      this.source.settle(publication);
+    }
   }
 
   /** Ends the call and returns the messages that were waiting for it. */

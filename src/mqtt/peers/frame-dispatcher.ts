@@ -15,6 +15,7 @@ import type { Shard } from '../shard.js';
 import type { Caller } from './caller.js';
 import { Forwarded } from './forwarded.js';
 import type { Ingress } from './ingress.js';
+import { STORE_LOSS } from './store-loss.js';
 
 /** Decodes the frames that a shard receives from other threads and nodes, and calls the handler of each op. */
 export class FrameDispatcher {
@@ -110,8 +111,9 @@ export class FrameDispatcher {
   private backendLost(peer: number, callId: number, module: number): void {
     this.caller.beginReply(callId, STATUS.OK);
     this.caller.send(peer);
-    this.caller.giveUp(peer, op => isOf(module, op));
-    if (module === MODULE.INBOX) this.shard.inboxConsumers.disconnectWhere(({ store }) => store === peer);
+    this.caller.giveUp(peer, op => isOf(module, op), STORE_LOSS.BACKEND);
+    if (module === MODULE.INBOX)
+      this.shard.inboxConsumers.disconnectWhere(({ store }) => store === peer, STORE_LOSS.BACKEND);
     this.shard.endTurn();
   }
 }

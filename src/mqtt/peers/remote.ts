@@ -12,6 +12,7 @@ export interface Remote {
   lastFrame(peer: number): number;
   /** Appends bytes to a frame. Returns false if another frame follows it or it is already being transmitted. */
   extend(peer: number, frame: number, bytes: Uint8Array, start: number, end: number): boolean;
+  /** Returns false if the node is gone, or while its link is given up. */
   has(peer: number): boolean;
   /** Returns the peers of the other nodes that have mqtt threads and a connected link. */
   mqttPeers(): number[];

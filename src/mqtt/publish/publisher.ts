@@ -1,6 +1,7 @@
 import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Origin } from '../../contract/origin.js';
+import type { StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
 import type { Topic } from '../tenant.js';
 import { Publication } from './publication.js';
@@ -20,7 +21,7 @@ export interface Source {
   /** Called when a reply that `publication` awaited has arrived. Its `failure` is set if the reply was not OK. */
   settle(publication: Publication): void;
   /** Called when a store died with a message of this source, so that it is unknown whether the message was stored. */
-  onStoreLost(): void;
+  onStoreLost(why: StoreLoss): void;
   /**
    * True if a store's refusal must close the connection and fail all messages that the store has not been given yet.
    */
@@ -321,7 +322,7 @@ export abstract class Publisher implements Source {
   /** Called when the number of pending messages has decreased. */
   protected abstract onPendingDecreased(): void;
 
-  abstract onStoreLost(): void;
+  abstract onStoreLost(why: StoreLoss): void;
 }
 
 function isFinished({ waits, deferredInsert }: Publication): boolean {

@@ -11,6 +11,7 @@ import { isReturnedId } from '../../contract/will.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { REASON } from '../codec/packet.js';
 import type { Call } from '../peers/caller.js';
+import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
 import type { InboxTarget, Tenant } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
@@ -47,6 +48,7 @@ export abstract class AckCall implements Call {
   protected readonly router: Router;
   protected readonly publication: Publication;
   protected readonly publisher: Source;
+  private hasChangedBackend = false;
 
   constructor(router: Router, publication: Publication, publisher: Source) {
     this.router = router;
@@ -71,7 +73,7 @@ export abstract class AckCall implements Call {
   }
 
   onReply(status: Status, body: ByteReader): void {
-    if (this.endsConnection(status)) return this.onLost();
+    if (this.endsConnection(status)) return this.fail(lossOf(status));
     // A publisher that cannot be told of a refusal waits while the call is retried.
     if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.send();
     if (status !== STATUS.OK)
@@ -98,9 +100,18 @@ export abstract class AckCall implements Call {
     publication.refuse(isPassedOn ? status : failureOf(status));
   }
 
-  onLost(): void {
+  onLost(why: StoreLoss): void {
+    const { qos, deduplicationId } = this.publication;
+    // QoS 1 may arrive twice, so a client without a stored session need not notice that another node has failed.
+    const mayRepeat = qos === 1 && deduplicationId === 0 && this.publisher.attachment === 0;
+    if (why !== STORE_LOSS.BACKEND || !mayRepeat || this.hasChangedBackend) return this.fail(why);
+    this.hasChangedBackend = true;
+    this.send();
+  }
+
+  protected fail(why: StoreLoss): void {
     this.refuse(this.publication.deduplicationId === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
-    this.publisher.onStoreLost();
+    this.publisher.onStoreLost(why);
     this.publisher.settle(this.publication);
   }
 
@@ -244,13 +255,13 @@ export class InsertCall extends AckCall {
     this.releasePendingShared();
   }
 
-  override onLost(): void {
+  protected override fail(why: StoreLoss): void {
     this.releasePendingShared();
-    super.onLost();
+    super.fail(why);
   }
 
   override onReply(status: Status, body: ByteReader): void {
-    if (this.endsConnection(status)) return this.onLost();
+    if (this.endsConnection(status)) return this.fail(lossOf(status));
     if (status !== STATUS.NO_QUORUM || this.publisher.supportsReasonCodes) this.releasePendingShared();
     if (status === STATUS.OK) {
       const { receivers, dropped, named } = readInserted(body);

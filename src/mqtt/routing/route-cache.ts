@@ -146,7 +146,10 @@ export class RouteCache {
       for (const waiter of question.waiting) waiter.advance();
       question.waiting.clear();
     };
-    const call = callback((_, body) => end(body), end);
+    const call = callback(
+      (_, body) => end(body),
+      () => end(),
+    );
     writeMatch(caller.begin(OP.ROUTES_MATCH, call), topic.tenant.name, topic.name);
     caller.send(links.routesPeer);
     return question;

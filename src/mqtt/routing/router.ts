@@ -22,6 +22,7 @@ import type { Limits } from '../mqtt.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Egress } from '../peers/egress.js';
 import { awaitsOtherShards, ForwardCall } from '../peers/forwarded.js';
+import { STORE_LOSS } from '../peers/store-loss.js';
 import type { Links, StorePeers } from '../peers/thread-peers.js';
 import { BURST_BYTES_MAX, BurstParts, isPlain } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
@@ -157,6 +158,7 @@ export class Router {
         store,
         (_, call) =>
           call instanceof AckCall && call.tenant.store !== store && call.tenant.retainStore !== store,
+        STORE_LOSS.MOVED,
       );
   }
 

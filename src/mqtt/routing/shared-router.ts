@@ -352,7 +352,9 @@ class HostOffer implements FrameCall {
 
   /** Ends the offer because the other node, or its thread, has died. */
   onLost(): void {
-    this.end(this.publications.map(publication => this.presumedStatus(publication)));
+    const statuses = this.publications.map(publication => this.presumedStatus(publication));
+    this.shared.router.egress!.countLost(statuses.filter(status => status === STATUS.OK).length);
+    this.end(statuses);
   }
 
   /**

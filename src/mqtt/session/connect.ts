@@ -24,6 +24,7 @@ import {
 } from '../codec/packet.js';
 import type { ClientName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
+import { STORE_LOSS } from '../peers/store-loss.js';
 import { quotaReached } from '../tenants/account.js';
 import type { Policy } from '../tenants/policy.js';
 import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
@@ -235,7 +236,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     connection.resumeAfterConnect();
     // The tenant may have moved to another store thread during the handshake.
     if (session.inboxConsumer !== null && session.inboxConsumer.store !== session.tenant.store)
-      session.onStoreLost();
+      session.onStoreLost(STORE_LOSS.MOVED);
     shard.endTurn();
   }
 

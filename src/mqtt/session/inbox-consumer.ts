@@ -9,6 +9,7 @@ import { countDenied, subscriptionsTo } from '../auth/read-acl.js';
 import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { REPLY_TIMEOUT_MS } from '../peers/egress.js';
+import { lossOf, type StoreLoss } from '../peers/store-loss.js';
 import type { Publication } from '../publish/publication.js';
 import type { CopyBalance } from './copy-balance.js';
 import { AWAITING, InflightOut } from './inflight-out.js';
@@ -355,7 +356,7 @@ export class InboxConsumer {
     const { router } = this.session.shard;
     const call = callback(
       status => this.onPubrecStored(id, status),
-      () => this.session.onStoreLost(),
+      why => this.session.onStoreLost(why),
     );
     writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqOf(id));
     router.caller.send(this.store);
@@ -365,7 +366,7 @@ export class InboxConsumer {
   private onPubrecStored(id: number, status: Status): void {
     if (this.session.ended) return;
     if (status !== STATUS.OK) {
-      this.session.onStoreLost();
+      this.session.onStoreLost(lossOf(status));
       return;
     }
     this.inflight.advance(id, AWAITING.PUBCOMP);
@@ -380,9 +381,9 @@ export class InboxConsumer {
   }
 
   /** Deletes the store's record that the client published a QoS 2 message with this id. `done` receives the STATUS. */
-  release(packetId: number, done: (status: Status) => void): void {
+  release(packetId: number, done: (loss: StoreLoss | undefined) => void): void {
     const { router } = this.session.shard;
-    const call = callback(done, () => done(STATUS.UNAVAILABLE));
+    const call = callback(status => done(status === STATUS.OK ? undefined : lossOf(status)), done);
     writeReleased(router.caller.begin(OP.INBOX_RELEASED, call), this.attachment, packetId);
     router.caller.send(this.store);
   }

@@ -1,6 +1,7 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { BatchReader, creditFor, readPushHead } from '../../contract/inbox-push.js';
 import { EntryHead } from '../../contract/queue-entry.js';
+import { STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import { MessageCache } from './message-cache.js';
 import { MessageReader } from './message-reader.js';
@@ -62,7 +63,7 @@ export class InboxConsumers {
     const { attachment, count } = readPushHead(body);
     const consumer = this.receiverOf(store, attachment, recipient);
     if (consumer === undefined) return;
-    if (count === 0) return consumer.session.onStoreLost();
+    if (count === 0) return consumer.session.onStoreLost(STORE_LOSS.DETACHED);
     for (let left = count; left > 0; left--) {
       const [seq, head, message] = [body.u53(), new EntryHead(body, false), this.cache.readWhole(body)];
       consumer.add(seq, { head, message, credit: creditFor(message.bytes) });
@@ -78,14 +79,14 @@ export class InboxConsumers {
       { tenant: session.tenant.name, clientId: session.clientId, attachment },
       "the store sent this connection another client's messages; they stay queued, and the connection is closed",
     );
-    session.onStoreLost();
+    session.onStoreLost(STORE_LOSS.MISDIRECTED);
     return undefined;
   }
 
   /** Disconnects the clients whose store is lost. They reconnect and find their sessions at the new store. */
-  disconnectWhere(isLost: (inboxConsumer: InboxConsumer) => boolean): void {
+  disconnectWhere(isLost: (inboxConsumer: InboxConsumer) => boolean, why: StoreLoss): void {
     for (const inboxConsumer of this.byStore.flatMap(consumers => [...(consumers?.values() ?? [])]))
-      if (isLost(inboxConsumer)) inboxConsumer.session.onStoreLost();
+      if (isLost(inboxConsumer)) inboxConsumer.session.onStoreLost(why);
   }
 
   /** Watches a consumer whose messages wait, until it has sent them all. */

@@ -3,6 +3,7 @@ import { Fifo } from '../../base/fifo.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
 import { callback } from '../peers/caller.js';
+import { lossOf } from '../peers/store-loss.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import type { MessageCache, StoredMessage } from './message-cache.js';
 import type { StoredDelivery } from './stored-delivery.js';
@@ -61,14 +62,14 @@ export class MessageReader {
     const { period } = this;
     const { session, store, attachment } = request.consumers[0]!;
     const { caller } = session.shard;
-    const end = (status: Status, body?: ByteReader) => {
+    const end = (status: Status, body?: ByteReader, why = lossOf(status)) => {
       if (period === this.period) this.underWayBytes -= request.bytes;
       if (status === STATUS.OK) this.fill(request, body!);
       // Without a majority the consumer asks again, as it would go on waiting for a push.
-      else if (status !== STATUS.NO_QUORUM && !session.ended) session.onStoreLost();
+      else if (status !== STATUS.NO_QUORUM && !session.ended) session.onStoreLost(why);
       this.finish(request);
     };
-    const call = callback(end, () => end(STATUS.UNAVAILABLE));
+    const call = callback(end, why => end(STATUS.UNAVAILABLE, undefined, why));
     const seqs = request.deliveries.map(({ seq }) => seq);
     this.underWayBytes += request.bytes;
     writeSeqs(caller.begin(OP.INBOX_READ, call), attachment, seqs);

@@ -1,7 +1,6 @@
 /** The broker as the receiver of a client's messages: PUBLISH and PUBREL come in, and PUBACK, PUBREC and PUBCOMP go out. */
 
 import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
-import { STATUS } from '../../contract/contract.js';
 import { countLimitDrop } from '../../contract/drops.js';
 import { type Decision, decide, failUndecided, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
@@ -341,9 +340,9 @@ export function receivePubrel(session: Session, packetId: number): void {
     return session.sendAck(PUBCOMP, packetId, 0);
   }
   // If PUBCOMP were sent before the release is durable, the client could reuse the id, and that message could be lost.
-  session.inboxConsumer.release(packetId, status => {
+  session.inboxConsumer.release(packetId, loss => {
     if (session.ended) return;
-    if (status !== STATUS.OK) return session.onStoreLost();
+    if (loss !== undefined) return session.onStoreLost(loss);
     inflightIn.release(packetId);
     session.sendAck(PUBCOMP, packetId, 0);
   });

@@ -1,5 +1,6 @@
 import type { ByteWriter } from '../../base/bytes.js';
-import { OP, STATUS } from '../../contract/contract.js';
+import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type ConnectionStamp, writeConnectionStamp } from '../../contract/fence.js';
 import {
   type Attached,
@@ -24,6 +25,7 @@ import { originOf } from '../auth/will-rights.js';
 import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
+import { STORE_LOSS } from '../peers/store-loss.js';
 import { delayOf } from '../publish/delayed-publish.js';
 import { interceptWill, Stopped } from '../publish/intercept.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
@@ -221,9 +223,9 @@ export class SessionOpener {
       (status, body) => {
         if (status === STATUS.OK) this.onAttached(store, readAttached(body));
         else if (status === STATUS.GONE) this.onSuperseded();
-        else this.onStoreLost('the session cannot be stored now');
+        else this.onRefused(status);
       },
-      () => this.onStoreLost('the session store was restarted'),
+      why => this.onStoreLost(why),
     );
     // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
@@ -244,6 +246,12 @@ export class SessionOpener {
       this.writeOrigin(writer, will);
     }
     shard.caller.send(store);
+  }
+
+  private onRefused(status: Status): void {
+    const why = 'the session cannot be stored now';
+    this.connection.shard.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
+    this.onStoreLost(status === STATUS.NO_QUORUM ? `${why}: ${STORE_LOSS.NO_QUORUM}` : why);
   }
 
   /** Refuses the client after INBOX_ATTACH has failed or its outcome has become unknown. */

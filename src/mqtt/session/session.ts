@@ -1,4 +1,3 @@
-import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { AuthVersions } from '../auth/listener-access.js';
@@ -7,6 +6,7 @@ import type { ReadAcl } from '../auth/read-acl.js';
 import { recheckRights } from '../auth/recheck.js';
 import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
+import type { StoreLoss } from '../peers/store-loss.js';
 import type { Publication } from '../publish/publication.js';
 import { PublishedTopics } from '../publish/published-topics.js';
 import { Publisher, type Step } from '../publish/publisher.js';
@@ -199,8 +199,8 @@ export class Session extends Publisher {
     )
       return super.settle(publication);
     publication.markAttachment = 0;
-    this.inboxConsumer!.release(publication.packetId, status => {
-      if (status !== STATUS.OK) this.onStoreLost();
+    this.inboxConsumer!.release(publication.packetId, loss => {
+      if (loss !== undefined) this.onStoreLost(loss);
       super.settle(publication);
     });
   }
@@ -232,17 +232,12 @@ export class Session extends Publisher {
    * Disconnects the client, because a message that may not be stored must not be acknowledged. The client reconnects
    * and resends.
    */
-  onStoreLost(): void {
+  onStoreLost(why: StoreLoss): void {
     if (this.inboxConsumer !== null) this.failUnstored();
     // The client is not at fault, so a stored will is put off.
     const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'defer-will';
     if (!this.ended)
-      this.connection.fail(
-        REASON.serverBusy,
-        '4.13',
-        'the session store was restarted; reconnect and resend',
-        willPolicy,
-      );
+      this.connection.fail(REASON.serverBusy, '4.13', `${why}; reconnect and resend`, willPolicy);
   }
 
   // -- messages to the client --------------------------------------------------------------------------------

@@ -26,6 +26,7 @@ import {
 import type { Connection } from '../connection/connection.js';
 import type { Features } from '../mqtt.js';
 import { type Call, callback } from '../peers/caller.js';
+import { lossOf, type StoreLoss } from '../peers/store-loss.js';
 import { Step } from '../publish/publisher.js';
 import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
 import { LocalGroup } from '../routing/shared-group.js';
@@ -519,11 +520,11 @@ export function storeQueueLimits(session: Session): void {
 
 /** Returns a call that runs `done` when the inbox has replied. If the inbox fails, the client is disconnected first. */
 function storeCall(session: Session, done: (body?: ByteReader) => void): Call {
-  const lost = () => {
-    session.onStoreLost();
+  const lost = (why: StoreLoss) => {
+    session.onStoreLost(why);
     done();
   };
-  return callback((status, body) => (status === STATUS.OK ? done(body) : lost()), lost);
+  return callback((status, body) => (status === STATUS.OK ? done(body) : lost(lossOf(status))), lost);
 }
 
 /** Deletes subscriptions from the inbox, and calls `done` when they are no longer in effect. */

@@ -132,7 +132,14 @@ export class RemoteHosts implements ClusterPart {
     const broken = states.filter(({ isUp }) => !isUp);
     this.brokenByThread.set(
       shard,
-      broken.map(({ host, forMs, why }) => ({ from, host, sinceMs: nowMs - forMs, why })),
+      broken.map(({ host, id, isStalled, forMs, why }) => ({
+        from,
+        host,
+        id,
+        isStalled,
+        sinceMs: nowMs - forMs,
+        why,
+      })),
     );
   }
 

@@ -16,7 +16,8 @@ export interface MetricsServerOptions {
   readonly port: number;
   /** Returns the current threads. It is called at each scrape, because threads start and stop. */
   threads(): readonly ThreadCounters[];
-  status(): NodeStatus;
+  /** With `isStrict`, a node that cannot serve stored sessions is not ready. */
+  status(isStrict: boolean): NodeStatus;
   /** Further metric families that are not in any thread's counter block. */
   readonly more?: readonly CollectedMetric[];
 }
@@ -80,11 +81,11 @@ async function answer(
     sendBody(request, response, 405, 'text/plain', 'only GET and HEAD are served\n');
     return;
   }
-  const path = request.url?.split('?', 1)[0];
+  const [path, query] = (request.url ?? '').split('?', 2);
   if (path === '/metrics') {
     sendBody(request, response, 200, contentType, await render());
   } else if (path === '/healthz' || path === '/readyz') {
-    const { healthy, ready, reasons } = status();
+    const { healthy, ready, reasons } = status(new URLSearchParams(query).get('strict') === '1');
     const isGood = path === '/healthz' ? healthy : healthy && ready;
     const body = JSON.stringify({ status: isGood ? 'ok' : 'unavailable', reasons });
     sendBody(request, response, isGood ? 200 : 503, 'application/json', `${body}\n`);

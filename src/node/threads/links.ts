@@ -6,7 +6,7 @@ import type { Config } from '../../config/config.js';
 import { isLoopback } from '../../config/security.js';
 import type { HostList } from '../../contract/hosts.js';
 import { LinkPort, type LinkSecurity } from '../../links/io/link-port.js';
-import { LinkSet, type LinkSetHandler, type LinkState } from '../../links/links.js';
+import { LinkSet, type LinkSetHandler, type LinkState, STALL_TICKS } from '../../links/links.js';
 import type { Laggard } from '../../routes/host-stream.js';
 
 /** The input that a worker thread needs for links to other nodes. A standalone node has none. */
@@ -82,6 +82,8 @@ export class ThreadLinks implements Closable {
       schedule,
       hosts: input.hosts,
       bytesMax: input.bytesMax,
+      // An operator who makes the cluster wait longer for a silent node means its links too.
+      stallTicks: STALL_TICKS * Math.max(1, options.config.cluster.probeIntervalMs / 1_000),
       dialer: port,
       prover: port.prover,
     });
@@ -94,7 +96,9 @@ export class ThreadLinks implements Closable {
     this.linkSet.tick();
     if (++this.ticks % TICKS_BETWEEN_REPORTS !== 0) return;
     const states = this.linkSet.states();
-    const fingerprint = states.map(({ host, isUp, why }) => `${host} ${isUp} ${why}`).join('\n');
+    const fingerprint = states
+      .map(({ id, isUp, isStalled, why }) => `${id} ${isUp} ${isStalled} ${why}`)
+      .join('\n');
     if (fingerprint === this.reported) return;
     this.reported = fingerprint;
     this.options.report({ kind: 'link-states', states });

@@ -11,6 +11,9 @@ import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../
 
 /** Counts and times the commits of an engine. */
 export class MeteredEngine implements SnapshotEngine {
+  /** The number of flushes so far, and the time that they have taken. */
+  flushes = 0;
+  flushMs = 0;
   private readonly engine: SnapshotEngine;
   private readonly counters: CounterBlock;
 
@@ -42,7 +45,10 @@ export class MeteredEngine implements SnapshotEngine {
           isDurable = true;
           counters.values[COMMITS]! += 1;
           counters.observe(COMMIT_SECONDS, (workedMs - startedMs) / 1000);
-          counters.observe(FLUSH_SECONDS, (performance.now() - workedMs) / 1000);
+          const flushMs = performance.now() - workedMs;
+          this.flushes++;
+          this.flushMs += flushMs;
+          counters.observe(FLUSH_SECONDS, flushMs / 1000);
           durable();
         },
       );

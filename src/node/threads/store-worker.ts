@@ -52,6 +52,7 @@ import {
   type StoreWorkerInput,
 } from './store-control.js';
 import { measureStore } from './store-figures.js';
+import { StoreHealth } from './store-health.js';
 import { StoreMesh } from './store-mesh.js';
 import { StoreNetwork } from './store-network.js';
 
@@ -100,6 +101,7 @@ class StoreWorker {
   private readonly network: StoreNetwork | undefined;
   private readonly siblings: Siblings | undefined;
   private readonly availability: StoreAvailability;
+  private readonly health: StoreHealth | undefined;
   private readonly modules: number;
   private readonly loop: TurnLoop;
   private readonly main: MainThread;
@@ -145,7 +147,8 @@ class StoreWorker {
     this.kv = scope.own(this.openKv());
     this.network = linkPort && scope.own(this.openNetwork(input, linkPort));
     this.siblings = this.openSiblings(input);
-    this.ranges = this.openRanges(input, new MeteredEngine(engine, this.counters));
+    const metered = new MeteredEngine(engine, this.counters);
+    this.ranges = this.openRanges(input, metered);
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;
     const threads = this.network?.proxy ?? this.mesh;
@@ -154,6 +157,8 @@ class StoreWorker {
     this.loop = scope.own(new TurnLoop(this.mesh, this.endTurn));
     scope.own(everyTick(TICK_MS, this.tick));
     this.availability = scope.own(new StoreAvailability(input, this.ranges, this.network?.proxy));
+    const { network, ranges, host, main } = this;
+    this.health = network && new StoreHealth(input, { network, ranges, host, main, engine: metered });
     this.port.on('message', this.onControl);
     // Crash recovery must have been written to disk before the store serves anything.
     if (this.ranges.raft.failures > 0)
@@ -369,6 +374,7 @@ class StoreWorker {
     try {
       this.ranges.tick();
       this.network?.proxy.tick();
+      this.health?.tick();
       this.usage.tick(this.ranges);
       if (++this.ticks % TICKS_A_SECOND === 0) this.everySecond();
     } catch (error) {

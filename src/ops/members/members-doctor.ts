@@ -3,7 +3,7 @@ import type { LinkHealth } from '../../control/cluster.js';
 import { clean, type Finding, list, NAMES_MAX, nameOf, note, since, wrong } from '../../control/finding.js';
 import type { Conflict } from '../../underlay/admission/conflicts.js';
 import type { SeedResolution } from '../../underlay/io/resolve.js';
-import type { Address } from '../../underlay/message.js';
+import type { Address, HostId } from '../../underlay/message.js';
 import type { Refusal, SeedState } from '../../underlay/underlay.js';
 import { callFindings, elsewhere, type Peers } from './calls-doctor.js';
 import { conflictFindings } from './conflicts-doctor.js';
@@ -16,6 +16,8 @@ import { settingFindings } from './settings-doctor.js';
 /** One node's knowledge of the cluster. It covers only that node's own links, so the doctor also asks the others. */
 export interface LocalKnowledge extends LinkHealth {
   readonly report: MembersReport;
+  /** The hosts whose last probes were answered only through others. */
+  readonly relayed: readonly HostId[];
   readonly probeIntervalMs: number;
   readonly seeds: readonly SeedResolution[];
   readonly seedStates: readonly SeedState[];
@@ -195,7 +197,10 @@ function seedRemedy(reached: Reached | undefined): string {
 
 // -- Links -------------------------------------------------------------------------------------------------
 
-function link(member: MemberRow, { report, probeIntervalMs, reached }: DoctorInput): Finding[] {
+function link(
+  member: MemberRow,
+  { report, probeIntervalMs, reached, relayed, links }: DoctorInput,
+): Finding[] {
   if (member.isSelf) return [];
   const host = nameOf(member);
   const tcp = reached.get(member.address);
@@ -205,6 +210,14 @@ function link(member: MemberRow, { report, probeIntervalMs, reached }: DoctorInp
       wrong(
         `${host} does not answer probes and is suspected${since(member.sinceMs, report.atMs)}. ${tcpText(tcp)}`.trim(),
         'If it is only slow, it recovers within seconds. Otherwise it will be declared lost. Look at its log and its machine.',
+      ),
+    ];
+  const isLinkDown = tcp === undefined ? links.some(({ id }) => id === member.id) : tcpFails;
+  if (isLinkDown && !member.oneWay && relayed.includes(member.id))
+    return [
+      wrong(
+        `The link between ${clean(report.self.name)} and ${host} is broken: neither UDP nor TCP gets through, although other nodes reach both.`,
+        'Look for firewall rules or routes between these two machines.',
       ),
     ];
   if (member.oneWay)
@@ -229,7 +242,7 @@ function link(member: MemberRow, { report, probeIntervalMs, reached }: DoctorInp
   if (!tcpFails) return [];
   return [
     wrong(
-      `UDP reaches ${host}, TCP does not (${tcp === 'refused' ? 'refused' : 'no answer'}).`,
+      `${member.roundTripMs === null ? `TCP does not reach ${host}` : `UDP reaches ${host}, TCP does not`} (${tcp === 'refused' ? 'refused' : 'no answer'}).`,
       'Let TCP through on the same port as UDP: messages that do not fit into a datagram use TCP.',
     ),
   ];

@@ -161,6 +161,7 @@ export class Members {
     return {
       report: this.view(),
       ...this.cluster.links(),
+      relayed: machine.hosts().flatMap(({ record, isRelayed }) => (isRelayed ? record.id : [])),
       probeIntervalMs: this.context.config.cluster.probeIntervalMs,
       seeds: driver.seeds(),
       seedStates: machine.seedStates(),

@@ -21,7 +21,7 @@ import { overlap } from '../../kv/kv.js';
 import { affectedWords, holeFindings } from './holes.js';
 import { type RangeRow, rangesReport, serviceWords, storeArgument, storeName } from './ranges.js';
 import { heldVersion, zoneFindings } from './spread-doctor.js';
-import { drainedMajority, laggingStores } from './stores-doctor.js';
+import { drainedMajority, laggingStores, slowStores } from './stores-doctor.js';
 
 /** The input from which the doctor finds the ranges that are unavailable or at risk. */
 export interface KvDoctorInput {
@@ -56,6 +56,7 @@ export function kvFindings(input: KvDoctorInput): Finding[] {
     ...duplicateKeySpaces(input),
     ...lostStores(input, ranges),
     ...laggingStores(input.view),
+    ...slowStores(input.view),
     ...forgotten(input, ranges),
     ...fewVoters(input),
     ...zoneFindings(input.view),
@@ -244,7 +245,7 @@ interface Lost {
 function lostStore({ view, status, rules, nowMs }: Lost, ranges: readonly RangeRow[]): Finding[] {
   const { id, name } = storeName(view, status.store);
   const naming = ranges.filter(({ members }) => members.some(member => member.id === id));
-  const since = duration(nowMs - status.sinceMs);
+  const since = duration(nowMs - (status.changedMs ?? status.sinceMs));
   const forget = `"shoalmq kv forget ${storeArgument(view, status)}"`;
   if (successorOf(view, status) !== undefined) return [succeeded(name, forget, naming)];
   if (naming.every(row => canSpare(row, id))) {

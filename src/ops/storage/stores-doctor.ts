@@ -1,10 +1,12 @@
 import { type Finding, list, NAMES_MAX, note, wrong } from '../../control/finding.js';
 import {
   type ClusterView,
+  isSlow,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
   replicaAt,
+  SLOW,
   type StoreStatus,
   statusOf,
   storesOf,
@@ -12,7 +14,7 @@ import {
 import { departure } from '../../kv/balance/departure.js';
 import { serviceWords } from './ranges.js';
 
-/** Finds the stores that run but that ranges cannot count on: they are restored, catching up or drained. */
+/** Finds the stores that run but that ranges cannot count on: they are restored, catching up, slow or drained. */
 
 /** Reports the live stores with replicas that have not caught up since a start or a restore. */
 export function laggingStores(view: ClusterView): Finding[] {
@@ -58,6 +60,25 @@ function restoreRemedy(view: ClusterView, restored: readonly ReplicaStatus[]): s
 
 function count({ length }: readonly unknown[]): string {
   return length === 1 ? 'one range' : `${length} ranges`;
+}
+
+/** Reports the live stores whose disk or process is much slower than the others'. */
+export function slowStores({ stores }: ClusterView): Finding[] {
+  const effect = 'It hands over the ranges that it leads, but the clients of its own node still wait for it.';
+  return stores
+    .filter(status => status.alive && isSlow(status))
+    .slice(0, NAMES_MAX)
+    .map(({ name, delays }) =>
+      delays!.slow === SLOW.DISK
+        ? wrong(
+            `The disk of the store ${name} is much slower than the others: a flush takes about ${delays!.flushMs} ms. ${effect}`,
+            'Look for a failing disk, a limit on its operations, or another program that writes to it. "shoalmq node drain" moves the clients.',
+          )
+        : wrong(
+            `The process of the store ${name} keeps standing still, for about ${delays!.stallMs} ms at a time. ${effect}`,
+            'Look for a CPU limit, an overloaded machine, or swapping. "shoalmq node drain" moves the clients.',
+          ),
+    );
 }
 
 /** Reports drained nodes that cannot all be stopped, as after a forced drain or the loss of another node. */

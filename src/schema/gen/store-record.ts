@@ -86,8 +86,23 @@ full():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+flushMs():number {
+  const offset = this.bb!.__offset(this.bb_pos, 24);
+  return offset ? this.bb!.readUint16(this.bb_pos + offset) : 0;
+}
+
+stallMs():number {
+  const offset = this.bb!.__offset(this.bb_pos, 26);
+  return offset ? this.bb!.readUint16(this.bb_pos + offset) : 0;
+}
+
+slow():number {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
+}
+
 static startStoreRecord(builder:flatbuffers.Builder) {
-  builder.startObject(10);
+  builder.startObject(13);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -142,6 +157,18 @@ static addFull(builder:flatbuffers.Builder, full:boolean) {
   builder.addFieldInt8(9, +full, +false);
 }
 
+static addFlushMs(builder:flatbuffers.Builder, flushMs:number) {
+  builder.addFieldInt16(10, flushMs, 0);
+}
+
+static addStallMs(builder:flatbuffers.Builder, stallMs:number) {
+  builder.addFieldInt16(11, stallMs, 0);
+}
+
+static addSlow(builder:flatbuffers.Builder, slow:number) {
+  builder.addFieldInt8(12, slow, 0);
+}
+
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -155,7 +182,7 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
@@ -167,6 +194,9 @@ static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:fl
   StoreRecord.addThread(builder, thread);
   StoreRecord.addZone(builder, zoneOffset);
   StoreRecord.addFull(builder, full);
+  StoreRecord.addFlushMs(builder, flushMs);
+  StoreRecord.addStallMs(builder, stallMs);
+  StoreRecord.addSlow(builder, slow);
   return StoreRecord.endStoreRecord(builder);
 }
 }

@@ -14,7 +14,7 @@ import { ProxyCredit } from './credit.js';
 export interface StoreProxyClientOptions {
   /** The module that this node lacks: MODULE.INBOX or MODULE.RETAIN. */
   readonly module: number;
-  readonly wire: Pick<LinkSet, 'send' | 'congested' | 'isUp'>;
+  readonly wire: Pick<LinkSet, 'send' | 'congested' | 'isUp' | 'isStalled'>;
   /** Sends a frame to another thread of this node. */
   readonly send: (peer: number, bytes: Uint8Array, start: number, end: number) => void;
   readonly mqttPeers: readonly number[];
@@ -43,7 +43,7 @@ const HELD_BYTES_MAX = 64 * 1024 * 1024;
 /** Above this backlog the thread stops reading its rings, provided that the backend is making progress. */
 const BEHIND_BYTES = 1024 * 1024;
 const PROGRESS_MS = 250;
-/** The client abandons a backend whose link has been down for this long, if there is another candidate. */
+/** The client abandons a backend whose link has been down for this long. The only candidate is kept until its link stalls. */
 const BROKEN_MS = 1_000;
 /**
  * A lost backend is avoided for this long, because the two ends of a link learn of a thread's death at different times.
@@ -115,9 +115,12 @@ export class StoreProxyClient implements PendingWrites {
 
   private choose(): void {
     if (this.backend !== 0) return;
-    const { clock, log } = this.options;
+    const { clock, log, wire } = this.options;
     const nowMs = clock.monotonicMs();
-    const open = this.candidates.filter(({ number }) => (this.avoided.get(HOST_PEER + number) ?? 0) <= nowMs);
+    const open = this.candidates.filter(
+      ({ number }) =>
+        (this.avoided.get(HOST_PEER + number) ?? 0) <= nowMs && !wire.isStalled(HOST_PEER + number),
+    );
     const backend = open[this.rank % open.length];
     if (backend === undefined) return;
     this.backend = HOST_PEER + backend.number;
@@ -335,7 +338,7 @@ export class StoreProxyClient implements PendingWrites {
     }
     if (this.backend !== 0) {
       if (wire.isUp(this.backend)) this.upMs = nowMs;
-      else if (nowMs - this.upMs > BROKEN_MS && this.candidates.length > 1) {
+      else if (this.candidates.length > 1 ? nowMs - this.upMs > BROKEN_MS : wire.isStalled(this.backend)) {
         this.begin(OP.PROXY_CLOSE).u32(this.epoch);
         this.post();
         this.dropBackend();

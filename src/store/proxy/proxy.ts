@@ -138,6 +138,11 @@ export class StoreProxy implements PendingWrites {
     return this.proxyClients.every(({ isLed }) => isLed);
   }
 
+  /** Whether the backend that has the sessions reaches a leader. Undefined if this node needs no such backend. */
+  get areSessionsLed(): boolean | undefined {
+    return this.proxyClients.find(({ module }) => module === MODULE.INBOX)?.isLed;
+  }
+
   /** True if the store thread should stop reading the requests of local threads for a while. */
   get isBehind(): boolean {
     return this.proxyClients.some(({ isBehind }) => isBehind);

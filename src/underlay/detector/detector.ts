@@ -42,6 +42,8 @@ const UNASKED = 0;
 /** A target's round-trip time is forgotten after this many answered probes in a row without a datagram from it. */
 const UNMEASURED_PROBES = 3;
 
+const PROMPT_MS = 1_000;
+
 const NEVER = Number.POSITIVE_INFINITY;
 
 interface Probe {
@@ -265,6 +267,8 @@ export class Detector {
     if (from === target) {
       probe.isDirect = true;
       const { link } = probe.target;
+      if (path === 'datagram') probe.target.needsStream = false;
+      else if (!probe.isAcked && link !== null && link.roundTripMs < 0) probe.target.needsStream = true;
       // After a retransmission it is unknown which ping was answered (Karn's rule).
       if (link !== null && path === 'datagram' && probe.indirectMs < NEVER) {
         probe.isMeasured = true;
@@ -276,6 +280,12 @@ export class Detector {
     if (probe.isAcked) return;
     probe.isAcked = true;
     this.health.better();
+  }
+
+  /** Returns whether an ack answers a probe that began less than a second ago. */
+  isPrompt(sequence: number, target: HostId, nowMs: number): boolean {
+    const probe = this.probeOf(sequence, target);
+    return probe !== undefined && nowMs - probe.sentMs < PROMPT_MS;
   }
 
   onNack(sequence: number, target: HostId): void {
@@ -325,7 +335,8 @@ export class Detector {
 }
 
 /** Updates the statistics of the paths to a probe's target after the probe was answered. */
-function judgeLink(link: Link, { isDirect, isMeasured }: Probe): void {
+function judgeLink(link: Link, { isDirect, isMeasured, sentMs }: Probe): void {
+  if (link.indirectOnly === 0) link.relayedSinceMs = sentMs;
   link.indirectOnly = isDirect ? 0 : link.indirectOnly + 1;
   link.unmeasured = isMeasured ? 0 : link.unmeasured + 1;
   if (link.unmeasured >= UNMEASURED_PROBES) link.roundTripMs = -1;

@@ -25,6 +25,9 @@ const NOTICES_PER_SECOND = 32;
 const ASK_GAP_MS = 1_000;
 const ASKS_PER_SECOND = 16;
 
+/** One in this many joins to lost hosts also goes by stream, for networks that drop datagrams. */
+const STREAM_SEARCHES = 2;
+
 type Join = Extract<Message, { kind: 'join' }>;
 type Notice = Extract<Message, { kind: 'notice' }>;
 
@@ -54,6 +57,7 @@ export class Joins {
   private readonly notices = new Pace<HostId>(NOTICE_GAP_MS, NOTICES_PER_SECOND);
   private readonly corrections = new Pace<HostId>(CORRECTION_GAP_MS, CORRECTIONS_PER_SECOND);
   private readonly asks = new Pace<HostId>(ASK_GAP_MS, ASKS_PER_SECOND);
+  private searches = 0;
 
   constructor(context: Context, view: View, missingStores: MissingStores, onContact: OnContact) {
     const { own, outbox, env, environment, counters, timing } = context;
@@ -85,7 +89,10 @@ export class Joins {
         this.join(address, 0, true, path);
     }
     const lost = this.healer.due(nowMs, hosts);
-    if (lost !== undefined) this.join(lost.address, lost.id, true, 'datagram');
+    if (lost !== undefined) {
+      this.join(lost.address, lost.id, true, 'datagram');
+      if (++this.searches % STREAM_SEARCHES === 0) this.join(lost.address, lost.id, true, 'stream');
+    }
     if (nowMs < this.missingStores.nextMs) return;
     for (const address of this.missingStores.due(nowMs, hosts, this.silentSeeds))
       if (!this.isInView(address, 0) && address !== this.own.record.address) this.invite(address, 0);
@@ -126,9 +133,10 @@ export class Joins {
     const wasLost = this.healer.get(record.id) !== undefined;
     const outcome = this.view.alive(record, true);
     if (outcome === 'invalid') return;
-    if (outcome === 'disbelieved') this.notice(record.id, record.address);
+    if (outcome === 'disbelieved') this.notice(record.id, record.address, path);
     else {
       if (wasLost) this.counters.heals += 1;
+      if (outcome === 'new' && path === 'stream') this.view.members.get(record.id)!.needsStream = true;
       this.onContact(record.id);
     }
     const { id } = this.own;
@@ -197,14 +205,14 @@ export class Joins {
   // -- Hosts that act alive ----------------------------------------------------------------------------------
 
   /** Tells a host that it is held as gone, once in a while. The host at its address, if another, is introduced. */
-  notice(id: HostId, to: Address): void {
+  notice(id: HostId, to: Address, path: Path = 'datagram'): void {
     const tombstone = this.view.members.tombstone(id);
     if (tombstone === undefined || tombstone.reason === 'left') return;
-    if (!this.notices.allows(id, this.env.clock.monotonicMs())) return;
+    if (!this.notices.allows(paceKey(id, path), this.env.clock.monotonicMs())) return;
     const { incarnation, reason } = tombstone;
-    this.outbox.push(to, id, 'datagram', { kind: 'notice', id, incarnation, reason });
+    this.outbox.push(to, id, path, { kind: 'notice', id, incarnation, reason });
     const rival = reason === 'replaced' ? this.view.members.at(to) : undefined;
-    if (rival !== undefined) this.outbox.push(to, id, 'datagram', { kind: 'alive', record: rival.record });
+    if (rival !== undefined) this.outbox.push(to, id, path, { kind: 'alive', record: rival.record });
   }
 
   /** Tells a suspect that is still sending that it is suspected, so that it can refute. */
@@ -221,8 +229,8 @@ export class Joins {
     // The source of a stream is no address that one could answer to.
     const to = known ?? (path === 'datagram' ? from : undefined);
     if (to === undefined) return;
-    if (tombstone !== undefined && incarnation <= tombstone.incarnation) this.notice(id, to);
-    else if (this.asks.allows(id, this.env.clock.monotonicMs())) this.join(to, id, true, 'datagram');
+    if (tombstone !== undefined && incarnation <= tombstone.incarnation) this.notice(id, to, path);
+    else if (this.asks.allows(paceKey(id, path), this.env.clock.monotonicMs())) this.join(to, id, true, path);
   }
 
   /** Handles a notice that `from` considers this host gone: refutes it and sends the new record at once. */
@@ -234,7 +242,12 @@ export class Joins {
     if (isEvicted) return;
     const to = this.view.members.get(from)?.record.address ?? this.healer.get(from)?.record.address;
     const answerTo = to ?? (path === 'datagram' ? fromAddress : undefined);
-    if (answerTo !== undefined && this.asks.allows(from, this.env.clock.monotonicMs()))
-      this.join(answerTo, from, true, 'datagram');
+    if (answerTo !== undefined && this.asks.allows(paceKey(from, path), this.env.clock.monotonicMs()))
+      this.join(answerTo, from, true, path);
   }
+}
+
+/** Each path has a rate limit of its own, so that datagrams which never arrive do not use up that of the stream. */
+function paceKey(id: HostId, path: Path): number {
+  return path === 'datagram' ? id : -id;
 }

@@ -17,11 +17,14 @@ const ONE_WAY_PROBES = 2;
 export interface Link {
   /** -1 before the first direct answer by datagram, and while there is none. */
   roundTripMs: number;
+  /** A late packet makes a clock seem behind, so only a prompt answer to a probe lowers this. */
   clockSkewMs: number;
   /** Monotonic time of its last packet. */
   heardMs: number;
   /** Probes in a row that only relays could answer. */
   indirectOnly: number;
+  /** The time at which the first of these began. */
+  relayedSinceMs: number;
   /** Answered probes in a row without a datagram from it. */
   unmeasured: number;
 }
@@ -32,6 +35,8 @@ export interface Member {
   /** When the member joined or last changed state, by the wall clock. */
   sinceMs: number;
   link: Link | null;
+  /** True if the host has joined or answers probes by stream, and no datagram has got there and back since. */
+  needsStream: boolean;
   /** The id of the store that its packets claim, or 0. */
   store: number;
   /** Place in the list of members; -1 once it is gone, which is how others that hold it notice. */
@@ -111,6 +116,7 @@ export class Members {
       suspicion: null,
       sinceMs,
       link: null,
+      needsStream: false,
       store: 0,
       index: this.list.length,
     };
@@ -151,13 +157,14 @@ export class Members {
 /** Returns a member as upper layers see it. A host that was silent for `silenceMs` is not known to reach this one. */
 export function hostView(member: Member, nowMs: number, silenceMs: number): HostView {
   const { record, suspicion, sinceMs, link } = member;
-  const isHeard = link !== null && nowMs - link.heardMs < silenceMs;
+  const isHeard = link !== null && nowMs - link.heardMs < silenceMs && link.heardMs > link.relayedSinceMs;
   return {
     record,
     state: suspicion === null ? 'alive' : 'suspect',
     sinceMs,
     roundTripMs: link?.roundTripMs ?? -1,
     clockSkewMs: link?.clockSkewMs ?? 0,
+    isRelayed: link !== null && link.indirectOnly > 0,
     oneWay: isHeard && link.indirectOnly >= ONE_WAY_PROBES,
   };
 }

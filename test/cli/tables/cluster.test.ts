@@ -43,14 +43,14 @@ describe('membersText', () => {
     const lines = membersText(report(others, { lost })).split('\n');
     expect(columns(lines[0]!)).toEqual(HEADER);
     expect(lines[1]).toMatch(
-      /^\* {2}a {7}10\.0\.0\.97:4800 +alive +0 +0 +- +- +- +- {2}\d{4}-\d\d-\d\d \d\d:\d\d:\d\d {2}1\.0\.0$/,
+      /^\* {2}a {7}10\.0\.0\.97:4800 +alive +0 +good +- +- +- +- {2}\d{4}-\d\d-\d\d \d\d:\d\d:\d\d {2}1\.0\.0$/,
     );
     expect(columns(lines[2]!).slice(0, 9)).toEqual([
       'node-b',
       '10.0.0.110:4800',
       'alive',
       '12',
-      '3',
+      'poor',
       '38 %',
       '1200',
       '7 ms',

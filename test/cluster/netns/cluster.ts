@@ -73,8 +73,7 @@ export class NetnsCluster {
 export const placesOf = (nodes: readonly NetnsNode[]) => nodes.map(({ place }) => place);
 
 /** Starts `count` nodes in network namespaces for the tests of the surrounding block. */
-export function useNetnsCluster(set: Settings = {}, count = 3): NetnsCluster {
-  const cluster = new NetnsCluster();
+export function useNetnsCluster(set: Settings = {}, count = 3, cluster = new NetnsCluster()): NetnsCluster {
   beforeAll(() => cluster.open(Array(count).fill(set)));
   afterEach(async context => {
     cutAllClients();

@@ -111,6 +111,12 @@ export class Network {
     for (const other of others) await Promise.all([drop(place, other), drop(other, place)]);
   }
 
+  /** Lets all packets of `protocol` through the present cuts. */
+  async allow(protocol: 'udp' | 'tcp'): Promise<void> {
+    for (const { namespace } of this.places)
+      await iptablesIn(namespace, '-I', 'INPUT', '-p', protocol, '-j', 'ACCEPT');
+  }
+
   /** Cuts both directions between the two groups. */
   async cut(left: readonly Place[], right: readonly Place[]): Promise<void> {
     await Promise.all([

@@ -41,6 +41,8 @@ export class NetnsNode implements AdminTarget {
   readonly place: Place;
   /** The events that the node's current process has logged. */
   events: MemberEvent[] = [];
+  /** Further variables for the node's environment. */
+  env: Readonly<Record<string, string>> = {};
   readonly dataDir: string;
   private readonly network: Network;
   private readonly settings: readonly string[];
@@ -91,7 +93,7 @@ export class NetnsNode implements AdminTarget {
   /** Resolves when the node has opened its ports. */
   async start(): Promise<void> {
     const args = ['netns', 'exec', this.place.namespace, process.execPath, CLI, 'start', ...this.settings];
-    const env = { ...process.env, SHOALMQ_CLUSTER__KEY: `the secret of ${this.network.bridge}` };
+    const env = { ...process.env, ...this.env, SHOALMQ_CLUSTER__KEY: `the secret of ${this.network.bridge}` };
     const child = spawn('ip', args, { stdio: ['ignore', 'pipe', 'pipe'], env });
     this.child = child;
     this.events = [];

@@ -111,11 +111,11 @@ describe('statuses', () => {
   it('of the next release are read without their new fields', () => {
     const builder = new MessageBuilder(64);
     const [name, rack] = [builder.createString('n1'), builder.createString('north')];
-    builder.startObject(11);
+    builder.startObject(14);
     StoreRecord.addHost(builder, 5);
     StoreRecord.addName(builder, name);
     StoreRecord.addCores(builder, 4);
-    builder.addFieldOffset(10, rack, 0);
+    builder.addFieldOffset(13, rack, 0);
     builder.finish(builder.endObject());
     const read = {
       host: 5,

@@ -112,6 +112,7 @@ describe('StoreStatuses', () => {
       statuses.applyEntry(storeKey(1), encodeStore({ ...STORE, host: alive ? 71 : NO_HOST }));
       const [status] = statuses.view().stores;
       expect(status!.alive).toBe(alive);
+      expect(status!.changedMs).toBe(fixture.mono);
       return fixture.mono - status!.sinceMs;
     };
     expect(is(true)).toBe(0);

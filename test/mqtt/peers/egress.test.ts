@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { HOST_HOPS, LINK_DROPS } from '../../../src/base/metrics.js';
+import { DROP, HOST_HOPS, LINK_DROPS } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
 import { Publication } from '../../../src/mqtt/publish/publication.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
@@ -190,6 +190,22 @@ describe('a message for another node', () => {
     a.pump();
     a.pump();
     expect(hasAck(publisher, later)).toBe(true);
+  });
+
+  it('is counted once when its link is given up, wherever it was', () => {
+    const { a, there, publisher } = open(QUEUED);
+    const [shard] = a.shards;
+    for (const payload of ['first of a frame', 'second']) publishOnly(publisher, 't', payload, { qos: 0 });
+    publishOnly(publisher, 't', 'acknowledged', { qos: 1 });
+    a.advance(1_000);
+    publishOnly(publisher, 't', 'sent', { qos: 2 });
+    there.isFull = true;
+    publishOnly(publisher, 't', 'waiting', { qos: 1 });
+    there.isGone = true;
+    shard.hostLost(B);
+    for (const { bytes } of there.frames) shard.router.egress.onDiscarded(bytes, 0, bytes.length);
+    expect(hasAck(publisher, publishOnly(publisher, 't', 'later', { qos: 1 }))).toBe(true);
+    expect(a.drops(DROP.LINK_LOST)).toBe(6);
   });
 
   it('is asked again at QoS 1 when the thread there was replaced, and not at QoS 2', () => {

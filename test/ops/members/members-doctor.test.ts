@@ -14,6 +14,7 @@ const SEED = '10.0.0.98:4800';
 function findings(change: Partial<DoctorInput> = {}): Finding[] {
   return diagnose({
     report: report([B, member('c')]),
+    relayed: [],
     probeIntervalMs: 1_000,
     seeds: [{ seed: SEED, addresses: [SEED], error: '' }],
     seedStates: [{ address: SEED, answeredMs: NOW_MS - 60_000, tries: 1 }],
@@ -186,6 +187,11 @@ describe('links', () => {
 
   it('that work in one direction only are reported', () => {
     expect(only(inView({ oneWay: true }))).toMatchObject(wrong('works in one direction only'));
+  });
+
+  it('that are cut are named, although a round trip is still known', () => {
+    const input = { ...inView({ roundTripMs: 1 }), ...tcp('silent'), relayed: [member('b').id] };
+    expect(only(input)).toMatchObject(wrong('The link between a and b (10.0.0.98:4800) is broken'));
   });
 
   it.each([

@@ -77,6 +77,7 @@ let proxyClient: StoreProxyClient;
 /** The frames that the frontend's threads have received. */
 let received: Frame[];
 let broken: Set<number>;
+let isStalled: boolean;
 
 function list(...numbers: number[]): HostList {
   const hosts = numbers.map(number => hostOf(number, `s${number}`, STORE_MODULES));
@@ -125,6 +126,7 @@ beforeEach(() => {
   nowMs = 1_000;
   received = [];
   broken = new Set();
+  isStalled = false;
   backends = new Map([1, 2, 3].map(number => [HOST_PEER + number, new Backend()]));
   proxyClient = new StoreProxyClient({
     module: MODULE.INBOX,
@@ -135,6 +137,7 @@ beforeEach(() => {
       },
       congested: () => false,
       isUp: peer => !broken.has(peer),
+      isStalled: () => isStalled,
     },
     send: (peer, bytes, start, end) => void received.push(read(peer, bytes, start, end)),
     mqttPeers: [MQTT],
@@ -191,6 +194,20 @@ describe('a frontend', () => {
     expect(first.lost).toEqual([]);
     pass(10_000);
     expect(first.lost).toEqual([first.asked[0]!.peer]);
+  });
+
+  it('gives up its only backend when the link stalls, and then refuses requests in time', () => {
+    proxyClient.hosts(list(1));
+    carry();
+    broken.add(HOST_PEER + 1);
+    pass(5_000);
+    expect(received).toEqual([]);
+    isStalled = true;
+    pass(100);
+    proxyClient.answered(MQTT, received[0]!.callId);
+    ask(OP.INBOX_INSERT, 2);
+    pass(10_100);
+    expect(received).toMatchObject([{ op: OP.BACKEND_LOST }, { op: OP.REPLY, callId: 2 }]);
   });
 
   it('opens a new epoch with a backend that has forgotten it', () => {

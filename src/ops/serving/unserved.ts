@@ -1,0 +1,81 @@
+import { ALL_SESSIONS, cover, type KeySpan } from './unreached.js';
+
+/** The state of the other nodes, as a node has just found it. */
+export interface Survey {
+  /** True if this node reaches fewer than half of the members. */
+  readonly isInMinority: boolean;
+  /** The unreached ranges of each store of the same group on the other nodes that have answered. */
+  readonly others: readonly (readonly KeySpan[])[];
+}
+
+/** The other nodes are asked after this long, which is longer than an election takes. */
+const ASK_SECONDS = 4;
+/** Another node must do better for this long, because all nodes find a new leader at slightly different times. */
+const BETTER_SECONDS = 5;
+/** A store thread that has not reported for this long serves nothing. */
+const SILENT_SECONDS = 3;
+
+interface Unreached {
+  readonly span: KeySpan;
+  readonly seconds: number;
+  readonly betterSeconds: number;
+}
+
+/**
+ * Decides which sessions one store of this node leaves to other nodes: those whose leader it has not reached for about
+ * ten seconds, if another node can probably do better. A range that nobody reaches is no reason to move.
+ *
+ * The class is pure. Seconds are counted, not measured, so a pause of this process does not count.
+ */
+export class Unserved {
+  private reported: readonly KeySpan[] = [];
+  private silentSeconds = 0;
+  private ranges: readonly Unreached[] = [];
+
+  /** Takes the store's unreached ranges, which it reports once a second. */
+  report(unreached: readonly KeySpan[]): void {
+    this.reported = unreached;
+    this.silentSeconds = 0;
+  }
+
+  /** The survey needs to be current only while `isAsking`. */
+  second(survey: Survey): void {
+    const earlier = new Map(this.ranges.map(one => [one.span.start, one]));
+    this.silentSeconds++;
+    this.ranges = this.unreached.map(span => {
+      const before = earlier.get(span.start);
+      const isKnown = before !== undefined && before.span.end >= span.end;
+      const seconds = isKnown ? before.seconds + 1 : 1;
+      const isBetter = survey.isInMinority || survey.others.some(other => !cover(other, span));
+      const betterSeconds = isKnown && isBetter && seconds > ASK_SECONDS ? before.betterSeconds + 1 : 0;
+      return { span, seconds, betterSeconds };
+    });
+  }
+
+  get isSilent(): boolean {
+    return this.silentSeconds >= SILENT_SECONDS;
+  }
+
+  /** The ranges that the store does not reach at this moment. */
+  get unreached(): readonly KeySpan[] {
+    return this.isSilent ? [ALL_SESSIONS] : this.reported;
+  }
+
+  get isAsking(): boolean {
+    return this.ranges.some(({ seconds }) => seconds >= ASK_SECONDS);
+  }
+
+  /** True from a few seconds before clients are disconnected, so that a load balancer sends them elsewhere. */
+  get isWorseThanOthers(): boolean {
+    return this.ranges.some(({ betterSeconds }) => betterSeconds > 1);
+  }
+
+  get reachesNothing(): boolean {
+    return this.isAsking && cover(this.unreached, ALL_SESSIONS);
+  }
+
+  /** The keys of the sessions whose subscribers are to be disconnected. */
+  get abandoned(): KeySpan[] {
+    return this.ranges.filter(({ betterSeconds }) => betterSeconds >= BETTER_SECONDS).map(({ span }) => span);
+  }
+}

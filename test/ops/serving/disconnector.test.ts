@@ -1,0 +1,48 @@
+import { expect, it, onTestFinished } from 'vitest';
+import { InboxKeys } from '../../../src/inbox/state/keys.js';
+import { latin1 } from '../../../src/kv/keys.js';
+import { Disconnector } from '../../../src/ops/serving/disconnector.js';
+import { ALL_SESSIONS } from '../../../src/ops/serving/unreached.js';
+import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
+import { Broker } from '../../mqtt/harness.js';
+
+function open() {
+  const broker = new Broker({ shards: 1 });
+  onTestFinished(() => broker.close());
+  const subscriber = (clientId: string, qos: number, expiry = 0) => {
+    const client = broker.connect({ clientId, version: 5, clean: expiry === 0, expiry });
+    client.subscribe('t', { qos });
+    return client;
+  };
+  const disconnector = new Disconnector({ shard: broker.shards[0], willPolicy: 'defer-will' });
+  return { broker, subscriber, disconnector };
+}
+
+it('disconnects the stored QoS 1 subscribers of an abandoned range, and nobody else', () => {
+  const { broker, subscriber, disconnector } = open();
+  const clients = [
+    subscriber('a', 1, 60),
+    subscriber('b', 0, 60),
+    subscriber('c', 1),
+    subscriber('z', 1, 60),
+  ];
+  const end = latin1(new InboxKeys().client(DEFAULT_TENANT, 'm'));
+  disconnector.abandon(new Map([[broker.storePeer, [{ ...ALL_SESSIONS, end }]]]));
+  broker.advance(100);
+  expect(clients.map(({ closed }) => closed)).toEqual([true, false, false, false]);
+  clients[0].take('disconnect', { reasonCode: 0x9c });
+});
+
+it('disconnects the clean QoS 1 subscribers that were there during a gap, fifty in a tick', () => {
+  const { broker, subscriber, disconnector } = open();
+  const told = Array.from({ length: 60 }, (_, at) => subscriber(`c${at}`, 1));
+  const spared = [subscriber('qos0', 0), subscriber('stored', 1, 60)];
+  broker.advance(200);
+  spared.push(subscriber('later', 1));
+  disconnector.reportGap(100);
+  for (const count of [50, 60]) {
+    broker.advance(100);
+    expect(told.filter(({ closed }) => closed)).toHaveLength(count);
+  }
+  expect(spared.map(({ closed }) => closed)).toEqual([false, false, false]);
+});

@@ -226,6 +226,10 @@ export const QUEUE_BUDGET_BYTES = gauge(
   'queue_budget_bytes',
   'Memory of the queues of clean sessions that counts against limits.connectedQueuesBytesMax.',
 );
+export const MOVING_MESSAGES = gauge(
+  'moving_messages',
+  'Messages on their way from clean sessions to other members of their shared groups.',
+);
 
 // -- Subscriptions, matching, retained messages ------------------------------------------------------------
 export const SUBSCRIPTIONS = gauge('subscriptions', 'Subscriptions of the sessions of this thread.');

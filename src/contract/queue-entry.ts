@@ -57,6 +57,8 @@ export class EntryHead {
   readonly isShared: boolean;
   /** True if INBOX_ACKED can return the message to that group. */
   readonly isReturnable: boolean;
+  /** The key of that group, or '' if it is unknown. */
+  readonly group: string;
   readonly isReference: boolean;
   readonly ids: number[] | null = null;
 
@@ -69,7 +71,7 @@ export class EntryHead {
     this.isReturnable = (flags & FLAG.RETURNABLE) !== 0;
     this.isReference = (flags & FLAG.REFERENCE) !== 0;
     for (let left = reader.u8(); left > 0; left--) (this.ids ??= []).push(reader.u32());
-    if (this.isReturnable && hasGroup) reader.skip(reader.u32());
+    this.group = this.isReturnable && hasGroup ? reader.text() : '';
   }
 }
 

@@ -77,6 +77,10 @@ export const TAKE = {
   ANY: 1,
   /** Only the member to which the publisher's messages stick may take the message. */
   FOR_SOURCE: 2,
+  /** A member that has capacity, or has just had some, may take the message. Older nodes read it as WITH_CAPACITY. */
+  IDLE: 3,
+  /** Nobody gets the message, but it is refused unless a member has capacity. */
+  PROBE: 4,
 } as const;
 
 /** Names a shared group on another node to which messages are offered. */

@@ -41,11 +41,13 @@ import { ClosingSessions } from './session/closing.js';
 import type { WillPolicy } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
 import { Fence } from './session/fence.js';
+import { GroupMoves } from './session/group-moves.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import { InboxConsumers } from './session/inbox-consumers.js';
 import { QueueBudget } from './session/queue-budget.js';
 import type { QueueFilters, QueueMembers } from './session/queue-subscriptions.js';
 import type { Session } from './session/session.js';
+import { SlowMembers } from './session/slow-members.js';
 import { DeduplicationIds } from './session/will.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 
@@ -96,6 +98,8 @@ export class Shard {
   readonly broker: BrokerPublisher;
   readonly tenants: ShardTenants;
   readonly queueBudget: QueueBudget;
+  readonly groupMoves: GroupMoves = new GroupMoves(this);
+  private readonly slowMembers: SlowMembers;
   /** The object that is refilled for each PUBLISH, as long as no message has to wait. */
   reusablePublication = new Publication();
   private readonly env: Env;
@@ -176,6 +180,7 @@ export class Shard {
     this.frames = new FrameDispatcher(this, this.ingress);
     this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());
     this.broker = new BrokerPublisher(this.router);
+    this.slowMembers = new SlowMembers(this.router);
     this.tenants = new ShardTenants(this, options.tenants);
   }
 
@@ -281,6 +286,7 @@ export class Shard {
       this.readGauges();
       this.ingress?.compactPending();
       this.caller.releaseFrames();
+      this.slowMembers.search();
     }
     this.egress?.tick();
     this.flusher.tick();
@@ -290,6 +296,8 @@ export class Shard {
     this.outbox.tick();
     this.inputPacer?.tick();
     for (const run of this.dueAtTick.splice(0)) run();
+    this.slowMembers.tick();
+    this.groupMoves.tick();
     this.queueBudget.tick();
     this.inboxConsumers.tick();
     this.endTurn();
@@ -380,6 +388,7 @@ export class Shard {
   /** Resumes paused input after a full link to another node has drained. */
   onLinkDrained(peer: number): void {
     this.egress?.onDrained(peer);
+    this.router.shared.onLinkDrained(peer);
     this.paused.resumeAfterLinks();
     this.endTurn();
   }
@@ -455,6 +464,7 @@ export class Shard {
       this.connections.size === 0 &&
       this.caller.waitingCount === this.flusher.abandonedCalls &&
       this.broker.pendingCount === 0 &&
+      this.groupMoves.count === 0 &&
       this.willRights.pendingCount === 0
     );
   }

@@ -86,12 +86,80 @@ describe.each(MEMBERS)('a %s member of a shared group', (_, optionsOf) => {
     broker.close();
   });
 
+  it.each(MEMBERS)(
+    'gives its unsent messages to an idle %s member while it is slow',
+    (_kind, idleOptionsOf) => {
+      const broker = new Broker({ shards: 2 });
+      const slow = join(broker, { ...optionsOf('slow'), ...ONE_AT_A_TIME }, [GROUP, '$oshare/o/own', 'own']);
+      const [first, ...rest] = publish(broker, 5, 2);
+      const [own] = publish(broker, 1, 1, 'own');
+      rest.push(...publish(broker, 5));
+      const idle = join(broker, { ...idleOptionsOf('idle'), ...ONE_AT_A_TIME, shard: 0 }, [
+        GROUP,
+        '$oshare/o/own',
+      ]);
+      broker.advance(900);
+      idle.expectNothing();
+      broker.advance(1100);
+      expect(idle.receive()).toEqual(rest);
+      broker.advance(2000);
+      idle.expectNothing();
+      expect(slow.receive()).toEqual([first, own, own]);
+      broker.close();
+    },
+  );
+
+  it('keeps its messages while the other members are busy too', () => {
+    const broker = new Broker({ shards: 2 });
+    const busy = join(broker, ONE_AT_A_TIME, 'own');
+    const own = publish(broker, 1, 1, 'own');
+    const slow = join(broker, { ...optionsOf('slow'), ...ONE_AT_A_TIME });
+    const texts = publish(broker, 10);
+    busy.subscribe(GROUP, { qos: 1 });
+    broker.advance(3000);
+    expect([slow.receive(), busy.receive()]).toEqual([texts, own]);
+    broker.close();
+  });
+
   it('still gets its messages when it unsubscribes as the last member', () => {
     const broker = new Broker({ shards: 2 });
     const last = join(broker, { ...optionsOf('last'), ...ONE_AT_A_TIME });
     const texts = publish(broker, 100);
     last.unsubscribe(GROUP);
     expect(last.receive()).toEqual(texts);
+    broker.close();
+  });
+});
+
+describe('the messages of a clean member', () => {
+  it('are not dropped by the limits of a member that is away', () => {
+    const broker = new Broker({ limits: { queueMessagesMax: 5 } });
+    join(broker, stored('away')).cut();
+    const clean = join(broker, {});
+    const texts = publish(broker, 12);
+    clean.cut();
+    expect(broker.connect(stored('away')).receive()).toEqual(texts);
+  });
+
+  it('are stored once if the store is restarted during their move', () => {
+    const broker = new Broker();
+    join(broker, stored('away')).cut();
+    const clean = join(broker, {});
+    const texts = publish(broker, 5);
+    broker.kill(broker.storePeer);
+    clean.cut();
+    broker.replace(broker.storePeer);
+    broker.advance(3000);
+    expect(broker.connect(stored('away')).receive()).toEqual(texts);
+  });
+
+  it('go to an idle member only as far as its queue has room', () => {
+    const broker = new Broker({ limits: { queueMessagesMax: 10, connectedQueuesBytesMax: 0 } });
+    const slow = join(broker, ONE_AT_A_TIME);
+    const texts = publish(broker, 11);
+    const idle = join(broker, ONE_AT_A_TIME);
+    broker.advance(2100);
+    expect([idle.receive(), slow.receive()]).toEqual([texts.slice(1, 7), [texts[0], ...texts.slice(7)]]);
     broker.close();
   });
 });

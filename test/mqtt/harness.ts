@@ -524,6 +524,7 @@ export class Broker {
       expect(shard.connections.size, 'connections left').toBe(0);
       expect(shard.caller.waitingCount, 'calls that nobody answered').toBe(0);
       expect(shard.broker.pendingCount, 'messages of the broker left').toBe(0);
+      expect(shard.groupMoves.count, 'messages that still move').toBe(0);
     }
     expect(this.dict.size, 'client ids still owned').toBe(0);
     expect(this.attached, 'sessions still attached').toBe(0);

@@ -225,12 +225,10 @@ function meets(
   );
 }
 
-function delayMsOf({ shard, connection, sendQueue, inboxConsumer }: Session): number {
+function delayMsOf({ shard, connection, nextPublishedAtMs }: Session): number {
   const nowMs = shard.wallMs();
-  const waiting =
-    inboxConsumer === null ? sendQueue?.at(0)?.publication : inboxConsumer.nextToSend?.entry.message;
   const sinceMs = Math.min(
-    waiting?.publishedAtMs ?? nowMs,
+    nextPublishedAtMs ?? nowMs,
     connection.backlog !== null ? connection.blockedAtMs : nowMs,
   );
   return Math.max(0, Math.round(nowMs - sinceMs));

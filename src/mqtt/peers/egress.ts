@@ -216,6 +216,11 @@ export class Egress {
     return true;
   }
 
+  /** Returns whether a node exists and its link is full. */
+  isFull(peer: number): boolean {
+    return this.remote.has(peer) && this.remote.congested(peer);
+  }
+
   /** Offers a message to a shared group's members on another node; `call` is null where no answer is wanted. */
   offer(
     publication: Publication,

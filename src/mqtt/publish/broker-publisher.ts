@@ -32,18 +32,10 @@ export class BrokerPublisher extends Publisher {
     else this.submit(publication);
   }
 
-  /** Publishes a message again, only to the remaining members of the shared group `key`. */
-  reroute(tenant: Tenant, kept: Publication, key: string): void {
-    const publication = kept.cloneForRepublish();
-    publication.onlyGroup = key;
-    this.publish(tenant, publication);
-  }
-
   protected acknowledge(publication: Publication): void {
     // A shared group ends with its last member, and so do the messages that the member has left.
-    const { onlyGroup, qos, receivers, deduplicationId, failure } = publication;
-    const isRepeated = deduplicationId !== 0 && failure === STATUS.UNAVAILABLE;
-    if (onlyGroup !== null && qos > 0 && receivers === 0 && !isRepeated)
+    const { onlyGroup, qos, receivers, failure } = publication;
+    if (onlyGroup !== null && qos > 0 && receivers === 0 && failure === 0)
       this.router.counters.values[DROPS + DROP.SESSION_GONE]! += 1;
     if (publication.replyPeer < 0) return;
     const { replyPeer, replyIncarnation, replyCall } = publication;

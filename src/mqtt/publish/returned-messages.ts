@@ -28,12 +28,12 @@ export function publishReturned(router: Router, peer: number, callId: number, re
   });
   while (reader.remaining > 0) {
     const deduplicationId = reader.u53();
-    const publication = Publication.of(readMessage(reader, message));
-    publication.deduplicationId = deduplicationId;
-    publication.onlyGroup = group;
-    // Ranges remember an id for ten minutes from the message's time.
-    publication.expirySeconds = publication.remainingSeconds(nowMs);
-    publication.publishedAtMs = nowMs;
+    const publication = markReturned(
+      Publication.of(readMessage(reader, message)),
+      group,
+      deduplicationId,
+      nowMs,
+    );
     if (publication.expirySeconds === 0) counters.values[DROPS + DROP.EXPIRED]! += 1;
     else {
       open++;
@@ -41,6 +41,23 @@ export function publishReturned(router: Router, peer: number, callId: number, re
     }
   }
   settle();
+}
+
+/** Addresses a message to the shared group `key` alone, with the deduplication id of a returned message. */
+export function markReturned(publication: Publication, key: string, id: number, nowMs: number): Publication {
+  publication.deduplicationId = id;
+  publication.onlyGroup = key;
+  // Ranges remember an id for ten minutes from the message's time.
+  publication.expirySeconds = publication.remainingSeconds(nowMs);
+  publication.publishedAtMs = nowMs;
+  return publication;
+}
+
+/** Returns an empty message to a topic that the filter of the shared group `key` matches. */
+export function probeFor(key: string): Publication {
+  const probe = new Publication();
+  probe.topicBytes = Buffer.from(key.split('/').slice(2).join('/').replace(/[+#]/g, 'x'));
+  return probe;
 }
 
 /** Handles INBOX_HAS_MEMBER. */
@@ -52,10 +69,7 @@ export function answerHasMember(router: Router, peer: number, callId: number, re
   );
 }
 
-/**
- * Finds out whether the shared group `key` has a connected member in the cluster. It routes a message that nobody gets,
- * to a topic that the group's filter matches.
- */
+/** Finds out whether the shared group `key` has a connected member in the cluster. It routes a message that nobody gets. */
 export function hasConnectedMember(
   router: Router,
   tenant: Tenant,
@@ -64,8 +78,7 @@ export function hasConnectedMember(
 ): void {
   if (tenant.groups.has(key)) return done(true);
   const { shards, shard } = router.links;
-  const probe = new Publication();
-  probe.topicBytes = Buffer.from(key.split('/').slice(2).join('/').replace(/[+#]/g, 'x'));
+  const probe = probeFor(key);
   probe.onlyGroup = '';
   // The routes may still show a member that has just left this thread.
   const isFound = ({ topic }: Publication) =>

@@ -208,7 +208,7 @@ export class Router {
       const group = groups.find(({ key }) => key === only);
       publication.dispatched = true;
       if (group !== undefined) this.shared.deliver(publication, group, publisher);
-      else if (publication.isRemote) publication.refuse(STATUS.LIMIT);
+      else if (publication.take >= 0) publication.refuse(STATUS.LIMIT);
       // A store keeps its returned message until this node knows whether the group has ended.
       else if (publication.deduplicationId !== 0 && !topic.receivers.hasAllGroups)
         publication.refuse(STATUS.UNAVAILABLE);

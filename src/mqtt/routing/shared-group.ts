@@ -5,7 +5,7 @@ import { type GroupOffer, TAKE } from '../../contract/remote.js';
 import type { HostRoute } from '../../contract/routes.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import type { Source } from '../publish/publisher.js';
-import { canDeliverNow } from '../session/publish-out.js';
+import { canDeliverNow, hasSpareRoom } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import type { Subscription } from '../tenant.js';
 
@@ -20,6 +20,9 @@ const TOGETHER_MS = 10;
 const PACE_MS = 100;
 /** The most members that are checked for capacity before another shard is asked or the message is queued. */
 const MEMBERS_TRIED_MAX = 64;
+/** An idle member may queue this many moved messages within this time, so that it stays busy until it is offered more. */
+const IDLE_CREDIT = 256;
+const IDLE_CREDIT_MS = 500;
 
 /** A shared group's members on this shard. */
 export class LocalGroup {
@@ -34,6 +37,8 @@ export class LocalGroup {
   private streakLeft = 0;
   private counted = 0;
   private countedMs = 0;
+  /** The members that `pickIdle` has found with capacity, in the order of their turns. */
+  private credits: Map<Subscription, { left: number; readonly untilMs: number }> | null = null;
 
   constructor(key: string, filter: string, group: string, ordered: boolean) {
     this.key = key;
@@ -54,6 +59,7 @@ export class LocalGroup {
   remove(session: Session): boolean {
     const index = this.members.findIndex(member => member.session === session);
     if (index < 0) return false;
+    this.credits?.delete(this.members[index]!);
     this.members.splice(index, 1);
     return true;
   }
@@ -75,6 +81,31 @@ export class LocalGroup {
       return member;
     }
     return undefined;
+  }
+
+  /** Returns a member for a moved message: one with capacity, or else one that has just had some. */
+  pickIdle(qos: number, costBytes: number, nowMs: number): Subscription | undefined {
+    const credits = (this.credits ??= new Map());
+    const free = this.pickWithCapacity(qos, nowMs);
+    if (free !== undefined) {
+      // A member at QoS 0 has no queue.
+      if (free.qos > 0) credits.set(free, { left: IDLE_CREDIT, untilMs: nowMs + IDLE_CREDIT_MS });
+      return free;
+    }
+    for (const [member, credit] of credits) {
+      credits.delete(member);
+      if (nowMs > credit.untilMs || !hasSpareRoom(member.session, costBytes)) continue;
+      if (--credit.left > 0) credits.set(member, credit);
+      return member;
+    }
+    return undefined;
+  }
+
+  /** Returns any member with capacity, and makes it the next one in turn. */
+  findIdle(): Subscription | undefined {
+    const at = this.members.findIndex(member => hasCapacity(member, 1));
+    if (at >= 0) this.turn = (at || this.members.length) - 1;
+    return this.members[at];
   }
 
   private count(nowMs: number): void {
@@ -156,7 +187,7 @@ export class Offer implements GroupOffer {
 
   /** True if the destination must take the message even if no member has capacity. */
   get isLast(): boolean {
-    return this.take !== TAKE.WITH_CAPACITY;
+    return this.take === TAKE.ANY || this.take === TAKE.FOR_SOURCE;
   }
 
   /** Returns this offer with `peer` added to the destinations that have refused. */

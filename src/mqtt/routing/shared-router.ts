@@ -6,6 +6,7 @@ import { addressee, readTarget, writeTarget } from '../../contract/inbox-message
 import { Message, readMessage } from '../../contract/message.js';
 import { ASKS_NAME, readStatuses, TAKE } from '../../contract/remote.js';
 import { OfferReader, writeOffer } from '../../contract/shard.js';
+import { isReturnedId } from '../../contract/will.js';
 import { countDenied } from '../auth/read-acl.js';
 import type { Call } from '../peers/caller.js';
 import type { FrameCall } from '../peers/egress.js';
@@ -31,7 +32,7 @@ import type { LocalGroup, Offer, TopicGroup } from './shared-group.js';
  * Offers to another node are batched into frames like all messages (peers/egress.ts). QoS 0 offers get no reply. For
  * QoS 1 and 2 the reply is awaited for at most 750 ms. After that the publisher is acknowledged, and a message is
  * offered again if the node later refuses it or is lost. An overdue node gets no further offers until it replies
- * (`overduePeers`).
+ * (`overduePeers`). If all members are behind full links, a QoS 1 or 2 message waits here, unacknowledged.
  *
  * If a group has persistent members, the publisher is not acknowledged without a reply: after three seconds the message
  * goes to other members. A message that must arrive once (QoS 2, or a will) is stored only by the publisher's thread,
@@ -47,6 +48,8 @@ export class SharedRouter {
   private readonly offered = new OfferReader();
   /** The other nodes whose reply to an offer is overdue. */
   readonly overduePeers = new Set<number>();
+  /** The messages that wait for a full link, by peer. Their sources bound them, and a peer without any has no entry. */
+  private readonly waiting = new Map<number, Waiting[]>();
   /** Counts the messages for which the range picks the member, which varies its pick. */
   private draws = 0;
 
@@ -64,7 +67,6 @@ export class SharedRouter {
 
   private choose(publication: Publication, group: TopicGroup, publisher: Source): void {
     const { isRemote } = publication;
-    const take = publication.take % ASKS_NAME;
     if (group.ordered) {
       const source = sourceOf(publication, group, publisher);
       const peer = group.pickForSource(source, this.router.links.node, isRemote);
@@ -75,7 +77,7 @@ export class SharedRouter {
     const asked = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
     const peer = group.pick(asked, isRemote) ?? group.pick(null, isRemote);
     if (peer === undefined) this.deliverOffline(publication, group, publisher);
-    else this.offer(publication, group.offer(take === TAKE.ANY ? take : TAKE.WITH_CAPACITY), publisher, peer);
+    else this.offer(publication, group.offer(firstTakeOf(publication)), publisher, peer);
   }
 
   /** Offers the message to the members at one destination. */
@@ -92,14 +94,15 @@ export class SharedRouter {
       return;
     }
     const local = publication.topic!.tenant.groups.get(group.key);
-    const member = local === undefined ? undefined : this.pick(local, publication.qos, source, take);
+    const member = local === undefined ? undefined : this.pick(local, publication, source, take);
     if (member === undefined) this.refused(publication, offer.without(peer), publisher);
     else this.deliverToMember(publication, publisher, member);
   }
 
   private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
     const egress = this.router.egress!;
-    if (!egress.admits(peer, offer.isLast)) return this.refused(publication, offer.without(peer), publisher);
+    const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
+    if (!egress.admits(peer, mayExceed)) return this.refused(publication, offer.without(peer), publisher);
     const asks = publication.qos > 0;
     if (asks) publication.waits++;
     const names = asksName(publication, offer.group);
@@ -165,14 +168,44 @@ export class SharedRouter {
     const { group, isLast } = offer;
     const next = group.pick(offer.refused, isRemote);
     if (next !== undefined) this.offer(publication, offer, publisher, next);
-    // Members left meanwhile, and every destination has refused twice, so only offline members remain.
-    else if (isLast) this.deliverOffline(publication, group, publisher);
-    else if (isRemote && publication.qos > 0) publication.refuse(STATUS.LIMIT);
+    else if (isLast) this.waitOrStore(publication, offer, publisher);
+    else if (mayBeRefused(publication) && publication.qos > 0) publication.refuse(STATUS.LIMIT);
     else this.offer(publication, group.offer(TAKE.ANY), publisher, group.pick(null, isRemote)!);
   }
 
+  /** Handles a message that no destination has queued, because its members have left or its link is full or lost. */
+  private waitOrStore(publication: Publication, { group, refused }: Offer, publisher: Source): void {
+    const { egress } = this.router;
+    const mayWait = publication.qos > 0 && (!group.isStored || publisher.isMove);
+    const hosts = mayWait ? [...refused!].filter(isRemote) : [];
+    const full = hosts.find(peer => egress!.isFull(peer));
+    if (full !== undefined) {
+      publication.waits++;
+      const entry = { publication, group, publisher };
+      if (this.waiting.get(full)?.push(entry) === undefined) this.waiting.set(full, [entry]);
+      return;
+    }
+    // The source of a returned message repeats it until the link is back, or the node has left the group.
+    const isCutOff = !group.isStored && hosts.some(peer => !egress!.admits(peer, false));
+    if (isCutOff && isReturnedId(publication.deduplicationId)) publication.refuse(STATUS.UNAVAILABLE);
+    else this.deliverOffline(publication, group, publisher);
+  }
+
+  /** Offers the waiting messages again after the link to `peer` has drained or is gone. */
+  onLinkDrained(peer: number): void {
+    const waiting = this.waiting.get(peer) ?? [];
+    this.waiting.delete(peer);
+    for (const { publication, group, publisher } of waiting) {
+      const topic = publication.topic!;
+      const groups = this.router.cache.isRouted(topic) ? topic.receivers.groups : [];
+      this.choose(publication, groups.find(({ key }) => key === group.key) ?? group, publisher);
+    }
+    // A source may send further messages when one is settled, and those must not overtake the others.
+    for (const { publication, publisher } of waiting) publisher.settle(publication);
+  }
+
   private deliverOffline(publication: Publication, group: TopicGroup, publisher: Source): void {
-    if (publication.isRemote) publication.refuse(STATUS.LIMIT);
+    if (mayBeRefused(publication)) publication.refuse(STATUS.LIMIT);
     else if (group.spans !== null && publication.qos > 0) {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
@@ -193,15 +226,22 @@ export class SharedRouter {
     this.refused(again, offer, ACKNOWLEDGED_SOURCE);
   }
 
-  private pick(group: LocalGroup, qos: number, sourceKey: number, take: number): Subscription | undefined {
+  private pick(
+    group: LocalGroup,
+    publication: Publication,
+    sourceKey: number,
+    take: number,
+  ): Subscription | undefined {
+    if (take === TAKE.WITH_CAPACITY) return group.pickWithCapacity(publication.qos, this.router.wallMs());
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
-    return take === TAKE.WITH_CAPACITY
-      ? group.pickWithCapacity(qos, this.router.wallMs())
-      : group.pickRoundRobin();
+    if (take === TAKE.IDLE)
+      return group.pickIdle(publication.qos, publication.costBytes, this.router.wallMs());
+    return take === TAKE.PROBE ? group.findIdle() : group.pickRoundRobin();
   }
 
   /** Delivers a message to a member on this shard. */
   private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
+    if (publication.take === TAKE.PROBE + ASKS_NAME) return;
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
     // A queue's member may lack rights, and a node that does not know the queue sends it messages all the same.
@@ -225,7 +265,7 @@ export class SharedRouter {
     const publication = Publication.of(readMessage(reader, this.message));
     const group = tenant.groups.get(key);
     const member =
-      group === undefined ? undefined : this.pick(group, publication.qos, sourceKey, take % ASKS_NAME);
+      group === undefined ? undefined : this.pick(group, publication, sourceKey, take % ASKS_NAME);
     if (member === undefined) {
       this.reply(peer, incarnation, callId, STATUS.LIMIT);
       return;
@@ -246,6 +286,23 @@ export class SharedRouter {
   }
 }
 
+interface Waiting {
+  readonly publication: Publication;
+  readonly group: TopicGroup;
+  readonly publisher: Source;
+}
+
+/** Returns the kind of member to which a message for an unordered group is offered first. */
+function firstTakeOf({ take, deduplicationId }: Publication): number {
+  if (take >= 0) return take % ASKS_NAME;
+  return isReturnedId(deduplicationId) ? TAKE.IDLE : TAKE.WITH_CAPACITY;
+}
+
+/** Returns true if the message's source has asked for one kind of member, and keeps the message if there is none. */
+function mayBeRefused({ take }: Publication): boolean {
+  return take >= 0;
+}
+
 /** Returns the key that identifies a message's publisher to the group. */
 function sourceOf({ isRemote, source }: Publication, group: TopicGroup, publisher: Source): number {
   return isRemote ? source : group.sourceOf(publisher);
@@ -264,7 +321,8 @@ const ACKNOWLEDGED_SOURCE: Source = {
 };
 
 function asksName({ isRemote, take, qos, deduplicationId }: Publication, { isStored }: TopicGroup): boolean {
-  return isRemote ? take >= ASKS_NAME : isStored && (qos === 2 || (qos === 1 && deduplicationId !== 0));
+  if (take >= ASKS_NAME) return true;
+  return !isRemote && isStored && (qos === 2 || (qos === 1 && deduplicationId !== 0));
 }
 
 function inboxOf(
@@ -380,6 +438,7 @@ class HostOffer implements FrameCall {
   expire(): void {
     if (this.isDone) return;
     this.shared.overduePeers.add(this.peer);
+    if (this.source.isMove) return;
     if (this.offer.group.isStored) return this.extendWait();
     // The publisher is acknowledged now, on the strength of the link having taken the messages.
     this.isDone = this.isExpired = true;

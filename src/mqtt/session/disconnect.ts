@@ -82,7 +82,7 @@ export function releaseClientId(shard: Shard, ownership: Ownership): void {
  * groups, or are counted as dropped.
  */
 function removeSession(session: Session): void {
-  const { shard, tenant, inboxConsumer } = session;
+  const { shard, inboxConsumer } = session;
   session.ended = true;
   shard.sessions.remove(session);
   session.published?.clear();
@@ -91,7 +91,7 @@ function removeSession(session: Session): void {
   const unconfirmed = session.queuedCount + session.inflightOut.countUnconfirmed();
   const redeliveries = takeRedeliveries(session);
   shard.counters.values[DROPS + DROP.SESSION_GONE]! += unconfirmed - redeliveries.length;
-  for (const { publication, group } of redeliveries) shard.broker.reroute(tenant, publication, group);
+  shard.groupMoves.move(session, redeliveries);
   inboxConsumer?.flushFinished();
   if (session.pendingCount > 0 && !session.supportsReasonCodes) inboxConsumer?.reportEnd();
 }

@@ -12,10 +12,6 @@ export function returnUnsent(session: Session, { key, filter }: LocalGroup): voi
   hasConnectedMember(router, tenant, key, has => {
     if (!has || session.ended || session.subscriptions.get(key) !== undefined) return;
     if (session.inboxConsumer !== null) return session.inboxConsumer.leaveGroup(filter);
-    const queue = session.sendQueue!;
-    const all = Array.from({ length: queue.count }, () => queue.shift());
-    for (const one of all) if (one.subscription.group?.key !== key) queue.push(one);
-    for (const { publication, subscription } of all)
-      if (subscription.group?.key === key) shard.broker.reroute(tenant, publication, key);
+    shard.groupMoves.move(session, session.sendQueue!.takeOfGroup(key));
   });
 }

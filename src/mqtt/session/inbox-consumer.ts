@@ -187,7 +187,7 @@ export class InboxConsumer {
   }
 
   private resume(): void {
-    if (this.left !== null) this.returnLeft();
+    if (this.left !== null && this.left.filters.length > 0) this.returnLeft();
     this.pump();
   }
 
@@ -220,11 +220,34 @@ export class InboxConsumer {
     this.resume();
   }
 
+  /** Returns the unsent messages of the shared group `key` that the inbox has pushed so far. */
+  returnWaiting(key: string): void {
+    this.left ??= { filters: [], seqs: [] };
+    const kept: StoredDelivery[] = [];
+    for (const one of this.waiting.slice(this.head)) {
+      if (one.entry.head.group === key && this.mayReturn(one)) this.returnOne(one);
+      else kept.push(one);
+    }
+    this.waiting = kept;
+    this.head = 0;
+    this.pump();
+  }
+
+  /** A QoS 2 message that may have been sent belongs to its member [MQTT-4.8.2-5]. */
+  private mayReturn({ seq, isDropped, entry: { head } }: StoredDelivery): boolean {
+    return !isDropped && head.isReturnable && (head.qos < 2 || seq > this.redeliverTo);
+  }
+
+  private returnOne(delivery: StoredDelivery): void {
+    if (this.left!.seqs.push(delivery.seq) === 1) this.session.shard.reportFinished(this);
+    this.forget(delivery);
+  }
+
   private returnLeft(): void {
     const unread: StoredDelivery[] = [];
     this.waiting = this.waiting.slice(this.head).filter(one => {
-      const { head, message } = one.entry;
-      if (one.isDropped || !head.isReturnable || (head.qos === 2 && one.seq <= this.redeliverTo)) return true;
+      const { message } = one.entry;
+      if (!this.mayReturn(one)) return true;
       if (message.topic === undefined && this.cache.get(message) === null) return unread.push(one) > 0;
       return !this.returnIfLeft(one, message.topic!);
     });
@@ -234,11 +257,9 @@ export class InboxConsumer {
 
   /** A message stays if any shared subscription of the session still matches it. */
   private returnIfLeft(delivery: StoredDelivery, topic: string): boolean {
-    const { filters, seqs } = this.left!;
-    if (!filters.some(filter => matches(filter, topic))) return false;
+    if (!this.left!.filters.some(filter => matches(filter, topic))) return false;
     if (subscriptionsTo(this.session, topic).some(({ group }) => group !== null)) return false;
-    if (seqs.push(delivery.seq) === 1) this.session.shard.reportFinished(this);
-    this.forget(delivery);
+    this.returnOne(delivery);
     return true;
   }
 

@@ -14,7 +14,7 @@ import type { Subscription } from '../tenant.js';
 import { countQueueDrop } from './drop-log.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import { AWAITING } from './inflight-out.js';
-import { QueuedMessage, SendQueue, SharedInFlight, type SharedRedelivery, takeShared } from './queue.js';
+import { QueuedMessage, SendQueue, SharedInFlight, takeShared } from './queue.js';
 import type { Session } from './session.js';
 
 /** Returns whether a message of this QoS could be sent to the client without waiting. */
@@ -128,6 +128,19 @@ export function deliverRetained(
   else enqueue(session, new QueuedMessage(publication, subscription, qos, 1));
 }
 
+/** Returns whether a message could wait for a session, and leave half of the limits of its queue to new messages. */
+export function hasSpareRoom(
+  { connection, shard, sendQueue, inboxConsumer }: Session,
+  costBytes: number,
+): boolean {
+  if (inboxConsumer !== null) return true;
+  const { limits } = connection.policy;
+  if (limits.connectedQueuesBytesMax > 0) return shard.queueBudget.hasSpareRoom(costBytes);
+  return (
+    admissionOf(limits, 2 * (sendQueue?.count ?? 0), 2 * (sendQueue?.bytes ?? 0), 2 * costBytes) === 'fits'
+  );
+}
+
 function enqueue(session: Session, queued: QueuedMessage): boolean {
   const { limits } = session.connection.policy;
   session.sendQueue ??= new SendQueue(session);
@@ -226,7 +239,7 @@ function sendUnknownPubrel(session: Session, packetId: number, reasonCode: numbe
 }
 
 /** Takes the messages that must go to other members of their shared groups, because this session is ending. */
-export function takeRedeliveries(session: Session): SharedRedelivery[] {
+export function takeRedeliveries(session: Session): QueuedMessage[] {
   const taken = takeShared(session.sharedInFlight, session.sendQueue);
   session.sharedInFlight = null;
   return taken;

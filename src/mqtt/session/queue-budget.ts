@@ -99,6 +99,11 @@ export class QueueBudget {
     return this.usedBytes + bytes <= bytesMax;
   }
 
+  /** Returns whether every queue may take a message of `costBytes`, so that none loses any for it. */
+  hasSpareRoom(costBytes: number): boolean {
+    return this.usedBytes + ENTRY_BYTES + COPY_BYTES + costBytes <= this.bytesMax() * LAGGING_SHARE;
+  }
+
   /** Returns whether `admit` would take a message of `costBytes`. It changes no queue. */
   wouldAdmit(queue: SendQueue | null, costBytes: number): boolean {
     const bytes = ENTRY_BYTES + COPY_BYTES + costBytes;

@@ -29,7 +29,7 @@ export class QueuedMessage {
 /** The messages that wait, in order, until a transient session's in-flight window or socket has capacity. */
 export class SendQueue {
   readonly session: Session;
-  private readonly queue: (QueuedMessage | undefined)[] = [];
+  private queue: (QueuedMessage | undefined)[] = [];
   private head = 0;
   /** The approximate memory that the queued messages hold. */
   bytes = 0;
@@ -79,6 +79,38 @@ export class SendQueue {
   /** Removes and returns the newest message. The queue must not be empty. */
   pop(): QueuedMessage {
     return this.removed(this.queue.pop()!);
+  }
+
+  /**
+   * Removes and returns the messages of a shared group among the oldest `countMax`, until they exceed `bytesMax`. That
+   * does not count as reading by the client.
+   */
+  takeOfGroup(key: string, countMax = this.count, bytesMax = this.bytes): QueuedMessage[] {
+    const { takenAtTick } = this;
+    const taken: QueuedMessage[] = [];
+    const kept: QueuedMessage[] = [];
+    for (let left = Math.min(countMax, this.count), bytes = 0; left > 0 && bytes <= bytesMax; left--) {
+      const queued = this.shift();
+      const isOfGroup = queued.subscription.group?.key === key;
+      (isOfGroup ? taken : kept).push(queued);
+      if (isOfGroup) bytes += queued.publication.costBytes;
+    }
+    this.putBack(kept);
+    this.takenAtTick = takenAtTick;
+    return taken;
+  }
+
+  /** Makes messages that were taken out the oldest ones again. No limit refuses them. */
+  putBack(messages: readonly QueuedMessage[]): void {
+    if (this.head < messages.length) {
+      this.queue = [...messages, ...this.queue.slice(this.head)];
+      this.head = messages.length;
+    }
+    for (const queued of messages.toReversed()) {
+      this.queue[--this.head] = queued;
+      this.bytes += queued.publication.costBytes;
+      this.budget?.add(this, queued);
+    }
   }
 
   private removed(queued: QueuedMessage): QueuedMessage {
@@ -138,23 +170,15 @@ export class SharedInFlight {
   }
 }
 
-/** A message that a shared group must give to another member. */
-export interface SharedRedelivery {
-  readonly publication: Publication;
-  readonly group: string;
-}
-
 /**
  * Takes a member's unacknowledged shared messages, in order. QoS 2 messages already sent are not redelivered
  * [MQTT-4.8.2-5].
  */
-export function takeShared(inFlight: SharedInFlight | null, backlog: SendQueue | null): SharedRedelivery[] {
-  const taken: SharedRedelivery[] = [];
-  for (const { publication, subscription, qos } of inFlight?.values() ?? [])
-    if (qos < 2) taken.push({ publication, group: subscription.group!.key });
+export function takeShared(inFlight: SharedInFlight | null, backlog: SendQueue | null): QueuedMessage[] {
+  const taken = inFlight?.values().filter(({ qos }) => qos < 2) ?? [];
   while (backlog !== null && backlog.count > 0) {
-    const { publication, subscription } = backlog.shift();
-    if (subscription.group !== null) taken.push({ publication, group: subscription.group.key });
+    const queued = backlog.shift();
+    if (queued.subscription.group !== null) taken.push(queued);
   }
   return taken;
 }

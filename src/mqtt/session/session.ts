@@ -262,6 +262,12 @@ export class Session extends Publisher {
     return Number.POSITIVE_INFINITY;
   }
 
+  /** The time of the oldest message that waits to be sent, if there is one. */
+  get nextPublishedAtMs(): number | undefined {
+    const { inboxConsumer, sendQueue } = this;
+    return (inboxConsumer?.nextToSend?.entry.message ?? sendQueue?.at(0)?.publication)?.publishedAtMs;
+  }
+
   get queuedCount(): number {
     return this.sendQueue === null ? 0 : this.sendQueue.count;
   }

@@ -3,7 +3,7 @@ import type { Random } from '../../base/env.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { SET_BY } from '../../contract/retain.js';
-import { WILL_ID_MIN } from '../../contract/will.js';
+import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../contract/will.js';
 import type { WillMessage } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
 import { type Publisher, Step } from '../publish/publisher.js';
@@ -29,6 +29,10 @@ export class DeduplicationIds {
 
   next(): number {
     return ++this.last;
+  }
+
+  nextReturned(): number {
+    return RETURNED_ID_MIN + (this.next() % RETURNED_ID_MIN);
   }
 
   /** Returns the id of a stored will, or a new id if an older release stored the will without one. */

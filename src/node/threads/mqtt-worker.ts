@@ -419,6 +419,7 @@ class MqttWorker implements ThreadContext {
 
   async close(): Promise<void> {
     this.timer.close();
+    this.shard.groupMoves.close();
     this.main.close();
     for (const feature of this.features) await feature.close?.();
     await this.vitals.close();

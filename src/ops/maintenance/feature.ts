@@ -1,4 +1,4 @@
-import { SESSIONS, total } from '../../base/metrics.js';
+import { MOVING_MESSAGES, SESSIONS, total } from '../../base/metrics.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { type NodeName, question } from '../../control/nodes.js';
 import { type Departure, departure, sumDepartures, withDraining } from '../../kv/balance/departure.js';
@@ -149,6 +149,7 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
   }
 
   private get isEmpty(): boolean {
+    if (this.context.threads.mqtt.some(({ block }) => total([block], MOVING_MESSAGES) > 0)) return false;
     const { isForGood } = this.machine;
     const { leads, votes, held, electing } = this.departure(this.ownStores, isForGood);
     return leads + votes + electing + (isForGood ? held : 0) === 0;

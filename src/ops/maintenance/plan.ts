@@ -44,7 +44,7 @@ export interface NodeState {
   readonly nowMs: number;
   /** The number of connected clients. */
   readonly clients: number;
-  /** True if the node's stores have no leader or voter left that another node can take over. */
+  /** True if the node has no leader, voter or message of a shared group left that another node can take over. */
   readonly isEmpty: boolean;
 }
 

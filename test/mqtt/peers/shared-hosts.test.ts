@@ -1,6 +1,8 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
+import { MOVING_MESSAGES, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { TopicGroup } from '../../../src/mqtt/routing/shared-group.js';
+import { WINDOW_MESSAGES } from '../../../src/mqtt/session/group-moves.js';
 import type { Broker, BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';
@@ -191,6 +193,101 @@ describe('a shared group with members on another node', () => {
     }
     expect(had.size).toBe(3);
   });
+});
+
+describe('the backlog of a clean member', () => {
+  const numbers = (count: number) => Array.from({ length: count }, (_, at) => `${at + 1}`);
+
+  /** The only member on `a` has been sent one of `count` messages. Then a member on `b` joins. */
+  function openBehind(count: number, key = '$share/g/t') {
+    const pair = open(1, LIVE, key);
+    const behind = pair.a.connect({ properties: { receiveMaximum: 1 } });
+    behind.subscribe(key, { qos: 1 });
+    send(pair.publisher, count, 1);
+    const other = pair.b.connect();
+    other.subscribe(key, { qos: 1 });
+    pair.announce();
+    setReceivers(pair.a, 't', { groups: receiversOf(pair.a, 't').groups });
+    const receiveAll = () => {
+      while (pair.there.frames.length > 0) pair.carry();
+      return other.receive();
+    };
+    return { ...pair, behind, other, receiveAll };
+  }
+
+  it.each(['$share/g/t', '$oshare/g/t'])(
+    'of %s moves whole, at the pace of the link',
+    { tags: 'long' },
+    key => {
+      const count = WINDOW_MESSAGES + 20;
+      const { a, there, behind, receiveAll } = openBehind(count, key);
+      there.isFull = there.isOverfull = true;
+      behind.cut();
+      a.advance(1000);
+      expect(there.frames).toEqual([]);
+      there.isFull = there.isOverfull = false;
+      a.shards[0]!.onLinkDrained(B);
+      a.advance(1000);
+      expect(there.frames).toHaveLength(WINDOW_MESSAGES);
+      expect(a.counter(MOVING_MESSAGES)).toBe(count);
+      expect(a.counter(QUEUE_BUDGET_BYTES)).toBeGreaterThan(0);
+      expect(receiveAll()).toEqual(numbers(count));
+      a.advance(100);
+      expect([a.counter(MOVING_MESSAGES), a.counter(QUEUE_BUDGET_BYTES)]).toEqual([0, 0]);
+    },
+  );
+
+  it('waits for a link that is lost for a while', () => {
+    const { a, there, behind, receiveAll } = openBehind(3);
+    there.isGone = true;
+    behind.cut();
+    a.advance(2000);
+    there.isGone = false;
+    a.advance(1000);
+    expect(receiveAll()).toEqual(numbers(3));
+  });
+
+  it('keeps a stopping thread busy until it has moved', () => {
+    const { a, there, receiveAll } = openBehind(3);
+    there.isFull = true;
+    a.shards[0]!.drain('drop-will');
+    a.advance(2000);
+    expect(a.shards[0]!.idle).toBe(false);
+    there.isFull = false;
+    a.shards[0]!.onLinkDrained(B);
+    expect(receiveAll()).toEqual(numbers(3));
+    expect(a.shards[0]!.idle).toBe(true);
+  });
+
+  it('goes to an idle member on another node', () => {
+    const { a, behind, receiveAll } = openBehind(20);
+    a.advance(2100);
+    expect(receiveAll()).toEqual(numbers(20).slice(1));
+    expect(behind.receive()).toContain('1');
+  });
+
+  it('stays in its order if the idle member has left before the offer arrives', () => {
+    const { a, behind, other, carry } = openBehind(20);
+    a.advance(2100);
+    carry();
+    other.cut();
+    carry();
+    expect(behind.receive().filter(text => text !== 'before')).toEqual(numbers(20));
+  });
+});
+
+it('acknowledges no message for a group while its only link is overfull', () => {
+  const { a, b, there, publisher, announce, carry } = open(1);
+  const member = b.connect();
+  member.subscribe('$share/g/t', { qos: 1 });
+  announce();
+  there.isFull = there.isOverfull = true;
+  send(publisher, 3, 1);
+  expect(acks(publisher)).toBe(0);
+  there.isFull = there.isOverfull = false;
+  a.shards[0]!.onLinkDrained(B);
+  carry();
+  expect([acks(publisher), member.receive()]).toEqual([3, ['1', '2', '3']]);
 });
 
 describe('a persistent member on another node', () => {

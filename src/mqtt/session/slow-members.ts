@@ -1,0 +1,87 @@
+/**
+ * Lets the idle members of a shared group take the messages that a slow member has not been sent. Ordered groups keep
+ * their messages where they are.
+ *
+ * A group with a slow member on this thread has one round in each tick. The round asks whether any member in the cluster
+ * has capacity, so that nothing moves while all are busy. If one has, the next slow member gives up its oldest messages.
+ */
+import { STATUS } from '../../contract/contract.js';
+import { ASKS_NAME, TAKE } from '../../contract/remote.js';
+import { probeFor } from '../publish/returned-messages.js';
+import type { Router } from '../routing/router.js';
+import type { LocalGroup } from '../routing/shared-group.js';
+import type { Subscription } from '../tenant.js';
+import { MovePublisher, WINDOW_BYTES, WINDOW_MESSAGES } from './group-moves.js';
+import type { Session } from './session.js';
+
+/** A member is slow if its next message has waited this long. */
+const SLOW_MS = 1000;
+const ROUNDS_PER_TICK = 64;
+
+export class SlowMembers {
+  private readonly router: Router;
+  /** The groups with slow members, in the order of their next rounds, each with the position of the last such member. */
+  private readonly waiting = new Map<LocalGroup, number>();
+  private readonly running = new Set<LocalGroup>();
+
+  constructor(router: Router) {
+    this.router = router;
+  }
+
+  /** Finds the groups with slow members. Call it about once a second. */
+  search(): void {
+    for (const { groups } of this.router.allTenants)
+      for (const group of groups.values()) {
+        if (group.ordered || this.waiting.has(group) || this.running.has(group)) continue;
+        if (group.members.some(isSlow)) this.waiting.set(group, 0);
+      }
+  }
+
+  tick(): void {
+    for (let left = Math.min(this.waiting.size, ROUNDS_PER_TICK); left > 0; left--) {
+      const [group, last] = this.waiting.entries().next().value!;
+      this.waiting.delete(group);
+      const later = group.members.findIndex((member, at) => at > last && isSlow(member));
+      const next = later < 0 ? group.members.findIndex(isSlow) : later;
+      if (next < 0) continue;
+      this.running.add(group);
+      runRound(group.members[next]!.session, group.key, () => {
+        this.running.delete(group);
+        this.waiting.set(group, next);
+      });
+    }
+  }
+}
+
+function isSlow({ session }: Subscription): boolean {
+  const sinceMs = session.nextPublishedAtMs;
+  return sinceMs !== undefined && session.shard.wallMs() - sinceMs >= SLOW_MS;
+}
+
+function runRound(session: Session, key: string, done: () => void): void {
+  hasIdleMember(session, key, has => {
+    if (!has || session.ended) return done();
+    if (session.inboxConsumer === null) {
+      const oldest = session.sendQueue!.takeOfGroup(key, WINDOW_MESSAGES, WINDOW_BYTES);
+      return session.shard.groupMoves.offerToIdle(session, oldest, done);
+    }
+    session.inboxConsumer.returnWaiting(key);
+    done();
+  });
+}
+
+/**
+ * Nodes of 0.4.0 and older read PROBE as WITH_CAPACITY. Their clients do not get the probe either, because it has expired
+ * and a persistent member is only named.
+ */
+function hasIdleMember({ router, tenant }: Session, key: string, done: (has: boolean) => void): void {
+  const probe = probeFor(key);
+  probe.onlyGroup = key;
+  probe.take = TAKE.PROBE + ASKS_NAME;
+  probe.qos = 1;
+  probe.expirySeconds = 0;
+  const publisher = new MovePublisher(router, ({ failure }) =>
+    done(failure === 0 || failure === STATUS.NAMED),
+  );
+  publisher.publish(tenant, probe);
+}

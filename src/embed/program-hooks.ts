@@ -5,6 +5,7 @@ import type { Embedder } from '../node/threads/mqtt-worker.js';
 import type { Access } from '../plugin/access.js';
 import { checkedVerdict } from '../plugin/guard.js';
 import type { Auth } from '../plugin/io/auth.js';
+import type { PermitIssuer } from '../plugin/permits.js';
 import {
   type Action,
   type AuthDecision,
@@ -18,7 +19,9 @@ import {
   REFUSE,
   refuse,
 } from '../plugin/plugin.js';
+import type { RestoredIdentity } from '../plugin/saved-login.js';
 import type { BrokerEvents, BrokerOptions, ClientInfo, QoS } from './broker.js';
+import { StoredSenders } from './stored-senders.js';
 
 /** The program's own clients are recognized by having this very object as their attributes. */
 const PROGRAM = {};
@@ -37,6 +40,9 @@ export class ProgramHooks implements Embedder {
   events: EventEmitter<BrokerEvents> | undefined;
   private readonly options: BrokerOptions;
   private readonly infos = new WeakMap<object, ClientInfo>();
+  private readonly senders = new StoredSenders();
+  /** The clients of whose end the program has been told, and which it may therefore have forgotten. */
+  private readonly reportedGone = new WeakSet<ClientInfo>();
 
   constructor(options: BrokerOptions) {
     this.options = options;
@@ -57,7 +63,7 @@ export class ProgramHooks implements Embedder {
       ...over(configured),
       byListener,
       observer: this.observer,
-      issuePermit: undefined,
+      issuePermit: this.options.authorize && this.issuePermit,
     };
   }
 
@@ -124,6 +130,19 @@ export class ProgramHooks implements Embedder {
 
   // -- authorization ---------------------------------------------------------------------------------------------
 
+  /** The permit allows nothing. It only names the client, in place of a plugin's digest. */
+  private readonly issuePermit: PermitIssuer = identity => {
+    const info = this.infoOf(identity);
+    const digest = info === undefined ? '' : this.senders.add(info);
+    return { digest, usersVersion: undefined, rulesVersion: undefined };
+  };
+
+  /** Returns the client of a stored will or a delayed message, if the program is sure to know it still. */
+  private senderOf({ permit }: RestoredIdentity): ClientInfo | undefined {
+    const info = permit && this.senders.get(permit.digest);
+    return info === undefined || this.reportedGone.has(info) ? undefined : info;
+  }
+
   private authorizerOver(configured: Authorizer): Authorizer {
     const { authorize } = this.options;
     if (authorize === undefined && configured === permitAll) return permitAll;
@@ -134,8 +153,7 @@ export class ProgramHooks implements Embedder {
       action: Action,
       topic: string,
     ) => {
-      // The program knows only the clients of this process, and a stored will may be older.
-      const info = authorize && this.infoOf(identity);
+      const info = authorize && (this.infoOf(identity) ?? this.senderOf(identity));
       if (info === undefined) return answer ?? true;
       const ask = (isAllowed: boolean) => isAllowed && checkedVerdict(authorize!(info, action, topic));
       return answer instanceof Promise ? answer.then(ask) : ask(answer ?? true);
@@ -180,7 +198,11 @@ export class ProgramHooks implements Embedder {
       };
     return {
       connected: emitter('connect'),
-      disconnected: identity => emitter('disconnect')(identity),
+      disconnected: identity => {
+        const info = this.infoOf(identity);
+        if (info !== undefined && this.events?.listenerCount('disconnect')) this.reportedGone.add(info);
+        emitter('disconnect')(identity);
+      },
       subscribed: emitter('subscribe'),
       unsubscribed: emitter('unsubscribe'),
       published: (identity, topic, payload, qos, retain) => {

@@ -74,11 +74,20 @@ export function parseAcl(text: string, file: string): Acl {
     if (typeof outcome === 'string')
       throw new ShoalError('SHOAL_AUTH_FILE', `${place}: ${outcome}`, { remedy: REMEDY });
     if (outcome.note !== undefined) notes.push(`${place}: ${outcome.note}`);
+    if (outcome.kind !== 'user' && outcome.rules.some(deniesDelay))
+      notes.push(`${place}: the rule ${DELAYED_RULE_NOTE}`);
     if (outcome.kind === 'user') section = sectionOf(users, outcome.names);
     else if (outcome.rules.some(isShared)) notes.push(`${place}: ${SHARED_NOTE}`);
     else (outcome.kind === 'topic' ? section : patterns).push(...outcome.rules);
   }
   return { anonymous, users, patterns, notes };
+}
+
+export const DELAYED_RULE_NOTE =
+  'stops no delayed message, because that is checked by the topic behind its delay; deny that topic, or turn features.delayedMessages off';
+
+function deniesDelay({ access, filter }: Rule): boolean {
+  return access === DENY && filter.startsWith('$delayed/');
 }
 
 const SHARED_NOTE =

@@ -174,6 +174,22 @@ async function changeByCommands(site: Site): Promise<void> {
   await queues('delete', 'scan');
 }
 
+async function leaveChangedQueue(site: Site): Promise<void> {
+  const worker = await site.worker('$queue/crew');
+  await site.declare({ crew: { ...CREW, filter: 'jobs/+' } });
+  await site.sees('crew', { filter: 'jobs/+', state: 'running' });
+  expect(await worker.unsubscribe('$queue/crew')).toEqual([0]);
+}
+
+async function suspendTenant({ broker: { api } }: Site): Promise<void> {
+  const path = '/api/v1/queues/paused?tenant=acme';
+  await api.send(`PUT ${path}`, { filter: 'jobs/#' });
+  expect(await api.status('PUT /api/v1/tenants/acme', { suspended: true })).toBe(200);
+  await eventually(async () => expect((await api.send(`GET ${path}`)).body.state).toBe('unavailable'));
+  expect(JSON.stringify((await api.send('GET /cluster/doctor')).body.findings)).not.toContain('queue paused');
+  expect(await api.status(`DELETE ${path}`)).toBe(204);
+}
+
 async function boundAndDelete(site: Site): Promise<void> {
   const { api } = site.broker;
   expect(await api.status('PUT /api/v1/queues/crew', { filter: 'jobs/#' })).toBe(409);
@@ -181,6 +197,7 @@ async function boundAndDelete(site: Site): Promise<void> {
   expect(declared.body).toMatchObject({ state: 'running', source: 'api' });
   expect(await site.writer.publish('mail/1', 'kept', { qos: 1 })).toBe(0);
   expect(await site.writer.publish('mail/2', 'refused', { qos: 1 })).toBe(0x97);
+  expect(await api.status('POST /api/v1/publish', { topic: 'mail/3', payload: '', qos: 0 })).toBe(503);
   await eventually(() => expect(site.broker.log()).toContain("raise the queue's messagesMax"));
   expect(await site.broker.metric('shoalmq_queue_depth_messages', /queue="mail"/)).toBe(1);
   expect(await api.status('DELETE /api/v1/queues/mail')).toBe(204);
@@ -199,6 +216,8 @@ it('a queue keeps jobs for members of every kind, within their rights and its li
   await keepJobsOfLeavingWorkers(site);
   await showAndGuardSession(site);
   await changeByCommands(site);
+  await leaveChangedQueue(site);
+  await suspendTenant(site);
   await boundAndDelete(site);
 });
 

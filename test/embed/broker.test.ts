@@ -168,6 +168,20 @@ describe('authenticate and authorize', () => {
     expect(asked.slice(4).sort()).toEqual(subscriptions.sort());
   });
 
+  it('judge a delayed message again, unless the program may have forgotten its client', async () => {
+    const asked = new WeakSet<object>();
+    const broker = await start({ authorize: client => !asked.has(client) && Boolean(asked.add(client)) });
+    const heard: string[] = [];
+    await broker.subscribe('#', ({ topic }) => heard.push(topic));
+    await (await connectTo(broker)).publishAsync('$delayed/0/revoked', '', { qos: 1 });
+    broker.on('disconnect', () => undefined);
+    const leaving = await connectTo(broker);
+    leaving.publish('$delayed/1/forgotten', '');
+    await leaving.endAsync();
+    await until('a message has arrived', () => heard.length > 0);
+    expect(heard).toEqual(['forgotten']);
+  });
+
   it('are optional: a password file works too, and an open listener needs one of them', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'shoalmq-test-'));
     try {

@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import {
   CounterBlock,
   DELAYED,
@@ -73,6 +73,19 @@ describe('a delayed message', () => {
     for (const receiver of receivers)
       expect(receiver.receive()).toEqual(['at once', ...texts, 'at a Unix time']);
     broker.close();
+  });
+
+  it('is retained together with the others that are due', () => {
+    const broker = new Broker();
+    const publisher = broker.connect();
+    const receiver = listen(broker);
+    const texts = Array.from({ length: 20 }, (_, at) => `${at}`);
+    for (const text of texts) publisher.publish('$delayed/1/t', text, { qos: 1, retain: true });
+    const { router } = broker.shards[0]!;
+    const [retain, dispatch] = [vi.spyOn(router, 'sendRetained'), vi.spyOn(router, 'dispatch')];
+    broker.advance(3000);
+    expect(retain.mock.invocationCallOrder.at(-1)).toBeLessThan(dispatch.mock.invocationCallOrder[0]!);
+    expect([receiver.receive(), listen(broker).receive()]).toEqual([texts, ['19']]);
   });
 
   it('is retained, and begins to expire, only when it is due', () => {

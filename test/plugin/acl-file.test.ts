@@ -93,6 +93,12 @@ describe('names and topics of an ACL file', () => {
     expect(rulesOf(parseAcl(`${line}\ntopic read x`, 'acl'), user)).toEqual([[READ, 'x']]);
   });
 
+  it('says that a denial of $delayed/ stops no delayed message', () => {
+    expect(only('topic deny $delayed/#').notes).toEqual([
+      expect.stringContaining('stops no delayed message'),
+    ]);
+  });
+
   it('tells of a # that may begin a comment', () => {
     expect(parseAcl('user alice #admin', 'acl').notes).toEqual([
       expect.stringContaining('acl line 1: the name is taken to be "alice #admin"'),

@@ -34,6 +34,7 @@ const unlimited = z.literal('infinity').transform(() => undefined);
 
 const settings = z.object({
   is_lastvalue: z.literal(false, 'must be false, because a queue keeps every message').optional(),
+  dispatch_strategy: z.string().optional().describe('It is ignored, because jobs go to the members in turn.'),
   data_retention_period: amount(SECONDS).pipe(queueKeys.ageSecondsMax.unwrap()).optional(),
   limits: z
     .object({

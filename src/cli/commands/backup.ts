@@ -119,7 +119,8 @@ async function refuseFilled({ file, head }: Backup, port: AdminPort): Promise<vo
   if (counts.sessions + counts.retained === 0) return;
   const held = countsText(counts);
   throw new ShoalError('SHOAL_ADMIN_REFUSED', `${file} is not restored: the cluster has ${held} already`, {
-    remedy: 'Restore it to nodes with new data directories (node.dataDir).',
+    remedy:
+      'Restore it to nodes with new data directories (node.dataDir). Start them without queues and bridges, whose sessions count too, and add those with a reload afterwards.',
   });
 }
 

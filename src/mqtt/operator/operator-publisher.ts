@@ -58,6 +58,7 @@ function allows(
 
 class OperatorPublisher extends BrokerPublisher {
   readonly insistsOnRetain = true;
+  readonly awaitsTaps = true;
   private readonly report: (result: PublishResult) => void;
 
   constructor(router: Router, report: (result: PublishResult) => void) {

@@ -28,7 +28,7 @@ export class BrokerPublisher extends Publisher {
     const bytes = publication.topicBytes;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
     if (publication.deduplicationId !== 0 && publication.retain && publication.onlyGroup === null)
-      new RetainWillStep(publication, this).submit();
+      new RetainWillStep([publication], this).submit();
     else this.submit(publication);
   }
 

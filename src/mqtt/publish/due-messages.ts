@@ -6,6 +6,7 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { type DelayedMessage, readDelayed } from '../../contract/delayed.js';
 import { encodeOrigin } from '../../contract/origin.js';
 import type { Decision } from '../auth/async-acl.js';
+import { RetainWillStep } from '../session/will.js';
 import type { Shard } from '../shard.js';
 import { ReportingPublisher } from './broker-publisher.js';
 import { Publication } from './publication.js';
@@ -56,6 +57,7 @@ function publishJudged(
     settle();
   });
   tenants.accountOf(tenant); // The messages are subject to the quotas of stored data.
+  const allowed: Publication[] = [];
   for (const [at, { message, deduplicationId, origin }] of all.entries()) {
     const publication = Publication.of(message);
     if (!decisions[at]) {
@@ -66,8 +68,11 @@ function publishJudged(
     publication.publishedAtMs = router.wallMs();
     if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.monitor?.published(tenant, origin?.clientId, publication, 'delayed');
-    open++;
-    publisher.publish(router.tenant(tenant), publication);
+    const { topicBytes } = publication;
+    publication.topic = router.topicOf(router.tenant(tenant), topicBytes, 0, topicBytes.length);
+    allowed.push(publication);
   }
+  open += allowed.length;
+  new RetainWillStep(allowed, publisher).submit();
   settle();
 }

@@ -32,6 +32,8 @@ export interface Source {
   stampFor?(topic: Buffer): ConnectionStamp | null;
   /** Called when the retained store knows a newer connection of the client, or has the will of this one. */
   onSuperseded?(): void;
+  /** True if the source waits until the taps have stored a QoS 0 message, so that it learns of a full queue. */
+  readonly awaitsTaps?: boolean;
   /** True if the messages move between members of a shared group. They wait for full links and late replies. */
   readonly isMove?: boolean;
 }

@@ -72,7 +72,8 @@ export class Taps {
       publication.origin ??= this.encode(publisher.identity ?? NO_CLIENT);
       if (clientId === publisher.clientId) continue;
       if (receive !== undefined) receive(publication.compactCopy());
-      else if (storesQos0 && publication.qos === 0 && !topic.isReserved) this.store(publication, clientId);
+      else if (storesQos0 && publication.qos === 0 && !topic.isReserved)
+        this.store(publication, publisher, clientId);
       else continue;
       publication.receivers++;
     }
@@ -103,9 +104,11 @@ export class Taps {
     return bytes;
   }
 
-  private store(publication: Publication, clientId: string): void {
+  private store(publication: Publication, publisher: Source, clientId: string): void {
+    const owner = addressee({ clientId, qos: 1, retain: publication.retain });
+    if (publisher.awaitsTaps) return this.router.insertOne(publication, publisher, owner);
     const copy = publication.compactCopy().cloneForRepublish();
     copy.topic = publication.topic;
-    this.router.insertOne(copy, QOS0_SOURCE, addressee({ clientId, qos: 1, retain: publication.retain }));
+    this.router.insertOne(copy, QOS0_SOURCE, owner);
   }
 }

@@ -60,11 +60,21 @@ export function resolveRequest(session: Session, request: SubscriptionRequest): 
   return { ...request, filter: expanded.filter, noLocal: false, qos: request.qos === 0 ? 0 : 1 };
 }
 
-/** Returns the subscription that an UNSUBSCRIBE means. */
+/** Returns the subscription that an UNSUBSCRIBE means, also if its queue has since been changed or deleted. */
 export function subscribedText(session: Session, text: string): string {
-  if (!isForQueue(text) || session.subscriptions.get(text) !== undefined) return text;
+  if (
+    session.shard.queueMembers === null ||
+    !isForQueue(text) ||
+    session.subscriptions.get(text) !== undefined
+  )
+    return text;
   const expanded = expand(session, text);
-  return typeof expanded === 'string' ? text : expanded.filter;
+  if (typeof expanded !== 'string' && session.subscriptions.get(expanded.filter) !== undefined)
+    return expanded.filter;
+  const shared = `$share/${text.slice(PREFIX.length)}`;
+  const isMeant = ({ filter, group }: Subscription) =>
+    filter === shared || (group !== null && filter === `${shared}/${group.filter}`);
+  return session.subscriptions.where(isMeant)[0]?.filter ?? text;
 }
 
 /**

@@ -113,7 +113,7 @@ export class Session extends Publisher {
     will.topic = this.router.topicOf(this.tenant, topicBytes, 0, topicBytes.length);
     will.packetId = 1; // A packet id makes `acknowledge` handle the will at any QoS.
     this.finalMessage = { publication: will, done };
-    if (will.deduplicationId !== 0 && will.retain) new RetainWillStep(will, this).submit();
+    if (will.deduplicationId !== 0 && will.retain) new RetainWillStep([will], this).submit();
     else this.submit(will);
   }
 

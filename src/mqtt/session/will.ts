@@ -1,5 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
+import { WaitGroup } from '../../base/wait-group.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { SET_BY } from '../../contract/retain.js';
@@ -55,14 +56,15 @@ export class DeduplicationIds {
  * A lookup can find the will before it is delivered, so the next flush waits for its dispatch (peers/flusher.ts).
  */
 export class RetainWillStep extends Step {
-  private readonly publication: Publication;
+  private readonly publications: readonly Publication[];
   private readonly publisher: Publisher;
   /** Continues the flush that waits for the will's dispatch, if there is one. */
   onDispatched: (() => void) | null = null;
 
-  constructor(publication: Publication, publisher: Publisher) {
+  /** Delayed messages that are due together share one step, and so one commit. Not all of them need be retained. */
+  constructor(publications: readonly Publication[], publisher: Publisher) {
     super();
-    this.publication = publication;
+    this.publications = publications;
     this.publisher = publisher;
   }
 
@@ -75,7 +77,7 @@ export class RetainWillStep extends Step {
   submit(): void {
     const { publisher } = this;
     publisher.submitStep(this);
-    publisher.submit(this.publication);
+    for (const publication of this.publications) publisher.submit(publication);
     publisher.whenDispatched(() => {
       publisher.router.undispatchedWills.delete(this);
       this.onDispatched?.();
@@ -84,21 +86,26 @@ export class RetainWillStep extends Step {
 
   begin(): void {
     this.publisher.router.undispatchedWills.add(this);
-    this.publisher.router.sendRetained(this.publication, this, SET_BY.WILL);
+    const all = new WaitGroup(() => this.publisher.end(this));
+    for (const publication of this.publications) if (publication.retain) this.store(publication, all.add());
+    all.close();
   }
 
-  onReply(status: Status, body: ByteReader): void {
-    if (status !== STATUS.OK) countRefusal(this.publisher.router.counters, status);
-    // A superseded will has no topic, so it is finished without being dispatched.
-    if (status === STATUS.GONE) this.publication.topic = null;
-    else if (status !== STATUS.OK && status !== STATUS.LIMIT)
-      this.publication.refuse(failureOfWill(status, body));
-    this.publisher.end(this);
-  }
-
-  onLost(): void {
-    this.publication.refuse(STATUS.NO_QUORUM);
-    this.publisher.end(this);
+  private store(publication: Publication, done: () => void): void {
+    const { router } = this.publisher;
+    const onReply = (status: Status, body: ByteReader) => {
+      if (status !== STATUS.OK) countRefusal(router.counters, status);
+      // A superseded will has no topic, so it is finished without being dispatched.
+      if (status === STATUS.GONE) publication.topic = null;
+      else if (status !== STATUS.OK && status !== STATUS.LIMIT)
+        publication.refuse(failureOfWill(status, body));
+      done();
+    };
+    const onLost = () => {
+      publication.refuse(STATUS.NO_QUORUM);
+      done();
+    };
+    router.sendRetained(publication, { onReply, onLost }, SET_BY.WILL);
   }
 }
 

@@ -6,6 +6,7 @@ import { ok, type Refusal, refusal } from '../../control/answer.js';
 import type { Finding } from '../../control/finding.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
+import { DELAYED_RULE_NOTE } from '../../plugin/acl-file.js';
 import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
 import { joinLogin, splitLogin } from '../../plugin/credentials.js';
@@ -24,6 +25,7 @@ import {
 import { bytesOf } from '../../records/budgets.js';
 import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
+import { DELAYED_PREFIX } from '../../topic/delay.js';
 import type { StoredLink } from './doctor.js';
 
 /**
@@ -212,7 +214,7 @@ function subjectRoutes<Path extends string, Params extends object>(
         };
         await sources.records.update(RULE_LIST, id, () => stored);
         const warning = splitNameWarning(stored) ?? literalNameWarning(subject);
-        return ok({ ...stored, warnings: warningsOf(sources, 'rules', warning) });
+        return ok({ ...stored, warnings: warningsOf(sources, 'rules', warning, delayWarning(stored)) });
       },
     }),
     route({
@@ -280,9 +282,20 @@ function literalNameWarning({ tenant, kind, name }: Subject): string | undefined
   return `The rules are for a user whose whole name is ${whole}, and do not apply to ${user} of the tenant ${ofTenant}. If you mean that user, delete them, and set them for ${user} in that tenant.`;
 }
 
-export function warningsOf(sources: AccessSources, link: StoredLink, other?: string): string[] | undefined {
+function delayWarning({ rules }: RuleList): string | undefined {
+  const denies = rules.some(
+    ({ permission, topic }) => permission === 'deny' && topic?.startsWith(DELAYED_PREFIX),
+  );
+  return denies ? `A rule for ${DELAYED_PREFIX} ${DELAYED_RULE_NOTE}.` : undefined;
+}
+
+export function warningsOf(
+  sources: AccessSources,
+  link: StoredLink,
+  ...others: (string | undefined)[]
+): string[] | undefined {
   const finding = sources.unusedLink(link);
-  const all = [finding && `${finding.what} ${finding.remedy}`, other].filter(text => text !== undefined);
+  const all = [finding && `${finding.what} ${finding.remedy}`, ...others].filter(text => text !== undefined);
   return all.length === 0 ? undefined : all;
 }
 

@@ -5,6 +5,7 @@ import { type AssignedQueue, type Queue, type QueueStatus, queueKey } from '../.
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { objectOf, question } from '../../control/nodes.js';
+import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
@@ -32,7 +33,9 @@ export const queuesFeature = feature({
     const report = await reportQueues(queues, undefined, isThorough);
     // A member that does not answer may well run the queue.
     const isComplete = report.missing.length === queues.lostNodes;
-    const items = report.items.filter(({ state }) => isComplete || state !== 'unassigned');
+    const items = report.items
+      .filter(({ state }) => isComplete || state !== 'unassigned')
+      .filter(({ tenant }) => queues.records.get(TENANT, tenant)?.state !== 'suspended');
     return queueFindings({ ...report, items });
   },
 });

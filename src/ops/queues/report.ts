@@ -156,6 +156,13 @@ function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
         `The workers of the ${title} fail every job, so the jobs wait.`,
         "Repair the workers or what they depend on. If the jobs themselves are bad, set the queue's attemptsMax to give them up.",
       ),
+    row.filter.startsWith('$delayed/') &&
+      oldest === undefined &&
+      counts.acknowledged === 0 &&
+      note(
+        `The ${title} gets no delayed message, because those are published without their prefix.`,
+        'Declare the queue for the topics behind $delayed/SECONDS/.',
+      ),
     oldest?.isUnwanted &&
       wrong(
         `No member of the ${title} can take its oldest job, whose topic is ${clean(oldest.topic)}.`,

@@ -6,6 +6,7 @@ it.each([
   ['jobs/#', 'absent', ['wrong']],
   ['jobs/#', 'failing', ['wrong']],
   ['jobs/#', undefined, []],
+  ['$delayed/#', undefined, ['note']],
   ['$dead-letters/#', 'absent', []],
 ] as const)('a queue for %s whose workers are %s has the findings %j', (filter, workerProblem, expected) => {
   const queue = shown(QUEUE.read({ tenant: 'default', name: 'crew', filter })!);

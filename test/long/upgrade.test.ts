@@ -53,11 +53,15 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
   });
 }
 
-describe.each([THIRD_RELEASE, LAST_RELEASE])('a cluster of release %s', release => {
+describe.each([
+  { release: THIRD_RELEASE, rounds: ROUNDS },
+  { release: LAST_RELEASE, rounds: ROUNDS },
+  { release: LAST_RELEASE, rounds: 0 },
+])('a cluster of release $release, with $rounds downgrades,', ({ release, rounds }) => {
   it.skipIf(lacksCommit(release))(
-    'is upgraded and downgraded node by node under load, and no message is lost',
+    'is upgraded node by node under load, and no message is lost',
     {
-      ...(release === LAST_RELEASE && SMOKE),
+      ...(rounds === 0 && SMOKE),
       timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS),
     },
     async () => {
@@ -65,7 +69,7 @@ describe.each([THIRD_RELEASE, LAST_RELEASE])('a cluster of release %s', release 
       const hosts = await makeHosts('a', 'b', 'c');
       const current = hosts[0].broker.cli;
       for (const { broker } of hosts) broker.cli = previous;
-      hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
+      if (rounds > 0) hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
       await startAll(hosts);
       await expectWhole(hosts);
       await expectReplicated(hosts);
@@ -95,13 +99,13 @@ describe.each([THIRD_RELEASE, LAST_RELEASE])('a cluster of release %s', release 
         await expectTakeovers(hosts);
         await Promise.all([clients.expectProgress(), sleep(BETWEEN_MS)]);
       };
-      for (let round = 0; round < ROUNDS; round++)
+      for (let round = 0; round < rounds; round++)
         for (const cli of [current, previous]) await replace(hosts[round % hosts.length], cli);
       for (const host of hosts) await replace(host, current);
       await expectRangeVersion(hosts[0], RANGE_VERSION);
       await broadcasts.send();
       // This node reads both formats from its disk.
-      await replace(hosts[0], current);
+      if (rounds > 0) await replace(hosts[0], current);
       await broadcasts.expectAllDelivered();
       expect(await clients.settle()).toEqual([]);
       console.log(

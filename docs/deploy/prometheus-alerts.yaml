@@ -36,6 +36,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses over 90 % of its memory, or of the heap of a thread."
           description: GET /api/v1/alarms says which of the two, and what to do.
+      - alert: ShoalmqBacklogFilling
+        expr: max by (job, instance) (shoalmq_alarms{name="backlogs"}) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A backlog on {{ $labels.instance }} will soon be full, or makes its publishers wait."
+          description: '"shoalmq status" names it, with the time that is left.'
       - alert: ShoalmqQueuesFull
         expr: max by (job, instance) (shoalmq_alarms{name="full-queues"}) == 1
         for: 5m

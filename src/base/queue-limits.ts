@@ -5,6 +5,39 @@ export interface QueueLimits {
   readonly queueMessagesMax: number;
   readonly queueBytesMax: number;
   readonly queueDropPolicy: 'newest' | 'oldest';
+  /** True if the queue of a bridge or of jobs may exceed these limits while the disk has room. */
+  readonly mayGrow?: boolean;
+  /** True if publishers wait while such a queue is full. */
+  readonly waitsWhenFull?: boolean;
+}
+
+export const WHEN_FULL = ['refuse', 'wait'] as const;
+export type WhenFull = (typeof WHEN_FULL)[number];
+
+export const OWN_MESSAGES_DEFAULT = 1_000_000;
+export const OWN_BYTES_DEFAULT = 2 ** 30;
+
+interface OwnSettings {
+  readonly queueMessagesMax?: number | undefined;
+  readonly queueBytesMax?: number | undefined;
+  readonly queueDropPolicy?: QueueLimits['queueDropPolicy'];
+  readonly whenFull?: WhenFull | undefined;
+}
+
+/** Returns the limits of one of the broker's own sessions. It may grow only if the operator has set none of them. */
+export function ownLimits({
+  queueMessagesMax,
+  queueBytesMax,
+  queueDropPolicy = 'newest',
+  whenFull,
+}: OwnSettings): QueueLimits {
+  return {
+    queueMessagesMax: queueMessagesMax ?? OWN_MESSAGES_DEFAULT,
+    queueBytesMax: queueBytesMax ?? OWN_BYTES_DEFAULT,
+    queueDropPolicy,
+    mayGrow: (queueMessagesMax ?? queueBytesMax) === undefined && queueDropPolicy === 'newest',
+    waitsWhenFull: whenFull === 'wait',
+  };
 }
 
 /**

@@ -10,8 +10,10 @@
  *   record or the target is at fault. Its probes are the only exception to the order.
  * - Memory is bounded. Stored messages stay in their queue while the sink is full, and others are dropped and counted.
  */
+
 import type { Env } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
+import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT } from '../base/queue-limits.js';
 import type { Forecast } from '../clients/clients.js';
 import { later, refused } from '../clients/forecast.js';
 import type { BridgeSettings } from '../config/bridges.js';
@@ -213,15 +215,18 @@ export class Sink {
     const { settings, unstored } = this;
     if (this.isFailing && !settings.queueWhileDisconnected && !this.triage.needsMessage) return 'offline';
     if (isStored || unstored.messages === 0) return undefined;
-    const fits = unstored.bytes + bytes <= Math.min(UNSTORED_BYTES_MAX, settings.queueBytesMax);
-    return fits && unstored.messages < settings.queueMessagesMax ? undefined : 'congested';
+    const fits =
+      unstored.bytes + bytes <= Math.min(UNSTORED_BYTES_MAX, settings.queueBytesMax ?? OWN_BYTES_DEFAULT);
+    return fits && unstored.messages < (settings.queueMessagesMax ?? OWN_MESSAGES_DEFAULT)
+      ? undefined
+      : 'congested';
   }
 
   /** Says what the sink would do with a message that it got now. */
   forecast(qos: number, payloadBytes: number): Forecast {
     const { url, problem, settings } = this;
     const down = `the bridge cannot write to ${url}${problem === undefined ? '' : ` (${problem.why})`}`;
-    const drop = this.dropOf(qos > 0 || settings.storeQos0, payloadBytes);
+    const drop = this.dropOf(settings.durable && (qos > 0 || settings.storeQos0), payloadBytes);
     if (drop === 'offline')
       return refused(
         'bridge-down',

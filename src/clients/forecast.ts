@@ -19,6 +19,8 @@ export interface StoredQueue {
   readonly bytes: number;
   readonly limits: QueueLimits;
   readonly allowanceBytes?: number | undefined;
+  /** The size of the largest entry that it may take beyond those bounds, if it may grow with the disk. */
+  readonly growthBytes?: number | undefined;
   /** True if its range has no leader, or its disks are full. */
   readonly isUnavailable: boolean;
 }

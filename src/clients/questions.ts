@@ -140,6 +140,8 @@ export interface Inspection {
   readonly obstacle?: Forecast | undefined;
   /** The copies of a probe that those subscriptions would make. */
   readonly copies?: readonly CopyForecast[] | undefined;
+  /** The fate of a probe if the client is a sink that is not durable. */
+  readonly tapped?: Forecast | undefined;
 }
 
 export interface SessionChange extends ClientKey {

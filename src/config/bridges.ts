@@ -1,8 +1,9 @@
 import { z } from 'zod';
+import { WHEN_FULL } from '../base/queue-limits.js';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
 import { type SinkKind, sinkKindOf, takesTlsKeys, URL_FAULT, urlFault } from './bridge-urls.js';
-import { choice, file, flag, secret, text, whole, withFacts } from './values.js';
+import { choice, file, flag, optionalWhole, secret, text, whole, withFacts } from './values.js';
 
 /** Declares the keys inside `bridges`. docs/bridges.md and docs/sinks.md explain them. */
 
@@ -99,13 +100,22 @@ const keys = z.strictObject({
     .describe('topic of that state; by default $SYS/broker/connection/CLIENT_ID/state'),
   inflightMax: whole(100, 1, 65_535, 'unacknowledged messages in each direction'),
   queueWhileDisconnected: flag(true, 'keep outgoing messages while the target is away'),
-  queueMessagesMax: whole(1_000_000, 1, 10_000_000, 'outgoing messages that may wait'),
-  queueBytesMax: whole(2 ** 30, 1024, 2 ** 36, 'bytes of outgoing messages that may wait'),
+  queueMessagesMax: optionalWhole(
+    1,
+    10_000_000,
+    'outgoing messages that may wait; by default 1000000, and more while the disk has room if no limit is set',
+  ),
+  queueBytesMax: optionalWhole(
+    1024,
+    2 ** 36,
+    'bytes of outgoing messages that may wait; by default 1 GiB, and more while the disk has room if no limit is set',
+  ),
   queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'the message that a full queue drops'),
   packetBytesMax: whole(268_435_460, 128, 268_435_460, 'larger outgoing packets are dropped'),
   reconnectMinMs: whole(1_000, 10, 3_600_000, 'shortest wait before a reconnect'),
   reconnectMaxMs: whole(30_000, 10, 3_600_000, 'longest wait before a reconnect'),
   durable: flag(true, 'a sink has a stored queue; false: each node sends its own messages from memory'),
+  whenFull: choice(WHEN_FULL, 'refuse', 'wait: a full sink withholds the acknowledgements of its publishers'),
   storeQos0: flag(false, "a sink's queue also stores messages with QoS 0"),
   deadLetterTopic: publishable
     .optional()
@@ -161,6 +171,7 @@ const KIND_NAMES: Readonly<Record<Kind, string>> = {
 };
 const SINK_KEYS = [
   'durable',
+  'whenFull',
   'storeQos0',
   'deadLetterTopic',
   'batchMessagesMax',
@@ -228,6 +239,11 @@ const bridge = keys
     'only sends, and keeps each topic as it is, so its topics take only filter and qos',
   )
   .refine(({ durable, storeQos0 }) => durable || !storeQos0, 'cannot have storeQos0 without being durable')
+  .refine(
+    ({ whenFull, durable, queueWhileDisconnected, queueDropPolicy }) =>
+      whenFull !== 'wait' || (durable && queueWhileDisconnected && queueDropPolicy === 'newest'),
+    'has whenFull: wait, so durable, queueWhileDisconnected and queueDropPolicy must keep their defaults',
+  )
   .refine(
     settings =>
       kindOf(settings) !== 'kafka' ||

@@ -250,6 +250,20 @@ function defaultQueueBudget({ node, limits: { connectedQueuesBytesMax, queueByte
   return Math.max(Math.min(connectedQueuesBytesMax, affordable), 2 * queueBytesMax);
 }
 
+/** Adapts the defaults for queues, so that none of them lifts a limit that the operator has set. */
+function deriveQueueLimits(config: Config, isSet: (key: keyof Config['limits']) => boolean): void {
+  const { limits, storage } = config;
+  const hasQueueLimits = QUEUE_LIMITS.some(isSet);
+  const mayGrow = !hasQueueLimits && storage.kind === 'disk';
+  if (!isSet('queueBytesMax'))
+    limits.queueBytesMax = Math.max(limits.queueBytesMax, queueBytesFor(limits.packetBytesMax));
+  if (!isSet('connectedQueuesBytesMax'))
+    limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultQueueBudget(config);
+  if (!isSet('backlogAwaySecondsMax') && !mayGrow) limits.backlogAwaySecondsMax = 0;
+  if (!isSet('backlogWhileConnected'))
+    limits.backlogWhileConnected = mayGrow && !isSet('connectedQueuesBytesMax');
+}
+
 /** Checks the rules that involve several keys. */
 function crossCheck(config: Config, sourceOf: (key: string) => string, faults: string[]): void {
   const { limits, features } = config;
@@ -259,12 +273,7 @@ function crossCheck(config: Config, sourceOf: (key: string) => string, faults: s
     if (source === 'the default') limits.connectBytesMax = limits.packetBytesMax;
     else faults.push(`limits.connectBytesMax (from ${source}) is above limits.packetBytesMax`);
   }
-  if (sourceOf('limits.queueBytesMax') === 'the default')
-    limits.queueBytesMax = Math.max(limits.queueBytesMax, queueBytesFor(limits.packetBytesMax));
-  if (sourceOf('limits.connectedQueuesBytesMax') === 'the default') {
-    const hasQueueLimits = QUEUE_LIMITS.some(key => sourceOf(`limits.${key}`) !== 'the default');
-    limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultQueueBudget(config);
-  }
+  deriveQueueLimits(config, key => sourceOf(`limits.${key}`) !== 'the default');
   if (!features.mqtt31 && !features.mqtt311 && !features.mqtt5) {
     faults.push(
       'features.mqtt31, features.mqtt311 and features.mqtt5 are all false, allowed is at least one true',

@@ -84,7 +84,14 @@ export const LIMITS = {
   sessionExpirySecondsMax: perTenant(
     whole(604_800, 0, 0xffff_ffff, 'longest time for which a session is kept without a connection'),
   ),
-  queueMessagesMax: perTenant(whole(1000, 1, 10_000_000, 'messages queued for one session')),
+  queueMessagesMax: perTenant(
+    whole(
+      1000,
+      1,
+      10_000_000,
+      'messages queued for one session; while no limit of queues is set, backlogs may grow beyond it',
+    ),
+  ),
   queueBytesMax: perTenant(
     whole(
       16 * MIB,
@@ -101,6 +108,16 @@ export const LIMITS = {
     0,
     64 * GIB,
     'bytes that all connected sessions of the node may queue, in place of the three settings above; 0 applies those, and is the default if one of them is set',
+  ),
+  backlogAwaySecondsMax: whole(
+    3600,
+    0,
+    0xffff_ffff,
+    'absence during which the queue of a persistent session may grow within a share of the disk; by default 0 if queueMessagesMax, queueBytesMax or queueDropPolicy is set',
+  ),
+  backlogWhileConnected: flag(
+    true,
+    'let the queue of a connected persistent session grow within that share; by default false if any limit of queues is set',
   ),
   connectionBufferBytesMax: perTenant(
     whole(MIB, 16 * KIB, GIB, 'bytes waiting for a slow socket before QoS 0 is dropped'),

@@ -1,6 +1,7 @@
 import { z } from 'zod';
+import { WHEN_FULL } from '../base/queue-limits.js';
 import { checkTopicName, isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
-import { text, whole } from './values.js';
+import { choice, optionalWhole, text, whole } from './values.js';
 
 /** Declares the keys inside `queues`, which the API takes too. docs/queues.md explains them. */
 
@@ -13,18 +14,27 @@ export const queueKeys = {
   filter: text
     .refine(isFilter, 'must be a valid topic filter, and not begin with $share, $queue or $SYS')
     .describe('topics that the queue collects; NAME is any name in lower case'),
-  messagesMax: whole(1_000_000, 1, 10_000_000, 'jobs that the queue holds; further ones are refused'),
-  bytesMax: whole(2 ** 30, 1024, 2 ** 36, 'bytes that the queue holds'),
+  messagesMax: optionalWhole(
+    1,
+    10_000_000,
+    'jobs that the queue holds; by default 1000000, and more while the disk has room if no limit is set',
+  ),
+  bytesMax: optionalWhole(
+    1024,
+    2 ** 36,
+    'bytes that the queue holds; by default 1 GiB, and more while the disk has room if no limit is set',
+  ),
+  whenFull: choice(
+    WHEN_FULL,
+    'refuse',
+    'wait: a full queue withholds the acknowledgements of its publishers',
+  ),
   ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'an older job becomes a dead letter'),
-  attemptsMax: z
-    .number()
-    .int()
-    .min(1)
-    .max(1_000_000)
-    .optional()
-    .describe(
-      'failed attempts after which a job becomes a dead letter; by default 5, and an outage of all workers does not use them up',
-    ),
+  attemptsMax: optionalWhole(
+    1,
+    1_000_000,
+    'failed attempts after which a job becomes a dead letter; by default 5, and an outage of all workers does not use them up',
+  ),
   ackTimeoutSeconds: whole(30, 1, 86_400, 'time in which a member must acknowledge a job'),
   inflightMax: whole(10, 1, 10_000, 'unacknowledged jobs of one member'),
   deadLetterTopic: text

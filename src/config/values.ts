@@ -39,6 +39,8 @@ export const file = (meaning: string) => path.optional().describe(meaning);
 export const flag = (initial: boolean, meaning: string) => z.boolean().default(initial).describe(meaning);
 export const whole = (initial: number, low: number, high: number, meaning = '') =>
   z.number().int().min(low).max(high).default(initial).describe(meaning);
+export const optionalWhole = (low: number, high: number, meaning: string) =>
+  z.number().int().min(low).max(high).optional().describe(meaning);
 export const choice = <const T extends readonly string[]>(values: T, initial: T[number], meaning: string) =>
   z
     .enum(values)

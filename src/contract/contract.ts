@@ -77,6 +77,8 @@ export const OP = {
   INBOX_BATCH: 35,
   /** An mqtt thread asks for the content of messages that were pushed. */
   INBOX_READ: 36,
+  /** An mqtt thread asks whether a queue for which publishers wait has room again. */
+  INBOX_HAS_ROOM: 39,
 
   RETAIN_SET: 40,
   RETAIN_LOOKUP: 42,
@@ -157,7 +159,11 @@ export type Op = (typeof OP)[keyof typeof OP];
 
 /** Returns true for the requests of an mqtt thread to the inbox. */
 export function isInboxRequest(op: Op): boolean {
-  return (op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE) || op === OP.INBOX_READ;
+  return (
+    (op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE) ||
+    op === OP.INBOX_READ ||
+    op === OP.INBOX_HAS_ROOM
+  );
 }
 
 /** The first byte of every reply body. */

@@ -50,4 +50,18 @@ export interface FullQueue {
   readonly clientId: string;
   /** The change of settings that would help, as a clause such as "raise limits.queueBytesMax". */
   readonly remedy: string;
+  /** True for a client's stored session that has refused a message, of which an MQTT 5 publisher is told. */
+  readonly failsPublishers?: boolean;
+}
+
+/** A stored queue that will soon be full, or that is full and makes its publishers wait. */
+export interface FillingQueue {
+  readonly tenant: string;
+  readonly clientId: string;
+  readonly messages: number;
+  /** The time until it is full at its present rate, or 0 if it is full. */
+  readonly leftMs: number;
+  /** The bound that will end its growth: its limits, its part of the disk, or the length of its client's absence. */
+  readonly bound: 'limits' | 'disk' | 'absence';
+  readonly waitsWhenFull: boolean;
 }

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
+import { BRIDGE_ID_PREFIX } from './bridges.js';
 import type { Status } from './contract.js';
 import { INSERT_RESULT, type InsertResult } from './inbox.js';
 import { type Message, MessageHead, writeMessage } from './message.js';
@@ -178,6 +179,12 @@ const EMPTY_COUNTS_BYTES = 8;
 
 /** A reply names at most this many sessions that dropped a message. */
 const NAMED_MAX = 16;
+/** The broker's own sessions are named beyond that, because publishers may have to wait for them. */
+const OWN_NAMED_MAX = 255;
+
+function isNamed(clientId: string, named: number): boolean {
+  return named < NAMED_MAX || (named < OWN_NAMED_MAX && clientId.startsWith(BRIDGE_ID_PREFIX));
+}
 
 /** Writes the reply to INBOX_INSERT. */
 export class InsertOutcome {
@@ -197,10 +204,15 @@ export class InsertOutcome {
 
   /** Counts the result for one session. */
   add(clientId: string, result: InsertResult): void {
-    if (result === INSERT_RESULT.QUEUED || result === INSERT_RESULT.DROPPED_OLDEST) this.receivers++;
+    if (
+      result === INSERT_RESULT.QUEUED ||
+      result === INSERT_RESULT.DROPPED_OLDEST ||
+      result === INSERT_RESULT.OVERFLOWED
+    )
+      this.receivers++;
     if (result === INSERT_RESULT.QUEUED) return;
     this.dropped++;
-    if (this.named === NAMED_MAX) return;
+    if (!isNamed(clientId, this.named)) return;
     this.named++;
     this.writer.text(clientId).u8(result);
   }
@@ -218,16 +230,17 @@ export class InsertOutcome {
 export interface Inserted {
   /** The number of sessions that queued the message. */
   readonly receivers: number;
-  /** The number of sessions that did not queue the message, or dropped an older one for it. */
+  /** The number of sessions that did not queue the message, dropped an older one for it, or have overflowed. */
   readonly dropped: number;
   /** The first few of the sessions that `dropped` counts. */
   readonly named: readonly { readonly clientId: string; readonly result: InsertResult }[];
 }
 
 export function writeInserted(writer: ByteWriter, { receivers, dropped, named }: Inserted): void {
-  const count = Math.min(named.length, NAMED_MAX);
-  writer.u32(receivers).u32(dropped).u8(count);
-  for (const { clientId, result } of named.slice(0, count)) writer.text(clientId).u8(result);
+  const kept: Inserted['named'][number][] = [];
+  for (const one of named) if (isNamed(one.clientId, kept.length)) kept.push(one);
+  writer.u32(receivers).u32(dropped).u8(kept.length);
+  for (const { clientId, result } of kept) writer.text(clientId).u8(result);
 }
 
 export function readInserted(reader: ByteReader): Inserted {

@@ -35,10 +35,11 @@
  *   it never follows the client's new messages.
  *
  * INBOX_SUBSCRIBE
- *   request: u53 attachment, u32 n, n × Subscription, [QueueLimits, [u8 isStalled]]
- *   reply:   u8 STATUS, [u53 sequence number of the next message to be queued]
+ *   request: u53 attachment, u32 n, n × Subscription, [QueueLimits, [u8 isStalled, [u8 QueueFlags]]]
+ *   reply:   u8 STATUS, [u53 sequence number of the next message to be queued, [u8 1 if the QueueFlags were stored]]
  * - QueueLimits stay with the session until another request replaces them. The reply to ATTACH says if there are any.
  * - isStalled says that the client has stopped reading. It lasts until the next such request or ATTACH.
+ * - The QueueFlags come last instead of within the QueueLimits, so that a range below version 9 ignores them.
  *
  * INBOX_UNSUBSCRIBE
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)
@@ -58,6 +59,10 @@
  *   message, or a will, twice.
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
  *   cannot hear a refusal (inbox/service/waiting-inserts.ts). Empty lists of targets and groups may be omitted before it.
+ *
+ * INBOX_HAS_ROOM
+ *   request: tenant, client id
+ *   reply:   u8 STATUS, which is FULL while the session's publishers must wait
  *
  * INBOX_PULL
  *   request (no reply): u53 attachment, u53 fromSeq (0 continues after the last push), u32 credit, [u8 1]
@@ -113,7 +118,8 @@
  *
  * | type | layout |
  * | --- | --- |
- * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest), u53 messages, u53 bytes |
+ * | QueueLimits | u8 0 for those of the node, or u8 1 (drop the newest) or 2 (the oldest) plus QueueFlags, u53 messages, u53 bytes |
+ * | QueueFlags | 4 for `mayGrow`, plus 8 for `waitsWhenFull` |
  * | Subscription | text filter (as subscribed), u8 options, u32 subscription id (0 none) |
  * | Will | u32 delaySeconds, Message, [WillOrigin, [ConnectionStamp]] |
  * | Target | text client id, u8 effective QoS, u8 flags (bit 0: set RETAIN on delivery), u8 s, s × u32 subscription id |
@@ -132,8 +138,10 @@ export const INSERT_RESULT = {
   DROPPED_NEWEST: 2,
   /** The message was queued, and the oldest message was dropped to make space. */
   DROPPED_OLDEST: 3,
-  /** The session has a connection, and its queue has used up its part of the budget. From range version 8 on. */
+  /** The queue has used up its part of the budget for connected sessions, or its overflow. From range version 8 on. */
   OVER_BUDGET: 4,
+  /** The message was queued although the queue is full, and publishers must now wait. From range version 9 on. */
+  OVERFLOWED: 5,
 } as const;
 export type InsertResult = (typeof INSERT_RESULT)[keyof typeof INSERT_RESULT];
 
@@ -243,10 +251,32 @@ export function readAttached(reader: ByteReader): Attached {
 
 export type { QueueLimits };
 
-export function writeQueueLimits(writer: ByteWriter, limits: QueueLimits | undefined): void {
+const DROPS_NEWEST = 1;
+const DROPS_OLDEST = 2;
+const MAY_GROW = 4;
+const WAITS_WHEN_FULL = 8;
+
+export function queueFlagsOf(limits: QueueLimits | undefined): number {
+  return (limits?.mayGrow ? MAY_GROW : 0) | (limits?.waitsWhenFull ? WAITS_WHEN_FULL : 0);
+}
+
+/** Takes the reply to INBOX_SUBSCRIBE from behind its status. */
+export function hasStoredFlags(reply: ByteReader): boolean {
+  return reply.remaining > 8;
+}
+
+export function withQueueFlags(limits: QueueLimits, flags: number): QueueLimits {
+  return { ...limits, mayGrow: (flags & MAY_GROW) !== 0, waitsWhenFull: (flags & WAITS_WHEN_FULL) !== 0 };
+}
+
+export function writeQueueLimits(
+  writer: ByteWriter,
+  limits: QueueLimits | undefined,
+  flags = queueFlagsOf(limits),
+): void {
   if (limits === undefined) return void writer.u8(0);
   writer
-    .u8(limits.queueDropPolicy === 'newest' ? 1 : 2)
+    .u8((limits.queueDropPolicy === 'newest' ? DROPS_NEWEST : DROPS_OLDEST) | flags)
     .u53(limits.queueMessagesMax)
     .u53(limits.queueBytesMax);
 }
@@ -254,8 +284,11 @@ export function writeQueueLimits(writer: ByteWriter, limits: QueueLimits | undef
 export function readQueueLimits(reader: ByteReader): QueueLimits | undefined {
   const policy = reader.u8();
   if (policy === 0) return undefined;
-  const queueDropPolicy = policy === 1 ? 'newest' : 'oldest';
-  return { queueMessagesMax: reader.u53(), queueBytesMax: reader.u53(), queueDropPolicy };
+  const queueDropPolicy = (policy & DROPS_NEWEST) !== 0 ? 'newest' : 'oldest';
+  return withQueueFlags(
+    { queueMessagesMax: reader.u53(), queueBytesMax: reader.u53(), queueDropPolicy },
+    policy,
+  );
 }
 
 export interface DetachRequest {

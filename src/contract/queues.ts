@@ -14,7 +14,9 @@
  * the runner's thread, and the jobs back. Between these two threads, `relayed` is the peer of the member's thread.
  * Otherwise it is 0.
  */
+
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ownLimits, type QueueLimits, type WhenFull } from '../base/queue-limits.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';
 import { Message, readMessage, writeMessage } from './message.js';
 
@@ -35,14 +37,21 @@ export function defaultDeadLetterTopic(name: string): string {
 /** config/queues.ts describes the settings. */
 export interface Queue extends QueueName {
   readonly filter: string;
-  readonly messagesMax: number;
-  readonly bytesMax: number;
+  /** These two are absent unless the operator has set them. */
+  readonly messagesMax?: number | undefined;
+  readonly bytesMax?: number | undefined;
+  /** A node of release 0.4.0 leaves it out. */
+  readonly whenFull?: WhenFull;
   readonly ageSecondsMax: number;
   /** Absent unless the operator has set it. A job then has `ATTEMPTS_DEFAULT`, which an outage does not use up. */
   readonly attemptsMax?: number | undefined;
   readonly ackTimeoutSeconds: number;
   readonly inflightMax: number;
   readonly deadLetterTopic: string;
+}
+
+export function limitsOfQueue({ messagesMax, bytesMax, whenFull }: Queue): QueueLimits {
+  return ownLimits({ queueMessagesMax: messagesMax, queueBytesMax: bytesMax, whenFull });
 }
 
 /** A queue with the place of its runner, as the main thread tells its mqtt threads. */

@@ -133,7 +133,7 @@ export interface ReadRequest {
 }
 
 export interface Leaving extends Pick<Placement, 'tenant' | 'move'> {
-  /** True if the target's ranges store bodies. Otherwise each exported entry holds its Message. */
+  /** True if the target's ranges have version 9. Otherwise each entry holds its Message, and sessions lack their limits. */
   readonly takesReferences: boolean;
 }
 

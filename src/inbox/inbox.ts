@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
-import { readQueueLimits } from '../contract/inbox.js';
+import { readQueueLimits, withQueueFlags } from '../contract/inbox.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
 import { ImportProgress } from '../kv/coprocessor/import-progress.js';
 import type { Placements } from '../kv/coprocessor/placements.js';
@@ -16,7 +16,7 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { BACKLOG_VERSION } from '../kv/replicated/records.js';
+import { BACKLOG_VERSION, ROOM_VERSION } from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
 import { BodyPins } from './state/body-pins.js';
 import { INBOX_COMMAND } from './state/commands.js';
@@ -84,6 +84,8 @@ import { RangeTally } from './state/tallies.js';
  * | service/key-space-reports.ts | telling match threads whose range sets they need |
  * | service/session-reader.ts, service/delayed-reader.ts | an operator's questions about sessions and delayed messages |
  * | service/proposal-limits.ts, service/backlog-budget.ts | the queue limits in each proposal, and how far connected sessions may exceed them |
+ * | state/backlog-room.ts, service/room-grants.ts | the share of the disk into which backlogs may grow |
+ * | service/backlogs.ts, service/fill-forecast.ts | how far a queue is from its bound, and when it will get there |
  * | service/gauges.ts | the metrics of stored sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
  * | service/thread-calls.ts | the store's requests to mqtt threads |
@@ -105,8 +107,10 @@ import { RangeTally } from './state/tallies.js';
  *   clients outside its boundary.
  *
  * Limits: queueMessagesMax and queueBytesMax apply per session, with queueDropPolicy. An attached session without
- * limits of its own may exceed them within the `Allowance` of the log entry. An ended session is deleted
- * `COLLECT_MAX` entries at a time. A message for many sessions is written once to the journal. From 256 bytes on it also
+ * limits of its own may exceed them within the `Allowance` of the log entry, and a backlog within the range's
+ * `BacklogRoom`. An ended session is deleted in steps.
+ *
+ * A message for many sessions is written once to the journal. From 256 bytes on it also
  * stays single after a checkpoint; a smaller one is then stored once per session, because it costs little more than its
  * key. All subscriptions are held in memory, at about 100 bytes each, and are read at start-up. One thread applies all
  * ranges of a store, so the slowest node bounds the throughput of a store group.
@@ -175,6 +179,8 @@ export class InboxCoprocessor implements Coprocessor {
         return queue.released(input, writer, output);
       case INBOX_COMMAND.LIMITS:
         return queue.setLimits(input);
+      case INBOX_COMMAND.ROOM:
+        return this.meta.room.applyGrant(input);
       case INBOX_COMMAND.ATTACH:
         return lifecycle.attach(input, writer, output);
       case INBOX_COMMAND.DETACH:
@@ -264,6 +270,10 @@ export class InboxCoprocessor implements Coprocessor {
     if (input.remaining === 0 || this.meta.replay) return;
     session.queueLimits = readQueueLimits(input);
     if (input.remaining > 0 && this.meta.version >= BACKLOG_VERSION) session.isStalled = input.u8() === 1;
+    if (input.remaining > 0 && this.meta.version >= ROOM_VERSION) {
+      session.queueLimits &&= withQueueFlags(session.queueLimits, input.u8());
+      output.u8(1);
+    }
     sessions.touch(session);
   }
 

@@ -116,6 +116,8 @@ export interface Limits {
   readonly queueBytesMax: number;
   readonly queueDropPolicy: 'newest' | 'oldest';
   readonly connectedQueuesBytesMax: number;
+  readonly backlogAwaySecondsMax: number;
+  readonly backlogWhileConnected: boolean;
   readonly connectionBufferBytesMax: number;
   readonly pendingPublishMax: number;
   readonly pendingPublishBytesMax: number;

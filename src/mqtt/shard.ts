@@ -300,6 +300,7 @@ export class Shard {
     this.groupMoves.tick();
     this.queueBudget.tick();
     this.inboxConsumers.tick();
+    this.router.gates.tick();
     this.endTurn();
   }
 

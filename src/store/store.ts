@@ -108,6 +108,8 @@ export interface StoreRangesOptions {
   /** Returns the statuses of all stores, from which this one learns of the ranges that it does not hold. */
   readonly clusterView?: () => ClusterView | undefined;
   readonly isDiskFull?: () => boolean;
+  readonly freeDiskBytes?: InboxServiceOptions['freeDiskBytes'];
+  readonly onFillingQueues?: InboxServiceOptions['onFillingQueues'];
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
   /** True if other stores of this node share the ranges of sessions with this one. */

@@ -226,3 +226,13 @@ describe('limits that contradict each other', () => {
     expect(config.limits.queueBytesMax).toBeGreaterThan(50_000_000);
   });
 });
+
+it.each([
+  ['{}', 3600, true],
+  ['limits: {queueMessagesMax: 1000}', 0, false],
+  ['limits: {connectedQueuesBytesMax: 5000}', 3600, false],
+  ['limits: {queueMessagesMax: 5, backlogAwaySecondsMax: 60}', 60, false],
+  ['storage: {kind: memory}', 0, false],
+])('backlogs lift no limit that is set: %s', (text, backlogAwaySecondsMax, backlogWhileConnected) => {
+  expect(load(text).limits).toMatchObject({ backlogAwaySecondsMax, backlogWhileConnected });
+});

@@ -92,10 +92,11 @@ export class StoreCluster {
   /** Tells all stores where the ranges are now. */
   gossip(): void {
     const loadOf = () => ({ ...NO_HINTS, writesPerSecond: 0, queriesPerSecond: 0, queryMicros: 0 });
-    const stores = this.stores.map(({ ranges: { raft }, nowMs }, at) => ({
+    const stores = this.stores.map(({ ranges: { raft, inbox }, nowMs }, at) => ({
       store: raft.id,
       alive: !this.cutOff.has(at),
       isFull: this.full.has(at),
+      roomBytes: inbox.roomGrants.publishedBytes,
       replicas: new OwnStatus({ loadOf }).of(raft.replicas, nowMs),
     }));
     this.view = { stores: stores.filter((_, at) => !this.unlisted.has(at)) } as unknown as ClusterView;

@@ -54,6 +54,7 @@ export class StoreHarness {
   nowMs: number;
   /** Milliseconds that pass at each look at the clock. */
   msPerLook = 0;
+  freeDiskBytes = 0;
   private readonly options: HarnessOptions;
   private readonly incarnation: number;
   private random: number;
@@ -92,6 +93,7 @@ export class StoreHarness {
       },
       flush: () => undefined,
       isGone: () => false,
+      freeDiskBytes: () => this.freeDiskBytes,
       isLone: options.network === undefined,
     });
     if (options.network === undefined) this.open();

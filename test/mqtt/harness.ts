@@ -14,6 +14,7 @@ import { CounterBlock, DROPS } from '../../src/base/metrics.js';
 import { QUEUE_LIMITS } from '../../src/base/queue-limits.js';
 import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
+import type { FillingQueue } from '../../src/contract/events.js';
 import { HOST_PEER } from '../../src/contract/hosts.js';
 import {
   forgetStoredClients,
@@ -83,6 +84,8 @@ export interface BrokerOptions {
   readonly remote?: Remote;
   /** Starts the store without ranges, as in a cluster. `found` then bootstraps them. */
   readonly isWithoutRanges?: boolean;
+  /** Without it, the store has no disk into which backlogs could grow. */
+  readonly freeDiskBytes?: () => number;
   /** The wall clock at the start. */
   readonly wallMs?: number;
   /** The database of an earlier broker, and the state of its store's random generator. */
@@ -133,6 +136,8 @@ export class Broker {
   /** The logged errors, which `close` expects to be empty. */
   readonly errors: unknown[] = [];
   readonly warnings: object[] = [];
+  /** The store's latest report for the alarm `backlogs`. */
+  filling: readonly FillingQueue[] = [];
   routesService: RoutesService;
   store: StoreRanges;
   /** False: the store refuses new messages, as it does when its disk is nearly full. */
@@ -173,6 +178,10 @@ export class Broker {
     this.limits = {
       ...DEFAULTS.limits,
       ...(hasQueueLimits && { connectedQueuesBytesMax: 0 }),
+      ...((hasQueueLimits || !options.freeDiskBytes) && {
+        backlogAwaySecondsMax: 0,
+        backlogWhileConnected: false,
+      }),
       ...options.limits,
     };
     this.mesh = new InlineMesh(this.count + 3, {
@@ -316,6 +325,8 @@ export class Broker {
       writeBarrierWire: NO_NODES,
       flush: () => undefined,
       isGone: () => false,
+      freeDiskBytes: this.options.freeDiskBytes,
+      onFillingQueues: queues => void (this.filling = queues),
       isLone: this.options.isWithoutRanges !== true,
     });
     for (let turns = 0; turns < OPENING_TURNS_MAX && store.raft.pending; turns++) store.turn();

@@ -10,6 +10,7 @@ import {
   noSuchQueue,
   type QueueSources,
 } from '../../ops/queues/commands.js';
+import type { ShownQueue } from '../../ops/queues/record.js';
 import { queueName } from '../../ops/queues/record.js';
 import { reportQueues } from '../../ops/queues/report.js';
 import { CHANGING, tenantOf, VIEWING } from './conventions.js';
@@ -128,11 +129,11 @@ function settingsOf(
   });
 }
 
-function converted(answer: Answer<Queue>): Answer<z.infer<typeof row>> {
+function converted(answer: Answer<ShownQueue>): Answer<z.infer<typeof row>> {
   return 'error' in answer.body ? { status: answer.status, body: answer.body } : ok(rowOf(answer.body));
 }
 
-function rowOf({ name, filter, ageSecondsMax, messagesMax, bytesMax }: Queue): z.infer<typeof row> {
+function rowOf({ name, filter, ageSecondsMax, messagesMax, bytesMax }: ShownQueue): z.infer<typeof row> {
   return {
     name,
     topic_filter: filter,

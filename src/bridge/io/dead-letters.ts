@@ -21,6 +21,7 @@ export class DeadLetters extends BrokerPublisher {
   readonly identity: Origin;
   /** A store without a majority is asked again until it has the message. */
   override readonly supportsReasonCodes = false;
+  readonly isExemptFromQuota = true;
   private readonly shard: Shard;
   private readonly tenant: string;
   private readonly topic: Buffer;

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Env } from '../../base/env.js';
+import { ownLimits } from '../../base/queue-limits.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
@@ -105,6 +106,7 @@ export class BridgeRunner {
     const session = () => shard.sessions.get({ tenant, clientId: BRIDGE_ID_PREFIX + name });
     const local: LocalBridge = {
       ...settings,
+      ...ownLimits(settings),
       forecast: (...message) => bridge.forecast(...message),
       isFull: () => bridge.isFull,
     };

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
+import { ownLimits } from '../../base/queue-limits.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import type { Publication } from '../../mqtt/publish/publication.js';
@@ -28,10 +29,14 @@ const ignore = (): void => undefined;
 /** Returns the taps that every mqtt thread needs for a durable sink, on whichever node that runs. */
 export function tapsOfDurable(name: string, settings: BridgeSettings): Tap[] {
   const { tenant, topics } = settings;
+  const awaited = topics
+    .filter(({ qos }) => qos > 0 && settings.whenFull === 'wait')
+    .map(({ filter }) => filter);
   const owner = { tenant, clientId: BRIDGE_ID_PREFIX + name };
   return [
     { ...owner, filters: topics.map(({ filter }) => filter) },
     { ...owner, filters: qos0FiltersOf(settings), storesQos0: true },
+    { ...owner, filters: awaited, waitsWhenFull: awaited.length > 0 },
   ];
 }
 
@@ -69,8 +74,9 @@ export class SinkBridge {
     });
     const receive = (publication: Publication) =>
       this.sink.push({ publication, seq: 0, acknowledge: ignore });
+    const forecast = this.sink.forecast.bind(this.sink);
     if (settings.durable) this.session = this.openSession(clientId, options);
-    else this.tap = { tenant, clientId, filters: topics.map(({ filter }) => filter), receive };
+    else this.tap = { tenant, clientId, filters: topics.map(({ filter }) => filter), receive, forecast };
   }
 
   get status(): BridgeStatus {
@@ -103,7 +109,11 @@ export class SinkBridge {
       shard,
       clock: env.clock,
       clientId,
-      local: { ...settings, forecast: (_, qos, payloadBytes) => sink.forecast(qos, payloadBytes) },
+      local: {
+        ...settings,
+        ...ownLimits(settings),
+        forecast: (_, qos, payloadBytes) => sink.forecast(qos, payloadBytes),
+      },
       filters: settings.topics,
       inflightMax: sink.inflightMax,
       isFull: () => sink.isFull,

@@ -53,6 +53,7 @@ type Options = AskingOptions & {
   tenant?: string;
   messages?: number;
   bytes?: number;
+  whenFull?: string;
   age?: number;
   attempts?: number;
   ackTimeout?: number;
@@ -64,6 +65,7 @@ type Options = AskingOptions & {
 const SETTINGS = [
   ['messagesMax', 'messages', '--messages'],
   ['bytesMax', 'bytes', '--bytes'],
+  ['whenFull', 'whenFull', '--when-full'],
   ['ageSecondsMax', 'age', '--age'],
   ['attemptsMax', 'attempts', '--attempts'],
   ['ackTimeoutSeconds', 'ackTimeout', '--ack-timeout'],
@@ -102,8 +104,17 @@ export function addQueueCommands(program: Command): void {
 
 function withSettings(command: Command): Command {
   return command
-    .option('--messages <number>', 'jobs that the queue holds; default: 1000000', wholeNumber)
-    .option('--bytes <number>', 'bytes that the queue holds; default: 1 GiB', wholeNumber)
+    .option(
+      '--messages <number>',
+      'jobs that the queue holds; default: 1000000, or more with neither limit',
+      wholeNumber,
+    )
+    .option(
+      '--bytes <number>',
+      'bytes that the queue holds; default: 1 GiB, or more with neither limit',
+      wholeNumber,
+    )
+    .option('--when-full <policy>', 'refuse new jobs, or let their publishers wait; default: refuse')
     .option('--age <duration>', 'an older job becomes a dead letter; default: 7d', durationSeconds)
     .option(
       '--attempts <number>',
@@ -151,6 +162,7 @@ async function putQueue(name: string, filter: string, options: Options, kept?: Q
 
 /** Returns undefined for the defaults that would mean more, or be refused, if they were set. */
 function settingOf(row: QueueRow, key: (typeof SETTINGS)[number][0]): number | string | undefined {
+  if (row.mayGrow && (key === 'messagesMax' || key === 'bytesMax')) return undefined;
   const isDefault =
     key === 'attemptsMax' ? row.hasDefaultAttempts : row[key] === defaultDeadLetterTopic(row.name);
   return isDefault ? undefined : row[key];

@@ -93,7 +93,7 @@ function QueueCard({ queue, onDeleted }: { readonly queue: Queue; readonly onDel
             </>
           ),
           'Refused while full': depth && count(depth.dropped),
-          Limits: `${plural(queue.messagesMax, 'job')}, ${size(queue.bytesMax)}, ${duration(queue.ageSecondsMax * 1_000)}`,
+          Limits: `${queue.mayGrow ? 'a share of the disk' : `${plural(queue.messagesMax, 'job')}, ${size(queue.bytesMax)}`}, ${duration(queue.ageSecondsMax * 1_000)}`,
           Attempts: `${count(queue.attemptsMax)} of ${duration(queue.ackTimeoutSeconds * 1_000)} each`,
         }}
       />

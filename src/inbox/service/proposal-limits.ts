@@ -37,7 +37,13 @@ export class ProposalLimits {
 }
 
 function limitsCommand(
-  { queueMessagesMax, queueBytesMax, queueDropPolicy }: InboxLimits,
+  {
+    queueMessagesMax,
+    queueBytesMax,
+    queueDropPolicy,
+    backlogAwaySecondsMax = 0,
+    backlogWhileConnected = false,
+  }: InboxLimits,
   allowance: Allowance,
 ): Buffer {
   return new ByteWriter(64)
@@ -47,5 +53,7 @@ function limitsCommand(
     .u8(queueDropPolicy === 'newest' ? 0 : 1)
     .u53(allowance.readingBytes)
     .u53(allowance.stalledBytes)
+    .u32(backlogAwaySecondsMax)
+    .u8(Number(backlogWhileConnected))
     .copy();
 }

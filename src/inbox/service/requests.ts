@@ -18,6 +18,7 @@ import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../sta
 import type { Sessions } from '../state/sessions.js';
 import { AttachmentNumbers } from './attachment-numbers.js';
 import type { Attachments, Connection } from './attachments.js';
+import type { Backlogs } from './backlogs.js';
 import { ChunkedFanout } from './chunked-fanout.js';
 import { Claims } from './claims.js';
 import { FullRanges } from './full-ranges.js';
@@ -39,6 +40,7 @@ interface OpenParts {
   readonly attachments: Attachments;
   readonly rangeFilters: RangeFilters;
   readonly sweeper: Sweeper;
+  readonly backlogs: Backlogs;
   readonly memory: Sessions;
   /** Returns `memory`, brought up to date. */
   readonly sessions: () => Sessions;
@@ -119,6 +121,7 @@ export class InboxRequests implements RangeProposerOwner {
   handle(peer: number, op: Op, callId: number, body: ByteReader): void {
     if (op === OP.INBOX_PULL) return this.attachments.grant(peer, this.pull.over(body));
     if (op === OP.INBOX_READ) return this.messageReads.handle(peer, callId, body.raw(body.remaining));
+    if (op === OP.INBOX_HAS_ROOM) return this.askHasRoom(peer, callId, body);
     const kind = COMMAND_OF[op]!;
     if (kind === INBOX_COMMAND.INSERT && this.fullRanges.refuses(body))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
@@ -134,6 +137,10 @@ export class InboxRequests implements RangeProposerOwner {
     const command = this.proposer.begin(peer, callId).u8(kind);
     command.raw(body.bytes, body.position, body.end);
     this.proposer.end(op === OP.INBOX_ACKED);
+  }
+
+  private askHasRoom(peer: number, callId: number, body: ByteReader): void {
+    this.parts.backlogs.askHasRoom(body.raw(body.remaining), reply => this.replyWith(peer, callId, reply));
   }
 
   /** Returns true for a DETACH or ACKED of a connection that has lost its session. It would go to all ranges. */

@@ -27,6 +27,7 @@ import { allowanceBytesOf, type InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
 import { Attachments } from './attachments.js';
+import { Backlogs, type BacklogsContext } from './backlogs.js';
 import { serveBounds } from './chunked-fanout.js';
 import { Dispatcher } from './dispatcher.js';
 import { DueMessages } from './due-messages.js';
@@ -41,10 +42,14 @@ import { RangeFilters, type RangeFiltersOptions } from './range-filters.js';
 import { READ } from './read-kinds.js';
 import { InboxRequests } from './requests.js';
 import { Restart } from './restart.js';
+import { RoomGrants, type RoomGrantsContext } from './room-grants.js';
 import { Sweeper } from './sweeper.js';
 import { ThreadCalls } from './thread-calls.js';
 
-export interface InboxServiceOptions extends RangeFiltersOptions {
+export interface InboxServiceOptions
+  extends RangeFiltersOptions,
+    Pick<RoomGrantsContext, 'freeDiskBytes'>,
+    Pick<BacklogsContext, 'onFillingQueues'> {
   /** True for the only store of a node without a cluster. */
   readonly isOnlyStore: boolean;
   /** The storage engine that holds the local replicas. */
@@ -101,6 +106,8 @@ export class InboxService implements ApplyListener {
   proposer!: RangeProposer<InboxCoprocessor>;
   attachments!: Attachments;
   rangeFilters!: RangeFilters;
+  roomGrants!: RoomGrants;
+  private backlogs!: Backlogs;
   private pullServer!: PullServer;
   private restart!: Restart;
   private sweeper!: Sweeper;
@@ -154,11 +161,17 @@ export class InboxService implements ApplyListener {
     const { directory } = this.proposer;
     const key = this.memory.keys.client(session.tenant, session.clientId);
     const range = directory.find(key);
-    const { queueMessagesMax, queueBytesMax, queueDropPolicy } = session.queueLimits ?? this.limits.queues;
+    const {
+      queueMessagesMax,
+      queueBytesMax,
+      queueDropPolicy,
+      waitsWhenFull = false,
+    } = session.queueLimits ?? this.limits.queues;
     return {
       messages: session.queueMessages,
       bytes: session.queueBytes,
-      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy },
+      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull },
+      growthBytes: this.backlogs.growthBytesOf(session),
       allowanceBytes: allowanceBytesOf(session, this.limits.allowance),
       isUnavailable:
         isDiskFull || this.requests.fullRanges.isFullAt(key) || !range || directory.leaderOf(range) === 0,
@@ -184,12 +197,17 @@ export class InboxService implements ApplyListener {
     this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
     this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
     this.memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
+    const replicaOf = (client: Client) => this.sweeper.replicaOf(client);
+    const grants = new RoomGrants({ ...options, proposer, memory: this.memory });
+    this.roomGrants = grants;
+    this.backlogs = new Backlogs({ ...options, reads, limits: this.limits, grants, sessions, replicaOf });
     this.requests.open({
       store,
       proposer,
       reads,
       attachments,
       sweeper: this.sweeper,
+      backlogs: this.backlogs,
       rangeFilters: this.rangeFilters,
       memory: this.memory,
       sessions,
@@ -254,6 +272,10 @@ export class InboxService implements ApplyListener {
   readonly queued = (session: Session, seq: number, entry: Uint8Array): void => {
     this.dispatcher.queued(session, seq, entry);
   };
+
+  filling(session: Session): void {
+    this.backlogs.note(session);
+  }
 
   /** A range that is being counted makes the share too low, which only postpones a split. */
   storedShare(): number {
@@ -362,6 +384,7 @@ export class InboxService implements ApplyListener {
     this.requests.fullRanges.update(this.options.clusterView?.(), this.options.store());
     this.attachments.tick();
     this.pullServer.tick();
+    this.roomGrants.tick();
     this.limits.update(
       this.memory.backlogged,
       this.proposer.directory.isAllLocal,
@@ -379,6 +402,8 @@ export class InboxService implements ApplyListener {
     this.requests.second();
     if (this.hasStarted) this.restart.second();
     this.threads.tick();
+    this.roomGrants.second();
+    this.backlogs.second();
     if (this.proposer.isBehind) return;
     this.sweeper.tick(this.localSessions, nowMs);
     this.groupReturns.tick();

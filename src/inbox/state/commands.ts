@@ -30,7 +30,8 @@ export const INBOX_COMMAND = {
   DETACH_STORE: 13,
   /**
    * Sets the proposing node's queue limits for the commands that follow in the same log entry. Layout: u53 messages, u53
-   * bytes, u8 drops the oldest, optional Allowance (two u53), which ranges below version 8 ignore.
+   * bytes, u8 drops the oldest, optional Allowance (two u53), which ranges below version 8 ignore, and from
+   * version 9 on u32 backlogAwaySecondsMax, u8 backlogWhileConnected.
    */
   LIMITS: 14,
   /**
@@ -104,6 +105,9 @@ export const INBOX_COMMAND = {
   PIN: 34,
   /** Removes some of the range's pins. */
   UNPIN: 35,
+
+  /** Grants room to backlogs (backlog-room.ts), from range version 9 on. Layout: u53 range, RoomGrant (three u53). */
+  ROOM: 45,
 } as const;
 export type CommandKind = (typeof INBOX_COMMAND)[keyof typeof INBOX_COMMAND];
 

@@ -3,6 +3,7 @@ import { DROP } from '../../base/metrics.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53, tenantOf } from '../../kv/keys.js';
+import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import { removeSome } from '../../kv/replicated/spans.js';
 import { returnableTo } from './group-messages.js';
 import { DATA, KIND } from './keys.js';
@@ -11,8 +12,11 @@ import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
-/** One command deletes at most this many entries of an ended session. */
+/** The command that ends a session deletes at most this many of its entries. */
 export const COLLECT_MAX = 64;
+/** From range version 9 on, the sessions of a COLLECT that names few share this many, because a backlog may have millions. */
+const BACKLOG_COLLECT_MAX = 8192;
+const FEW_SESSIONS = 8;
 /** Other members wait for the messages of shared groups, so a command takes more entries of a session that has some. */
 const RETURN_ENTRIES_MAX = 2048;
 const RETURN_BYTES_MAX = 4 * 1024 * 1024;
@@ -37,24 +41,27 @@ export class Garbage {
     if (!mayReturn && messages > 0) this.onDropped(session, DROP.SESSION_GONE, messages);
     const key = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
     const value = mayReturn ? new ByteWriter(64).text(clientId).u53(sentSeq).view() : NO_BYTES;
-    if (!this.step(key, value, writer)) this.sessions.putDue(key, value, writer);
+    if (!this.step(key, value, COLLECT_MAX, writer)) this.sessions.putDue(key, value, writer);
   }
 
   /** Applies COLLECT: takes the next step for each of the listed `g` entries. */
   collect(input: ByteReader, writer: KvWriter): void {
-    for (let left = input.u32(); left > 0; left--) {
+    const count = input.u32();
+    const isFast = count <= FEW_SESSIONS && this.meta.version >= ROOM_VERSION;
+    const entriesMax = isFast ? Math.floor(BACKLOG_COLLECT_MAX / count) : COLLECT_MAX;
+    for (let left = count; left > 0; left--) {
       input.text();
       const key = copyOf(input.blob());
-      if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, writer))
+      if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, entriesMax, writer))
         this.sessions.removeDue(key, writer);
     }
   }
 
   /** Deletes some entries of the session with the given `g` entry. Returns true when none is left. */
-  private step(key: Uint8Array, value: Uint8Array, writer: KvWriter): boolean {
+  private step(key: Uint8Array, value: Uint8Array, entriesMax: number, writer: KvWriter): boolean {
     if (value.length > 0) return this.stepWithGroups(key, new ByteReader(value), writer);
     const { keys, journal } = this.sessions;
-    return removeSome(writer, keys.dataBeside(key), COLLECT_MAX, journal.bodies) < COLLECT_MAX;
+    return removeSome(writer, keys.dataBeside(key), entriesMax, journal.bodies) < entriesMax;
   }
 
   private stepWithGroups(garbage: Uint8Array, value: ByteReader, writer: KvWriter): boolean {

@@ -1,6 +1,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
+import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { groupOfEntry } from '../../contract/queue-entry.js';
 import { readSubscriptions, type Subscription, writeSubscriptions } from '../../contract/subscription.js';
@@ -44,7 +45,12 @@ export interface SessionExport {
   readonly queue: readonly QueuedEntry[];
   /** The client's QoS 2 messages that only some receivers have, by packet id. It is set only for a tenant's move. */
   readonly partlyDelivered?: ReadonlyMap<number, DeliveredSet>;
+  /** The session's own limits. Only ranges from version 9 on can read them. */
+  readonly queueLimits?: QueueLimits | undefined;
 }
+
+/** Takes the place of a packet id in `partlyDelivered`, and is followed by the QueueLimits. */
+const LIMITS_TAG = 0;
 
 export interface WillExport {
   readonly delaySeconds: number;
@@ -69,6 +75,7 @@ export function writeSessionExport(writer: ByteWriter, session: SessionExport): 
   writeEntries(writer, session.queue);
   for (const [packetId, delivered] of session.partlyDelivered ?? [])
     writer.u16(packetId).blob(bytesOf(delivered));
+  if (session.queueLimits !== undefined) writeQueueLimits(writer.u16(LIMITS_TAG), session.queueLimits);
 }
 
 /** Reads a session that {@link writeSessionExport} wrote. Its byte arrays are views of the input. */
@@ -84,7 +91,12 @@ export function readSessionExport(input: ByteReader): SessionExport {
   const owed = Array.from({ length: input.u32() }, () => input.u53());
   const queue = readEntries(input);
   const partlyDelivered = new Map<number, DeliveredSet>();
-  while (input.remaining > 0) partlyDelivered.set(input.u16(), readDeliveredSet(input.blob()));
+  let queueLimits: QueueLimits | undefined;
+  while (input.remaining > 0) {
+    const packetId = input.u16();
+    if (packetId === LIMITS_TAG) queueLimits = readQueueLimits(input);
+    else partlyDelivered.set(packetId, readDeliveredSet(input.blob()));
+  }
   return {
     tenant,
     clientId,
@@ -96,6 +108,7 @@ export function readSessionExport(input: ByteReader): SessionExport {
     owed,
     queue,
     partlyDelivered,
+    queueLimits,
   };
 }
 
@@ -166,12 +179,12 @@ export class SessionImporter {
     if (body.remaining === 0) return void this.accept(input, [], writer);
     const exported = readSessionExport(body);
     if (!this.accept(input, exported.queue, writer)) return;
-    const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq } = exported;
+    const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, queueLimits } = exported;
     if (!this.meta.placements.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
     const session = known ?? this.sessions.create(tenant, clientId, this.meta);
     if (known === undefined) {
-      Object.assign(session, { expirySeconds, detachedAtMs, nextSeq, sentSeq, source });
+      Object.assign(session, { expirySeconds, detachedAtMs, nextSeq, sentSeq, queueLimits, source });
       this.begin(session, exported, writer);
     } else if (session.source !== 0) {
       for (const subscription of exported.subscriptions) this.subscribe(session, subscription, writer);

@@ -203,6 +203,7 @@ export class Insertion {
     if (matched === undefined) return;
     // A chunk may be small, but its message has many receivers.
     this.entries.begin(chunk.from === '' && chunk.to === '' ? matched.length : Number.POSITIVE_INFINITY);
+    this.queue.beginMessage(request);
     for (const wanted of matched) {
       if (wanted.session?.isCached !== true)
         wanted.session = this.sessions.load(tenant, wanted.clientId, writer);
@@ -214,6 +215,7 @@ export class Insertion {
 
   private toAddressees(tenant: string, all: readonly Addressee[], writer: KvWriter): void {
     this.entries.begin(all.length);
+    this.queue.beginMessage(this.request);
     for (const one of all) this.outcome.add(one.clientId, this.toAddressee(tenant, one, writer));
   }
 

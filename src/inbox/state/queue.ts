@@ -3,11 +3,17 @@ import { DROP, type Drop } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, type QueueLimits } from '../../contract/inbox.js';
-import { readReleased, readSeq, readSeqCount } from '../../contract/inbox-messages.js';
+import { type InsertReader, readReleased, readSeq, readSeqCount } from '../../contract/inbox-messages.js';
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
-import { BACKLOG_VERSION, BODIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import {
+  BACKLOG_VERSION,
+  BODIES_VERSION,
+  RETURNS_VERSION,
+  ROOM_VERSION,
+} from '../../kv/replicated/records.js';
+import { SIZE_PER_ROOM } from './backlog-room.js';
 import { returnableTo } from './group-messages.js';
 import { type Client, DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
@@ -18,6 +24,9 @@ import type { Sessions } from './sessions.js';
 export interface InboxLimits extends QueueLimits {
   /** Without it, the queue limits hold for attached sessions too. */
   readonly connectedQueuesBytesMax?: number;
+  /** Without these two, only the broker's own sessions grow into the room on the disk (backlog-room.ts). */
+  readonly backlogAwaySecondsMax?: number;
+  readonly backlogWhileConnected?: boolean;
 }
 
 /** The bytes up to which the queue of an attached session may grow beyond the node's queue limits. */
@@ -36,6 +45,19 @@ export function allowanceBytesOf(session: Session, allowance: Allowance): number
   return session.isStalled ? allowance.stalledBytes : allowance.readingBytes;
 }
 
+/** Returns the time until which a session's queue may grow into the room on the disk, or 0 if it may not. */
+export function growsUntilMs(session: Session, limits: InboxLimits): number {
+  const { backlogAwaySecondsMax = 0, backlogWhileConnected, queueDropPolicy } = limits;
+  if (session.queueLimits !== undefined) return session.queueLimits.mayGrow ? Number.POSITIVE_INFINITY : 0;
+  // At its bound, such a queue would drop its whole backlog down to the limits.
+  if (queueDropPolicy === 'oldest') return 0;
+  if (session.isAttached) return backlogWhileConnected ? Number.POSITIVE_INFINITY : 0;
+  return backlogAwaySecondsMax === 0 ? 0 : session.detachedAtMs + backlogAwaySecondsMax * 1000;
+}
+
+/** A queue whose publishers wait takes this much beyond its limit of bytes, for the messages that are under way. */
+const OVERFLOW_BYTES_MAX = 64 * 1024 * 1024;
+
 /** Receives each message that is queued for an attached session. Sessions with the same options share the entry. */
 export type QueuedSink = (session: Session, seq: number, entry: Uint8Array) => void;
 
@@ -45,13 +67,19 @@ export type DropSink = (client: Client, reason: Drop, messages: number) => void;
 export interface QueueListener {
   readonly queued: QueuedSink;
   readonly dropped: DropSink;
+  /** Is told of each message for a queue that has reached half of its limits. */
+  filling(session: Session): void;
 }
 
 /** Maintains the message queues of sessions and their QoS 2 state. */
 export class Queue {
   /** The queue limits of the node that proposed the current log entry. */
-  private limits: QueueLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
+  private limits: InboxLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
   private allowance = NO_ALLOWANCE;
+  /** The request whose message is being queued, or undefined during an import. */
+  private request: InsertReader | undefined;
+  /** True once the room has been charged for that message, so that its body counts only once. */
+  private isCharged = false;
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
@@ -66,13 +94,27 @@ export class Queue {
 
   /** Applies LIMITS. */
   setLimits(input: ByteReader): void {
-    this.limits = {
-      queueMessagesMax: input.u53(),
-      queueBytesMax: input.u53(),
-      queueDropPolicy: input.u8() === 0 ? 'newest' : 'oldest',
-    };
+    const queueMessagesMax = input.u53();
+    const queueBytesMax = input.u53();
+    const queueDropPolicy = input.u8() === 0 ? 'newest' : 'oldest';
     const hasAllowance = input.remaining > 0 && this.meta.version >= BACKLOG_VERSION;
     this.allowance = hasAllowance ? { readingBytes: input.u53(), stalledBytes: input.u53() } : NO_ALLOWANCE;
+    const hasGrowth = input.remaining > 0 && this.meta.version >= ROOM_VERSION;
+    const backlogAwaySecondsMax = hasGrowth ? input.u32() : 0;
+    const backlogWhileConnected = hasGrowth && input.u8() === 1;
+    this.limits = {
+      queueMessagesMax,
+      queueBytesMax,
+      queueDropPolicy,
+      backlogAwaySecondsMax,
+      backlogWhileConnected,
+    };
+  }
+
+  /** Call it before a message is appended to the queues of its receivers. */
+  beginMessage(request: InsertReader | undefined): void {
+    this.request = request;
+    this.isCharged = false;
   }
 
   /**
@@ -116,7 +158,9 @@ export class Queue {
   append(session: Session, value: Uint8Array, writer: KvWriter): void {
     const { journal } = this.sessions;
     journal.endMessage();
-    if (this.enqueue(session, journal.newEntry(value), writer) !== INSERT_RESULT.QUEUED)
+    this.beginMessage(undefined);
+    const result = this.enqueue(session, journal.newEntry(value), writer);
+    if (result !== INSERT_RESULT.QUEUED && result !== INSERT_RESULT.OVERFLOWED)
       this.listener.dropped(session, DROP.QUEUE_FULL, 1);
   }
 
@@ -124,6 +168,11 @@ export class Queue {
   enqueue(session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
     const limits = session.queueLimits ?? this.limits;
     const bytes = entryBytes(entry);
+    if (
+      session.queueMessages * 2 >= limits.queueMessagesMax ||
+      session.queueBytes * 2 >= limits.queueBytesMax
+    )
+      this.listener.filling(session);
     if (admissionOf(limits, session.queueMessages, session.queueBytes, bytes) !== 'fits')
       return this.enqueueBeyond(limits, session, entry, writer);
     this.store(session, entry, bytes, writer);
@@ -146,7 +195,10 @@ export class Queue {
       // The result stands for one drop, but a large message may displace several.
       if (result === INSERT_RESULT.DROPPED_OLDEST) this.listener.dropped(session, DROP.QUEUE_FULL, 1);
       if (allowanceBytes !== undefined) this.sessions.backlogged.add(session);
-      if (admission === 'allowed') break;
+      if (admission === 'allowed' || this.grow(session, entry, SIZE_PER_ROOM)) break;
+      // Nobody waits for a QoS 0 message.
+      if (limits.waitsWhenFull && this.request?.message.qos !== 0)
+        return this.overflow(limits, session, entry, writer);
       session.dropped++;
       if (admission === 'over-budget') return INSERT_RESULT.OVER_BUDGET;
       if (admission === 'refused' || !this.dropOldest(session, writer)) return INSERT_RESULT.DROPPED_NEWEST;
@@ -154,6 +206,28 @@ export class Queue {
     }
     this.store(session, entry, bytes, writer);
     return result;
+  }
+
+  /** Charges an entry to the room on the disk, or returns false if the session may not grow by it. */
+  private grow(session: Session, entry: Uint8Array, sizePerRoom: number): boolean {
+    if ((this.request?.message.publishedAtMs ?? 0) >= growsUntilMs(session, this.limits)) return false;
+    if (!this.meta.room.take(session, this.isCharged ? entry.length : entryBytes(entry), sizePerRoom))
+      return false;
+    this.isCharged = true;
+    return true;
+  }
+
+  /** Stores a message in a full queue, and lets its thread hold back further ones (mqtt/publish/queue-gates.ts). */
+  private overflow(limits: QueueLimits, session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
+    // The repeat of a message that is marked as received would be ignored.
+    const isLastChance = session.isAttached && (this.request?.packetId ?? 0) !== 0;
+    const fits = session.queueBytes < limits.queueBytesMax + OVERFLOW_BYTES_MAX;
+    if (!fits && !isLastChance && !this.grow(session, entry, 2 * SIZE_PER_ROOM)) {
+      session.dropped++;
+      return INSERT_RESULT.OVER_BUDGET;
+    }
+    this.store(session, entry, entryBytes(entry), writer);
+    return INSERT_RESULT.OVERFLOWED;
   }
 
   /** Like `enqueue`, but without the queue limits. */

@@ -5,6 +5,7 @@ import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
 import type { Replay } from '../../kv/replicated/replay.js';
+import { BacklogRoom } from './backlog-room.js';
 import { type Client, InboxKeys } from './keys.js';
 import { joinProgress, progressBytes, readProgress } from './progress.js';
 
@@ -22,6 +23,7 @@ export class RangeMeta {
   readonly placements: Placements;
   /** The deduplication ids that the range has seen recently, each with its Progress. */
   readonly seenIds: SeenIds;
+  readonly room: BacklogRoom;
   boundary = ALL;
   version = 0;
   /** Set only until the range is converted. */
@@ -37,6 +39,7 @@ export class RangeMeta {
   constructor(rangeId: number) {
     this.rangeId = rangeId;
     this.placements = new Placements(SERVICE.SESSIONS, rangeId);
+    this.room = new BacklogRoom(rangeId);
     this.seenIds = new SeenIds(SERVICE.SESSIONS, rangeId);
   }
 
@@ -68,6 +71,7 @@ export class RangeMeta {
   }
 
   finish(writer: KvWriter): void {
+    this.room.finish(writer);
     if (this.isDirty) writer.put(this.keyOf(this.rangeId), this.value.reset().u53(this.newest).view());
     this.isDirty = false;
   }
@@ -78,6 +82,7 @@ export class RangeMeta {
     this.isDirty = false;
     this.newest = this.newestOf(this.rangeId, reader);
     this.placements.reset(reader);
+    this.room.reset(reader);
   }
 
   absorb(absorbed: number, writer: KvWriter): void {

@@ -44,7 +44,7 @@ export class Session {
   sentSeq = 0;
   queueMessages = 0;
   queueBytes = 0;
-  /** The limits that the session's tenant has set in place of those of the node. */
+  /** The limits of the session's tenant, bridge or queue, in place of those of the node. */
   queueLimits: QueueLimits | undefined;
   /** True if the session's connection has reported that its client has stopped reading. */
   isStalled = false;

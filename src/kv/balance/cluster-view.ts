@@ -28,6 +28,8 @@ export interface StoreStatus {
   readonly isFull: boolean;
   /** Undefined for a store of release 0.4.0 or older. */
   readonly delays?: Delays | undefined;
+  /** The disk space into which the store's backlogs may still grow, if it has measured that. */
+  readonly roomBytes?: number | undefined;
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;

@@ -35,6 +35,8 @@ export interface PublishedStore {
   /** True while the store's disk is too full for new messages (store/io/disk-guard.ts). */
   readonly isFull: boolean;
   readonly delays?: Delays | undefined;
+  /** The disk space into which the store's backlogs may still grow, if it has measured that. */
+  readonly roomBytes?: number | undefined;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports. */
@@ -140,7 +142,10 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
 }
 
 const stores = table<PublishedStore>({
-  write(builder, { host, node, thread, zone, name, cores, draining, isFull, delays, services, version }) {
+  write(
+    builder,
+    { host, node, thread, zone, name, cores, draining, isFull, delays, roomBytes, services, version },
+  ) {
     const words = builder.createString(name);
     const place = builder.createString(zone);
     const taken = StoreRecord.createServicesVector(builder, services as number[]);
@@ -159,6 +164,7 @@ const stores = table<PublishedStore>({
       delays?.flushMs ?? 0,
       delays?.stallMs ?? 0,
       delays?.slow ?? 0,
+      roomBytes ?? -1,
     );
   },
   read(buffer) {
@@ -176,6 +182,7 @@ const stores = table<PublishedStore>({
         found.flushMs() === 0
           ? undefined
           : { flushMs: found.flushMs(), stallMs: found.stallMs(), slow: found.slow() },
+      roomBytes: found.room() >= 0 ? Math.floor(found.room()) : undefined,
       services: [...bytesOf(found.servicesArray())],
       version: found.version(),
     };

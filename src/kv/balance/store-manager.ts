@@ -103,10 +103,10 @@ export class StoreManager {
     this.status = { ...status, host, node: host, name, cores };
   }
 
-  /** Publishes whether the store's disk is full. Returns true if that is a change. */
-  setFull(isFull: boolean): boolean {
-    if (isFull === this.status.isFull) return false;
-    this.status = { ...this.status, isFull };
+  /** Publishes the state of the store's disk. Returns true if that is a change. */
+  setDisk(isFull: boolean, roomBytes: number | undefined): boolean {
+    if (isFull === this.status.isFull && roomBytes === this.status.roomBytes) return false;
+    this.status = { ...this.status, isFull, roomBytes };
     return true;
   }
 

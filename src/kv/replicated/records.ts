@@ -48,7 +48,8 @@ export const RECORDS_VERSION = 2;
  *   8  the queue of a connected session may exceed the queue limits (inbox/service/backlog-budget.ts),
  *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts), and
  *      a range stores delayed messages (inbox/state/delayed-messages.ts)
- *   9  a queue entry may refer to a message that is stored once (inbox/state/bodies.ts), and
+ *   9  a queue entry may refer to a message that is stored once (inbox/state/bodies.ts),
+ *      a queue may grow within a share of the disk, or make its publishers wait (inbox/state/backlog-room.ts), and
  *      a replica pushes a message once for all connections of another gateway (inbox/service/pull-server.ts)
  */
 export const RANGE_VERSION = 9;
@@ -60,5 +61,6 @@ export const BODIES_VERSION = 9;
 export const FOREIGN_HASHES_VERSION = 9;
 /** Sessions, and the topics of retained wills, name their newest connections (contract/fence.ts). */
 export const FENCE_VERSION = 9;
+export const ROOM_VERSION = 9;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

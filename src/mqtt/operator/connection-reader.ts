@@ -171,12 +171,14 @@ export class ConnectionReader {
     const login = identity && { identity, access: session?.connection.access ?? last!.access! };
     const refused = session?.connection.refusedFilter ?? undefined;
     const forecaster = probe && new Forecaster(shard, key.tenant, probe, { session, login });
+    const tapped = forecaster?.tapped(key.clientId);
     return {
-      seenAtMs: session === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
+      seenAtMs: session === undefined && tapped === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
       inflight: session === undefined ? [] : inflightOf(session),
       refused: refused && this.explainRefused(login!.access, identity!, refused.filter, refused.reasonCode),
       obstacle: forecaster?.obstacle(),
       copies: forecaster?.copies(),
+      tapped,
     };
   }
 

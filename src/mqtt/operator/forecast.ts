@@ -82,6 +82,16 @@ export class Forecaster {
     return this.refusal(this.account.policy) ?? this.delay() ?? this.denial();
   }
 
+  /** Returns undefined unless the client gets its messages from a tap. */
+  tapped(clientId: string): Forecast | undefined {
+    const { topic, qos, payloadBytes } = this.probe;
+    const tap = this.shard.router.taps?.ofOwner(this.account.name, clientId).find(({ forecast }) => forecast);
+    if (tap === undefined) return undefined;
+    return tap.filters.some(filter => matches(filter, topic))
+      ? tap.forecast!(qos, payloadBytes)
+      : refused('no-subscription', 'no filter of the sink matches the topic', 'Add one to its topics.');
+  }
+
   copies(): CopyForecast[] {
     const readable = this.matches.filter(({ isReadable }) => isReadable);
     const copies: Copy[] = readable.filter(({ hasOwnCopy }) => hasOwnCopy);
@@ -221,7 +231,8 @@ export class Forecaster {
     if (queued?.verdict === 'no') return queued;
     const passed = this.tooLarge(copy) ?? this.passedOn(qos);
     if (passed.verdict === 'no') return passed;
-    if (queued?.verdict === 'maybe' || waits) return queued ?? this.waiting(passed);
+    if (queued?.verdict === 'maybe' || waits || (queued && this.probe.queue?.limits.waitsWhenFull))
+      return queued ?? this.waiting(passed);
     return passed;
   }
 
@@ -273,25 +284,40 @@ export class Forecaster {
     bytes: number,
     rivals: number,
   ): Forecast | undefined {
-    const { messages, limits, allowanceBytes } = queue;
+    const { messages, limits, allowanceBytes, growthBytes } = queue;
+    if (bytes * (rivals + 1) <= (growthBytes ?? 0)) return undefined;
     const behind = (others: number) =>
       admissionOf(limits, messages + others, queue.bytes + others * bytes, bytes, allowanceBytes);
     const admission = behind(0);
-    if (admission === 'over-budget') return overBudget(queue);
-    const { session } = this.recipient;
-    const key = messages < limits.queueMessagesMax ? 'queueBytesMax' : 'queueMessagesMax';
+    if (admission === 'over-budget' && growthBytes === undefined) return overBudget(queue);
     const full = `its queue is full with ${counted(messages, 'message')} of ${queue.bytes} bytes`;
-    const remedy = session?.clientId.startsWith(QUEUE_ID_PREFIX)
-      ? "Start more workers, or raise the queue's messagesMax and bytesMax."
-      : session?.connection.remote.bridge !== undefined
-        ? `Restore the bridge's connection, or raise its ${key}.`
-        : `${session === undefined ? 'Let the client connect' : 'Make the client acknowledge faster'}, or raise limits.${key}.`;
-    if (admission === 'refused') return dropped('queue_full', full, remedy);
+    const remedy = this.remedyForFull(queue);
+    if (admission === 'refused' && limits.waitsWhenFull)
+      return later(
+        'queue-full',
+        `${full}, so a publisher would wait at QoS 1 or 2, and lose its message at QoS 0`,
+        remedy,
+      );
+    if (admission === 'refused' || admission === 'over-budget') return dropped('queue_full', full, remedy);
     if (rivals > 0 && !['fits', 'allowed'].includes(behind(rivals)))
       return maybe('queue-full', "its queue has no room for all of this message's copies", remedy);
     return admission === 'displaces'
       ? later('queue-full', `${full}, so the oldest would be dropped`, remedy)
       : undefined;
+  }
+
+  private remedyForFull({ messages, limits, growthBytes }: Omit<StoredQueue, 'isUnavailable'>): string {
+    const { session } = this.recipient;
+    const { policy } = this.account;
+    const key = messages < limits.queueMessagesMax ? 'queueBytesMax' : 'queueMessagesMax';
+    const enlarge = (keys: string) => (growthBytes === undefined ? `raise ${keys}` : 'enlarge the disk');
+    if (session?.clientId.startsWith(QUEUE_ID_PREFIX))
+      return `Start more workers, or ${enlarge("the queue's messagesMax and bytesMax")}.`;
+    if (session?.connection.remote.bridge !== undefined)
+      return `Restore the bridge's connection, or ${enlarge(`its ${key}`)}.`;
+    if (session !== undefined) return `Make the client acknowledge faster, or ${enlarge(`limits.${key}`)}.`;
+    const isAwayTooLong = policy.limits.backlogAwaySecondsMax > 0 && policy.queueLimits === undefined;
+    return `Let the client connect, or ${enlarge(`limits.${isAwayTooLong ? 'backlogAwaySecondsMax' : key}`)}.`;
   }
 
   private tooLarge(copy: Copy): Forecast | undefined {

@@ -1,5 +1,5 @@
 import { Fifo } from '../../base/fifo.js';
-import { PUBLISH_BYTES, PUBLISHES } from '../../base/metrics.js';
+import { DROP, DROPS, PUBLISH_BYTES, PUBLISHES } from '../../base/metrics.js';
 import type { PublishResult } from '../../clients/clients.js';
 import { messageOf } from '../../clients/message-view.js';
 import type { Outcome, RequestOf } from '../../clients/questions.js';
@@ -9,6 +9,7 @@ import { BrokerPublisher } from '../publish/broker-publisher.js';
 import { delayOf, wrapIfDelayed } from '../publish/delayed-publish.js';
 import { Publication } from '../publish/publication.js';
 import { topicViolation } from '../publish/publish-checks.js';
+import type { Gate } from '../publish/queue-gates.js';
 import type { Router } from '../routing/router.js';
 import type { Shard } from '../shard.js';
 import type { Policy } from '../tenants/policy.js';
@@ -64,6 +65,14 @@ class OperatorPublisher extends BrokerPublisher {
   constructor(router: Router, report: (result: PublishResult) => void) {
     super(router);
     this.report = report;
+  }
+
+  /** A request cannot wait for long, so its message is refused before any receiver has it. */
+  protected override waitsAt(_gate: Gate, publication: Publication): boolean {
+    this.router.counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += 1;
+    publication.refuse(REASON.quotaExceeded);
+    publication.topic = null;
+    return false;
   }
 
   protected override acknowledge({ failure, receivers, onlyStored }: Publication): void {

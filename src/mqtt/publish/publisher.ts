@@ -5,6 +5,7 @@ import type { StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
 import type { Topic } from '../tenant.js';
 import { Publication } from './publication.js';
+import type { Gate } from './queue-gates.js';
 
 /** The origin of a message, as far as routing needs to know it. */
 export interface Source {
@@ -36,6 +37,10 @@ export interface Source {
   readonly awaitsTaps?: boolean;
   /** True if the messages move between members of a shared group. They wait for full links and late replies. */
   readonly isMove?: boolean;
+  /** True for a connected client, which can wait for a full sink or queue (queue-gates.ts). */
+  readonly canWait?: boolean;
+  /** True if its messages leave another queue, and so count against `quotas.queuedBytesMax` already. */
+  readonly isExemptFromQuota?: boolean;
 }
 
 /**
@@ -123,9 +128,26 @@ export abstract class Publisher implements Source {
     return this.router.cache.isRouted(topic) && this.router.cacheLease.isCurrent;
   }
 
+  /** Returns the gate of a full sink or queue that is in a message's way. */
+  private gateOf(publication: Publication): Gate | undefined {
+    const { gates } = this.router;
+    if (!gates.isAnyClosed || publication.qos === 0 || publication.isWill || publication.onlyStored !== null)
+      return undefined;
+    return gates.closedFor(publication.topic!);
+  }
+
+  /** Returns true if the next message waits at the gate. Otherwise it passes, unless this call has failed it. */
+  protected waitsAt(_gate: Gate, _publication: Publication): boolean {
+    return false;
+  }
+
   /** Takes a message whose topic is set. Returns false if it is already finished, so that the object may be reused. */
   submit(publication: Publication): boolean {
-    if (this.head === this.queue.length && this.isRoutable(publication.topic!)) {
+    if (
+      this.head === this.queue.length &&
+      this.isRoutable(publication.topic!) &&
+      this.gateOf(publication) === undefined
+    ) {
       this.dispatch(publication);
       if (isFinished(publication)) {
         this.acknowledge(publication);
@@ -225,8 +247,10 @@ export abstract class Publisher implements Source {
         this.router.cacheLease.hold(this);
         break;
       }
+      const gate = this.gateOf(publication);
+      if (gate !== undefined && this.waitsAt(gate, publication)) break;
       this.next++;
-      this.dispatch(publication);
+      if (publication.topic !== null) this.dispatch(publication);
     }
     this.advancing = false;
     this.finish();
@@ -264,16 +288,19 @@ export abstract class Publisher implements Source {
 
   /**
    * Fails the messages that have not been sent to the store, because they would overtake the failed one that the client
-   * resends.
+   * resends. Returns their number.
    */
-  protected failUnstored(): void {
+  protected failUnstored(): number {
+    let count = 0;
     for (let at = this.head; at < this.queue.length; at++) {
       const publication = this.queue[at]!;
       const isHeld = at >= this.next || publication.deferredInsert !== null;
       if (!isHeld || publication.qos === 0 || publication.isWill) continue;
       publication.failure = STATUS.UNAVAILABLE;
       if (at >= this.next) publication.topic = null;
+      count++;
     }
+    return count;
   }
 
   /** Returns the last pending message that needs an acknowledgement. */

@@ -3,7 +3,7 @@ import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
 import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { countLimitDrop, DROP_TEXTS, type DropReason } from '../../contract/drops.js';
-import { INSERT_RESULT } from '../../contract/inbox.js';
+import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import { addressee, type Inserted, readInserted } from '../../contract/inbox-messages.js';
 import { readExceededQuota } from '../../contract/retain.js';
 import type { EncodedSpans } from '../../contract/spans.js';
@@ -227,8 +227,8 @@ export class InsertCall extends AckCall {
   send(): void {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
     // A message that a member has returned to its group already counts against the quota.
-    const isReturned = isReturnedId(this.publication.deduplicationId);
-    if (hasReceivers && !isReturned && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false)
+    const isCounted = isReturnedId(this.publication.deduplicationId) || this.publisher.isExemptFromQuota;
+    if (hasReceivers && !isCounted && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
     this.router.sendInsert(this.publication, this);
   }
@@ -279,19 +279,43 @@ export class InsertCall extends AckCall {
     const { router, publication } = this;
     const { values } = router.counters;
     let gone = 0;
+    let overflowed = 0;
     for (const { clientId, result } of named) {
+      if (result !== INSERT_RESULT.GONE && router.gates.has(this.tenant.name, clientId))
+        this.awaitRoom(clientId, result);
+      if (result === INSERT_RESULT.OVERFLOWED) {
+        overflowed++;
+        continue;
+      }
       router.monitor?.droppedForStored(clientId, publication, dropReasonOf(result));
       if (result === INSERT_RESULT.GONE) {
         gone++;
         continue;
       }
       const bound = result === INSERT_RESULT.OVER_BUDGET ? 'budget' : 'limits';
-      router.dropLog?.queueFull(publication.topic!.tenant.name, clientId, bound);
+      router.dropLog?.queueFull(
+        publication.topic!.tenant.name,
+        clientId,
+        bound,
+        result !== INSERT_RESULT.DROPPED_OLDEST,
+      );
       if (result !== INSERT_RESULT.DROPPED_OLDEST && publication.failure === 0)
         publication.refuse(REASON.quotaExceeded);
     }
     values[DROPS + DROP.SESSION_GONE]! += gone;
-    values[DROPS + DROP.QUEUE_FULL]! += dropped - gone;
+    values[DROPS + DROP.QUEUE_FULL]! += dropped - gone - overflowed;
+  }
+
+  /** Keeps a client from being acknowledged while a sink or a queue with `whenFull: wait` is full. */
+  private awaitRoom(clientId: string, result: InsertResult): void {
+    const { router, publication, publisher } = this;
+    // A range below version 9 gives other results, and cannot be asked for room.
+    const closesGate = result === INSERT_RESULT.OVERFLOWED || result === INSERT_RESULT.OVER_BUDGET;
+    const gate = closesGate ? router.gates.close(this.tenant.name, clientId) : undefined;
+    if (publisher.canWait !== true) return;
+    if (result === INSERT_RESULT.OVERFLOWED) gate!.withhold(publication, publisher);
+    // This closes the connection, as a full disk does.
+    else publication.refuse(STATUS.UNAVAILABLE);
   }
 }
 

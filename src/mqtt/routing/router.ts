@@ -27,6 +27,7 @@ import type { Links, StorePeers } from '../peers/thread-peers.js';
 import { BURST_BYTES_MAX, BurstParts, isPlain } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
+import { QueueGates } from '../publish/queue-gates.js';
 import { AckCall, DelayedCall, InsertCall, Qos0RetainCall, RetainCall } from '../publish/store-calls.js';
 import type { DropLog } from '../session/drop-log.js';
 import type { Fence } from '../session/fence.js';
@@ -66,6 +67,7 @@ export class Router {
   monitor: ShardMonitor | null = null;
   /** Null unless a bridge or a queue has a tap. */
   taps: Taps | null = null;
+  readonly gates = new QueueGates(this);
   private readonly tenants = new Map<string, Tenant>();
   private readonly message = new Message();
   /** Persistent members that shared groups chose for the message being dispatched. */

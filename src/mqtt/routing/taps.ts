@@ -1,3 +1,4 @@
+import type { Forecast } from '../../clients/clients.js';
 import { addressee } from '../../contract/inbox-messages.js';
 import { encodeOrigin, type Origin } from '../../contract/origin.js';
 import { groupKey, matchesBytes } from '../../topic/topic.js';
@@ -19,6 +20,10 @@ export interface Tap {
   readonly filters: readonly string[];
   /** True to store QoS 0 messages in the owner's session. Their publishers do not wait for that. */
   readonly storesQos0?: boolean;
+  /** Says what `receive` would do with a message. */
+  readonly forecast?: (qos: number, payloadBytes: number) => Forecast;
+  /** True if clients wait while the owner's session is full (publish/queue-gates.ts). */
+  readonly waitsWhenFull?: boolean;
   /** The shared group whose members get the messages from the owner, and therefore not from their publishers. */
   readonly group?: string;
   /** Gets a copy of each message in the publisher's thread. */
@@ -89,7 +94,11 @@ export class Taps {
     return groups.filter(({ key }) => !taps.some(({ group }) => key.startsWith(groupKey(group!, false, ''))));
   }
 
-  private of(topic: Topic): readonly Tap[] {
+  ofOwner(tenant: string, clientId: string): readonly Tap[] {
+    return this.byTenant.get(tenant)?.filter(tap => tap.clientId === clientId) ?? NONE;
+  }
+
+  of(topic: Topic): readonly Tap[] {
     if (topic === this.lastTopic) return this.lastMatched;
     const isMatching = (filter: string) => matchesBytes(filter, topic.topicBytes);
     this.lastTopic = topic;

@@ -92,6 +92,7 @@ function removeSession(session: Session): void {
   const redeliveries = takeRedeliveries(session);
   shard.counters.values[DROPS + DROP.SESSION_GONE]! += unconfirmed - redeliveries.length;
   shard.groupMoves.move(session, redeliveries);
+  shard.router.gates.onEnded(session);
   inboxConsumer?.flushFinished();
   if (session.pendingCount > 0 && !session.supportsReasonCodes) inboxConsumer?.reportEnd();
 }

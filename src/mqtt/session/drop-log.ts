@@ -38,8 +38,8 @@ export class DropLog {
     this.nowMs = nowMs;
   }
 
-  /** Reports that a session's full queue has dropped a message, either the new one or an older one. */
-  queueFull(tenant: string, clientId: string, bound: QueueBound): void {
+  /** Reports that a session's full queue has dropped a message. `isRefusal` says that a store has dropped the new one. */
+  queueFull(tenant: string, clientId: string, bound: QueueBound, isRefusal = false): void {
     const nowMs = this.nowMs();
     if (nowMs - this.sinceMs >= WINDOW_MS) {
       this.named.clear();
@@ -54,20 +54,32 @@ export class DropLog {
     const values =
       bound === 'budget' ? { connectedQueuesBytesMax } : { queueMessagesMax, queueBytesMax, queueDropPolicy };
     const ownRemedy = ownRemedyFor(clientId);
-    const remedy = ownRemedy ?? remedyFor(bound, policy);
+    const remedy =
+      ownRemedy ?? (isRefusal ? backlogRemedyFor(bound, policy) : undefined) ?? remedyFor(bound, policy);
     this.log.warn(
       { tenant, clientId, ...(ownRemedy === undefined && values) },
       `a session is losing messages because its queue is full; ${remedy}`,
     );
-    this.report?.({ tenant, clientId, remedy });
+    this.report?.({ tenant, clientId, remedy, failsPublishers: isRefusal && ownRemedy === undefined });
   }
 }
 
 /** The limits of the node and of the tenant do not apply to the sessions of queues and bridges. */
 function ownRemedyFor(clientId: string): string | undefined {
-  if (clientId.startsWith(QUEUE_ID_PREFIX)) return "raise the queue's messagesMax or bytesMax";
-  if (clientId.startsWith(BRIDGE_ID_PREFIX)) return "raise the bridge's queueMessagesMax or queueBytesMax";
+  if (clientId.startsWith(QUEUE_ID_PREFIX))
+    return "raise the queue's messagesMax or bytesMax, or enlarge the disk if neither is set";
+  if (clientId.startsWith(BRIDGE_ID_PREFIX))
+    return "raise the bridge's queueMessagesMax or queueBytesMax, or enlarge the disk if neither is set";
   return undefined;
+}
+
+/** Returns undefined unless stored queues grow with the disk. Setting a limit would end that. */
+function backlogRemedyFor(bound: QueueBound, { limits, queueLimits }: Policy): string | undefined {
+  if (queueLimits !== undefined) return undefined;
+  if (bound === 'budget') return limits.backlogWhileConnected ? 'enlarge the disk' : undefined;
+  return limits.backlogAwaySecondsMax > 0
+    ? 'raise limits.backlogAwaySecondsMax, or enlarge the disk'
+    : undefined;
 }
 
 function remedyFor(bound: QueueBound, { limits, queueLimits }: Policy): string {

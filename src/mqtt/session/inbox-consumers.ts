@@ -9,6 +9,8 @@ import { STALLED_TICKS } from './queue-budget.js';
 import type { PushedEntry, StoredDelivery } from './stored-delivery.js';
 import { ownQueueLimits, storeQueueLimits } from './subscribe.js';
 
+const LIMITS_RETRY_TICKS = 20;
+
 /** The inbox consumers of one shard, by store thread and attachment. Attachments are unique only within one store. */
 export class InboxConsumers {
   readonly cache: MessageCache;
@@ -16,6 +18,8 @@ export class InboxConsumers {
   private readonly batch = new BatchReader();
   /** The consumers whose messages wait, each with the oldest of these and the ticks for which it has been the oldest. */
   private readonly watched = new Map<InboxConsumer, { oldest: StoredDelivery | undefined; ticks: number }>();
+  private readonly lackingFlags = new Set<InboxConsumer>();
+  private ticks = 0;
   private readonly byStore: (Map<number, InboxConsumer> | undefined)[] = [];
 
   constructor(thread: { readonly mayReadAhead: boolean }) {
@@ -94,10 +98,21 @@ export class InboxConsumers {
     if (!this.watched.has(consumer)) this.watched.set(consumer, { oldest: consumer.nextToSend, ticks: 0 });
   }
 
+  /** Repeats the limits of a session whose range has ignored their flags, until the cluster's upgrade is complete. */
+  storeLimitsLater(consumer: InboxConsumer): void {
+    this.lackingFlags.add(consumer);
+  }
+
+  private repeatLimits(): void {
+    for (const { session } of this.lackingFlags) if (!session.ended) storeQueueLimits(session);
+    this.lackingFlags.clear();
+  }
+
   /** Tells the inbox of the clients that have stopped reading or have resumed, so that the former lose messages first. */
   tick(): void {
     this.cache.trim();
     this.reader.tick();
+    if (this.lackingFlags.size > 0 && ++this.ticks % LIMITS_RETRY_TICKS === 0) this.repeatLimits();
     for (const [consumer, seen] of this.watched) {
       const { session, nextToSend } = consumer;
       seen.ticks = nextToSend === seen.oldest && !consumer.isReading ? seen.ticks + 1 : 0;

@@ -1,3 +1,4 @@
+import { DROP, DROPS } from '../../base/metrics.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { AuthVersions } from '../auth/listener-access.js';
@@ -10,6 +11,7 @@ import type { StoreLoss } from '../peers/store-loss.js';
 import type { Publication } from '../publish/publication.js';
 import { PublishedTopics } from '../publish/published-topics.js';
 import { Publisher, type Step } from '../publish/publisher.js';
+import type { Gate } from '../publish/queue-gates.js';
 import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
 import { haveSameQueueLimits, type Policy } from '../tenants/policy.js';
@@ -174,6 +176,17 @@ export class Session extends Publisher {
 
   override get attachment(): number {
     return this.inboxConsumer?.attachment ?? 0;
+  }
+
+  get canWait(): boolean {
+    return !this.ended;
+  }
+
+  /** The waiting messages of an ended connection were not acknowledged, so their client sends them again. */
+  protected override waitsAt(gate: Gate): boolean {
+    if (this.canWait) gate.held.add(this);
+    else this.shard.counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += this.failUnstored();
+    return this.canWait;
   }
 
   get closesOnRefusal(): boolean {

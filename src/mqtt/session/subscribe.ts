@@ -3,7 +3,13 @@ import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import type { NewSubscription } from '../../clients/clients.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { type QueueLimits, writeAttachment, writeQueueLimits } from '../../contract/inbox.js';
+import {
+  hasStoredFlags,
+  type QueueLimits,
+  queueFlagsOf,
+  writeAttachment,
+  writeQueueLimits,
+} from '../../contract/inbox.js';
 import {
   OPTION,
   type Subscription as StoredSubscription,
@@ -508,13 +514,17 @@ export function ownQueueLimits({ connection }: Session): QueueLimits | undefined
 export function storeQueueLimits(session: Session): void {
   const { inboxConsumer, router } = session;
   if (inboxConsumer === null) return;
-  const writer = router.caller.begin(
-    OP.INBOX_SUBSCRIBE,
-    storeCall(session, () => {}),
-  );
+  const limits = ownQueueLimits(session);
+  const flags = queueFlagsOf(limits);
+  const call = storeCall(session, body => {
+    if (flags !== 0 && body !== undefined && !hasStoredFlags(body))
+      session.shard.inboxConsumers.storeLimitsLater(inboxConsumer);
+  });
+  const writer = router.caller.begin(OP.INBOX_SUBSCRIBE, call);
   writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), []);
-  writeQueueLimits(writer, ownQueueLimits(session));
+  writeQueueLimits(writer, limits, 0);
   writer.u8(Number(inboxConsumer.isStalled));
+  if (flags !== 0) writer.u8(flags);
   router.caller.send(inboxConsumer.store);
 }
 

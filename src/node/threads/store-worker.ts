@@ -22,6 +22,7 @@ import { wholeService } from '../../kv/kv.js';
 import type { LinkPort } from '../../links/io/link-port.js';
 import { CLIENTS_QUESTION } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
+import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
 import { USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../rings/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
@@ -256,6 +257,8 @@ class StoreWorker {
       isGone: store => this.host.statuses.isGone(store),
       clusterView: () => this.statuses?.view(),
       isDiskFull: () => this.diskGuard?.isFull === true,
+      freeDiskBytes: () => this.diskGuard?.spareBytes ?? 0,
+      onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,
       isExtra: input.extra !== undefined,
@@ -353,7 +356,7 @@ class StoreWorker {
       if (this.diskGuard?.isTooFullForJournal) ranges.journal.drain();
       ranges.turn();
       this.diskGuard?.check(ranges.raft.failures);
-      this.host.setFull(this.diskGuard?.isFull === true);
+      this.host.setDisk(this.diskGuard?.isFull === true, ranges.inbox.roomGrants.publishedBytes);
       this.host.turnAfterPause();
       this.loop.ignoresBell = ranges.raft.pacer.isPeriodic;
       this.kv.turned();

@@ -2,7 +2,7 @@ import { duration } from '../../base/duration.js';
 import type { Client, ExplainRequest, Explanation, Forecast, Subscription } from '../../clients/clients.js';
 import { type CopyForecast, maybe, refused } from '../../clients/forecast.js';
 import type { Described, Inspection } from '../../clients/questions.js';
-import { quote, silenceOf } from '../../clients/words.js';
+import { counted, quote, silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
@@ -31,12 +31,15 @@ export async function explain(context: RequestContext, request: ExplainRequest):
   const client = clientOf(described, context.silent);
   const facts: string[] = [];
   if (client !== undefined) facts.push(stateOf(context, client));
+  if (client?.clientId.startsWith(BRIDGE_ID_PREFIX))
+    facts.push(`Its queue holds ${counted(client.queuedMessages, 'message')}.`);
   if (described.lastDisconnect !== undefined && client?.connected !== true)
     facts.push(sentence(describeDisconnect(context, described.lastDisconnect)));
   const finding =
-    client === undefined
+    (await explainTap(context, described, request)) ??
+    (client === undefined
       ? await explainAbsence(context, described, seesAllTenants)
-      : await explainDelivery(context, client, described, request, facts);
+      : await explainDelivery(context, client, described, request, facts));
   if (context.missing.length > 0) facts.push(sentence(silenceOf(context.missing)));
   return { ...finding, facts, missing: context.missing };
 }
@@ -67,6 +70,18 @@ const NODE_MISSING: Forecast = {
   summary: 'Unknown: the client may be connected to a node that did not answer.',
   remedy: 'Run "shoalmq cluster doctor", and ask again when all nodes answer.',
 };
+
+/** A sink that is not durable has no session. Returns undefined for all other clients. */
+async function explainTap(
+  context: RequestContext,
+  { tenant, clientId, live }: Described,
+  { topic, qos = 1, payloadBytes = 0 }: ExplainRequest,
+): Promise<Forecast | undefined> {
+  if (live !== undefined || !clientId.startsWith(BRIDGE_ID_PREFIX)) return undefined;
+  const probe = { topic, qos, payloadBytes, subscriptions: [] };
+  const inspection = await inspect(context, { tenant, clientId, probe });
+  return inspection?.tapped && (inspection.obstacle ?? inspection.tapped);
+}
 
 async function explainAbsence(
   context: RequestContext,

@@ -1,6 +1,7 @@
 import type { Env } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
-import type { FullQueue } from '../../contract/events.js';
+import type { FillingQueue, FullQueue } from '../../contract/events.js';
+import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
 import type { Alarm } from './reports.js';
 
 /** The facts about a node on which its alarms depend. */
@@ -59,6 +60,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   quorum: 0,
   'full-queues': 60_000,
   certificate: 0,
+  backlogs: 10_000,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -77,7 +79,7 @@ const MEASURES = [
 ];
 const MEMORY_REMEDY = 'Give the node more memory, add nodes, or lower the limits of connections and queues.';
 
-/** The alarm names at most this many sessions with full queues. */
+/** An alarm names at most this many sessions with full or filling queues. */
 const FULL_QUEUES_NAMED_MAX = 3;
 
 /** The raised alarms of one node. Each change leaves a line in the log. */
@@ -89,6 +91,7 @@ export class Alarms {
   /** The highest memory pressure that the log has named since the alarm was raised. */
   private loggedPressure = 0;
   private fullQueues: readonly FullQueue[] = [];
+  private fillingQueues: readonly FillingQueue[] = [];
 
   constructor(node: string, env: Env) {
     this.node = node;
@@ -107,12 +110,24 @@ export class Alarms {
     this.fullQueues = [queue, ...others].slice(0, FULL_QUEUES_NAMED_MAX);
   }
 
+  /** Takes the report of a store for the next update of the alarm `backlogs`. */
+  noteFillingQueues(queues: readonly FillingQueue[]): void {
+    const others = this.fillingQueues.filter(
+      one => !queues.some(({ tenant, clientId }) => one.tenant === tenant && one.clientId === clientId),
+    );
+    this.fillingQueues = [...queues, ...others]
+      .sort((one, other) => one.leftMs - other.leftMs)
+      .slice(0, FULL_QUEUES_NAMED_MAX);
+  }
+
   update({ disk, memory, memoryPressure, hasQuorum, queueDrops, certificates }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
     this.setMemory(memory, memoryPressure);
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
+    this.set('backlogs', backlogsProblem(this.fillingQueues));
+    this.fillingQueues = [];
     this.queueDrops = queueDrops;
   }
 
@@ -190,15 +205,5 @@ function certificateProblem(readings: readonly CertificateReading[], nowMs: numb
   return {
     what: `The certificate ${first.file} (${first.key}) ${when}.`,
     remedy: 'Replace the certificate and its key. The node reads the new files without a restart.',
-  };
-}
-
-function fullQueuesProblem(queues: readonly FullQueue[]): Problem {
-  const names = queues.map(({ tenant, clientId }) => `${JSON.stringify(clientId)} of the tenant ${tenant}`);
-  const remedies = new Set(queues.map(({ remedy }) => `, or ${remedy}`));
-  const latest = names.length === 0 ? '' : ` The latest: ${names.join(', ')}.`;
-  return {
-    what: `Sessions with full queues have lost messages within the last minute.${latest}`,
-    remedy: `Find them with "shoalmq clients list --largest-queues", and let them read faster${[...remedies].join('')}.`,
   };
 }

@@ -3,6 +3,7 @@ import type { Answers } from '../../control/nodes.js';
 import type { HistoryWindow, Series } from './history.js';
 import { eachFigure, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
+import { isQueueAlarm } from './queue-alarms.js';
 import type { HistoryReport, StatsReport } from './reports.js';
 
 const sum = (values: readonly number[]) => rounded(values.reduce((total, value) => total + value, 0));
@@ -58,7 +59,7 @@ export function alarmFindings({ answers, missing }: Reports<NodeState>): Finding
     .flatMap(({ value }) => value.alarms)
     .map(alarm => ({
       ...alarm,
-      severity: alarm.name === 'full-queues' ? 'note' : 'wrong',
+      severity: isQueueAlarm(alarm.name) ? 'note' : 'wrong',
       what: isLone ? alarm.what : `On ${clean(alarm.node)}: ${alarm.what}`,
     }));
 }

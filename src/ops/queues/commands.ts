@@ -3,7 +3,13 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Clock } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import { hasOtherDeadLetterTopic, OWN_DEAD_LETTERS, type QueueSettings } from '../../config/queues.js';
-import { QUEUE_ID_PREFIX, type Queue, type QueueName, queueKey } from '../../contract/queues.js';
+import {
+  limitsOfQueue,
+  QUEUE_ID_PREFIX,
+  type Queue,
+  type QueueName,
+  queueKey,
+} from '../../contract/queues.js';
 import { type Answer, ok, type Refusal, refusal } from '../../control/answer.js';
 import type { Records } from '../../records/records.js';
 import type { Timers } from '../storage/ranges-commands.js';
@@ -50,10 +56,13 @@ export async function declareQueue(
   if ('status' in result) return result;
   const declared = shown(result);
   const isDefault = result.attemptsMax === undefined;
+  const limits = limitsOfQueue(result);
   const isCurrent = (copies: readonly NodeQueue[]) =>
     copies.some(
-      ({ queue, hasDefaultAttempts = isDefault }) =>
-        hasDefaultAttempts === isDefault && isDeepStrictEqual(queue, declared),
+      ({ queue, hasDefaultAttempts = isDefault, mayGrow = limits.mayGrow }) =>
+        hasDefaultAttempts === isDefault &&
+        mayGrow === limits.mayGrow &&
+        isDeepStrictEqual({ whenFull: declared.whenFull, ...queue }, declared),
     );
   const isRunning = ({ status }: NodeQueue) => status?.state === 'running';
   await settle(sources, name, nodes => nodes.every(isCurrent) && nodes.flat().some(isRunning));

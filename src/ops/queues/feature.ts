@@ -1,7 +1,13 @@
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
-import { type AssignedQueue, type Queue, type QueueStatus, queueKey } from '../../contract/queues.js';
+import {
+  type AssignedQueue,
+  limitsOfQueue,
+  type Queue,
+  type QueueStatus,
+  queueKey,
+} from '../../contract/queues.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { objectOf, question } from '../../control/nodes.js';
@@ -101,6 +107,7 @@ export class QueueControl implements Hooks, QueueSources {
       queue: shown(queue),
       source,
       hasDefaultAttempts: queue.attemptsMax === undefined,
+      mayGrow: limitsOfQueue(queue).mayGrow,
       status: byKey.get(key),
     }));
   }

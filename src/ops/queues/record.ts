@@ -3,6 +3,7 @@ import { type QueueSettings, queueKeys } from '../../config/queues.js';
 import {
   ATTEMPTS_DEFAULT,
   defaultDeadLetterTopic,
+  limitsOfQueue,
   type Queue,
   type QueueName,
 } from '../../contract/queues.js';
@@ -20,11 +21,12 @@ export function queueOf({ tenant, name }: QueueName, settings: QueueSettings): Q
   return { ...settings, tenant, name, deadLetterTopic };
 }
 
-/** A queue as it is reported to users and other nodes, which expect a number of attempts. */
-export type ShownQueue = Queue & { readonly attemptsMax: number };
+/** A queue as it is reported to users and other nodes, which expect a number for each limit. */
+export type ShownQueue = Queue & Readonly<Record<'messagesMax' | 'bytesMax' | 'attemptsMax', number>>;
 
 export function shown(queue: Queue): ShownQueue {
-  return { ...queue, attemptsMax: queue.attemptsMax ?? ATTEMPTS_DEFAULT };
+  const { queueMessagesMax: messagesMax, queueBytesMax: bytesMax } = limitsOfQueue(queue);
+  return { ...queue, messagesMax, bytesMax, attemptsMax: queue.attemptsMax ?? ATTEMPTS_DEFAULT };
 }
 
 /** A queue that was declared by the API. Its id is `TENANT/NAME`. */

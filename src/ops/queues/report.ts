@@ -1,4 +1,5 @@
 /** Joins the nodes' reports on queues with their sessions, and finds what is wrong with them. */
+import type { WhenFull } from '../../base/queue-limits.js';
 import { type Client, type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import type { Backlog } from '../../contract/bridges.js';
@@ -19,14 +20,17 @@ import type { ShownQueue } from './record.js';
 /** A queue as one node knows it. Only the node that runs it has its status. */
 export interface NodeQueue {
   readonly queue: ShownQueue;
-  /** A node of release 0.4.0 leaves it out. */
+  /** A node of release 0.4.0 leaves these two out. */
   readonly hasDefaultAttempts?: boolean;
+  readonly mayGrow?: boolean | undefined;
   readonly source: 'file' | 'api';
   readonly status?: QueueStatus | undefined;
 }
 
 export interface QueueRow extends ShownQueue, QueueStatus {
   readonly hasDefaultAttempts: boolean;
+  readonly mayGrow: boolean;
+  readonly whenFull: WhenFull;
   readonly source: NodeQueue['source'];
   readonly node?: string | undefined;
   /** Absent while the store does not answer. */
@@ -64,19 +68,12 @@ export async function reportQueues(
 }
 
 export function rowOf(
-  { queue, source, hasDefaultAttempts = false, status }: NodeQueue,
+  { queue, source, hasDefaultAttempts = false, mayGrow = false, status }: NodeQueue,
   node: string,
 ): QueueRow {
-  if (status !== undefined) return { ...queue, ...status, source, hasDefaultAttempts, node };
-  return {
-    ...queue,
-    source,
-    hasDefaultAttempts,
-    state: 'unassigned',
-    members: 0,
-    inflight: 0,
-    counts: noQueueCounts(),
-  };
+  const settings = { ...queue, whenFull: queue.whenFull ?? 'refuse', source, hasDefaultAttempts, mayGrow };
+  if (status !== undefined) return { ...settings, ...status, node };
+  return { ...settings, state: 'unassigned', members: 0, inflight: 0, counts: noQueueCounts() };
 }
 
 type Sessions = ReadonlyMap<string, QueuesReport['leftovers'][number]>;
@@ -127,8 +124,11 @@ function keepsDeadLetters({ tenant, filter }: QueueRow, all: readonly QueueRow[]
 function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
   const { state, problem, workerProblem, depth, oldest, counts } = row;
   const title = titleOf(row);
-  const enlarge = "Start more workers, or raise the queue's messagesMax and bytesMax.";
-  const isFull = depth && (depth.messages >= row.messagesMax || depth.bytes >= row.bytesMax * FULL_SHARE);
+  const enlarge = `Start more workers, or ${row.mayGrow ? 'enlarge the disk' : "raise the queue's messagesMax and bytesMax"}.`;
+  const effect = row.whenFull === 'wait' ? 'its publishers wait' : 'refuses new ones';
+  // Only its store knows the bound of a queue that may grow, and reports it in the alarm `backlogs`.
+  const isFull =
+    !row.mayGrow && depth && (depth.messages >= row.messagesMax || depth.bytes >= row.bytesMax * FULL_SHARE);
   const found = [
     state === 'unassigned' &&
       wrong(
@@ -140,8 +140,7 @@ function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
         `The ${title} is unavailable: ${clean(problem)}.`,
         'Check that its tenant is active, and that its store has a majority. The queue keeps trying by itself.',
       ),
-    isFull &&
-      wrong(`The ${title} is full with ${counted(depth.messages, 'job')}, and refuses new ones.`, enlarge),
+    isFull && wrong(`The ${title} is full with ${counted(depth.messages, 'job')}, and ${effect}.`, enlarge),
     !isFull &&
       depth?.dropped &&
       note(`The ${title} was full and has refused ${counted(depth.dropped, 'job')}.`, enlarge),

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { model } from '../../base/data.js';
+import { WHEN_FULL } from '../../base/queue-limits.js';
 import { queueKeys } from '../../config/queues.js';
 import { QUEUE_COUNTS, QUEUE_STATES, WORKER_PROBLEMS } from '../../contract/queues.js';
 import { ok } from '../../control/answer.js';
@@ -22,6 +23,10 @@ const queue = model('Queue', {
   filter: z.string(),
   messagesMax: z.number(),
   bytesMax: z.number(),
+  mayGrow: z
+    .boolean()
+    .describe('True if neither limit is set, so that the queue exceeds them while the disk has room.'),
+  whenFull: z.enum(WHEN_FULL),
   ageSecondsMax: z.number(),
   attemptsMax: z.number(),
   hasDefaultAttempts: z

@@ -31,6 +31,13 @@ function filtersOf(queues: readonly Queue[]): QueueFilters {
   return byTenant;
 }
 
-function tapOf({ tenant, name, filter }: Queue): Tap {
-  return { tenant, clientId: QUEUE_ID_PREFIX + name, filters: [filter], storesQos0: true, group: name };
+function tapOf({ tenant, name, filter, whenFull }: Queue): Tap {
+  return {
+    tenant,
+    clientId: QUEUE_ID_PREFIX + name,
+    filters: [filter],
+    storesQos0: true,
+    group: name,
+    waitsWhenFull: whenFull === 'wait',
+  };
 }

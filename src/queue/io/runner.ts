@@ -7,6 +7,7 @@ import type { Forecast } from '../../clients/clients.js';
 import { later } from '../../clients/forecast.js';
 import { Message } from '../../contract/message.js';
 import {
+  limitsOfQueue,
   type MemberReport,
   noQueueCounts,
   QUEUE_FRAME,
@@ -89,9 +90,7 @@ export class QueueRunner {
       local: {
         tenant,
         neverExpires: true,
-        queueMessagesMax: queue.messagesMax,
-        queueBytesMax: queue.bytesMax,
-        queueDropPolicy: 'newest',
+        ...limitsOfQueue(queue),
         forecast: () => this.forecast(),
       },
       filters: [{ filter: queue.filter, qos: 1 }],

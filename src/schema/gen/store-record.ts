@@ -101,8 +101,13 @@ slow():number {
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
 }
 
+room():number {
+  const offset = this.bb!.__offset(this.bb_pos, 30);
+  return offset ? this.bb!.readFloat64(this.bb_pos + offset) : -1.0;
+}
+
 static startStoreRecord(builder:flatbuffers.Builder) {
-  builder.startObject(13);
+  builder.startObject(14);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -169,6 +174,10 @@ static addSlow(builder:flatbuffers.Builder, slow:number) {
   builder.addFieldInt8(12, slow, 0);
 }
 
+static addRoom(builder:flatbuffers.Builder, room:number) {
+  builder.addFieldFloat64(13, room, -1.0);
+}
+
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -182,7 +191,7 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
@@ -197,6 +206,7 @@ static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:fl
   StoreRecord.addFlushMs(builder, flushMs);
   StoreRecord.addStallMs(builder, stallMs);
   StoreRecord.addSlow(builder, slow);
+  StoreRecord.addRoom(builder, room);
   return StoreRecord.endStoreRecord(builder);
 }
 }

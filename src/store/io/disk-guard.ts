@@ -74,6 +74,13 @@ export class DiskGuard {
     this.counters.values[STORE_FULL] = this.isFull ? 1 : 0;
   }
 
+  /** The free space above the reserve, or 0 if the system does not report it. */
+  get spareBytes(): number {
+    return Number.isFinite(this.freeSpaceBytes)
+      ? Math.max(0, this.freeSpaceBytes - 2 * this.reserveBytes)
+      : 0;
+  }
+
   /** True if the queue journal could fill the disk, so that queues must write through. */
   get isTooFullForJournal(): boolean {
     return this.isFull || this.freeSpaceBytes < 2 * this.reserveBytes + JOURNAL_BYTES;

@@ -215,9 +215,9 @@ export class StoreDriver implements Closable, StoreHandler {
     this.scheduleManager(MANAGER_SOON_MS);
   }
 
-  /** Tells the other stores whether this one's disk is full. */
-  setFull(isFull: boolean): void {
-    if (this.manager.setFull(isFull)) this.scheduleManager(0);
+  /** Tells the other stores whether this one's disk is full, and how much room it has for backlogs. */
+  setDisk(isFull: boolean, roomBytes: number | undefined): void {
+    if (this.manager.setDisk(isFull, roomBytes)) this.scheduleManager(0);
   }
 
   // -- Timers --------------------------------------------------------------------------------------------------

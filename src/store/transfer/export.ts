@@ -28,6 +28,7 @@ import { compareKeys, copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, wholeService } from '../../kv/kv.js';
 import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
+import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
 import { heldRanges, leadingRanges } from './held-ranges.js';
 import type { Notes } from './notes.js';
@@ -62,6 +63,7 @@ export function* recordsOf(
     writeSessionExport(writer.reset(), {
       ...(move ? withoutWillOrigin(session) : session),
       queue: encoded(session.queue),
+      queueLimits: move?.takesReferences === false ? undefined : session.queueLimits,
     });
     yield { kind: RECORD.SESSION, body: writer.view() };
     for (const entries of more) {
@@ -196,7 +198,8 @@ export class StateExport implements Closable {
     }
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
-    const part = { span: this.span, notes: this.notes };
+    const omitsLimits = leading.some(({ version }) => version < ROOM_VERSION);
+    const part = { span: this.span, notes: this.notes, omitsLimits };
     return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service, this.request.leaving);
   }
 

@@ -1,5 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ownLimits, type QueueLimits } from '../../base/queue-limits.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DELAYED_ADDRESS, readDelayedId } from '../../contract/delayed.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
 import {
@@ -35,7 +37,12 @@ import { STOP_GRACE_MS } from '../../inbox/state/lifecycle.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
-import { BODIES_VERSION, DELAYED_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import {
+  BODIES_VERSION,
+  DELAYED_VERSION,
+  RETURNS_VERSION,
+  ROOM_VERSION,
+} from '../../kv/replicated/records.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_FAULT, topicNameFault } from '../../topic/topic.js';
 import type { StoreRanges } from '../store.js';
 
@@ -159,8 +166,20 @@ export class StateImport {
     // An expired session with a will is still imported, because the will must be published when the session ends.
     this.isSkipped = isExpired && will === undefined;
     if (this.isSkipped) return this.skipStep(step);
-    const since = { ...session, queue, detachedAtMs, will: will && willFrom(will, expirySeconds, nowMs) };
+    const since = {
+      ...session,
+      queue,
+      queueLimits: this.limitsOf(session),
+      detachedAtMs,
+      will: will && willFrom(will, expirySeconds, nowMs),
+    };
     this.submit(INBOX_COMMAND.ADD, step, command => writeSessionExport(command, since));
+  }
+
+  /** An export of release 0.4.0 has no limits, so the broker's own sessions get their defaults until they are attached. */
+  private limitsOf({ clientId, queueLimits }: SessionExport): QueueLimits | undefined {
+    if (this.ranges.inbox.proposer.directory.version < ROOM_VERSION) return undefined;
+    return queueLimits ?? (clientId.startsWith(BRIDGE_ID_PREFIX) ? ownLimits({}) : undefined);
   }
 
   private takeQueue(

@@ -34,7 +34,7 @@ export interface StateLayout {
 
 /** The fields of a session's record, without its subscriptions, queue and will message. */
 export interface StoredSession
-  extends Pick<SessionExport, 'expirySeconds' | 'detachedAtMs' | 'nextSeq' | 'sentSeq'> {
+  extends Pick<SessionExport, 'expirySeconds' | 'detachedAtMs' | 'nextSeq' | 'sentSeq' | 'queueLimits'> {
   readonly instance: number;
   readonly isAttached: boolean;
   readonly hasWill: boolean;
@@ -68,6 +68,8 @@ export interface StatePart {
   readonly span: Boundary;
   /** The notes of all ranges. Without them, a half-delivered QoS 2 message is exported as if it had not arrived. */
   readonly notes?: Notes | undefined;
+  /** True during an upgrade, so that release 0.4.0 can still restore the backup. */
+  readonly omitsLimits?: boolean;
 }
 
 /**
@@ -215,6 +217,7 @@ export class StoredState {
       clientId,
       expirySeconds,
       nextSeq,
+      queueLimits: this.part?.omitsLimits ? undefined : stored.queueLimits,
       ...data,
       received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),
       ...(this.part?.notes && { partlyDelivered: this.partlyDeliveredOf(address, marks, this.part.notes) }),

@@ -62,6 +62,7 @@ const store: fc.Arbitrary<PublishedStore> = fc.record({
   cores: fc.integer({ min: 1, max: 1024 }),
   draining: fc.boolean(),
   isFull: fc.boolean(),
+  roomBytes: fc.option(fc.maxSafeNat(), { nil: undefined }),
   services: fc.array(fc.integer({ min: 0, max: 255 }), { maxLength: 32 }),
   version: fc.integer({ min: 2, max: 255 }),
 });
@@ -111,11 +112,11 @@ describe('statuses', () => {
   it('of the next release are read without their new fields', () => {
     const builder = new MessageBuilder(64);
     const [name, rack] = [builder.createString('n1'), builder.createString('north')];
-    builder.startObject(14);
+    builder.startObject(21);
     StoreRecord.addHost(builder, 5);
     StoreRecord.addName(builder, name);
     StoreRecord.addCores(builder, 4);
-    builder.addFieldOffset(13, rack, 0);
+    builder.addFieldOffset(20, rack, 0);
     builder.finish(builder.endObject());
     const read = {
       host: 5,

@@ -31,7 +31,7 @@ export async function playLoad(nodes: readonly Broker[], name: string, load: Loa
   return peakBytes;
 }
 
-function anonymousBytesOf({ process }: Broker): number {
+export function anonymousBytesOf({ process }: Broker): number {
   const status = process === undefined ? '' : readFileSync(`/proc/${process.pid}/status`, 'latin1');
   return 1024 * Number(/RssAnon:\s+(\d+)/.exec(status)?.[1] ?? 0);
 }

@@ -1,5 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
+import { ownLimits } from '../../../src/base/queue-limits.js';
+import { OP } from '../../../src/contract/contract.js';
+import { queueFlagsOf, writeQueueLimits } from '../../../src/contract/inbox.js';
 import {
   encodeStateRequest,
   type ImportStatus,
@@ -210,3 +213,22 @@ it.each([
     expect(bodyCounts(store.engine)).toEqual(counts);
   },
 );
+
+const OWN_LIMITS = ownLimits({ queueMessagesMax: 7, whenFull: 'wait' });
+
+it.each([
+  ['keeps its limits', true, OWN_LIMITS],
+  ['gets its defaults from an export of release 0.4.0', false, ownLimits({})],
+])('an imported queue %s', (_, takesReferences, expected) => {
+  const [from, target] = [new World(), new World()];
+  const clientId = '$bridge/queue/crew';
+  const { attachment } = attach(from.store, { clientId });
+  from.store.call(1, OP.INBOX_SUBSCRIBE, writer => {
+    writeQueueLimits(writer.u53(attachment).u32(0), OWN_LIMITS, 0);
+    writer.u8(0).u8(queueFlagsOf(OWN_LIMITS));
+  });
+  const state = new StoredState(from.store.engine, CURRENT_LAYOUT);
+  target.give(SERVICE.SESSIONS, [...recordsOf(state, SERVICE.SESSIONS, { takesReferences })]);
+  const { ranges, engine } = target.store.restarted();
+  expect(ranges.inbox.localSessions.load('acme', clientId, engine)!.queueLimits).toEqual(expected);
+});

@@ -1,0 +1,109 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
+import { localKey, SERVICE } from '../../kv/keys.js';
+import type { Session } from './session.js';
+
+const KIND_ROOM = 0x72;
+
+// All replicas must decide alike, so a change of these numbers needs a new range version.
+
+/** A queued message takes about this much of the disk besides its entry: its key, and the unused part of its page. */
+const OVERHEAD_BYTES = 160;
+/** A backlog may grow until it is this many times as large as the room that is left. */
+export const SIZE_PER_ROOM = 8;
+/** A session's record counts its messages in 32 bits. */
+const MESSAGES_MAX = 2 ** 31;
+
+/** Estimates the disk space of queued messages. */
+export function diskBytesOf(messages: number, bytes: number): number {
+  return bytes + messages * OVERHEAD_BYTES;
+}
+
+/** Returns the size of the largest entry that a backlog may still take. It is negative beyond the backlog's bound. */
+export function growthBytesOf(
+  { queueMessages, queueBytes }: Session,
+  roomBytes: number,
+  sizePerRoom = SIZE_PER_ROOM,
+): number {
+  if (queueMessages >= MESSAGES_MAX) return -1;
+  return roomBytes - diskBytesOf(queueMessages, queueBytes) / sizePerRoom - OVERHEAD_BYTES;
+}
+
+export interface RoomGrant {
+  /** The range's `chargedBytes` when the leader measured, so that the messages under way count against the grant. */
+  readonly baseBytes: number;
+  /** The unused part of the backlogs' share, on the fullest disk among the range's replicas. */
+  readonly roomBytes: number;
+  /** The part of that room which this range may use before its next grant, because other ranges use it too. */
+  readonly creditBytes: number;
+}
+
+const NO_GRANT: RoomGrant = { baseBytes: 0, roomBytes: 0, creditBytes: 0 };
+
+export function writeGrant(writer: ByteWriter, { baseBytes, roomBytes, creditBytes }: RoomGrant): ByteWriter {
+  return writer.u53(baseBytes).u53(roomBytes).u53(creditBytes);
+}
+
+function readGrant(reader: ByteReader): RoomGrant {
+  return { baseBytes: reader.u53(), roomBytes: reader.u53(), creditBytes: reader.u53() };
+}
+
+/**
+ * The disk space into which a range's queues may grow beyond their limits. The leader grants it (service/room-grants.ts),
+ * and each such message is charged to it. It is stored as `L s range 0x72` → u53 chargedBytes, RoomGrant.
+ *
+ * A backlog's bound is a multiple of the room that is left, as with the dynamic thresholds of a switch's shared buffer. So
+ * the largest backlogs stop first and leave room for smaller ones, and no replica needs to rank them.
+ */
+export class BacklogRoom {
+  grant = NO_GRANT;
+  /** The total of all charges. Space that has been freed comes back with the next grant. */
+  chargedBytes = 0;
+  private readonly rangeId: number;
+  private readonly key: Uint8Array;
+  private readonly value = new ByteWriter(32);
+  private isDirty = false;
+
+  constructor(rangeId: number) {
+    this.rangeId = rangeId;
+    this.key = localKey(new ByteWriter(16), SERVICE.SESSIONS, rangeId, KIND_ROOM).copy();
+  }
+
+  get spentBytes(): number {
+    return this.chargedBytes - this.grant.baseBytes;
+  }
+
+  get leftBytes(): number {
+    const { spentBytes, grant } = this;
+    return spentBytes < grant.creditBytes ? grant.roomBytes - spentBytes : 0;
+  }
+
+  /** Charges an entry that takes `bytes`, or returns false if the session's backlog has reached its bound. */
+  take(session: Session, bytes: number, sizePerRoom: number): boolean {
+    if (bytes > growthBytesOf(session, this.leftBytes, sizePerRoom)) return false;
+    this.chargedBytes += diskBytesOf(1, bytes);
+    this.isDirty = true;
+    return true;
+  }
+
+  /** Applies ROOM. After a split or a merge, the command may reach a range whose charges it does not know. */
+  applyGrant(input: ByteReader): void {
+    if (input.u53() !== this.rangeId) return;
+    this.grant = readGrant(input);
+    this.isDirty = true;
+  }
+
+  finish(writer: KvWriter): void {
+    if (this.isDirty)
+      writer.put(this.key, writeGrant(this.value.reset().u53(this.chargedBytes), this.grant).view());
+    this.isDirty = false;
+  }
+
+  reset(reader: KvReader): void {
+    const stored = reader.get(this.key);
+    const value = stored && new ByteReader(stored);
+    this.chargedBytes = value?.u53() ?? 0;
+    this.grant = value === undefined ? NO_GRANT : readGrant(value);
+    this.isDirty = false;
+  }
+}

@@ -1,0 +1,119 @@
+import { OP, STATUS } from '../../contract/contract.js';
+import { callback } from '../peers/caller.js';
+import type { Router } from '../routing/router.js';
+import type { Topic } from '../tenant.js';
+import type { Publication } from './publication.js';
+import type { Publisher, Source } from './publisher.js';
+
+/** The closed gate of one full sink or queue. */
+export class Gate {
+  readonly tenant: string;
+  readonly clientId: string;
+  /** The publishers whose next message waits to be dispatched. */
+  readonly held = new Set<Publisher>();
+  /** The messages that the queue has stored beyond its bound, and that are not acknowledged yet. */
+  readonly withheld = new Map<Source, Publication[]>();
+  isAsking = false;
+
+  constructor(tenant: string, clientId: string) {
+    this.tenant = tenant;
+    this.clientId = clientId;
+  }
+
+  withhold(publication: Publication, publisher: Source): void {
+    publication.waits++;
+    if (this.withheld.get(publisher)?.push(publication) === undefined)
+      this.withheld.set(publisher, [publication]);
+  }
+
+  settle(publisher: Source): void {
+    const publications = this.withheld.get(publisher) ?? [];
+    this.withheld.delete(publisher);
+    for (const publication of publications) publisher.settle(publication);
+  }
+}
+
+/**
+ * Makes clients wait for the sinks and queues with `whenFull: wait`.
+ *
+ * Such a queue stores the messages that are under way when it becomes full, and its reply closes the thread's gate. Later
+ * QoS 1 and 2 messages to its topics stay in their `Publisher`, before any receiver has them. So nothing is repeated or
+ * reordered, and `limits.pendingPublishBytesMax` bounds each client's memory. The thread asks the store in each tick
+ * whether the gate may open. Other topics, other clients and the store never wait.
+ */
+export class QueueGates {
+  private readonly router: Router;
+  private closed: readonly Gate[] = [];
+
+  constructor(router: Router) {
+    this.router = router;
+  }
+
+  get isAnyClosed(): boolean {
+    return this.closed.length > 0;
+  }
+
+  /** Returns true if this node declares a sink or a queue with that session, whose publishers wait. */
+  has(tenant: string, clientId: string): boolean {
+    return this.router.taps?.ofOwner(tenant, clientId).some(({ waitsWhenFull }) => waitsWhenFull) === true;
+  }
+
+  close(tenant: string, clientId: string): Gate {
+    let gate = this.find(tenant, clientId);
+    if (gate === undefined) this.closed = [...this.closed, (gate = new Gate(tenant, clientId))];
+    return gate;
+  }
+
+  /** Returns a closed gate in the way of a topic's messages, if there is one. */
+  closedFor(topic: Topic): Gate | undefined {
+    const { taps } = this.router;
+    if (taps === null) return undefined;
+    for (const { tenant, clientId, waitsWhenFull } of taps.of(topic)) {
+      const gate = waitsWhenFull ? this.find(tenant, clientId) : undefined;
+      if (gate !== undefined) return gate;
+    }
+    return undefined;
+  }
+
+  private find(tenant: string, clientId: string): Gate | undefined {
+    for (const gate of this.closed) if (gate.clientId === clientId && gate.tenant === tenant) return gate;
+    return undefined;
+  }
+
+  /** Ends the waiting of a client whose connection has ended, so that its will and its next connection can follow. */
+  onEnded(publisher: Publisher): void {
+    for (const gate of this.closed) {
+      gate.settle(publisher);
+      if (gate.held.delete(publisher)) publisher.advance();
+    }
+  }
+
+  tick(): void {
+    for (const gate of this.closed)
+      if (!this.has(gate.tenant, gate.clientId)) this.open(gate);
+      else if (!gate.isAsking) this.ask(gate);
+  }
+
+  private ask(gate: Gate): void {
+    const { caller } = this.router;
+    const answered = (status?: number) => {
+      gate.isAsking = false;
+      if (status === STATUS.OK) this.open(gate);
+    };
+    gate.isAsking = true;
+    caller
+      .begin(
+        OP.INBOX_HAS_ROOM,
+        callback(answered, () => answered()),
+      )
+      .text(gate.tenant)
+      .text(gate.clientId);
+    caller.send(this.router.storeOf(gate.tenant));
+  }
+
+  private open(gate: Gate): void {
+    this.closed = this.closed.filter(other => other !== gate);
+    for (const publisher of gate.held) publisher.advance();
+    for (const publisher of gate.withheld.keys()) gate.settle(publisher);
+  }
+}

@@ -1,0 +1,89 @@
+/** Phrases the alarms `backlogs`, which comes before a queue loses messages, and `full-queues`, which comes afterwards. */
+import { duration } from '../../base/duration.js';
+import { counted, quote } from '../../clients/words.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import type { FillingQueue, FullQueue } from '../../contract/events.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
+import { clean } from '../../control/finding.js';
+import type { Alarm } from './reports.js';
+
+type Problem = Pick<Alarm, 'what' | 'remedy'>;
+
+export function isQueueAlarm(name: string): boolean {
+  return name === 'full-queues' || name === 'backlogs';
+}
+
+export function fullQueuesProblem(queues: readonly FullQueue[]): Problem {
+  const names = queues.map(({ tenant, clientId }) => `${quote(clientId)} of the tenant ${tenant}`);
+  const remedies = new Set(queues.map(({ remedy }) => `, or ${remedy}`));
+  const latest = names.length === 0 ? '' : ` The latest: ${names.join(', ')}.`;
+  const failing = queues.filter(({ failsPublishers }) => failsPublishers);
+  const refusals =
+    failing.length === 0
+      ? ''
+      : ` MQTT 5 publishers are refused because of ${failing.map(({ clientId }) => quote(clientId)).join(', ')}.`;
+  const ending =
+    failing.length === 0
+      ? ''
+      : ` If a session is no longer needed, end it with ${failing.map(endCommandOf).join(' or ')}.`;
+  return {
+    what: clean(`Sessions with full queues have lost messages within the last minute.${latest}${refusals}`),
+    remedy: clean(
+      `Find them with "shoalmq clients list --largest-queues", and let them read faster${[...remedies].join('')}.${ending}`,
+    ),
+  };
+}
+
+function endCommandOf({ tenant, clientId }: FullQueue): string {
+  const separator = clientId.startsWith('-') ? '-- ' : '';
+  return `"shoalmq clients kick --end-session --tenant ${shellWord(tenant)} ${separator}${shellWord(clientId)}"`;
+}
+
+/** A client chooses its id, and the operator will paste it into a shell. */
+function shellWord(text: string): string {
+  return /^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
+}
+
+export function backlogsProblem(queues: readonly FillingQueue[]): Problem | undefined {
+  if (queues.length === 0) return undefined;
+  return {
+    what: clean(queues.map(describe).join(' ')),
+    remedy: [...new Set(queues.map(remedyOf))].join(' '),
+  };
+}
+
+function describe({ tenant, clientId, messages, leftMs, waitsWhenFull }: FillingQueue): string {
+  const holding = `The ${wordsFor(clientId).title} of the tenant ${tenant} holds ${counted(messages, 'message')}`;
+  if (leftMs === 0) return `${holding} and is full, so its publishers wait.`;
+  return `${holding}, and will ${waitsWhenFull ? 'make its publishers wait' : 'begin to lose messages'} in about ${duration(leftMs)}.`;
+}
+
+function remedyOf({ clientId, bound }: FillingQueue): string {
+  const { cure, keys } = wordsFor(clientId);
+  const relief = {
+    limits: `raise ${keys}`,
+    disk: 'enlarge the disk',
+    absence: 'raise limits.backlogAwaySecondsMax',
+  };
+  return `${cure}, or ${relief[bound]}.`;
+}
+
+function wordsFor(clientId: string): Record<'title' | 'cure' | 'keys', string> {
+  if (clientId.startsWith(QUEUE_ID_PREFIX))
+    return {
+      title: `queue ${clientId.slice(QUEUE_ID_PREFIX.length)}`,
+      cure: 'Start more workers',
+      keys: "the queue's messagesMax and bytesMax",
+    };
+  if (clientId.startsWith(BRIDGE_ID_PREFIX))
+    return {
+      title: `bridge ${clientId.slice(BRIDGE_ID_PREFIX.length)}`,
+      cure: 'Repair or speed up the target',
+      keys: "the bridge's queueMessagesMax and queueBytesMax",
+    };
+  return {
+    title: `session ${quote(clientId)}`,
+    cure: 'Let the client connect and read',
+    keys: 'the limits of its queue',
+  };
+}

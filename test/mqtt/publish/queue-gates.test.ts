@@ -1,0 +1,127 @@
+/** Publishers wait for a full sink or queue with `whenFull: wait`. */
+import { afterEach, expect, it, vi } from 'vitest';
+import { DROP } from '../../../src/base/metrics.js';
+import { ownLimits } from '../../../src/base/queue-limits.js';
+import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
+import { ROOM_VERSION } from '../../../src/kv/replicated/records.js';
+import { setTaps } from '../../../src/mqtt/routing/taps.js';
+import { Broker } from '../harness.js';
+import type { TestClient } from '../test-client.js';
+
+const OWNER = { tenant: 'default', clientId: '$bridge/hook' };
+let broker: Broker;
+afterEach(() => broker.close());
+
+/** Returns a sink that holds two messages of the topic `t`. */
+function open(given = new Broker()): TestClient {
+  broker = given;
+  const sink = broker.socket();
+  Object.assign(sink.peer, { bridge: { ...OWNER, ...ownLimits({ queueMessagesMax: 2, whenFull: 'wait' }) } });
+  sink.sendConnect({ clientId: OWNER.clientId, expiry: 600 });
+  broker.pump();
+  sink.take('connack');
+  sink.subscribe('t', { qos: 1 });
+  setTaps(broker.shards[0].router, 'test', [
+    { ...OWNER, filters: ['t'], storesQos0: true, waitsWhenFull: true },
+  ]);
+  return sink;
+}
+
+function send(client: TestClient, payloads: string, qos: 0 | 1 | 2 = 1): void {
+  for (const payload of payloads) {
+    client.sendPublish('t', payload, { qos });
+    broker.pump();
+  }
+}
+
+function expectAnswers(client: TestClient, count: number, cmd = 'puback'): void {
+  for (let n = 0; n < count; n++) expect(client.take(cmd).reasonCode ?? 0).toBe(0);
+  client.expectNothing();
+}
+
+function drain(sink: TestClient): string {
+  let payloads = '';
+  for (let round = 0; round < 3; round++) {
+    payloads += sink.receive().join('');
+    broker.advance(500);
+  }
+  return payloads;
+}
+
+it.each([
+  [3, 1, true],
+  [4, 1, false],
+  [4, 2, false],
+  [5, 1, true],
+  [5, 2, true],
+] as const)(
+  'version %i waits at QoS %i, and everybody gets each message once and in order',
+  (version, qos, clean) => {
+    const sink = open();
+    const [device, other, watcher] = [broker.connect({ version, clean }), broker.connect(), broker.connect()];
+    const cmd = qos === 1 ? 'puback' : 'pubrec';
+    watcher.subscribe('#');
+    send(device, 'abcdef', qos);
+    broker.advance(1000);
+    expectAnswers(device, 2, cmd);
+    other.publish('elsewhere', '-', { qos: 1 });
+    expect(broker.filling).toMatchObject([{ ...OWNER, messages: 3, leftMs: 0, waitsWhenFull: true }]);
+    expect(drain(sink)).toBe('abcdef');
+    expectAnswers(device, 4, cmd);
+    expect([watcher.payloads().join(''), broker.drops(DROP.QUEUE_FULL)]).toEqual(['abc-def', 0]);
+  },
+);
+
+it('a client that reconnects and resends adds nothing to the queue, and its will does not wait', () => {
+  const sink = open();
+  const options = { clientId: 'device', version: 4, clean: false } as const;
+  send(broker.connect({ ...options, will: { topic: 't', payload: Buffer.from('W'), qos: 1 } }), 'abcd');
+  for (let n = 0; n < 3; n++) send(broker.connect(options), 'cd');
+  expect(broker.drops(DROP.STORE_UNAVAILABLE)).toBe(5);
+  expect(drain(sink)).toBe('abcWcd');
+});
+
+it('QoS 0 is dropped and counted', () => {
+  open();
+  send(broker.connect(), 'abc', 0);
+  expect([broker.store.inbox.memory.messages, broker.drops(DROP.QUEUE_FULL)]).toEqual([2, 1]);
+});
+
+it('a sink that is removed holds nobody', () => {
+  const sink = open();
+  const device = broker.connect();
+  send(device, 'abcd');
+  sink.cut();
+  broker.advance(300);
+  expectAnswers(device, 2);
+  setTaps(broker.shards[0].router, 'test', []);
+  broker.advance(100);
+  expectAnswers(device, 2);
+});
+
+it('publishers wait even if many other sessions are full', () => {
+  const crowded = new Broker({ limits: { queueMessagesMax: 1 } });
+  for (let n = 0; n < 20; n++) crowded.connect({ clientId: `!${n}`, expiry: 60 }).subscribe('t', { qos: 1 });
+  open(crowded);
+  const device = broker.connect({ version: 4 });
+  send(device, 'abc');
+  expectAnswers(device, 2);
+});
+
+it('a publisher is disconnected during an upgrade, and waits after it', () => {
+  const upgrading = new Broker();
+  const range: InboxCoprocessor = upgrading.store.inbox.proposer.coprocessors[0];
+  range.setVersion(ROOM_VERSION - 1);
+  const frozen = vi.spyOn(range, 'setVersion').mockReturnValue();
+  const sink = open(upgrading);
+  const [before, after] = [broker.connect({ version: 4 }), broker.connect({ version: 4 })];
+  send(before, 'abc');
+  expectAnswers(before, 2);
+  expect(before.closed).toBe(true);
+  frozen.mockRestore();
+  range.setVersion(ROOM_VERSION);
+  broker.advance(2100);
+  send(after, 'c');
+  expectAnswers(after, 0);
+  expect(drain(sink)).toBe('abc');
+});

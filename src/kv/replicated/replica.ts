@@ -230,7 +230,8 @@ export class Replica {
   take(): boolean {
     this.raft.isHeldBack = this.state === undefined || this.queue.length > 0;
     this.ready = this.raft.ready();
-    return this.ready !== undefined || this.hasBacklog;
+    // A learner forgets a silent leader without any work. If that went unreported, so would the leader's return.
+    return this.ready !== undefined || this.hasBacklog || this.reportedLeader !== this.raft.leader;
   }
 
   /** True if the work that `take` collected needs a transaction. */

@@ -1,0 +1,82 @@
+import { describe, expect, it } from 'vitest';
+import { OP, STATUS } from '../../src/contract/contract.js';
+import { SET_BY, writeRetain } from '../../src/contract/retain.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { FENCE_VERSION } from '../../src/kv/replicated/records.js';
+import { StoreCluster } from '../kv/store-cluster.js';
+import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
+import { page, setRequest } from './retain-calls.js';
+
+const { CLIENT, WILL, LATE_WILL } = SET_BY;
+const FIRST = { client: 1, nonce: 1, connectedMs: 100_000, atMs: 101_000, setBy: CLIENT as number };
+type Setter = Partial<typeof FIRST>;
+
+function set(store: StoreHarness, payload: string, setter: Setter): number {
+  const { atMs, setBy, ...stamp } = { ...FIRST, ...setter };
+  const sent = message('state', payload, { publishedAtMs: atMs });
+  return store
+    .call(1, OP.RETAIN_SET, writer =>
+      writeRetain(writer, TENANT, sent, 0, undefined, { stamp, setBy, sentMs: atMs }),
+    )
+    .u8();
+}
+
+describe('the topic of a retained will', () => {
+  const older = { nonce: 2, connectedMs: 90_000 };
+
+  it.each<[string, Setter, Setter, number, string]>([
+    ['refuses the will of an older connection', {}, { ...older, setBy: WILL }, STATUS.GONE, 'first'],
+    ['refuses a message of an older connection', { setBy: WILL }, older, STATUS.GONE, 'first'],
+    ['refuses a message behind the will of its connection', { setBy: WILL }, {}, STATUS.GONE, 'first'],
+    ['takes the will of the same connection', {}, { setBy: WILL }, STATUS.OK, 'second'],
+    [
+      'takes the next connection from a node whose clock lags',
+      { setBy: WILL },
+      { nonce: 2, connectedMs: 99_900 },
+      STATUS.OK,
+      'second',
+    ],
+    [
+      'takes any connection after the time has gone back',
+      {},
+      { nonce: 2, connectedMs: 1000, atMs: 2000 },
+      STATUS.OK,
+      'second',
+    ],
+    ['takes the will of another client', {}, { ...older, client: 2, setBy: WILL }, STATUS.OK, 'second'],
+    [
+      'keeps what another client has published while a will waited',
+      {},
+      { ...older, client: 2, atMs: 95_000, setBy: LATE_WILL },
+      STATUS.OK,
+      'first',
+    ],
+  ])('%s', (_, first, second, status, payload) => {
+    const store = new StoreHarness();
+    expect([set(store, 'first', first), set(store, 'second', second)]).toEqual([STATUS.OK, status]);
+    expect(page(store, '#').messages.map(one => Buffer.from(one.payload).toString())).toEqual([payload]);
+  });
+
+  it('has no fence, and takes no late will, beside nodes of the previous release', () => {
+    const store = new StoreCluster(1, FENCE_VERSION - 1).stores[0]!;
+    const statuses = [{}, older, { setBy: LATE_WILL }].map(setter => set(store, 'x', setter));
+    expect(statuses).toEqual([STATUS.OK, STATUS.OK, STATUS.UNAVAILABLE]);
+  });
+});
+
+it('a learner retains messages again when the leader that it had lost is back', () => {
+  const cluster = new StoreCluster(3);
+  const learner = cluster.add();
+  cluster.join(SERVICE.RETAINED, learner);
+  const { proposer } = learner.ranges.retain;
+  cluster.until(() => proposer.hasLeaders);
+  cluster.cutOff.add(3);
+  cluster.until(() => !proposer.hasLeaders);
+  proposer.changed(); // A change of any other range does this.
+  cluster.settle();
+  cluster.cutOff.clear();
+  cluster.until(() => proposer.hasLeaders);
+  const call = learner.ask(1, OP.RETAIN_SET, setRequest('state', 'online'));
+  cluster.pass(1000);
+  expect(learner.reply(call)?.u8()).toBe(STATUS.OK);
+});

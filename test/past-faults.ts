@@ -13,6 +13,30 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: 'a learner that had lost its leader in a cut never retained a message or a will again',
+    file: 'test/retain/fence.test',
+    test: 'a learner retains messages again',
+    edits: [edit('src/kv/replicated/replica', '|| this.reportedLeader !== this.raft.leader', '')],
+  },
+  {
+    about: 'a node that had stood still published the wills of clients that had moved',
+    file: 'test/sim/devices/scripts.test',
+    test: 'the new connection after a freeze',
+    edits: [edit('src/mqtt/session/fence', 'proceed(status === STATUS.GONE)', 'proceed(false)')],
+  },
+  {
+    about: 'a CONNECT whose socket was closed ended a newer session',
+    file: 'test/sim/devices/scripts.test',
+    test: 'in the socket of a frozen node',
+    edits: [edit('src/mqtt/session/connect', 'unreadMs === 0', 'true')],
+  },
+  {
+    about: 'at the end of a cut, the smaller side published the wills of healthy nodes',
+    file: 'test/session-dict/wills.test',
+    test: 'before the other has rejoined',
+    edits: [edit('src/session-dict/will-backup', 'if (wasCutOff)', 'if (false)')],
+  },
+  {
     about:
       'a clean start that had waited for a hung store ended the session that its client had begun elsewhere',
     file: 'test/inbox/gateway.test',

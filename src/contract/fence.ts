@@ -24,7 +24,7 @@ export interface ConnectionStamp {
 }
 
 /** The cluster times of two nodes differ by the delay between them (base/common-time.ts). */
-const SKEW_MS = 250;
+export const SKEW_MS = 250;
 
 /** Returns true if a time is later than another by more than the clocks differ. Closer effects apply as they arrive. */
 export function isNewer(oneMs: number, otherMs: number): boolean {

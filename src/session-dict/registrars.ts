@@ -218,7 +218,7 @@ export class Registrars {
   tick(): void {
     if (!this.willBackup.isDue(this.nowMs)) return;
     const { responsive, silent } = this.links.countResponsive();
-    this.willBackup.decide(responsive, silent);
+    this.willBackup.decide(responsive, silent, this.nowMs);
   }
 
   /** Requests another turn, because work remains. */

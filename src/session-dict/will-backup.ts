@@ -34,6 +34,8 @@ export class WillBackup {
   private hasUnstored = false;
   /** The end of the grace period, or undefined if no decision is pending. */
   private dueMs: number | undefined;
+  /** True if too few hosts answered at the end of the grace period. */
+  private wasCutOff = false;
   private cursor: Iterator<[string, WillCopy]> | undefined;
   /** True if some wills may be void or due for publication. */
   private needsSweep = false;
@@ -82,6 +84,7 @@ export class WillBackup {
       this.lost.delete(id);
       this.forget(id);
     }
+    this.wasCutOff = false;
     this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
   }
 
@@ -113,8 +116,15 @@ export class WillBackup {
   }
 
   /** Declares the lost hosts dead, provided that this host and the `responsive` ones are at least half of all. */
-  decide(responsive: number, silent: number): void {
-    if (1 + responsive < silent + this.lost.size) return;
+  decide(responsive: number, silent: number, nowMs: number): void {
+    const { wasCutOff } = this;
+    this.wasCutOff = 1 + responsive < silent + this.lost.size;
+    if (this.wasCutOff) return;
+    if (wasCutOff) {
+      // The cut has just healed, and the lost hosts need a moment to rejoin.
+      this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
+      return;
+    }
     this.dueMs = undefined;
     for (const host of this.lost) this.declareDead(host);
     this.lost.clear();

@@ -268,6 +268,26 @@ describe('a gateway without a replica', () => {
     expect([attach(firstMs), attach(secondMs)]).toEqual([STATUS.OK, status]);
   });
 
+  it('ends at the heal the sessions that a clean start could not reach, unless their clients have resumed them', () => {
+    const cluster = new GatewayCluster();
+    const { gateway, stores } = cluster;
+    const resume = (clientId: string) => {
+      const call = stores[0].ask(1, OP.INBOX_ATTACH, attachRequest({ clientId, nowMs: gateway.nowMs }));
+      cluster.pass(1000);
+      return readAttachReply(stores[0].reply(call)).sessionPresent;
+    };
+    cluster.cutOff.add(GATEWAY);
+    for (const clientId of ['ann', 'bob']) {
+      resume(clientId);
+      const clean = attachRequest({ clientId, cleanStart: true, expirySeconds: 0, nowMs: gateway.nowMs });
+      expect(readAttachReply(cluster.call(OP.INBOX_ATTACH, clean)).status).toBe(STATUS.OK);
+    }
+    resume('bob');
+    cluster.cutOff.clear();
+    cluster.pass(3000);
+    expect([resume('ann'), resume('bob')]).toEqual([false, true]);
+  });
+
   it('accepts a connection that was held up while an older one attached', () => {
     const cluster = new GatewayCluster();
     const { gateway, stores } = cluster;

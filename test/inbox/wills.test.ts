@@ -39,6 +39,13 @@ describe('a will', () => {
     expect(published(store.restarted(), 100_000)).toBe(0);
   });
 
+  it('is handed out again if its thread never answers', () => {
+    const store = new StoreHarness();
+    detach(store, attach(store, { clientId: 'c', will: PROMPT }).attachment);
+    expect(asked(store)).toHaveLength(1);
+    expect(published(store, 31_000)).toBe(1);
+  });
+
   it('is due at the end of the session if that comes first', () => {
     const store = new StoreHarness();
     detach(store, attach(store, { clientId: 'c', will: DELAYED }).attachment, { expirySeconds: 3 });

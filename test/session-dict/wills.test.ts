@@ -28,6 +28,8 @@ class Node {
   readonly sent: (DictMessage & { host: number })[] = [];
   /** Nodes that do not answer. */
   readonly silent = new Set<number>();
+  /** Delivers a batch that a silent node has not answered. */
+  readonly repeats: (() => void)[] = [];
   readonly dict = new SessionDict((_peer, bytes, start, end) =>
     this.onFrame(new ByteReader(Buffer.from(bytes.subarray(start, end)))),
   );
@@ -67,7 +69,7 @@ class Node {
   }
 
   private onBatch(host: number, batch: Uint8Array, done: (answer: Uint8Array) => void): void {
-    if (this.silent.has(host)) return;
+    if (this.silent.has(host)) return void this.repeats.push(() => this.onBatch(host, batch, done));
     const { messages } = decodeBatch(batch)!;
     this.sent.push(...messages.map(message => ({ ...message, host })));
     const granted = messages
@@ -232,6 +234,32 @@ describe('copies of the wills of other nodes', () => {
     node.sees(4); // one of them, started again
     node.run(GRACE_MS);
     expect(node.takePublished()).toEqual(['off']);
+  });
+
+  it('are not published at the end of a cut, when one node answers before the other has rejoined', () => {
+    const node = new Node(OTHER, THIRD);
+    node.backUp(OTHER, 'a', 'off');
+    node.silent.add(THIRD);
+    node.loses(OTHER, [THIRD]);
+    node.run(2 * GRACE_MS);
+    node.silent.clear();
+    for (const repeat of node.repeats) repeat();
+    node.run(GRACE_MS / 2);
+    node.sees(OTHER, THIRD);
+    node.run(2 * GRACE_MS);
+    expect(node.takePublished()).toEqual([]);
+  });
+
+  it('are published although their registrar never answers', () => {
+    const node = new Node(OTHER, THIRD, 4);
+    const ids = [...'abcdefghijkl'];
+    for (const id of ids) node.backUp(OTHER, id, id);
+    node.silent.add(THIRD);
+    node.loses(OTHER, [THIRD, 4]);
+    node.run(GRACE_MS);
+    expect(node.published.size).toBeLessThan(ids.length);
+    node.run(4 * GRACE_MS);
+    expect(node.takePublished()).toEqual(ids);
   });
 
   it('are reported as published to a node that was wrongly declared dead', () => {

@@ -2,7 +2,9 @@
  * Plays mutants, to show that the faults and checkers of a suite find a product that is wrong. Each mutant breaks one rule
  * in an in-memory copy of the source (bundle.ts), so the product contains no hooks for it.
  */
+
 import { loadSuite } from './bundle.js';
+import { MUTATIONS as DEVICES } from './devices/mutations.js';
 import { MUTATIONS as INTEREST } from './interest/mutations.js';
 import type { Mutation } from './mutation.js';
 import { flagsOf, type Playable, playRun, type Run } from './playable.js';
@@ -20,6 +22,7 @@ const SUITES: Readonly<Record<string, MutableSuite>> = {
   kv: { mutations: KV, brief: {} },
   ranges: { mutations: RANGES, brief: { hosts: 3, forMs: 300_000 } },
   sessions: { mutations: SESSIONS, brief: { hosts: 3, forMs: 30_000 } },
+  devices: { mutations: DEVICES, brief: { hosts: 3 } },
   interest: { mutations: INTEREST, brief: { forMs: 12_000 } },
 };
 

@@ -1,13 +1,14 @@
 import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
-import { isNewer } from '../../contract/fence.js';
+import { isNewer, SKEW_MS } from '../../contract/fence.js';
 import {
   type AttachRequest,
   NOT_ATTACHED,
   readAttach,
   readAttached,
   WILL,
+  writeAttach,
   writeAttached,
 } from '../../contract/inbox.js';
 import type { Subscription } from '../../contract/subscription.js';
@@ -16,6 +17,7 @@ import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/propose/range-reads.js';
+import { FENCE_VERSION } from '../../kv/replicated/records.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND, OWNER_BYTES } from '../state/commands.js';
 import { type Client, InboxKeys, nameOf } from '../state/keys.js';
@@ -24,6 +26,7 @@ import type { Sessions } from '../state/sessions.js';
 import type { AttachmentNumbers } from './attachment-numbers.js';
 import type { Attachments, Connection } from './attachments.js';
 import { ClientLookups } from './client-lookups.js';
+import { MissedCleanStarts } from './missed-clean-starts.js';
 import type { RangeFilters } from './range-filters.js';
 import { READ } from './read-kinds.js';
 
@@ -58,6 +61,7 @@ const PARKED_MS = 2000;
 export class Claims {
   private readonly context: ClaimsContext;
   private readonly lookups: ClientLookups;
+  private readonly missed: MissedCleanStarts;
   private lastClaim = 0;
   /** The number of times that each thread has died. */
   private readonly deaths = new Map<number, number>();
@@ -70,6 +74,9 @@ export class Claims {
   constructor(context: ClaimsContext) {
     this.context = context;
     this.lookups = new ClientLookups(context);
+    this.missed = new MissedCleanStarts(this.lookups, (request, newest) =>
+      this.endEarlierSession(request, newest),
+    );
     context.reads.serve(READ.WILL_PUBLISHED, read => {
       const { tenant, clientId } = readAttach(new ByteReader(read.body));
       this.parked.push({ name: nameOf(tenant, clientId), read, dueMs: context.monotonicMs() + PARKED_MS });
@@ -83,12 +90,21 @@ export class Claims {
     if (request.expirySeconds > 0 || request.hasWill) return this.claim(peer, callId, request, bytes);
     const kept = Buffer.from(bytes);
     const deaths = this.deaths.get(peer);
-    this.lookups.ask(request, newest => {
+    this.lookups.ask(request, (newest, isAnswered) => {
       if (this.deaths.get(peer) !== deaths) return;
+      const isFenced = this.context.proposer.directory.version >= FENCE_VERSION;
+      if (!isAnswered && request.cleanStart && isFenced) this.missed.add(request);
       if (newest === undefined) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
       this.context.attachments.heard(request, newest);
       this.claim(peer, callId, request, kept);
     });
+  }
+
+  /** Applies a missed Clean Start. It is dated back, so that it ends only a session that is certainly older. */
+  private endEarlierSession(request: AttachRequest, newest: number): void {
+    const body = new ByteWriter(64);
+    writeAttach(body, { ...request, nowMs: request.nowMs - 2 * SKEW_MS });
+    this.claim(NO_CALLER, 0, request, body.view(), newest);
   }
 
   /** Asks the client's range, and calls `done` unless the thread `peer` has died by then. */
@@ -212,6 +228,7 @@ export class Claims {
 
   /** Sends the lookups, and answers the gateways whose clients have waited for their wills. Call it after each turn. */
   turned({ firedWills }: Sessions): void {
+    this.missed.turned();
     this.lookups.flush();
     if (this.parked.length === 0) return;
     for (const { read } of this.parked.take(({ name }) => !firedWills.has(name))) read.answer();

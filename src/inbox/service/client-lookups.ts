@@ -18,7 +18,7 @@ export interface ClientLookupsContext {
 interface Lookup {
   readonly client: Client;
   /** Takes the newest number of the range's counter if the client has something stored, and otherwise undefined. */
-  readonly done: (newest: number | undefined) => void;
+  readonly done: (newest: number | undefined, isAnswered: boolean) => void;
 }
 
 /** A range's answer for one client. OTHER_RANGE means that the gateway's directory was out of date. */
@@ -75,7 +75,7 @@ export class ClientLookups {
       for (const lookup of lookups) {
         const found = reader?.u8();
         if (found === OTHER_RANGE) this.send([lookup]);
-        else lookup.done(found === STORED ? newest : undefined);
+        else lookup.done(found === STORED ? newest : undefined, found !== undefined);
       }
     });
   }

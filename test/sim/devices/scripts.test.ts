@@ -1,0 +1,163 @@
+/** The faults of old connections, step by step on three whole nodes. All times are virtual. */
+import { describe, expect, it } from 'vitest';
+import { DROP, DROPS } from '../../../src/base/metrics.js';
+import type { AnyPacket } from '../../mqtt/fake-peer.js';
+import { PEER } from '../sessions/front.js';
+import type { WholeNode } from './node.js';
+import { ClientSocket } from './socket.js';
+import { DeviceWorld } from './world.js';
+
+const LONG = { tags: ['long'] };
+const PERSISTENT = { clean: false, properties: { sessionExpiryInterval: 3600 } };
+const FRESH = { ...PERSISTENT, clean: true };
+
+function begin() {
+  const world = new DeviceWorld(1, 3).form();
+  const [sick, well, third] = world.nodes as [WholeNode, WholeNode, WholeNode];
+  return { world, time: world.time, sick, well, third };
+}
+
+const packetsOf = ({ received }: ClientSocket, kind: string) => received.filter(({ cmd }) => cmd === kind);
+const heardBy = (socket: ClientSocket) =>
+  packetsOf(socket, 'publish').map(({ topic, payload }) => `${topic} ${payload}`);
+const subscription = (topic: string) => ({
+  cmd: 'subscribe',
+  messageId: 1,
+  subscriptions: [{ topic, qos: 1 }],
+});
+const willOn = (topic: string, retain = true) => ({ will: { topic, payload: 'offline', qos: 1, retain } });
+const online = (topic: string) => ({
+  cmd: 'publish',
+  messageId: 1,
+  topic,
+  payload: 'online',
+  qos: 1,
+  retain: true,
+});
+
+function connect(at: WholeNode, clientId: string, options: AnyPacket = {}): ClientSocket {
+  const socket = new ClientSocket(at, options.protocolVersion);
+  socket.up({ cmd: 'connect', protocolVersion: 5, clientId, clean: true, keepalive: 0, ...options });
+  return socket;
+}
+
+/** Waits for a successful answer of this kind. */
+function answered(socket: ClientSocket, kind: string, withinMs = 8000): ClientSocket {
+  const isSuccess = ({ reasonCode = 0, returnCode = 0 }: AnyPacket) => reasonCode < 0x80 && returnCode === 0;
+  socket.at.world.until(() => (packetsOf(socket, kind).some(isSuccess) ? undefined : `no ${kind}`), withinMs);
+  return socket;
+}
+
+function announce(socket: ClientSocket, topic: string): ClientSocket {
+  answered(socket, 'connack').up(online(topic));
+  return answered(socket, 'puback');
+}
+
+function watch(at: WholeNode, clientId: string, options?: AnyPacket): ClientSocket {
+  const socket = answered(connect(at, clientId, options), 'connack');
+  socket.up(subscription('#'));
+  return answered(socket, 'suback');
+}
+
+describe('the will of an old connection', () => {
+  for (const fault of ['freeze', 'cut'])
+    it(`does not follow the new connection after a ${fault}`, fault === 'cut' ? LONG : {}, () => {
+      const { world, time, sick, well, third } = begin();
+      const watchers = [watch(third, 'live'), watch(third, 'stored', PERSISTENT)];
+      // The bits of the index choose the kind of session, the retain flag, and whether the old socket is closed.
+      const ids = [...'01234567'];
+      const arrive = (at: WholeNode) =>
+        ids
+          .map((id, bits) =>
+            connect(at, id, { ...(bits & 1 ? PERSISTENT : {}), ...willOn(id, (bits & 2) === 0) }),
+          )
+          .map((socket, index) => announce(socket, ids[index]!));
+      const old = arrive(sick);
+      const repair = fault === 'freeze' ? world.freeze(sick) : world.cut([sick]);
+      for (const socket of old.slice(4)) socket.hangUp();
+      arrive(well);
+      repair();
+      time.run(5000);
+      expect(ids.flatMap(id => world.retained(id))).toEqual(ids.map(() => 'online'));
+      for (const watcher of watchers)
+        expect(heardBy(watcher)).toEqual([...ids, ...ids].map(id => `${id} online`));
+      expect(old.map(({ ended }) => ended)).not.toContain(false);
+      expect(sick.counters.values[DROPS + DROP.SUPERSEDED]).toBeGreaterThanOrEqual(4);
+    });
+
+  it('is published before a takeover is accepted, also if it waited for its delay', () => {
+    const { time, sick, well, third } = begin();
+    const watcher = watch(third, 'watcher');
+    const delayed = { ...FRESH, will: { ...willOn('b').will, properties: { willDelayInterval: 600 } } };
+    for (const at of [sick, well]) {
+      announce(connect(at, 'a', willOn('a')), 'a');
+      announce(connect(at, 'b', delayed), 'b');
+      time.run(500);
+    }
+    expect(heardBy(watcher)).toEqual([
+      'a online',
+      'b online',
+      'a offline',
+      'a online',
+      'b offline',
+      'b online',
+    ]);
+  });
+
+  it('is stored after a long cut only if its client has not returned', LONG, () => {
+    const { world, time, sick, well, third } = begin();
+    const watcher = watch(third, 'watcher', PERSISTENT);
+    const old = ['moved', 'dead'].map(id => announce(connect(sick, id, willOn(id)), id));
+    time.run(500);
+    // The node stays a member, so no other one publishes its wills.
+    const repair = world.cut([sick], undefined, { isCut: true, path: 'stream' });
+    for (const socket of old) socket.hangUp();
+    announce(connect(well, 'moved', willOn('moved')), 'moved');
+    time.run(25_000);
+    repair();
+    time.run(8000);
+    expect([world.retained('moved'), world.retained('dead')]).toEqual([['online'], ['offline']]);
+    expect(heardBy(watcher).filter(text => text.endsWith('offline'))).toEqual(['dead offline']);
+  });
+
+  it('does not keep its client from a node without a majority', LONG, () => {
+    const { world, sick } = begin();
+    const options = { protocolVersion: 4, ...willOn('a') };
+    announce(connect(sick, 'a', options), 'a');
+    world.cut([sick], undefined, { isCut: true, path: 'stream' });
+    answered(connect(sick, 'a', options), 'connack', 5000);
+  });
+});
+
+describe('a CONNECT that its client has given up', () => {
+  const CASES: Record<string, (world: DeviceWorld, sick: WholeNode) => void> = {
+    'in the socket of a frozen node': (world, sick) => {
+      world.time.after(5000, world.freeze(sick));
+      connect(sick, 'a', FRESH).hangUp();
+    },
+    'in front of further packets': (world, sick) => {
+      world.time.after(5000, world.freeze(sick));
+      connect(sick, 'a', FRESH).up(subscription('x'));
+    },
+    'for the main thread': (_, sick) => {
+      sick.threads[PEER.MAIN]!.block(5000);
+      connect(sick, 'a', FRESH);
+    },
+    'for the store': (_, sick) => {
+      sick.threads[PEER.STORE]!.block(5000);
+      connect(sick, 'a', FRESH);
+    },
+  };
+
+  for (const [at, [where, abandon]] of Object.entries(CASES).entries())
+    it(`ends nothing after it has waited ${where}`, at === 0 ? {} : LONG, () => {
+      const { world, time, sick, well } = begin();
+      abandon(world, sick);
+      time.run(500);
+      const newer = watch(well, 'a', FRESH);
+      time.run(7000);
+      expect(newer.ended).toBe(false);
+      announce(newer, 'news');
+      expect(heardBy(newer)).toEqual(['news online']);
+    });
+});

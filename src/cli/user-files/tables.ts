@@ -114,7 +114,7 @@ function parseJson(text: string): unknown {
   } catch (error) {
     const [, at] = /position (\d+)/.exec((error as Error).message) ?? [];
     const place = at === undefined ? 'the file' : `line ${text.slice(0, Number(at)).split('\n').length}`;
-    throw fileError(`${place} is not valid JSON`);
+    throw fileError(`${place} is not valid JSON, which allows no comments and no comma after the last entry`);
   }
 }
 

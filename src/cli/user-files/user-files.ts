@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { ShoalError } from '../../base/errors.js';
 import { writtenText } from '../../base/written-text.js';
 import { clean, list } from '../../control/finding.js';
-import { joinLogin, splitLogin } from '../../plugin/credentials.js';
+import { splitLogin } from '../../plugin/credentials.js';
 import { newUserFault, type User, userId } from '../../records/access.js';
 import { readEmqxArchive } from './emqx-archive.js';
 import { fileError, type Scheme, type UserFile, type UserRow } from './rows.js';
@@ -20,6 +20,8 @@ export interface ImportedUsers {
 
 const GZIP = '1f8b';
 const WORKBOOKS = ['504b0304', 'd0cf11e0'];
+/** A comment or a Markdown fence in front of JSON is reported as a fault of JSON, and not of CSV. */
+const JSON_START = /^\s*((\/\/|```).*\n\s*)?[[{]/;
 const FAULTS_SHOWN_MAX = 10;
 
 /** @throws ShoalError SHOAL_AUTH_FILE, which names the bad rows. */
@@ -39,9 +41,17 @@ export async function readUsers(path: string, options: ImportOptions): Promise<I
       hash: kind === 'hash' ? text : await secretOf(text, 'argon2'),
     })),
   );
-  const superusers = checked.filter(user => user.isSuperuser).map(user => joinLogin(user.tenant, user.name));
-  const noRights = `These superusers have only the rights that rules give them: ${list(superusers)}. To allow everything, run: shoalmq acl set --user NAME 'allow all #'`;
-  return { users, warnings: superusers.length === 0 ? file.warnings : [...file.warnings, noRights] };
+  return { users, warnings: [...file.warnings, ...warningsOf(file.rows, options)] };
+}
+
+function* warningsOf(rows: readonly UserRow[], options: ImportOptions): Generator<string> {
+  const namesOf = (isMeant: (row: UserRow) => boolean) => list(rows.filter(isMeant).map(({ name }) => name));
+  const superusers = namesOf(row => row.isSuperuser);
+  if (superusers !== '')
+    yield `These superusers have only the rights that rules give them: ${superusers}. To allow everything, run: shoalmq acl set --user NAME 'allow all #'`;
+  const split = namesOf(({ name, tenant }) => !tenant && !options.tenant && name.includes('/'));
+  if (split !== '')
+    yield `The part before the slash is a tenant, whose topics are separate from all others: ${split}.`;
 }
 
 function parse(bytes: Buffer): UserFile {
@@ -49,7 +59,7 @@ function parse(bytes: Buffer): UserFile {
   if (magic.startsWith(GZIP)) return readEmqxArchive(bytes);
   if (WORKBOOKS.includes(magic)) throw fileError('the file is a workbook: save it as "CSV UTF-8"');
   const text = writtenText(bytes);
-  return /^\s*[[{]/.test(text) ? readJson(text) : readCsv(text);
+  return JSON_START.test(text) ? readJson(text) : readCsv(text);
 }
 
 function check(rows: readonly UserRow[], options: ImportOptions) {
@@ -71,9 +81,7 @@ function check(rows: readonly UserRow[], options: ImportOptions) {
     if (first !== undefined) return refuse(row, `${first.place} gives this user another password`);
     firstRows.set(userId(user), row);
     const secret = secretOfRow(row, options);
-    return secret.kind === 'fault'
-      ? refuse(row, secret.why)
-      : [{ ...user, secret, isSuperuser: row.isSuperuser }];
+    return secret.kind === 'fault' ? refuse(row, secret.why) : [{ ...user, secret }];
   });
   if (placesByFault.size === 0) return users;
   const faults = Array.from(placesByFault, ([why, places]) => clean(`${list(places)}: ${why}`));

@@ -189,6 +189,6 @@ describe.skipIf(noShell)('the containers', () => {
     for (const name of names) expect(output).toContain(`${name} is healthy`);
     expect(output).toMatch(/^from another container$/m);
     expect(takeClients[0]!.ports).toContain('127.0.0.1:9465:9465');
-    expect(output).toMatch(/^http:\/\/127\.0\.0\.1:9465\/.*\n.*"csrfToken"/m);
+    expect(output).toMatch(/^http:\/\/localhost:9465\/.*\n.*"csrfToken"/m);
   });
 });

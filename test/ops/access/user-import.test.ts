@@ -72,6 +72,13 @@ describe('a file of users', () => {
     await expect(read(`tenant,${HEADER}acme,ann,${SHA256},c`, options)).rejects.toThrow(words);
   });
 
+  it('warns that a slash puts a user into another tenant', async () => {
+    expect(await read(`${HEADER}site/pump,${SHA256},c`)).toMatchObject({
+      users: [{ tenant: 'site', name: 'pump' }],
+      warnings: [expect.stringMatching(/tenant.*site\/pump/)],
+    });
+  });
+
   it('may be an export of EMQX 4, whose salt is binary', async () => {
     const password = Buffer.from('\xff\x00\x80\x0109db884341116ce121f61fff2b62a20c', 'latin1').toString(
       'base64',

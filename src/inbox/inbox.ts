@@ -163,6 +163,12 @@ export class InboxCoprocessor implements Coprocessor {
     sessions.tallies.current = undefined;
   }
 
+  /** The loss of an ACKED only repeats a message at QoS 1, or a PUBREL. LIMITS opens every entry. */
+  needsFlush(command: ByteReader): boolean {
+    const kind = command.u8();
+    return kind !== INBOX_COMMAND.ACKED && kind !== INBOX_COMMAND.LIMITS;
+  }
+
   private apply(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { queue, insertion, lifecycle } = this;
     const kind = input.u8();

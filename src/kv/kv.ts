@@ -9,8 +9,8 @@ import { compareKeys, copyOf } from './keys.js';
  *   kv.ts          key intervals, and the `Coprocessor` interface through which a service interprets a range
  *   keys.ts        the key layout: service, tenant, kind, rest
  *   key-spans.ts   sets of key intervals
- *   engine/        `Engine`, an ordered byte map with one write transaction at a time, and `MemoryEngine`
- *   io/            `LmdbEngine`, and the data directory with its lock
+ *   engine/        `Engine`, an ordered byte map with one write transaction at a time; `MemoryEngine`; the redo log's format
+ *   io/            `LmdbEngine` with its redo log, and the data directory with its lock
  *   raft/          Raft as a pure state machine
  *   replicated/    `RaftStore`, which runs the replicas of many ranges on one engine (start at replicated/raft-store.ts)
  *   propose/       a store's ordered, exactly-once proposals and its reads, to local and remote replicas
@@ -23,7 +23,7 @@ import { compareKeys, copyOf } from './keys.js';
  *
  * Invariants
  * - A reply is sent only after the change it reports is on the disks of a majority, as durable as `storage.durability`
- *   asks.
+ *   asks. `Coprocessor.needsFlush` names the exceptions.
  * - All commands of a turn share one transaction and one flush. Each command sees the effects of the earlier ones.
  * - A coprocessor's stored state depends only on its commands, never on a clock, randomness, a connection or a node's
  *   settings. Unique numbers come from a stored counter. Replicas are therefore equal byte for byte,
@@ -46,6 +46,8 @@ export interface Coprocessor {
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void;
   /** Applies one command and appends its outcome to `output`. */
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void;
+  /** Returns false for a command whose durability is promised to nobody. A range with one replica flushes it later. */
+  needsFlush?(command: ByteReader): boolean;
   /** Runs after the last command of a transaction, and writes the changes that the coprocessor has buffered. */
   finish(writer: KvWriter): void;
   /**

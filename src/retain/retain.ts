@@ -84,6 +84,8 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  * Difference from BifroMQ: BifroMQ consults an index per tenant, whereas here the store's key order is the index.
  */
 export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
+/** The size of a SET command before the tenant: the command byte and two limits. */
+export const SET_HEAD_BYTES = 1 + 8 + 8;
 
 export interface RetainLimits {
   readonly messagesMax: number;
@@ -140,6 +142,15 @@ export class RetainCoprocessor implements Coprocessor {
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
     else if (command === RETAIN_COMMAND.PLACE) this.applyPlacement(readPlacement(input), writer);
     else for (let left = input.u32(); left > 0; left--) this.expire(input.text(), input.blob(), writer);
+  }
+
+  /** Nobody is owed an acknowledgement for a message at QoS 0. An operator waits for a deletion, and a store for its will. */
+  needsFlush(command: ByteReader): boolean {
+    if (command.u8() !== RETAIN_COMMAND.SET) return true;
+    command.skip(SET_HEAD_BYTES - 1);
+    command.skip(command.u32()); // the tenant
+    const { qos, payload } = readMessage(command, this.message);
+    return qos > 0 || payload.length === 0 || readDeduplicationId(command) !== 0;
   }
 
   private add(input: ByteReader, writer: KvWriter): number {

@@ -32,7 +32,7 @@ import type { WriteBarrier } from '../kv/propose/write-barrier.js';
 import { FENCE_VERSION } from '../kv/replicated/records.js';
 import { Expiry } from './expiry.js';
 import { messageBytesOf } from './fence.js';
-import { RETAIN_COMMAND, RetainCoprocessor, type RetainLimits } from './retain.js';
+import { RETAIN_COMMAND, RetainCoprocessor, type RetainLimits, SET_HEAD_BYTES } from './retain.js';
 import { topicKey } from './topic-key.js';
 
 interface Lookup {
@@ -405,8 +405,6 @@ export class RetainService implements RangeProposerOwner {
 
 /** The offset of the status in a reply frame, after the op code and the call id. */
 const STATUS_AT = 5;
-/** The size of a SET command before the tenant: the command byte and two limits. */
-const SET_HEAD_BYTES = 1 + 8 + 8;
 
 const SYS = Buffer.from('$SYS/');
 

@@ -401,6 +401,7 @@ export class StoreRanges {
 
   /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
+    this.options.engine.second?.();
     this.convert();
     this.journal.second();
     this.inbox.second();

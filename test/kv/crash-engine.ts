@@ -31,13 +31,13 @@ export class CrashEngine implements SnapshotEngine {
     this.unflushed.push({ batch, durable, isHeld: false });
   }
 
-  hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
+  writeUnflushed(work: (writer: KvWriter) => void): void {
     const batch = new WriteBatch();
     this.current.write(
       writer => work(recorded(writer, batch)),
       () => undefined,
     );
-    this.unflushed.push({ batch, durable: () => ended(true), isHeld: true });
+    this.unflushed.push({ batch, durable: () => undefined, isHeld: true });
   }
 
   /** Makes the oldest commit durable, with what was held before it. */

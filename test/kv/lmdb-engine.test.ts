@@ -16,6 +16,8 @@ import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import { afterAll, describe, expect, it } from 'vitest';
 import { ShoalError } from '../../src/base/errors.js';
+import type { KvWriter } from '../../src/kv/engine/engine.js';
+import { DataFile } from '../../src/kv/io/data-file.js';
 import { checkLmdbFile } from '../../src/kv/io/lmdb-check.js';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { cases, randomFor } from '../seed.js';
@@ -58,6 +60,11 @@ async function content(path: string): Promise<string> {
   }
 }
 
+/** Makes a write too large for the redo log, without changing anything. */
+function forceCommit(writer: KvWriter): void {
+  for (let i = 0; i < 200; i++) writer.remove(Buffer.alloc(1000, '~'));
+}
+
 /** A database with small and large values, long keys, several levels and freed pages. */
 async function sample(): Promise<string> {
   const path = fresh();
@@ -70,6 +77,7 @@ async function sample(): Promise<string> {
   }, nothing);
   for (let round = 0; round < 4; round++)
     engine.write(writer => {
+      forceCommit(writer);
       for (let i = round; i < 1500; i += 7) writer.remove(Buffer.from(`key/${i}`));
     }, nothing);
   await engine.close();
@@ -186,6 +194,7 @@ describe('LmdbEngine', () => {
         const removals = random(3);
         engine.write(
           writer => {
+            if (turn % 3 > 0) forceCommit(writer);
             for (let i = 0; i < count; i++) {
               const key = Buffer.from(`k${random(5000)}`);
               // Large values that shrink leave runs of pages longer than they need be.
@@ -204,13 +213,11 @@ describe('LmdbEngine', () => {
 
   it('refuses a newer format and a foreign file', async () => {
     const path = fresh();
-    const engine = new LmdbEngine({ path, durability: 'flush' });
-    const newer = engine as unknown as { physicalPut(key: Uint8Array, value: Uint8Array): void };
-    engine.write(
-      () => newer.physicalPut(Uint8Array.of(0, 0x66), Buffer.from('484f414c09000000', 'hex')),
-      () => undefined,
-    );
-    await engine.close();
+    const newer = new DataFile(path, false);
+    newer.begin();
+    newer.put(Uint8Array.of(0, 0x66), Buffer.from('484f414c09000000', 'hex'));
+    newer.commit();
+    await newer.close();
     expect(codeOf(() => new LmdbEngine({ path, durability: 'flush' }))).toBe('SHOAL_STORAGE_VERSION');
     const other = fresh();
     writeFileSync(join(other, 'data.mdb'), 'not a database at all'.repeat(1000));
@@ -225,18 +232,20 @@ describe('LmdbEngine', () => {
     );
   });
 
-  // LMDB's clean-up of a thread waits for ever for a transaction that the thread itself has left open.
-  it.each(['throws', 'exits within a write', 'is done'])(
-    'is free for the next thread when one that holds a transaction %s',
+  // LMDB's clean-up of a thread would wait for ever for a transaction that the thread itself has left open.
+  it.each(['throws', 'exits within a write', 'is done', 'is terminated', 'runs out of memory'])(
+    'is free for the next thread, with all writes, when one %s',
     async ending => {
       const path = fresh();
       const thread = new Worker(new URL('./lmdb-thread.mjs', import.meta.url), {
         workerData: { path, ending },
+        resourceLimits: { maxOldGenerationSizeMb: 16 },
       });
+      thread.on('message', () => thread.terminate());
       thread.on('error', () => undefined);
       await new Promise(resolve => thread.once('exit', resolve));
       const engine = new LmdbEngine({ path, durability: 'flush' });
-      expect(entries(engine)).toBe('key=written');
+      expect(entries(engine)).toBe('key=unflushed');
       engine.write(
         writer => writer.put(Buffer.from('key'), Buffer.from('again')),
         () => undefined,

@@ -32,8 +32,8 @@ const brokers = useBrokers();
 /** Returns the applied index and the entries of each range in the directory of a stopped node. */
 async function replicasOf({ broker }: ClusterHost) {
   const path = join(broker.dataDir, 'data', 'ranges');
-  const engine = new LmdbEngine({ path, durability: 'flush', keepsFormat: true });
-  engine.hold(applyJournal, () => undefined);
+  const engine = new LmdbEngine({ path, durability: 'flush', isReadOnly: true });
+  engine.writeUnflushed(applyJournal);
   const replicas = [...TENANT_SERVICES]
     .flatMap(service => heldRanges(engine, service))
     .map(range => ({

@@ -101,9 +101,9 @@ class FillableEngine extends MemoryEngine {
     super.write(work, durable);
   }
 
-  override hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
+  override writeUnflushed(work: (writer: KvWriter) => void): void {
     this.checkSpace();
-    super.hold(work, ended);
+    super.writeUnflushed(work);
   }
 
   private checkSpace(): void {

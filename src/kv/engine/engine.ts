@@ -35,13 +35,10 @@ export interface Engine extends KvReader, Closable {
    */
   write(work: (writer: KvWriter) => void, durable: () => void): void;
   /**
-   * Runs `work` in a write transaction that stays open, for changes that can be recreated after a crash. All reads see
-   * the changes at once, but snapshots may not. The next `write` joins the same transaction and commits it. `ended` is
-   * called once: with true just before that write's `durable`, or with false just before that write throws.
-   *
-   * This method throws like `write`. Earlier held changes are then undone too, and this call's `ended` is not called.
+   * Works and throws like `write`, but does not wait for the disk. The changes become durable with the next `write` or
+   * `second`. Until then a power cut may undo them, together with all later ones.
    */
-  hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void;
+  writeUnflushed(work: (writer: KvWriter) => void): void;
 }
 
 /** A point-in-time view of an engine. It must be closed, because it retains data that has since been overwritten. */
@@ -50,10 +47,12 @@ export interface EngineSnapshot extends KvReader, Closable {
 }
 
 export interface SnapshotEngine extends Engine {
-  /** Takes a snapshot of the committed data. A snapshot must be neither taken nor read inside a transaction. */
+  /** Takes a snapshot of all writes so far. A snapshot must be neither taken nor read inside a transaction. */
   snapshot(): EngineSnapshot;
   /** Returns how many more bytes can be stored. An engine that is limited only by memory omits this method. */
   freeBytes?(): number;
+  /** Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_CORRUPT. */
+  second?(): void;
 }
 
 export const KEY_BYTES_MAX = 256 * 1024;

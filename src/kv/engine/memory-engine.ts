@@ -79,10 +79,8 @@ interface Change {
  */
 export class MemoryEngine implements SnapshotEngine, KvWriter {
   private readonly chunks = new Chunks([emptyChunk()]);
-  /** The undo log of the running transaction, including the held writes. */
+  /** The undo log of the running transaction. */
   private undo: Change[] | undefined;
-  private held: Change[] = [];
-  private ended: ((isDurable: boolean) => void)[] = [];
   private scanning = 0;
   /** The current generation. Chunks of an earlier generation may be shared with a snapshot. */
   private age = 0;
@@ -115,35 +113,25 @@ export class MemoryEngine implements SnapshotEngine, KvWriter {
 
   write(work: (writer: KvWriter) => void, durable: () => void): void {
     this.within(work);
-    for (const ended of this.takeHeld()) ended(true);
     durable();
   }
 
-  hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
+  writeUnflushed(work: (writer: KvWriter) => void): void {
     this.within(work);
-    this.ended.push(ended);
   }
 
   private within(work: (writer: KvWriter) => void): void {
     assert(this.undo === undefined, 'one write transaction at a time');
-    const undo = this.held;
+    const undo: Change[] = [];
     this.undo = undo;
     try {
       work(this);
     } catch (error) {
       for (let i = undo.length - 1; i >= 0; i--) this.set(undo[i]!.key, undo[i]!.value);
-      this.undo = undefined;
-      for (const ended of this.takeHeld()) ended(false);
       throw error;
+    } finally {
+      this.undo = undefined;
     }
-    this.undo = undefined;
-  }
-
-  private takeHeld(): readonly ((isDurable: boolean) => void)[] {
-    const { ended } = this;
-    this.held = [];
-    if (ended.length > 0) this.ended = [];
-    return ended;
   }
 
   put(key: Uint8Array, value: Uint8Array): void {

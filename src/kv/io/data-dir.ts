@@ -1,10 +1,7 @@
 import {
-  closeSync,
   existsSync,
-  fsyncSync,
   linkSync,
   mkdirSync,
-  openSync,
   readFileSync,
   readlinkSync,
   renameSync,
@@ -18,7 +15,7 @@ import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { PRIVATE_FOLDER, writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
-import { diskOf, isOnNetwork, keepReserve, nameOfDisk, releaseReserve } from './disk.js';
+import { diskOf, isOnNetwork, keepReserve, nameOfDisk, releaseReserve, isOutOfSpace, syncDirectory } from './disk.js';
 import { closeToOthers } from './permissions.js';
 
 /**
@@ -183,7 +180,7 @@ function refuseNetwork(path: string): void {
 }
 
 function unusable(path: string, cause: NodeJS.ErrnoException): ShoalError {
-  if (cause.code !== 'ENOSPC' && cause.code !== 'EDQUOT')
+  if (!isOutOfSpace(cause))
     return new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot use ${path}: ${String(cause)}`, { cause });
   const message = `${nameOfDisk(path)} is full, and ${path} needs a few kilobytes to start`;
   return new ShoalError('SHOAL_STORAGE_FULL', message, { cause });
@@ -311,10 +308,5 @@ export function versionOf(path: string): number | undefined {
 function mark(file: string): void {
   writePrivate(`${file}.new`, `${STORAGE_VERSION}\n`, { flush: true });
   renameSync(`${file}.new`, file);
-  const directory = openSync(dirname(file), 'r');
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
+  syncDirectory(dirname(file));
 }

@@ -10,7 +10,7 @@ import { crc32c } from '../engine/crc32c.js';
  * - The file contains every page that a tree refers to.
  * - Each page has the right number and kind, is used only once, and is not newer than the commit. Its nodes lie within
  *   the page, and their keys ascend within the bounds that the parent sets.
- * - Each record matches its checksum (lmdb-engine.ts).
+ * - Each record matches its checksum (data-file.ts).
  * - The numbers of pages and entries match the header.
  *
  * The check reads the file once, at about 400 MB/s from the page cache. It also checks the structure of the free list,

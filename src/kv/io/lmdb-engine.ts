@@ -1,11 +1,7 @@
-import { mkdirSync, writeSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { open, type RootDatabase, type Transaction } from 'lmdb';
 import { assert } from '../../base/assert.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { ShoalError } from '../../base/errors.js';
-import { PRIVATE_FILE, PRIVATE_FOLDER } from '../../base/io/private-file.js';
-import { crc32c } from '../engine/crc32c.js';
+import { isStorageFull, ShoalError } from '../../base/errors.js';
 import {
   type EngineSnapshot,
   type EntryVisitor,
@@ -14,116 +10,123 @@ import {
   type KvWriter,
   type SnapshotEngine,
 } from '../engine/engine.js';
-import { copyOf } from '../keys.js';
+import { CHANGE_HEAD_BYTES, WriteBuffer } from '../engine/write-buffer.js';
+import { DataFile } from './data-file.js';
 import { freeBytesOf } from './disk.js';
-import { checkLmdbFile } from './lmdb-check.js';
+import { decodeFormat, encodeFormat, FORMAT, FORMAT_WITH_JOURNAL, type Format, KEY_FORMAT } from './format.js';
 import { LongKeys } from './long-keys.js';
+import { LOG_FILE, RedoLog, readLogIn } from './redo-log.js';
 
-/**
- * The LMDB engine uses the main database of one environment, with binary keys and values.
- *
- * A record is stored as `u32 crc32c(key, value), value` and is verified on every read. LMDB maps the file and has no
- * page checksums, so a truncated or altered file would crash the process or be believed. The whole file is therefore
- * checked before it is opened (lmdb-check.ts).
- *
- * The engine keeps records of its own. `0x00 f` holds the format version. `0x00 c` holds the id of the last
- * transaction, which exposes a meta page from another commit. `0x00 i` and `0x01 …` hold keys that are too long for
- * LMDB (long-keys.ts).
- *
- * Commits use `transactionSync` with LMDB's normal two-step flush (data, then the meta page), so `durable` is called
- * within `write`. On 2 cores with ext4 (perf/micro/lmdb-commit.bench.ts), one put takes 211 µs, 64 take 0.38 ms and
- * 1,024 take 1.35 ms, half of it processor time. Flushing on a separate thread (`overlappingSync`, `sync(callback)`)
- * was 20 % slower at every size: requests accumulate during a flush anyway, and the hand-over costs more than the
- * overlap gains.
- *
- * Durability `async` skips the flush. A kill -9 then loses nothing, but a power cut may corrupt the file, which the
- * next start reports.
- */
 export interface LmdbOptions {
-  /** The directory of the environment, which is created if it is missing. */
+  /** The folder of the database, which is created if it is missing. */
   readonly path: string;
+  /** With `async`, no write waits for the log's flush. */
   readonly durability: 'flush' | 'async';
-  /** Leaves an older format version unchanged, for a database that is only read and must stay usable by its release. */
-  readonly keepsFormat?: boolean;
+  /** Changes no stored data. Writes stay in one transaction, which `close` aborts. */
+  readonly isReadOnly?: boolean;
+  /** True if the database was created earlier, so that an empty one is damaged. */
+  readonly mustExist?: boolean;
 }
 
-/** The format version. Version 2 added the per-range records of replicated/records.ts. */
-const FORMAT = 2;
-/** A database has this version only while it holds a journal, whose messages an older release would overlook. */
-const FORMAT_WITH_JOURNAL = 3;
+/** The size of the log, which also bounds the pages that a commit of the buffer dirties. */
+const LOG_BYTES = 8 * 1024 * 1024;
+const BUFFER_BYTES_MAX = 2 * 1024 * 1024;
+/** A larger write is committed at once, because writing it twice would cost more than the commit. */
+const RECORD_BYTES_MAX = 128 * 1024;
+/** The buffer is committed once its removals have cost scans as much as a commit does. */
+const SKIPPED_BYTES_MAX = 1024 * 1024;
+const COMMIT_SECONDS = 300;
+/** There is no log on a disk with less free space. */
+const DISK_BYTES_MIN = 64 * 1024 * 1024;
+const LOG_RETRY_SECONDS = 60;
+/** A commit dirties about this many pages besides those of its keys: the upper levels and the free list. */
+const COMMIT_PAGES = 32;
 
-const KEY_FORMAT = Uint8Array.of(0, 0x66);
-const KEY_COMMIT = Uint8Array.of(0, 0x63);
-const MAGIC = 0x4c414f48;
-
-// These flags of `transactionSync` commit within the call, and skip the flush for one transaction (MDB_NOSYNC).
-const TXN_SYNCHRONOUS = 2;
-const TXN_NO_FLUSH = 0x10000;
-
+/**
+ * The engine on disk: an LMDB data file with a redo log in front of it.
+ *
+ * A commit of LMDB flushes twice and writes about seven pages, however little it holds. A write therefore goes into a
+ * buffer in memory, and is appended to the log as one record, with one flush. The buffer is committed when it or the log
+ * is full, with a large write, and after some minutes. The log then begins anew.
+ *
+ * Invariants
+ * - Between writes, the buffer holds exactly the records that follow the last commit. Opening replays them into it.
+ * - Every commit is flushed before the log is overwritten, with either durability.
+ * - The format record names the log before its first record is written, and until its last one is committed. A missing
+ *   log is thus an error, and older releases refuse the database. `close` leaves no log.
+ * - The unused part of the log has a page for each buffered key. If the disk fills up suddenly, that part is given back
+ *   to make room for the commit. While space is short there is no log, and every write is committed.
+ * - No write transaction of LMDB outlasts a call. A thread that is terminated within one hangs in the package's
+ *   clean-up, and so does `process.exit` in the main thread.
+ *
+ * Keys below KEY_FIRST_BYTE_MIN belong to format.ts, data-file.ts and long-keys.ts.
+ */
 export class LmdbEngine implements SnapshotEngine, KvWriter {
-  private readonly path: string;
-  private readonly flags: number;
-  private readonly db: Database;
-  private readonly longKeys: LongKeys;
-  private readonly scratch = new ByteWriter(4096);
-  private readonly commitRecord = new ByteWriter(8);
-  /** The open write transaction, if any. The callbacks in `held` are told how it ends. */
-  private transaction: OpenTransaction | undefined;
-  private held: ((isDurable: boolean) => void)[] = [];
+  private readonly options: LmdbOptions;
+  private readonly file: DataFile;
+  private readonly buffer: WriteBuffer;
+  private readonly longKeys = new LongKeys(this);
+  private readonly pageBytes: number;
+  private log: RedoLog | undefined;
+  /** The size of the buffer without the changes of the running write. */
+  private loggedBytes = 0;
+  private uncommittedSeconds = 0;
+  /** The time until a write tries again to start a log. */
+  private logPauseSeconds = 0;
   private writing = false;
   private scanning = 0;
-  private broken = false;
+  private hasFailed = false;
   private closing: Promise<void> | undefined;
 
   /**
-   * Opens or creates the environment. It throws SHOAL_STORAGE_CORRUPT, SHOAL_STORAGE_VERSION or
+   * Opens or creates the database, and replays its log. It throws SHOAL_STORAGE_CORRUPT, SHOAL_STORAGE_VERSION or
    * SHOAL_DATA_DIR_UNUSABLE. The lock on the data directory keeps two engines from opening the same path (data-dir.ts).
    */
-  constructor({ path, durability, keepsFormat = false }: LmdbOptions) {
-    this.path = path;
-    this.flags = durability === 'flush' ? TXN_SYNCHRONOUS : TXN_SYNCHRONOUS | TXN_NO_FLUSH;
+  constructor(options: LmdbOptions) {
+    const { path, mustExist, isReadOnly } = options;
+    this.options = options;
+    this.file = new DataFile(path, mustExist || isReadOnly || existsSync(join(path, LOG_FILE)));
+    this.buffer = new WriteBuffer(this.file, BUFFER_BYTES_MAX);
     try {
-      mkdirSync(path, { recursive: true, mode: PRIVATE_FOLDER });
-    } catch (cause) {
-      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot make ${path}: ${String(cause)}`, { cause });
-    }
-    const commit = checkLmdbFile(join(path, 'data.mdb'));
-    this.db = openDatabase(path);
-    process.on('exit', this.abortOpen);
-    this.longKeys = new LongKeys(this);
-    try {
-      this.checkFormat(commit, keepsFormat);
+      this.pageBytes = this.file.sizes().pageBytes;
+      if (this.file.lastCommit === 0) this.commitFormat({ version: FORMAT });
+      else this.recover();
     } catch (error) {
+      this.hasFailed = true;
       void this.close();
       throw error;
     }
   }
 
-  private checkFormat(commit: number, keepsFormat: boolean): void {
-    const format = this.physicalGet(KEY_FORMAT);
-    if (format !== undefined) {
-      const reader = new ByteReader(copyOf(format));
-      if (reader.u32() !== MAGIC) throw this.corrupt('another program wrote it');
-      const version = reader.u32();
-      if (version > FORMAT_WITH_JOURNAL)
-        throw new ShoalError(
-          'SHOAL_STORAGE_VERSION',
-          `${this.path} has format ${version}, but this release supports only up to ${FORMAT_WITH_JOURNAL}`,
-        );
-      const recorded = this.physicalGet(KEY_COMMIT);
-      if (recorded === undefined || new ByteReader(copyOf(recorded)).u53() !== commit)
-        throw this.corrupt('its last commit is not the one that its header names');
-      if (version >= FORMAT || keepsFormat) return;
-    } else if (commit > 0) throw this.corrupt('it has no format record');
-    this.write(
-      () => this.setHasJournal(false),
-      () => undefined,
-    );
+  private recover(): void {
+    const { path, isReadOnly } = this.options;
+    const { version, logId } = this.format;
+    this.file.checkLastCommit();
+    const end = logId === undefined ? 0 : this.replay(logId);
+    if (isReadOnly) return;
+    if (logId === undefined) rmSync(join(path, LOG_FILE), { force: true });
+    else this.log = RedoLog.reopen(path, logId, end);
+    this.endLog();
+    if (version < FORMAT) this.commitFormat({ version: FORMAT });
+  }
+
+  /** Fills the buffer from the log, and returns the position behind the last record. */
+  private replay(logId: Uint8Array): number {
+    const { path } = this.options;
+    const { records, damage } = readLogIn(path, logId, this.file.lastCommit);
+    if (damage !== undefined) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${join(path, LOG_FILE)}: ${damage}`);
+    for (const { changes } of records) this.buffer.replay(changes);
+    this.loggedBytes = this.buffer.bytes;
+    return records.at(-1)?.end ?? 0;
+  }
+
+  private get format(): Format {
+    return decodeFormat(this.physicalGet(KEY_FORMAT), this.options.path);
   }
 
   setHasJournal(hasJournal: boolean): void {
-    const format = hasJournal ? FORMAT_WITH_JOURNAL : FORMAT;
-    this.physicalPut(KEY_FORMAT, new ByteWriter(8).u32(MAGIC).u32(format).view());
+    const version = hasJournal ? FORMAT_WITH_JOURNAL : FORMAT;
+    this.physicalPut(KEY_FORMAT, encodeFormat({ version, logId: this.log?.id }));
   }
 
   // -- Engine ------------------------------------------------------------------------------------------------
@@ -149,345 +152,197 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 
   write(work: (writer: KvWriter) => void, durable: () => void): void {
-    this.within(work);
-    const { held } = this;
-    try {
-      this.take().commit();
-    } catch (error) {
-      const failure = this.commitFailure(error);
-      this.undo(held);
-      throw failure;
-    }
-    for (const ended of held) ended(true);
+    this.run(work, this.options.durability === 'flush');
     durable();
   }
 
-  hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
-    this.within(work);
-    this.held.push(ended);
+  writeUnflushed(work: (writer: KvWriter) => void): void {
+    this.run(work, false);
   }
 
-  /** Runs `work` in the open transaction, or in a new one, and leaves the transaction open. */
-  private within(work: (writer: KvWriter) => void): void {
+  private run(work: (writer: KvWriter) => void, flushes: boolean): void {
     assert(!this.writing, 'one write transaction at a time');
-    assert(!this.broken, 'an engine that failed is not used again');
-    this.transaction ??= this.begin();
+    assert(!this.isBroken, 'an engine that failed is not used again');
+    const { isReadOnly } = this.options;
     this.writing = true;
     try {
+      if (this.log === undefined && this.logPauseSeconds === 0 && !isReadOnly) this.startLog();
       work(this);
-      if (this.changed && !this.transaction.isRecorded) this.recordCommit(this.transaction);
+      if (!isReadOnly) this.store(flushes);
     } catch (error) {
-      const { held } = this;
-      this.take().abort();
-      this.writing = false;
-      this.undo(held);
+      this.file.abort();
+      this.buffer.truncate(this.loggedBytes);
+      this.longKeys.forget();
+      if (isStorageFull(error)) this.endLog();
       throw error;
     } finally {
       this.writing = false;
     }
   }
 
-  /** Detaches and returns the open transaction, which the caller must commit or abort. */
-  private take(): OpenTransaction {
-    const { transaction } = this;
-    this.transaction = undefined;
-    this.held = [];
-    this.changed = false;
-    return transaction!;
-  }
-
-  /** Resets the in-memory state after a rollback, and tells the held writes that they were undone. */
-  private undo(held: readonly ((isDurable: boolean) => void)[]): void {
-    this.longKeys.forget();
-    for (const ended of held) ended(false);
-  }
-
-  /**
-   * Opens a transaction. The lmdb package keeps it open until the callback's promise settles, so the callback returns a
-   * thenable that can be settled synchronously.
-   */
-  private begin(): OpenTransaction {
-    const open = new OpenTransaction();
-    this.db.transactionSync(() => open as unknown, this.flags);
-    return open;
-  }
-
-  private changed = false;
-
-  private recordCommit(transaction: OpenTransaction): void {
-    transaction.isRecorded = true;
-    // The package's types omit `getWriteTxnId`, which returns the id of the open transaction.
-    const id = (this.db as unknown as { getWriteTxnId(): number }).getWriteTxnId();
-    this.physicalPut(KEY_COMMIT, this.commitRecord.reset().u53(id).view());
-  }
-
-  /**
-   * Classifies a failed commit, which LMDB has rolled back. The engine stays usable only if the disk was merely full.
-   */
-  private commitFailure(cause: unknown): ShoalError {
-    const code = (cause as { code?: number }).code ?? 0;
-    // LMDB reports a short write on a full disk as an I/O error, and reports a failed put only at the commit.
-    const vague = code === EIO || code === MDB_BAD_TXN;
-    if (code === ENOSPC || code === EDQUOT || code === MDB_MAP_FULL || (vague && this.diskIsFull())) {
-      // LMDB has printed the error to stderr without a newline. Add one, so that the next log entry starts a line.
-      writeSync(2, '\n');
-      if (this.canBegin())
-        return new ShoalError('SHOAL_STORAGE_FULL', `no space left to write ${this.path}`, { cause });
-    }
-    this.broken = true;
-    return this.corrupt(`a commit failed: ${String(cause)}`, cause);
-  }
-
-  /**
-   * Probes with an empty transaction, because LMDB refuses all transactions after it has failed to write its header.
-   */
-  private canBegin(): boolean {
+  /** Logs or commits the changes of the running write. */
+  private store(flushes: boolean): void {
+    const { buffer, log, loggedBytes } = this;
+    if (this.file.isWriting) return this.commit();
     try {
-      this.db.transactionSync(() => undefined, this.flags);
-      return true;
-    } catch {
-      return false;
+      if (buffer.bytes > loggedBytes && !log!.append(buffer.since(loggedBytes))) return this.commit();
+      if (flushes) log?.flush();
+    } catch (error) {
+      this.hasFailed = !isStorageFull(error);
+      throw error;
     }
+    this.loggedBytes = buffer.bytes;
   }
 
-  private diskIsFull(): boolean {
-    return freeBytesOf(this.path) < DISK_FULL_BYTES;
+  second(): void {
+    const { log } = this;
+    if (this.logPauseSeconds > 0) this.logPauseSeconds--;
+    if (log === undefined || this.isBroken) return;
+    this.attempt(() => log.flush());
+    const isDue = this.loggedBytes > 0 && ++this.uncommittedSeconds >= COMMIT_SECONDS;
+    const isShort = !log.takesRecords || freeBytesOf(this.options.path) < DISK_BYTES_MIN;
+    if (isShort || (isDue && !this.attempt(() => this.commit()))) this.endLog();
   }
 
   /** Returns the disk's free space plus the size of the file's reusable pages. */
   freeBytes(): number {
-    const { pageSize, lastPageNumber, free, ...main } = this.db.getStats() as Statistics;
-    const pages = lastPageNumber + 1 - META_PAGES - pagesOf(main) - pagesOf(free);
-    return freeBytesOf(this.path) + pages * pageSize;
+    return freeBytesOf(this.options.path) + this.file.sizes().unusedBytes;
   }
 
-  private corrupt(what: string, cause?: unknown): ShoalError {
-    return new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: ${what}`, { cause });
-  }
-
-  /** Opens an LMDB read transaction. The pages that it can see are not reused, so the file grows while it is open. */
+  /** A snapshot has its own copy of the buffer, so it needs no commit and also works on a full disk. */
   snapshot(): EngineSnapshot {
-    assert(!this.writing, 'a snapshot is taken of what is committed');
-    const transaction = this.db.useReadTransaction();
+    assert(!this.writing, 'a snapshot is taken between writes');
+    const committed = this.file.snapshot();
+    const records = new WriteBuffer(committed, this.buffer.bytes);
+    this.buffer.applyTo(records);
     const keys = new LongKeys({
-      physicalGet: key => this.snapshotGet(key, transaction),
-      physicalScan: (start, end, visit, reverse) =>
-        this.physicalScan(start, end, visit, reverse, transaction),
+      physicalGet: key => records.get(key),
+      physicalScan: (start, end, visit, reverse) => records.scan(start, end, visit, reverse),
       physicalPut: () => assert(false, 'a snapshot is read-only'),
       physicalRemove: () => assert(false, 'a snapshot is read-only'),
     });
-    let isOpen = true;
     return {
       get: key => {
         const physical = key.length <= LongKeys.CHUNK_BYTES ? key : keys.find(key);
-        return physical === undefined ? undefined : this.snapshotGet(physical, transaction);
+        return physical === undefined ? undefined : records.get(physical);
       },
       scan: (start, end, visit, reverse = false) => keys.scan(start, end, visit, reverse),
-      close: () => {
-        if (isOpen) transaction.done();
-        isOpen = false;
-      },
+      close: () => committed.close(),
     };
   }
 
-  /**
-   * Reads one key from a snapshot. While a write transaction is open, the lmdb package ignores the given transaction
-   * for point reads, so this method scans instead.
-   */
-  private snapshotGet(key: Uint8Array, transaction: Transaction): Uint8Array | undefined {
-    if (this.transaction === undefined) return this.physicalGet(key, transaction);
-    const end = new Uint8Array(key.length + 1);
-    end.set(key);
-    let found: Uint8Array | undefined;
-    const first = (_: Uint8Array, value: Uint8Array): boolean => {
-      found = value;
-      return false;
-    };
-    this.physicalScan(key, end, first, false, transaction);
-    return found;
-  }
-
-  /**
-   * Aborts the open transaction. It also runs when the thread exits, even on an error. Otherwise LMDB's clean-up would
-   * wait forever for that transaction while holding the write lock, and block the next thread that opens the path. No
-   * handler runs if the thread is terminated or runs out of memory.
-   */
-  private readonly abortOpen = (): void => {
-    if (this.transaction !== undefined) this.take().abort();
-  };
-
+  /** Commits the buffer and deletes the log. After a failure, or without space, the log stays for the next start. */
   close(): Promise<void> {
-    this.abortOpen();
-    process.off('exit', this.abortOpen);
-    this.closing ??= this.db.close();
+    if (this.closing !== undefined) return this.closing;
+    try {
+      if (!this.isBroken) this.endLog();
+    } finally {
+      this.log?.close();
+      this.log = undefined;
+      this.closing = this.file.close();
+    }
     return this.closing;
+  }
+
+  // -- Commits and the log -------------------------------------------------------------------------------------
+
+  private get isBroken(): boolean {
+    return this.hasFailed || this.file.isBroken;
+  }
+
+  /** Returns the data file in a transaction that includes the buffer. The buffer stays, because the commit may fail. */
+  private transaction(): DataFile {
+    const { file } = this;
+    if (file.isWriting) return file;
+    file.begin();
+    this.buffer.applyTo(file);
+    return file;
+  }
+
+  private commit(): void {
+    this.transaction().commit();
+    this.buffer.truncate(0);
+    this.loggedBytes = this.uncommittedSeconds = 0;
+    this.log?.restart(this.file.lastCommit);
+  }
+
+  private commitFormat(format: Format): void {
+    this.transaction().put(KEY_FORMAT, encodeFormat(format));
+    this.commit();
+  }
+
+  private startLog(): void {
+    const { path } = this.options;
+    this.logPauseSeconds = LOG_RETRY_SECONDS;
+    if (freeBytesOf(path) < DISK_BYTES_MIN + 2 * LOG_BYTES) return;
+    const log = RedoLog.create(path, LOG_BYTES);
+    this.log = log;
+    if (log === undefined) return;
+    if (!this.attempt(() => this.commitFormat({ version: this.format.version, logId: log.id }))) this.deleteLog();
+  }
+
+  /** Commits the buffer and deletes the log. If even the log's own space is not enough for that, both stay. */
+  private endLog(): void {
+    const { log } = this;
+    if (log === undefined) return;
+    const commit = () => this.commitFormat({ version: this.format.version });
+    if (this.attempt(commit) || (this.attempt(() => log.shrink()) && this.attempt(commit))) this.deleteLog();
+  }
+
+  private deleteLog(): void {
+    const { log } = this;
+    this.log = undefined;
+    log!.delete();
+  }
+
+  /** Returns false if `step` runs out of space. Any other error is thrown, and ends the use of the engine. */
+  private attempt(step: () => void): boolean {
+    try {
+      step();
+      return true;
+    } catch (error) {
+      if (isStorageFull(error)) return false;
+      this.hasFailed = true;
+      throw error;
+    }
   }
 
   // -- Records as LMDB holds them, for this class and LongKeys -------------------------------------------------
 
-  physicalGet(key: Uint8Array, transaction?: Transaction): Uint8Array | undefined {
-    assert(transaction === undefined || !this.writing, 'a snapshot is not read within a transaction');
-    const stored =
-      transaction === undefined
-        ? this.db.getBinaryFast(key)
-        : (this.db as unknown as TransactionalGet).getBinaryFast(key, { transaction });
-    if (stored === undefined) return undefined;
-    const { length } = stored;
-    return this.verified(key, checksumOf(stored, length), stored.subarray(CRC_BYTES, length));
+  physicalGet(key: Uint8Array): Uint8Array | undefined {
+    return this.file.isWriting ? this.file.get(key) : this.buffer.get(key);
   }
 
-  physicalPut(key: Uint8Array, value: Uint8Array): void {
-    assert(this.writing && this.scanning === 0, 'writes happen in a transaction and not in a scan');
-    this.changed = true;
-    const record = this.scratch.reset();
-    record.u32(crc32c(value, 0, value.length, crc32c(key, 0, key.length))).raw(value);
-    this.db.put(key, record.view());
-  }
-
-  physicalRemove(key: Uint8Array): void {
-    assert(this.writing && this.scanning === 0, 'writes happen in a transaction and not in a scan');
-    this.changed = true;
-    this.db.remove(key);
-  }
-
-  physicalScan(
-    start: Uint8Array,
-    end: Uint8Array,
-    visit: EntryVisitor,
-    reverse: boolean,
-    transaction?: Transaction,
-  ): void {
-    assert(transaction === undefined || !this.writing, 'a snapshot is not read within a transaction');
+  physicalScan(start: Uint8Array, end: Uint8Array, visit: EntryVisitor, reverse: boolean): void {
     this.scanning++;
     try {
-      // In reverse lmdb takes the upper bound first and includes it; here the upper bound is never included.
-      const bounds = reverse
-        ? { start: end, end: start, reverse, exclusiveStart: true, inclusiveEnd: true }
-        : { start, end };
-      const range = transaction === undefined ? bounds : { ...bounds, transaction };
-      for (const entry of this.db.getRange(range)) {
-        const { checksum, value } = entry.value as ScannedRecord;
-        if (!visit(entry.key, this.verified(entry.key, checksum, value))) return;
-      }
+      (this.file.isWriting ? this.file : this.buffer).scan(start, end, visit, reverse);
     } finally {
       this.scanning--;
     }
   }
 
-  private verified(key: Uint8Array, checksum: number, value: Uint8Array): Uint8Array {
-    if (checksum === NO_CHECKSUM) throw this.corrupt('a record is cut short');
-    if (crc32c(value, 0, value.length, crc32c(key, 0, key.length)) !== checksum)
-      throw this.corrupt('a record fails its checksum');
-    return value;
-  }
-}
-
-/** Returns the checksum that a stored record of `length` bytes begins with, or NO_CHECKSUM if it is too short. */
-function checksumOf(stored: Uint8Array, length: number): number {
-  if (length < CRC_BYTES) return NO_CHECKSUM;
-  return (stored[0]! | (stored[1]! << 8) | (stored[2]! << 16) | (stored[3]! << 24)) >>> 0;
-}
-
-interface ScannedRecord {
-  readonly checksum: number;
-  readonly value: Uint8Array;
-}
-
-/** A database that is given bytes, and whose scans yield records. */
-type Database = RootDatabase<Uint8Array | ScannedRecord, Uint8Array>;
-
-/** A thenable that the lmdb package treats as the promise of a transaction's end. */
-class OpenTransaction {
-  /** True once the transaction has written its own id to the commit record. */
-  isRecorded = false;
-  private succeed!: () => void;
-  private fail!: (error: unknown) => void;
-
-  // biome-ignore lint/suspicious/noThenProperty: it is meant to be taken for a promise
-  then(succeed: () => void, fail: (error: unknown) => void): void {
-    this.succeed = succeed;
-    this.fail = fail;
+  physicalPut(key: Uint8Array, value: Uint8Array): void {
+    this.writerFor(key.length + value.length).put(key, value);
   }
 
-  /** Commits, and throws LMDB's error on failure. The transaction ends in either case. */
-  commit(): void {
-    this.succeed();
+  physicalRemove(key: Uint8Array): void {
+    this.writerFor(key.length).remove(key);
   }
 
-  abort(): void {
-    try {
-      this.fail(undefined);
-    } catch {
-      // The package rethrows the rejection reason, which is of no interest here.
-    }
-  }
-}
-
-/** The page counts of one B-tree. */
-interface TreeStatistics {
-  readonly treeBranchPageCount: number;
-  readonly treeLeafPageCount: number;
-  readonly overflowPages: number;
-}
-
-/** The statistics of the main tree and the free list, which the lmdb package's types omit. */
-interface Statistics extends TreeStatistics {
-  readonly pageSize: number;
-  readonly lastPageNumber: number;
-  readonly free: TreeStatistics;
-}
-
-function pagesOf({ treeBranchPageCount, treeLeafPageCount, overflowPages }: TreeStatistics): number {
-  return treeBranchPageCount + treeLeafPageCount + overflowPages;
-}
-
-/** An overload that the lmdb package's types omit. */
-interface TransactionalGet {
-  getBinaryFast(key: Uint8Array, options: { transaction: Transaction }): Uint8Array | undefined;
-}
-
-export const CRC_BYTES = 4;
-const NO_CHECKSUM = -1;
-const META_PAGES = 2;
-const EIO = 5;
-const ENOSPC = 28;
-const EDQUOT = 122;
-const MDB_MAP_FULL = -30792;
-const MDB_BAD_TXN = -30782;
-const DISK_FULL_BYTES = 16 * 1024 * 1024;
-/** The initial size of the memory map, which grows automatically. */
-const MAP_BYTES = 256 * 1024 * 1024;
-
-/** The package reads this option, but its types do not declare it. */
-const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
-
-/**
- * Copies the values of a scan into the pool of small buffers. The package would allocate memory outside the heap for each,
- * which costs more than the rest of the scan.
- */
-const VALUE_CODEC = {
-  encode: (value: Uint8Array): Uint8Array => value,
-  decode: (bytes: Uint8Array, length: number): ScannedRecord => {
-    const value = Buffer.allocUnsafe(Math.max(0, length - CRC_BYTES));
-    if (length > CRC_BYTES)
-      value.set(new Uint8Array(bytes.buffer, bytes.byteOffset + CRC_BYTES, value.length));
-    return { checksum: checksumOf(bytes, length), value };
-  },
-};
-
-function openDatabase(path: string): Database {
-  try {
-    return open<Uint8Array | ScannedRecord, Uint8Array>({
-      path,
-      noSubdir: false,
-      encoder: VALUE_CODEC,
-      keyEncoding: 'binary',
-      overlappingSync: false,
-      mapSize: MAP_BYTES,
-      maxDbs: 1,
-      ...UNDECLARED_OPTIONS,
-    });
-  } catch (cause) {
-    throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${String(cause)}`, { cause });
+  /** Returns the buffer if it and the log have room for a change. Otherwise the rest of the write goes to LMDB. */
+  private writerFor(changeBytes: number): KvWriter {
+    assert(this.writing && this.scanning === 0, 'writes happen in a transaction and not in a scan');
+    const { buffer, log } = this;
+    if (log === undefined || this.file.isWriting) return this.transaction();
+    const bufferBytes = buffer.bytes + CHANGE_HEAD_BYTES + changeBytes;
+    const recordBytes = bufferBytes - this.loggedBytes;
+    const commitBytes = bufferBytes + (buffer.keys + COMMIT_PAGES) * this.pageBytes;
+    const fits =
+      recordBytes <= RECORD_BYTES_MAX &&
+      bufferBytes <= BUFFER_BYTES_MAX &&
+      recordBytes + commitBytes <= log.freeBytes &&
+      buffer.skippedBytes <= SKIPPED_BYTES_MAX;
+    return fits ? buffer : this.transaction();
   }
 }

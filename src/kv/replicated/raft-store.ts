@@ -32,8 +32,7 @@ import { type Creation, type Destruction, ReplicaTable } from './replica-table.j
 import { RunHistory } from './run-history.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
 import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
-import { mustWrite, Turn, type TurnBatch } from './turn.js';
-import { Unflushed } from './unflushed.js';
+import { mustFlush, mustWrite, Turn, type TurnBatch } from './turn.js';
 
 /**
  * Runs all replicas of one store on one engine and one thread. It has no threads, timers or clock of its own.
@@ -42,8 +41,8 @@ import { Unflushed } from './unflushed.js';
  * `pending` is true. A turn collects the work of all replicas that had an event, and sends the messages that need not
  * wait for the disk. It then writes everything in one transaction, with one flush for all ranges. Once that is durable,
  * it sends the remaining messages and reports the outcomes. Each peer gets at most two frames per turn. No transaction
- * starts before the previous one is durable, so nobody sees data that a crash could undo. A turn that only applies
- * committed entries needs no flush of its own (unflushed.ts).
+ * starts before the previous one is durable, so nobody relies on data that a crash could undo. Some turns need no
+ * flush of their own (`mustFlush` in turn.ts).
  *
  * Quiescent replicas are on no work list, so a thousand of them add nothing to a tick. Heartbeats between stores show
  * that their leaders are alive (liveness.ts).
@@ -64,7 +63,7 @@ import { Unflushed } from './unflushed.js';
  *   dispatch.ts, frames.ts        messages between stores
  *   liveness.ts                   failure detection between stores
  *   run-history.ts                detecting that the store was put back to an older copy
- *   turn.ts, unflushed.ts         a turn's transaction, and when its flush can be deferred
+ *   turn.ts                       a turn's transaction, and when its flush can be deferred
  *   commit-pacer.ts               when new proposals wait for others, to share a commit
  *   descriptor.ts, commands.ts    the formats of a range's metadata and of its commands
  *   identity.ts, records.ts       the store's id, the kinds of records, and their versions
@@ -105,7 +104,8 @@ export class RaftStore implements ReplicaHost {
   /** True while a transaction is not yet durable. No other transaction may start meanwhile. */
   isCommitting = false;
   private batch: TurnBatch | undefined;
-  private readonly unflushed: Unflushed;
+  /** True if the changes of `batch` are written already, and lack only their flush. */
+  private isWritten = false;
   private pausedUntilMs = Number.NEGATIVE_INFINITY;
   /** `commits` counts durable transactions, and `failures` counts those that ran out of space. */
   commits = 0;
@@ -135,7 +135,6 @@ export class RaftStore implements ReplicaHost {
     );
     this.frames = new Frames(this.identity.store, this.identity.starts, send);
     this.table = new ReplicaTable(this.id, engine, this, options.coprocessors);
-    this.unflushed = new Unflushed(engine, this.table, this);
     const snapshotLimits = { ...SNAPSHOT_LIMITS, ...options.snapshots };
     this.sender = new SnapshotSender(engine, env, this.frames, snapshotLimits, this.parts);
     this.messageDispatch = new MessageDispatch(this.id, this.table, this.frames, this.sender, {
@@ -185,7 +184,6 @@ export class RaftStore implements ReplicaHost {
   /** True if the store must write although no replica may have work. */
   private get isWriteDue(): boolean {
     return (
-      this.unflushed.isDue ||
       this.history.isDue ||
       !this.table.garbage.isEmpty ||
       this.parts.journal?.hasWork === true
@@ -195,7 +193,6 @@ export class RaftStore implements ReplicaHost {
   /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */
   get needsTicks(): boolean {
     this.peers ??= peerStores(this.id, this.replicas);
-    if (!this.unflushed.isEmpty) return true;
     return this.awake.size + this.driven.size + this.peers.size + this.frames.waiting > 0;
   }
 
@@ -291,9 +288,9 @@ export class RaftStore implements ReplicaHost {
   merge(source: number, target: number, session: number, sequence: number): void {
     const replica = this.replicaFor(source, session, sequence);
     const own = replica?.descriptor;
-    const unflushed = this.replica(target)?.descriptor;
+    const other = this.replica(target)?.descriptor;
     if (replica === undefined) return;
-    const data = own && unflushed && mergeCommand(own, unflushed);
+    const data = own && other && mergeCommand(own, other);
     if (data === undefined) return this.answer(source, session, sequence, OUTCOME.REFUSED);
     replica.proposeCommand(session, sequence, data);
     this.touch(replica);
@@ -404,7 +401,6 @@ export class RaftStore implements ReplicaHost {
       if (!this.reconfigurer.drive(replica, nowMs)) this.driven.delete(replica);
     this.sender.tick();
     this.messageDispatch.tick();
-    this.unflushed.tick();
     this.frames.flush();
   }
 
@@ -491,16 +487,38 @@ export class RaftStore implements ReplicaHost {
     this.toDestroy = [];
     this.toCreate = [];
     this.batch = batch;
-    if (this.history.isDue || this.parts.journal?.hasWork || !this.unflushed.hold(batch)) return true;
-    if (this.batch !== undefined) this.settleBatch();
-    return false;
+    this.isWritten = false;
+    return this.isWriteDue || mustFlush(batch) || !this.endUnflushed(batch);
+  }
+
+  /**
+   * Writes and ends a turn without a flush. It returns false if the turn needs one after all, because it has changed a
+   * descriptor: the store must never speak for a replica that a crash would remove.
+   */
+  private endUnflushed(batch: TurnBatch): boolean {
+    const { active } = batch;
+    const before = active.map(({ descriptor }) => descriptor);
+    this.isCommitting = true;
+    try {
+      this.engine.writeUnflushed(writer => this.writeAll(batch, writer));
+    } catch (error) {
+      if (!isStorageFull(error)) throw error;
+      this.failed();
+      return true;
+    }
+    this.isCommitting = false;
+    this.isWritten = true;
+    if (this.table.hasChanges || active.some((one, at) => one.isDestroyed || one.descriptor !== before[at])) return false;
+    this.settleBatch();
+    return true;
   }
 
   write(writer: KvWriter): void {
     this.isCommitting = true;
-    if (this.unflushed.isWritten) return;
-    this.current.begin(writer);
-    this.writeAll(this.batch!);
+    // The flush of a written turn adds nothing to it, and so cannot run out of space.
+    if (this.isWritten) return;
+    this.writeAll(this.batch!, writer);
+    this.history.write(writer, this.peers?.size !== 0);
   }
 
   durable(): void {
@@ -516,19 +534,19 @@ export class RaftStore implements ReplicaHost {
     this.settle(active);
   }
 
-  private writeAll({ active, toDestroy, toCreate }: TurnBatch): void {
+  private writeAll({ active, toDestroy, toCreate }: TurnBatch, writer: KvWriter): void {
     const { current, table, parts } = this;
     const { journal, shared } = parts;
-    if (journal?.hasWork) journal.step(current.writer);
-    table.garbage.step(current.writer, parts);
-    for (const { replica, target } of toDestroy) table.destroy(replica, current.writer, target);
+    current.begin(writer);
+    if (journal?.hasWork) journal.step(writer);
+    table.garbage.step(writer, parts);
+    for (const { replica, target } of toDestroy) table.destroy(replica, writer, target);
     for (const range of toCreate)
-      if (this.replica(range.descriptor.id) === undefined) this.start(table.bootstrap(current.writer, range));
+      if (this.replica(range.descriptor.id) === undefined) this.start(table.bootstrap(writer, range));
     for (const replica of active) if (!replica.isDestroyed) replica.write(current);
     current.end();
-    journal?.finish(current.writer);
-    shared?.finish(current.writer);
-    this.history.write(current.writer, this.peers?.size !== 0);
+    journal?.finish(writer);
+    shared?.finish(writer);
   }
 
   private post(replica: Replica, messages: readonly Message[] | undefined): void {
@@ -588,16 +606,15 @@ export class RaftStore implements ReplicaHost {
   }
 
   /**
-   * Recovers from a transaction that ran out of space, which also undoes the unflushed turns in it. Replicas are
+   * Recovers from a transaction that ran out of space. Replicas are
    * reopened as after a crash, except for idle single-replica ranges that took no part in the transaction.
    */
   failed(): void {
-    if (this.batch === undefined && !this.unflushed.isLost) return;
-    const { batch } = this;
-    const active = [...(batch?.active ?? []), ...this.unflushed.clear()];
+    if (this.batch === undefined) return;
+    const { active, toCreate } = this.batch;
     this.batch = undefined;
     this.isCommitting = false;
-    this.toCreate = [...(batch?.toCreate ?? []), ...this.toCreate];
+    this.toCreate = [...toCreate, ...this.toCreate];
     this.failures++;
     this.history.failed();
     this.pausedUntilMs = this.env.clock.monotonicMs() + FULL_PAUSE_MS;

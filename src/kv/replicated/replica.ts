@@ -247,6 +247,15 @@ export class Replica {
     );
   }
 
+  /** True if that transaction must be flushed (turn.ts). */
+  get mustFlush(): boolean {
+    const { ready, state } = this;
+    if (ready === undefined || this.install !== undefined || this.raft.isHeldBack) return true;
+    if (ready.hardState !== undefined || ready.snapshot !== undefined) return true;
+    for (const entry of ready.entries) if (!this.isAlone() || state!.needsFlush(entry)) return true;
+    return false;
+  }
+
   write(turn: Turn): void {
     const { ready, log } = this;
     if (ready !== undefined) {

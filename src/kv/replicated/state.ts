@@ -59,6 +59,20 @@ export class RangeState {
     this.coprocessor.setVersion?.(this.descriptor.version);
   }
 
+  /** Returns false if an entry holds only commands that the coprocessor may lose in a power cut. */
+  needsFlush({ kind, data, sequence }: Entry): boolean {
+    if (kind === ENTRY.EMPTY || kind === ENTRY.CONFIGURATION) return true;
+    const { head, one, coprocessor } = this;
+    const body = this.reader.over(data);
+    readCommandHead(body, sequence, head);
+    if (head.command !== COMMAND.SERVICE || !head.isInOrder) return true;
+    while (body.remaining > 0) {
+      one.over(data, body.skip(body.u32()), body.position);
+      if (one.remaining === 0 || coprocessor.needsFlush?.(one) !== false) return true;
+    }
+    return false;
+  }
+
   /** Applies the next entry and appends its output to the turn's. */
   apply(entry: Entry, turn: Turn, host: TransitionHost): ApplyResult {
     if (entry.kind === ENTRY.EMPTY) return NO_OUTCOME;

@@ -8,6 +8,8 @@ import { RECORD, type StateRecord } from '../../contract/state.js';
 import { applyJournal } from '../../inbox/state/journal.js';
 import { notesIn } from '../../inbox/state/publisher-dedup.js';
 import { assertUnlocked, versionOf } from '../../kv/io/data-dir.js';
+import { DATA_FILE } from '../../kv/io/data-file.js';
+import { LOG_FILE } from '../../kv/io/redo-log.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { FileJournal } from '../../records/io/journal.js';
@@ -68,7 +70,7 @@ export class StoppedNodeDirs implements Closable {
   }
 
   private openEngine(path: string): LmdbEngine {
-    const engine = new LmdbEngine({ path, durability: 'flush', keepsFormat: true });
+    const engine = new LmdbEngine({ path, durability: 'flush', isReadOnly: true });
     this.engines.push(engine);
     return engine;
   }
@@ -101,11 +103,10 @@ export class StoppedNodeDirs implements Closable {
 }
 
 const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
-const FILE = 'data.mdb';
 
 function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {
   // A crash leaves a queue journal. It is applied in a transaction that `close` aborts.
-  for (const engine of engines) engine.hold(applyJournal, () => undefined);
+  for (const engine of engines) engine.writeUnflushed(applyJournal);
   const sessions = newestRanges(engines, SERVICE.SESSIONS);
   const retained = newestRanges(engines, SERVICE.RETAINED);
   assertComplete(sessions, retained, where);
@@ -164,7 +165,7 @@ function namesIn(folder: string): string[] {
 }
 
 function isDatabase(path: string): boolean {
-  return existsSync(join(path, FILE));
+  return existsSync(join(path, DATA_FILE));
 }
 
 function unusable(message: string, remedy: string): ShoalError {
@@ -174,6 +175,7 @@ function unusable(message: string, remedy: string): ShoalError {
 /** Returns a hash of all bytes of the databases. It is never 0. */
 async function fingerprintOf(paths: readonly string[]): Promise<number> {
   const hash = createHash('sha256');
-  for (const path of paths) for await (const piece of createReadStream(join(path, FILE))) hash.update(piece);
+  const files = paths.flatMap(path => [join(path, DATA_FILE), join(path, LOG_FILE)]).filter(existsSync);
+  for (const file of files) for await (const piece of createReadStream(file)) hash.update(piece);
   return Number(hash.digest().readBigUInt64BE() >> 11n) || 1;
 }

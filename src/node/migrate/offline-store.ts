@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
@@ -25,7 +26,7 @@ import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { StoreRanges } from '../../store/store.js';
 import { hashKeys } from '../../topic/hash.js';
 import { extraStoresIn } from '../store-folders.js';
-import { RANGES } from '../threads/open-engine.js';
+import { CREATED_MARKER, RANGES } from '../threads/open-engine.js';
 
 /** The mesh index under which requests are sent, as if by an mqtt thread. */
 const CALLER_PEER = 1;
@@ -36,7 +37,7 @@ const QUEUE_PART_BYTES = 256 * 1024;
 
 /**
  * Changes the sessions and retained messages of a stopped standalone node. Each method takes a batch, which shares its
- * flushes and is durable when the method returns.
+ * flushes. All changes are durable after `close`.
  */
 export class OfflineStore {
   private readonly scope = new Scope();
@@ -74,7 +75,8 @@ export class OfflineStore {
       });
     scope.own(new DataDir(node.dataDir));
     try {
-      const engine = scope.own(new LmdbEngine({ path: join(node.dataDir, RANGES), durability: 'flush' }));
+      const mustExist = existsSync(join(node.dataDir, CREATED_MARKER));
+      const engine = scope.own(new LmdbEngine({ path: join(node.dataDir, RANGES), durability: 'flush', mustExist }));
       const retain = { messagesMax: limits.retainedMessagesMax, bytesMax: limits.retainedBytesMax };
       this.ranges = new StoreRanges({
         engine,

@@ -1,4 +1,4 @@
-import { closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { existsSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
@@ -6,6 +6,7 @@ import { ShoalError } from '../../base/errors.js';
 import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
+import { syncDirectory } from '../../kv/io/disk.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
@@ -72,7 +73,7 @@ export function prepareRanges(dataDir: string, ranges: string, random: Random): 
 }
 
 function openV2Engine(dataDir: string): LmdbEngine {
-  return new LmdbEngine({ path: join(dataDir, V2_STORE_DIR), durability: 'flush', keepsFormat: true });
+  return new LmdbEngine({ path: join(dataDir, V2_STORE_DIR), durability: 'flush', isReadOnly: true });
 }
 
 /** Copies the store's identity and its replicas of the map: Raft records, entries and per-range metadata. */
@@ -108,15 +109,6 @@ function writeDurably(directory: string, name: string, text: string): void {
   writePrivate(`${path}.new`, text, { flush: true });
   renameSync(`${path}.new`, path);
   syncDirectory(directory);
-}
-
-function syncDirectory(path: string): void {
-  const directory = openSync(path, 'r');
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
 }
 
 /** The local, unreplicated store of storage versions 1 and 2. */

@@ -58,8 +58,17 @@ export class MeteredEngine implements SnapshotEngine {
     }
   }
 
-  hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
-    this.engine.hold(work, ended);
+  writeUnflushed(work: (writer: KvWriter) => void): void {
+    try {
+      this.engine.writeUnflushed(work);
+    } catch (error) {
+      if (isStorageFull(error)) this.counters.values[STORE_FAILURES]! += 1;
+      throw error;
+    }
+  }
+
+  second(): void {
+    this.engine.second?.();
   }
 
   snapshot(): EngineSnapshot {

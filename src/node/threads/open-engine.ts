@@ -11,7 +11,7 @@ import { randomU32 } from './store-control.js';
 export const RANGES = 'ranges';
 
 /** An empty file that is created beside the ranges at the first start, so that their loss is detected. */
-const CREATED_MARKER = 'ranges-made';
+export const CREATED_MARKER = 'ranges-made';
 
 /** Opens the engine of a store thread. LMDB is loaded only for disk storage. Throws the errors of LmdbEngine. */
 export async function openEngine({
@@ -27,7 +27,7 @@ export async function openEngine({
   if (wasCreated && !existsSync(join(path, 'data.mdb')))
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path} is missing, with all that was stored`);
   prepareRanges(dataDir, RANGES, { u32: randomU32 });
-  const engine = new LmdbEngine({ path, durability });
+  const engine = new LmdbEngine({ path, durability, mustExist: wasCreated });
   if (!wasCreated) writePrivate(marker, '');
   return engine;
 }

@@ -13,6 +13,7 @@ import { applyJournal, type JournalLimits } from '../../../src/inbox/state/journ
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { STORAGE_VERSION } from '../../../src/kv/io/data-dir.js';
+import { decodeFormat, KEY_FORMAT } from '../../../src/kv/io/format.js';
 import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
 import { latin1, recordSpan, SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn, wholeService } from '../../../src/kv/kv.js';
@@ -369,7 +370,7 @@ describe('a store with a queue journal', () => {
     onTestFinished(() => rmSync(dataDir, { recursive: true }));
     writeFileSync(join(dataDir, 'version'), `${STORAGE_VERSION}\n`);
     const open = () => new LmdbEngine({ path: join(dataDir, 'ranges'), durability: 'async' });
-    const formatOf = (engine: LmdbEngine) => engine.physicalGet(Uint8Array.of(0, 0x66))![4];
+    const formatOf = (engine: LmdbEngine) => decodeFormat(engine.physicalGet(KEY_FORMAT), dataDir).version;
     const engine = open();
     const store = new StoreHarness({ engine });
     subscribed(store, 'a');

@@ -116,15 +116,10 @@ class DiskEngine implements SnapshotEngine {
   /**
    * Held changes wait for the next write's flush. A crash may still keep them, or only those that were held earlier.
    */
-  hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
+  writeUnflushed(work: (writer: KvWriter) => void): void {
     const changes: Change[] = [];
-    const transaction = { changes, durable: () => ended(true), isHeld: true };
-    this.#current.hold(this.#bounded(work, changes), isKept => {
-      if (isKept) return;
-      this.#pending = this.#pending.filter(other => other !== transaction);
-      ended(false);
-    });
-    this.#pending.push(transaction);
+    this.#current.writeUnflushed(this.#bounded(work, changes));
+    this.#pending.push({ changes, durable: () => undefined, isHeld: true });
   }
 
   /** Wraps a transaction so that it may run out of space at any change, or at the commit. */

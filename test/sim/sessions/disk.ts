@@ -14,7 +14,7 @@ export class Killed extends Error {}
 
 /**
  * A store's disk, which outlives its processes. Writes block the thread, as they do with LMDB, so a process dies either
- * before a transaction, or after it but before anybody is notified. Held changes that were never flushed are lost.
+ * before a transaction, or after it but before anybody is notified. Changes that were never flushed are lost.
  */
 export class NodeDisk implements SnapshotEngine {
   /** The probability that the process dies at each of its next writes. */
@@ -25,6 +25,8 @@ export class NodeDisk implements SnapshotEngine {
   readonly bootstrapped = new Set<number>();
   readonly #engine = new MemoryEngine();
   readonly #random: SeededRandom;
+  /** The values that the unflushed changes have replaced. */
+  #undo: [key: Uint8Array, value: Uint8Array | undefined][] = [];
 
   constructor(random: SeededRandom) {
     this.#random = random;
@@ -51,32 +53,41 @@ export class NodeDisk implements SnapshotEngine {
         throw new ShoalError('SHOAL_STORAGE_FULL', 'the simulated disk is full');
     };
     this.#engine.write(commit, () => {
+      this.#undo = [];
       if (dies) throw new Killed();
       durable();
     });
   }
 
-  hold(work: (writer: KvWriter) => void, ended: (isDurable: boolean) => void): void {
-    this.#engine.hold(work, ended);
+  writeUnflushed(work: (writer: KvWriter) => void): void {
+    this.#engine.writeUnflushed(writer =>
+      work({
+        get: key => writer.get(key),
+        scan: (start, end, visit, reverse) => writer.scan(start, end, visit, reverse),
+        put: (key, value) => writer.put(this.#remember(key), value),
+        remove: key => writer.remove(this.#remember(key)),
+      }),
+    );
   }
 
-  /** Discards the held changes after the process has died. */
+  #remember(key: Uint8Array): Uint8Array {
+    this.#undo.push([Uint8Array.from(key), this.#engine.get(key)]);
+    return key;
+  }
+
+  /** Discards the unflushed changes after the process has died. */
   crash(): void {
     // A real node frees its reserve to start on a full disk.
     this.deadliness = this.fullness = 0;
-    try {
-      this.#engine.write(
-        () => {
-          throw new Killed();
-        },
-        () => undefined,
-      );
-    } catch (error) {
-      if (!(error instanceof Killed)) throw error;
-    }
+    this.#engine.writeUnflushed(writer => {
+      for (const [key, value] of this.#undo.splice(0).reverse()) {
+        if (value === undefined) writer.remove(key);
+        else writer.put(key, value);
+      }
+    });
   }
 
-  /** Returns a copy, as if the held changes had just been flushed. */
+  /** Returns a copy, as if the unflushed changes had just been flushed. */
   copy(): NodeDisk {
     const copy = new NodeDisk(this.#random.fork('copy'));
     copyInto(copy.#engine, this);

@@ -279,8 +279,8 @@ class FullEngine extends MemoryEngine {
     super.write(writer => this.fill(work, writer), durable);
   }
 
-  override hold(...[work, ended]: Parameters<MemoryEngine['hold']>): void {
-    super.hold(writer => this.fill(work, writer), ended);
+  override writeUnflushed(work: (writer: KvWriter) => void): void {
+    super.writeUnflushed(writer => this.fill(work, writer));
   }
 
   private fill(work: (writer: KvWriter) => void, writer: KvWriter): void {

@@ -1,0 +1,331 @@
+import { mkdirSync, writeSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { open, type RangeOptions, type RootDatabase, type Transaction } from 'lmdb';
+import { assert } from '../../base/assert.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ShoalError } from '../../base/errors.js';
+import { PRIVATE_FILE, PRIVATE_FOLDER } from '../../base/io/private-file.js';
+import { crc32c } from '../engine/crc32c.js';
+import type { EngineSnapshot, EntryVisitor, KvWriter } from '../engine/engine.js';
+import { freeBytesOf, syncDirectory } from './disk.js';
+import { checkLmdbFile } from './lmdb-check.js';
+
+export const DATA_FILE = 'data.mdb';
+/** This record holds the id of the last transaction, which exposes a meta page from another commit. */
+const KEY_COMMIT = Uint8Array.of(0, 0x63);
+/** This flag of `transactionSync` commits within the call, with LMDB's two flushes: the data, then the meta page. */
+const TXN_SYNCHRONOUS = 2;
+
+interface ReadOptions {
+  readonly transaction: Transaction;
+}
+
+/**
+ * The main database of one LMDB environment, with binary keys of LMDB's limited length.
+ *
+ * A record is stored as `u32 crc32c(key, value), value` and is verified on every read. LMDB maps the file and has no
+ * page checksums, so a truncated or altered file would crash the process or be believed. The whole file is therefore
+ * checked before it is opened (lmdb-check.ts).
+ */
+export class DataFile implements KvWriter {
+  /** The id of the last commit, or 0 in a new file. */
+  lastCommit: number;
+  /** True once the file has shown damage, or has failed for another reason than a full disk. */
+  isBroken = false;
+  private readonly path: string;
+  private readonly db: Database;
+  private readonly scratch = new ByteWriter(4096);
+  private transaction: OpenTransaction | undefined;
+  /** Reads share this transaction until the next write. The package would renew its own with a timer after each turn. */
+  private reading: ReadOptions | undefined;
+  private statistics: Statistics | undefined;
+
+  /** Opens the file in the folder `path`. Throws SHOAL_STORAGE_CORRUPT or SHOAL_DATA_DIR_UNUSABLE. */
+  constructor(path: string, mustExist: boolean) {
+    this.path = path;
+    try {
+      mkdirSync(path, { recursive: true, mode: PRIVATE_FOLDER });
+    } catch (cause) {
+      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot make ${path}: ${String(cause)}`, { cause });
+    }
+    this.lastCommit = checkLmdbFile(join(path, DATA_FILE));
+    if (mustExist && this.lastCommit === 0) throw this.corrupt(`${DATA_FILE} is empty, and all that was stored is gone`);
+    this.db = openDatabase(path);
+    process.on('exit', this.abort);
+    if (this.lastCommit === 0) for (const folder of [path, dirname(path)]) syncDirectory(folder);
+  }
+
+  checkLastCommit(): void {
+    const recorded = this.get(KEY_COMMIT);
+    if (recorded === undefined || new ByteReader(recorded).u53() !== this.lastCommit)
+      throw this.corrupt('its last commit is not the one that its header names');
+  }
+
+  // -- Reading -------------------------------------------------------------------------------------------------
+
+  get(key: Uint8Array, options = this.readOptions()): Uint8Array | undefined {
+    const stored = (this.db as unknown as Undeclared).getBinaryFast(key, options);
+    if (stored === undefined) return undefined;
+    const { length } = stored;
+    return this.verified(key, checksumOf(stored, length), stored.subarray(CRC_BYTES, length));
+  }
+
+  scan(start: Uint8Array, end: Uint8Array, visit: EntryVisitor, reverse = false, options = this.readOptions()): void {
+    // In reverse lmdb takes the upper bound first and includes it; here the upper bound is never included.
+    const range: RangeOptions = reverse
+      ? { start: end, end: start, reverse, exclusiveStart: true, inclusiveEnd: true }
+      : { start, end };
+    if (options !== undefined) range.transaction = options.transaction;
+    for (const entry of this.db.getRange(range)) {
+      const { checksum, value } = entry.value as ScannedRecord;
+      if (!visit(entry.key, this.verified(entry.key, checksum, value))) return;
+    }
+  }
+
+  private readOptions(): ReadOptions | undefined {
+    if (!this.isWriting) this.reading ??= { transaction: this.db.useReadTransaction() };
+    return this.reading;
+  }
+
+  private endReading(): void {
+    this.reading?.transaction.done();
+    this.reading = undefined;
+  }
+
+  private verified(key: Uint8Array, checksum: number, value: Uint8Array): Uint8Array {
+    if (checksum === NO_CHECKSUM) throw this.corrupt('a record is cut short');
+    if (crc32c(value, 0, value.length, crc32c(key, 0, key.length)) !== checksum)
+      throw this.corrupt('a record fails its checksum');
+    return value;
+  }
+
+  /** Opens a read transaction. The pages that it can see are not reused, so the file grows while it is open. */
+  snapshot(): EngineSnapshot {
+    const options = { transaction: this.db.useReadTransaction() };
+    let isOpen = true;
+    return {
+      get: key => {
+        // The package would answer from the write transaction.
+        assert(!this.isWriting, 'a snapshot is not read within a transaction');
+        return this.get(key, options);
+      },
+      scan: (start, end, visit, reverse) => this.scan(start, end, visit, reverse, options),
+      close: () => {
+        if (isOpen) options.transaction.done();
+        isOpen = false;
+      },
+    };
+  }
+
+  /** Returns the size of a page, of all pages, and of those that hold nothing and can be used again. */
+  sizes(): { readonly pageBytes: number; readonly fileBytes: number; readonly unusedBytes: number } {
+    this.statistics ??= this.db.getStats() as Statistics;
+    const { pageSize, lastPageNumber, free } = this.statistics;
+    const unused = lastPageNumber + 1 - META_PAGES - pagesOf(this.statistics) - pagesOf(free);
+    return { pageBytes: pageSize, fileBytes: (lastPageNumber + 1) * pageSize, unusedBytes: unused * pageSize };
+  }
+
+  // -- Writing -------------------------------------------------------------------------------------------------
+
+  get isWriting(): boolean {
+    return this.transaction !== undefined;
+  }
+
+  /**
+   * Opens a transaction. The lmdb package keeps it open until the callback's promise settles, so the callback returns a
+   * thenable that can be settled synchronously.
+   */
+  begin(): void {
+    this.endReading();
+    const transaction = new OpenTransaction();
+    this.db.transactionSync(() => transaction as unknown, TXN_SYNCHRONOUS);
+    this.transaction = transaction;
+  }
+
+  put(key: Uint8Array, value: Uint8Array): void {
+    const record = this.scratch.reset();
+    record.u32(crc32c(value, 0, value.length, crc32c(key, 0, key.length))).raw(value);
+    this.db.put(key, record.view());
+  }
+
+  remove(key: Uint8Array): void {
+    this.db.remove(key);
+  }
+
+  /** Commits and flushes. If it throws SHOAL_STORAGE_FULL or SHOAL_STORAGE_CORRUPT, the transaction is rolled back. */
+  commit(): void {
+    const id = (this.db as unknown as Undeclared).getWriteTxnId();
+    this.put(KEY_COMMIT, new ByteWriter(8).u53(id).view());
+    const { transaction } = this;
+    this.transaction = this.statistics = undefined;
+    try {
+      transaction!.commit();
+    } catch (error) {
+      throw this.commitFailure(error);
+    }
+    this.lastCommit = id;
+  }
+
+  /**
+   * Aborts the open transaction. It also runs when the thread exits, even on an error. Otherwise LMDB's clean-up would
+   * wait forever for that transaction while holding the write lock, and block the next thread that opens the path. No
+   * handler runs if the thread is terminated or runs out of memory.
+   */
+  readonly abort = (): void => {
+    this.transaction?.abort();
+    this.transaction = undefined;
+  };
+
+  /**
+   * Classifies a failed commit, which LMDB has rolled back. The file stays usable only if the disk was merely full.
+   */
+  private commitFailure(cause: unknown): ShoalError {
+    const code = (cause as { code?: number }).code ?? 0;
+    // LMDB reports a short write on a full disk as an I/O error, and reports a failed put only at the commit.
+    const vague = code === EIO || code === MDB_BAD_TXN;
+    if (code === ENOSPC || code === EDQUOT || code === MDB_MAP_FULL || (vague && this.diskIsFull())) {
+      // LMDB has printed the error to stderr without a newline. Add one, so that the next log entry starts a line.
+      writeSync(2, '\n');
+      if (this.canBegin())
+        return new ShoalError('SHOAL_STORAGE_FULL', `no space left to write ${this.path}`, { cause });
+    }
+    return this.corrupt(`a commit failed: ${String(cause)}`, cause);
+  }
+
+  /**
+   * Probes with an empty transaction, because LMDB refuses all transactions after it has failed to write its header.
+   */
+  private canBegin(): boolean {
+    try {
+      this.db.transactionSync(() => undefined, TXN_SYNCHRONOUS);
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  private diskIsFull(): boolean {
+    return freeBytesOf(this.path) < DISK_FULL_BYTES;
+  }
+
+  private corrupt(what: string, cause?: unknown): ShoalError {
+    this.isBroken = true;
+    return new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: ${what}`, { cause });
+  }
+
+  close(): Promise<void> {
+    this.abort();
+    this.endReading();
+    process.off('exit', this.abort);
+    return this.db.close();
+  }
+}
+
+/** Returns the checksum that a stored record of `length` bytes begins with, or NO_CHECKSUM if it is too short. */
+function checksumOf(stored: Uint8Array, length: number): number {
+  if (length < CRC_BYTES) return NO_CHECKSUM;
+  return (stored[0]! | (stored[1]! << 8) | (stored[2]! << 16) | (stored[3]! << 24)) >>> 0;
+}
+
+interface ScannedRecord {
+  readonly checksum: number;
+  readonly value: Uint8Array;
+}
+
+/** A database that is given bytes, and whose scans yield records. */
+type Database = RootDatabase<Uint8Array | ScannedRecord, Uint8Array>;
+
+/** A thenable that the lmdb package treats as the promise of a transaction's end. */
+class OpenTransaction {
+  private succeed!: () => void;
+  private fail!: (error: unknown) => void;
+
+  // biome-ignore lint/suspicious/noThenProperty: it is meant to be taken for a promise
+  then(succeed: () => void, fail: (error: unknown) => void): void {
+    this.succeed = succeed;
+    this.fail = fail;
+  }
+
+  /** Commits, and throws LMDB's error on failure. The transaction ends in either case. */
+  commit(): void {
+    this.succeed();
+  }
+
+  abort(): void {
+    try {
+      this.fail(undefined);
+    } catch {
+      // The package rethrows the rejection reason, which is of no interest here.
+    }
+  }
+}
+
+/** The page counts of one B-tree. */
+interface TreeStatistics {
+  readonly treeBranchPageCount: number;
+  readonly treeLeafPageCount: number;
+  readonly overflowPages: number;
+}
+
+/** The statistics of the main tree and the free list, which the lmdb package's types omit. */
+interface Statistics extends TreeStatistics {
+  readonly pageSize: number;
+  readonly lastPageNumber: number;
+  readonly free: TreeStatistics;
+}
+
+function pagesOf({ treeBranchPageCount, treeLeafPageCount, overflowPages }: TreeStatistics): number {
+  return treeBranchPageCount + treeLeafPageCount + overflowPages;
+}
+
+/** The methods that the lmdb package's types omit. */
+interface Undeclared {
+  getBinaryFast(key: Uint8Array, options: ReadOptions | undefined): Uint8Array | undefined;
+  getWriteTxnId(): number;
+}
+
+const CRC_BYTES = 4;
+const NO_CHECKSUM = -1;
+const META_PAGES = 2;
+const EIO = 5;
+const ENOSPC = 28;
+const EDQUOT = 122;
+const MDB_MAP_FULL = -30792;
+const MDB_BAD_TXN = -30782;
+const DISK_FULL_BYTES = 16 * 1024 * 1024;
+/** The initial size of the memory map, which grows automatically. */
+const MAP_BYTES = 256 * 1024 * 1024;
+
+/** The package reads this option, but its types do not declare it. */
+const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
+
+/**
+ * Copies the values of a scan into the pool of small buffers. The package would allocate memory outside the heap for each,
+ * which costs more than the rest of the scan.
+ */
+const VALUE_CODEC = {
+  encode: (value: Uint8Array): Uint8Array => value,
+  decode: (bytes: Uint8Array, length: number): ScannedRecord => {
+    const value = Buffer.allocUnsafe(Math.max(0, length - CRC_BYTES));
+    if (length > CRC_BYTES)
+      value.set(new Uint8Array(bytes.buffer, bytes.byteOffset + CRC_BYTES, value.length));
+    return { checksum: checksumOf(bytes, length), value };
+  },
+};
+
+function openDatabase(path: string): Database {
+  try {
+    return open<Uint8Array | ScannedRecord, Uint8Array>({
+      path,
+      noSubdir: false,
+      encoder: VALUE_CODEC,
+      keyEncoding: 'binary',
+      overlappingSync: false,
+      mapSize: MAP_BYTES,
+      maxDbs: 1,
+      ...UNDECLARED_OPTIONS,
+    });
+  } catch (cause) {
+    throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${String(cause)}`, { cause });
+  }
+}

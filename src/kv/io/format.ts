@@ -1,0 +1,39 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ShoalError } from '../../base/errors.js';
+import { LOG_ID_BYTES } from '../engine/redo-record.js';
+import { copyOf } from '../keys.js';
+
+/** The format record is `u32 magic, u32 version`, or `u32 magic, u32 4, u32 version, id` while a redo log is required. */
+export const KEY_FORMAT = Uint8Array.of(0, 0x66);
+const MAGIC = 0x4c414f48;
+
+/** Version 2 added the per-range records of replicated/records.ts. */
+export const FORMAT = 2;
+/** A database has these versions only while it has a queue journal or a redo log, which older releases would overlook. */
+export const FORMAT_WITH_JOURNAL = 3;
+const FORMAT_WITH_LOG = 4;
+
+export interface Format {
+  /** The version that the database has without its log. */
+  readonly version: number;
+  readonly logId?: Uint8Array | undefined;
+}
+
+export function encodeFormat({ version, logId }: Format): Uint8Array {
+  const record = new ByteWriter(32).u32(MAGIC);
+  return (logId ? record.u32(FORMAT_WITH_LOG).u32(version).raw(logId) : record.u32(version)).view();
+}
+
+/** Throws SHOAL_STORAGE_CORRUPT or SHOAL_STORAGE_VERSION, with `path` in the message. */
+export function decodeFormat(record: Uint8Array | undefined, path: string): Format {
+  if (record === undefined) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: it has no format record`);
+  const reader = new ByteReader(copyOf(record));
+  if (reader.u32() !== MAGIC) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: another program wrote it`);
+  const version = reader.u32();
+  if (version > FORMAT_WITH_LOG)
+    throw new ShoalError(
+      'SHOAL_STORAGE_VERSION',
+      `${path} has format ${version}, but this release supports only up to ${FORMAT_WITH_LOG}`,
+    );
+  return version < FORMAT_WITH_LOG ? { version } : { version: reader.u32(), logId: reader.raw(LOG_ID_BYTES) };
+}

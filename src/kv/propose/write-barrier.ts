@@ -53,6 +53,8 @@ interface BarrierRequest {
   readonly since: number;
 }
 
+/** Round numbers travel as u32, and start again after this one. The higher ones belong to the store proxy. */
+const ROUND_MAX = 0x7fff_ffff;
 const SELF = 0;
 /** The barrier releases its readers after this long even if a peer has not answered. */
 const WAIT_MS = 1_000;
@@ -103,7 +105,8 @@ export class WriteBarrier {
 
   private begin(): void {
     assert(this.round === undefined, 'a write barrier has one round at a time');
-    const number = ++this.lastNumber;
+    this.lastNumber = (this.lastNumber % ROUND_MAX) + 1;
+    const number = this.lastNumber;
     const missing = new Set(this.wire.peers());
     for (const peer of missing) this.wire.ask(peer, number);
     missing.add(SELF);

@@ -302,7 +302,8 @@ export class StoreProxyClient implements PendingWrites {
   whenDone(run: () => void, timeoutMs: number): void {
     const dueMs = this.options.clock.monotonicMs() + timeoutMs;
     const ask = () => {
-      this.rounds.set(++this.lastRound, { run, dueMs });
+      this.lastRound = ROUND_BASE + ((this.lastRound + 1) % ROUND_BASE);
+      this.rounds.set(this.lastRound, { run, dueMs });
       beginStoreFrame(this.writer, OP.STORE_BARRIER).u32(this.lastRound);
       this.post();
     };

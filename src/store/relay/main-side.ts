@@ -98,7 +98,8 @@ export class KvStoreThread {
     return {
       frames: () => ({ message: bytes => this.frame(bytes) }),
       calls: writer => {
-        const caller = new RelayedCaller(this, ++this.numbers.last, writer);
+        this.numbers.last = (this.numbers.last % 0xffff_ffff) + 1;
+        const caller = new RelayedCaller(this, this.numbers.last, writer);
         this.callers.set(caller.number, caller);
         return caller;
       },

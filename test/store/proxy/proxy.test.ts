@@ -163,6 +163,17 @@ describe('a frontend', () => {
     expect(received).toMatchObject([{ peer: MQTT, op: OP.REPLY, callId: 7, body: Buffer.of(STATUS.OK) }]);
   });
 
+  it('recognises the answer to a write barrier when its numbers have run out', () => {
+    proxyClient.hosts(list(1));
+    carry();
+    let round = 0;
+    backendNow().receive = frame => void (round = frame.readUInt32LE(frame.length - 4));
+    Object.assign(proxyClient, { lastRound: 2 ** 32 - 1 });
+    ask(OP.INBOX_INSERT, 7);
+    proxyClient.whenDone(() => undefined, 1000);
+    expect([round, proxyClient.barrierAnswered(round, new Map())]).toEqual([2 ** 31, true]);
+  });
+
   it('tells its threads when the backend is lost, and then uses another', () => {
     proxyClient.hosts(list(1, 2));
     const first = backendNow();

@@ -6,6 +6,7 @@ import mqtt from 'mqtt';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import { eventually } from '../e2e/deadline.js';
 import { COMMAND, RunningCommand } from './command.js';
+import { runInProcess } from './in-process.js';
 
 let directory: string;
 let running: RunningCommand[];
@@ -43,6 +44,14 @@ async function received(port: number, count: number, options: object, filter?: s
   await client.endAsync();
   return messages.filter(message => message !== 'last: ').sort();
 }
+
+it.each(['mosquitto.db', 'mosquitto.conf'])('imports a %s into the directory that --set names', async file => {
+  const database = new URL('../data/mosquitto/mosquitto.db', import.meta.url);
+  copyFileSync(database, join(directory, 'mosquitto.db'));
+  writeFileSync(join(directory, 'mosquitto.conf'), 'persistence true\n');
+  await runInProcess(['import', file, '--set', 'node.dataDir=wanted'], directory);
+  expect(['wanted/ranges', 'data'].map(name => existsSync(join(directory, name)))).toEqual([true, false]);
+});
 
 it('imports the configuration, sessions and retained messages of a mosquitto', async () => {
   copyFileSync(new URL('../data/mosquitto/mosquitto.db', import.meta.url), join(directory, 'mosquitto.db'));

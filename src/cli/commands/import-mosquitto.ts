@@ -27,10 +27,14 @@ export interface MosquittoOptions {
   readonly force: boolean;
   /** The configuration with which a mosquitto.db alone is imported. */
   readonly config: string | undefined;
+  /** The arguments of `--set`. */
+  readonly set: readonly string[];
   readonly dataDir: string;
   /** If true, `dataDir` overrides the directory of `config`. */
   readonly isDataDirGiven: boolean;
 }
+
+const SET_DATA_DIR = 'node.dataDir=';
 
 type Findings = Pick<Translation, 'problems' | 'notes'>;
 
@@ -55,16 +59,21 @@ function linesOf({ problems, notes }: Findings): string[] {
 }
 
 async function importDatabaseAlone(found: MosquittoDb, options: MosquittoOptions): Promise<Findings> {
-  const { config: file, dataDir, isDataDirGiven } = options;
-  const values = file === undefined || isDataDirGiven ? { 'node.dataDir': dataDir } : {};
+  const { config: file, set, dataDir, isDataDirGiven } = options;
+  const values = isDataDirGiven ? { 'node.dataDir': dataDir } : {};
   const findings: Findings = { problems: [], notes: [] };
   // Without the mosquitto.conf, only the default prefix of their client ids identifies bridges.
   const isBridge = (clientId: string) => clientId.startsWith('local.');
-  await importDatabase(found, loadConfig({ file, set: [], env: {}, values }), isBridge, findings);
+  await importDatabase(found, loadConfig({ file, set, env: {}, values }), isBridge, findings);
   return findings;
 }
 
-async function importConf(main: ConfFile, { output, force, dataDir }: MosquittoOptions): Promise<Findings> {
+async function importConf(main: ConfFile, options: MosquittoOptions): Promise<Findings> {
+  const { output, force, set, isDataDirGiven } = options;
+  const setDir = set.findLast(entry => entry.startsWith(SET_DATA_DIR))?.slice(SET_DATA_DIR.length);
+  const dataDir = isDataDirGiven ? options.dataDir : (setDir ?? options.dataDir);
+  if (set.some(entry => !entry.startsWith(SET_DATA_DIR)))
+    complain(`with a mosquitto.conf, --set takes only node.dataDir; write the other keys into ${output}`);
   const conf = parseMosquittoConf(main, readFolder);
   if (existsSync(output) && !force)
     throw new ShoalError('SHOAL_CONFIG_INVALID', `${output} exists already`, {

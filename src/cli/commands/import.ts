@@ -55,6 +55,7 @@ export function addImportCommand(program: Command): void {
         output: options.output,
         force: options.force === true,
         config: isGiven('config') ? options.config : undefined,
+        set: options.set,
         dataDir: options.dataDir,
         isDataDirGiven: isGiven('dataDir'),
       });

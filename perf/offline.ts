@@ -22,7 +22,7 @@ const TOPIC = 'firmware';
 /** The payload repeats a random mark of this length, by which its copies are found in the database. */
 const MARK_BYTES = 16;
 const FREE_MS = 20_000;
-const LOOK_MS = 250;
+const LOOK_MS = 2000;
 
 interface Options {
   readonly sessions: number;
@@ -62,12 +62,15 @@ function isStored(dataDir: string, payload: Buffer): Promise<boolean> {
   });
 }
 
-async function whenFreed(dataDir: string, payload: Buffer): Promise<void> {
+/** The data file lacks the changes in the redo log, which an orderly stop commits. */
+async function whenFreed(node: ClusterNode, dataDir: string, payload: Buffer): Promise<void> {
   const deadlineMs = performance.now() + FREE_MS;
   while (await isStored(dataDir, payload)) {
     if (performance.now() > deadlineMs)
       throw new Error(`the payload is still stored after ${FREE_MS / 1000} s`);
     await sleep(LOOK_MS);
+    await node.stop();
+    await node.start();
   }
 }
 
@@ -143,7 +146,7 @@ async function play(
   if (!(await isStored(dataDir, payload)))
     throw new Error('the payload of the last session is not in the database');
   await step('the last session gets the message', () => receive(port, last, payload));
-  await step('the payload leaves the database', () => whenFreed(dataDir, payload));
+  await step('the payload leaves the database', () => whenFreed(node, dataDir, payload));
   return Math.max(killed, restarted) - before;
 }
 

@@ -17,6 +17,7 @@
  *   micro.ts        a program of its own: the benchmark.js suites in micro/
  *   fleet/          `npm run perf -- fleet`: many clients that send single messages, over TCP, TLS and secure WebSocket
  *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
+ *   wear.ts         `npm run perf -- wear`: the bytes that an idle node and a home write in a day
  *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
  *   rpc.ts          `npm run perf -- rpc`: calls between processes beside plain gRPC
  *   tls.ts          `npm run perf -- tls`: handshakes beside a bare `node:tls` server, and a reconnect storm
@@ -67,6 +68,7 @@ import { measureStored } from './stored.js';
 import { buildNative, ROOT, targetVersion, type Variant } from './targets.js';
 import { measureTenants } from './tenants.js';
 import { measureTls } from './tls.js';
+import { measureWear } from './wear.js';
 
 interface Options {
   readonly only: readonly Row[];
@@ -203,6 +205,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   fleet: measureFleet,
   firmware: measureFirmware,
   offline: measureOffline,
+  wear: measureWear,
   rpc: measureRpc,
   tls: measureTls,
   kv: measureKv,

@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "Sessions with full queues lose messages on {{ $labels.instance }}."
           description: Find them with "shoalmq clients list --largest-queues".
+      - alert: ShoalmqClientsRefused
+        expr: max by (job, instance) (shoalmq_alarms{name="connections"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses clients at a limit of connections or open files."
+          description: '"shoalmq status" says which limit to raise.'
       - alert: ShoalmqCertificateExpires
         expr: max by (job, instance) (shoalmq_alarms{name="certificate"}) == 1
         for: 5m

@@ -29,7 +29,7 @@ export const ERRORS = {
   SHOAL_DATA_DIR_LOCKED: 'Another process uses this data directory: stop it, or choose another node.dataDir.',
   SHOAL_DATA_DIR_UNUSABLE: 'Check that node.dataDir can be created and written by this user.',
   SHOAL_STORAGE_CORRUPT:
-    'The database cannot be trusted and is not served: restore a copy of all of node.dataDir, or move all of it away; its parts belong together.',
+    'The database cannot be trusted and is not served: restore a copy of all of node.dataDir, or move all of it away; its parts belong together. "shoalmq storage salvage FILE" saves what is readable.',
   SHOAL_STORAGE_VERSION:
     'The data was written by a newer ShoalMQ: run that version, or another node.dataDir.',
   SHOAL_RELEASE_TOO_OLD: 'Upgrade the other nodes first, as docs/upgrade.md describes.',
@@ -55,4 +55,8 @@ export class ShoalError extends Error {
 /** Returns whether an engine ran out of disk space. The transaction then had no effect, and the next one may fit. */
 export function isStorageFull(error: unknown): boolean {
   return error instanceof ShoalError && error.code === 'SHOAL_STORAGE_FULL';
+}
+
+export function isStorageCorrupt(error: unknown): error is ShoalError {
+  return error instanceof ShoalError && error.code === 'SHOAL_STORAGE_CORRUPT';
 }

@@ -296,6 +296,8 @@ export const COMMIT_SECONDS = histogram(
 export const FLUSH_SECONDS = histogram('flush_seconds', 'Time until a commit was on disk.', 1e-5, 20);
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
 export const STORE_FULL = gauge('store_full', 'Whether the disk is full and nothing more is stored: 1 or 0.');
+export const STORE_FILE_BYTES = gauge('store_file_bytes', 'Size of the data file.');
+export const STORE_UNUSED_BYTES = gauge('store_unused_bytes', 'Part of the data file that holds nothing.');
 export const KV_REPLICAS = gauge('kv_replicas', 'Replicas of ranges that are shared with other stores.');
 export const KV_LEADERS = gauge('kv_leaders', 'Shared ranges that are led here.');
 export const KV_SESSIONS = gauge('kv_sessions', 'Stored sessions in the replicas of this store.');
@@ -401,7 +403,7 @@ export const WEBHOOK_PENDING_BYTES = gauge(
 /** The order is that of `ALARM_NAMES` in ops/monitor/alarms.ts. */
 export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 1 or 0.', {
   name: 'name',
-  values: ['disk', 'memory', 'quorum', 'full-queues', 'certificate', 'backlogs'],
+  values: ['disk', 'memory', 'quorum', 'full-queues', 'certificate', 'backlogs', 'connections'],
 });
 
 /** Every family, in the order of declaration. */

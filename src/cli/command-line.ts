@@ -35,10 +35,12 @@ import { addQueueCommands } from './commands/queues.js';
 import { addReloadCommand } from './commands/reload.js';
 import { addServiceCommands } from './commands/services.js';
 import { addStatusCommand } from './commands/status.js';
+import { addStorageCommands } from './commands/storage.js';
 import { addTenantCommands } from './commands/tenants.js';
 import { addTraceCommand } from './commands/trace.js';
 import { addUserCommands } from './commands/users.js';
 import { askTwice, readLine } from './prompt.js';
+import { report } from './report.js';
 import { stopOnSignal } from './signals.js';
 import { acceptSynonyms, suggestionFor, withoutOptionValue } from './suggestions.js';
 
@@ -96,10 +98,15 @@ async function start(options: ConfigOptions): Promise<void> {
     manager.stopping();
     await (await starting).stop();
   };
-  stopOnSignal(stop, config.shutdown.timeoutMs, log, async () => (await starting).reload());
+  const end = stopOnSignal(stop, config.shutdown.timeoutMs, log, async () => (await starting).reload());
   const node = await starting;
   announce(config, node, log);
   manager.ready(() => node.isHealthy());
+  void node.failed.then(error => {
+    report(error);
+    process.exitCode = 1;
+    end();
+  });
 }
 
 // -- check-config, config-keys -----------------------------------------------------------------------------
@@ -198,6 +205,7 @@ export function commandLine(): Command {
   addReloadCommand(program);
   addBackupCommands(program);
   addImportCommand(program);
+  addStorageCommands(program);
   addBridgesCommand(program);
   addQueueCommands(program);
   addTenantCommands(program);

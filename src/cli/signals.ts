@@ -7,7 +7,7 @@ import { complain, report } from './report.js';
  * Makes the first SIGINT or SIGTERM call `stop` and end the process, with code 0 on success and 1 on failure. If `stop`
  * takes longer than `timeoutMs`, the process reports that and kills itself (SIGKILL, 137 in a shell), as a supervisor
  * would. A second signal kills it at once, as that signal would without a handler (130 or 143). SIGHUP calls
- * `reload`, which logs its own outcome.
+ * `reload`, which logs its own outcome. The returned function stops in the same way without a signal.
  *
  * `process.exit` cannot be used while threads are running, because it terminates them and waits. It hangs if a thread
  * is stuck in native code, and uWebSockets.js aborts with a native trace if a thread has open WebSockets.
@@ -17,10 +17,10 @@ export function stopOnSignal(
   timeoutMs: number,
   log: Log,
   reload: () => Promise<unknown>,
-): void {
+): () => void {
   let stopping = false;
-  const onSignal = (signal: NodeJS.Signals) => {
-    if (stopping) return dieBy(signal);
+  const end = (signal?: NodeJS.Signals) => {
+    if (stopping) return;
     stopping = true;
     const began = performance.now();
     log.info({ signal, timeoutMs }, 'stopping');
@@ -33,7 +33,7 @@ export function stopOnSignal(
     stop().then(
       () => {
         log.info({ tookMs: Math.round(performance.now() - began) }, 'stopped');
-        process.exit(0);
+        process.exit();
       },
       error => {
         report(error);
@@ -41,6 +41,7 @@ export function stopOnSignal(
       },
     );
   };
+  const onSignal = (signal: NodeJS.Signals) => (stopping ? dieBy(signal) : end(signal));
   process.on('SIGINT', () => onSignal('SIGINT'));
   process.on('SIGTERM', () => onSignal('SIGTERM'));
   process.on('SIGHUP', () => {
@@ -51,4 +52,5 @@ export function stopOnSignal(
       reload().catch(() => undefined);
     }
   });
+  return end;
 }

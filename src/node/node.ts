@@ -35,17 +35,19 @@
  * A thread that dies is restarted with fresh rings, and all other threads receive `peer-replaced`. They drop or repeat
  * their pending requests to it, or close the affected connections, so that nothing is acknowledged without being
  * stored. A thread that dies more than RESTARTS_MAX times in a minute makes the node unhealthy, and is retried every
- * second. A thread that hangs cannot be replaced, so the watchdog (threads/watchdog.ts) kills the process.
+ * second. A store whose files are damaged is given up (`RunningNode.failed`).
+ * A thread that hangs cannot be replaced, so the watchdog (threads/watchdog.ts) kills the process.
  */
 
 import { randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../api/io/http.js';
 import type { Env, Log } from '../base/env.js';
+import { isStorageCorrupt, type ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
-import { CONNECTIONS_MAX, STORE_FULL, THREAD_RESTARTS, total } from '../base/metrics.js';
+import { CONNECTIONS_MAX, KV_ENTRIES, STORE_FULL, THREAD_RESTARTS, total } from '../base/metrics.js';
 import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
@@ -103,6 +105,8 @@ export interface RunningNode {
   readonly clusterAddress: string | undefined;
   /** Returns false when the node must be restarted, as `/healthz` does. */
   isHealthy(): boolean;
+  /** Resolves if a store is damaged, so that it is not started again. The owner should then stop the node. */
+  readonly failed: Promise<ShoalError>;
   /** Applies the changes of the configuration that need no restart. If it rejects, nothing has changed. */
   reload(): Promise<ReloadReport>;
   /** Disconnects the clients, flushes the storage and ends all threads. */
@@ -174,6 +178,8 @@ class Node {
   private readonly quorumWatches: readonly QuorumWatch[];
   private stopping: Promise<void> | undefined;
   private cause: unknown;
+  private hasFailed = false;
+  private onFailed: (error: ShoalError) => void = () => undefined;
   private readonly env: Env;
   private time!: PersistentClock;
 
@@ -210,7 +216,7 @@ class Node {
       hashSeed: randomBytes(4).readInt32LE(0),
     });
     this.env = { clock: CLOCK, log, random: RANDOM };
-    this.quorumWatches = stores.map(() => this.scope.own(new QuorumWatch(log)));
+    this.quorumWatches = stores.map(() => this.scope.own(new QuorumWatch(log, isClustered(config))));
     this.control = this.scope.own(
       new ControlPlane({
         config: this.config,
@@ -261,6 +267,7 @@ class Node {
       );
     this.watchdog.start();
     this.time = scope.own(new PersistentClock(await this.openData(), log));
+    this.time.writes = () => total(control.threads.blocks, KV_ENTRIES);
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(authSettingsOf(config), env)).close();
     await control.features.check(config);
@@ -310,6 +317,7 @@ class Node {
       metricsPort: metrics?.port ?? 0,
       admin,
       clusterAddress: cluster?.address,
+      failed: new Promise(resolve => (this.onFailed = resolve)),
       isHealthy: () => this.status().healthy,
       reload: () => this.reloads.reload(),
       stop: () => (this.stopping ??= this.stop()),
@@ -394,10 +402,7 @@ class Node {
     const { list } = control.remote;
     await control.threads.start(thread, this.inputs.of(thread, { admission, origin, hosts: list }));
     const onEnd = (error: unknown) => this.onEnd(thread, error);
-    thread.ended.then(
-      end => onEnd(end.kind === 'failed' ? `${end.code}: ${end.message}` : 'it ended'),
-      onEnd,
-    );
+    thread.ended.then(end => onEnd(end.kind === 'failed' ? errorOf(end, thread.name) : 'it ended'), onEnd);
   }
 
   /** Waits for `settled`, but throws if a thread dies first, because `settled` would then never resolve. */
@@ -410,6 +415,7 @@ class Node {
 
   private onEnd(thread: Thread, error: unknown): void {
     if (this.stopping !== undefined || !this.ready) return;
+    if (isStorageCorrupt(error) && !this.mayReopen(thread)) return this.giveUp(thread, error);
     this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
     this.control.threads.block.values[THREAD_RESTARTS]! += 1;
     this.down.add(thread.name);
@@ -417,6 +423,18 @@ class Node {
       this.log.error({ thread: thread.name, err: failure }, 'the thread does not start');
       setTimeout(() => this.onEnd(thread, failure), RESTART_DELAY_MS).unref();
     });
+  }
+
+  /** A failed write may have left the files intact, so a store is opened again, unless that has just failed or is futile. */
+  private mayReopen(store: Thread): boolean {
+    return !this.down.has(store.name) && (this.deaths.get(store)?.length ?? 0) < RESTARTS_MAX;
+  }
+
+  private giveUp(store: Thread, error: ShoalError): void {
+    this.log.error({ thread: store.name, err: error }, 'a store is damaged, and is not started again');
+    this.down.add(store.name);
+    this.hasFailed = true;
+    this.onFailed(error);
   }
 
   /** Starts a dead thread again with fresh rings. All other threads are told before it starts. */
@@ -483,7 +501,7 @@ class Node {
 
   private status(isStrict = false): NodeStatus {
     const reasons = [...this.down].map(name => `thread ${name} is down`);
-    const healthy = ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
+    const healthy = !this.hasFailed && ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
     const { cluster, features } = this.control;

@@ -45,13 +45,16 @@ async function received(port: number, count: number, options: object, filter?: s
   return messages.filter(message => message !== 'last: ').sort();
 }
 
-it.each(['mosquitto.db', 'mosquitto.conf'])('imports a %s into the directory that --set names', async file => {
-  const database = new URL('../data/mosquitto/mosquitto.db', import.meta.url);
-  copyFileSync(database, join(directory, 'mosquitto.db'));
-  writeFileSync(join(directory, 'mosquitto.conf'), 'persistence true\n');
-  await runInProcess(['import', file, '--set', 'node.dataDir=wanted'], directory);
-  expect(['wanted/ranges', 'data'].map(name => existsSync(join(directory, name)))).toEqual([true, false]);
-});
+it.each(['mosquitto.db', 'mosquitto.conf'])(
+  'imports a %s into the directory that --set names',
+  async file => {
+    const database = new URL('../data/mosquitto/mosquitto.db', import.meta.url);
+    copyFileSync(database, join(directory, 'mosquitto.db'));
+    writeFileSync(join(directory, 'mosquitto.conf'), 'persistence true\n');
+    await runInProcess(['import', file, '--set', 'node.dataDir=wanted'], directory);
+    expect(['wanted/ranges', 'data'].map(name => existsSync(join(directory, name)))).toEqual([true, false]);
+  },
+);
 
 it('imports the configuration, sessions and retained messages of a mosquitto', async () => {
   copyFileSync(new URL('../data/mosquitto/mosquitto.db', import.meta.url), join(directory, 'mosquitto.db'));

@@ -126,6 +126,9 @@ describe('with few descriptors', LONG, () => {
     await until('the threads are idle', isIdle);
     await client.ping();
     expect(await broker.metric('process_open_fds')).toBeLessThan(LIMIT - 32);
+    await until('an alarm names the limit', async () =>
+      broker.log().includes(`limit of open files allows ${most}`),
+    );
     for (const socket of sockets.splice(0)) socket.destroy();
     await until('it takes clients again', async () => {
       const next = await attempt(broker, { transport, version: 5 }).catch(() => undefined);

@@ -254,12 +254,12 @@ describe('inbox queue', () => {
     const { attachment } = attach(store, { clientId: 'c' });
     for (const payload of ['one', 'two', 'three']) insert(store, payload, C);
     const { raft } = store.ranges;
-    const { commits } = raft;
+    const { entries } = raft.applied;
     acked(store, attachment, 1);
     store.settle();
-    expect(raft.commits).toBe(commits);
+    expect(raft.applied.entries).toBe(entries);
     store.pass(100);
-    expect(raft.commits).toBeGreaterThan(commits);
+    expect(raft.applied.entries).toBeGreaterThan(entries);
     acked(store, attachment, 2);
     detach(store, attachment);
     pull(store, attach(store, { clientId: 'c' }).attachment, 1, 10);

@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest';
@@ -70,6 +70,27 @@ describe('DataDir', () => {
       utimesSync(lock, past, past);
       expect(codeOf(path)).toBe('none');
     }
+  });
+
+  it('leaves its lock untouched for minutes, but answers a process that cannot see it', () => {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    const path = fresh();
+    const [owner, lock] = [new DataDir(path), join(path, 'lock')];
+    writeFileSync(lock, 'of another container');
+    vi.advanceTimersByTime(2000);
+    const { mtimeMs } = statSync(lock);
+    vi.advanceTimersByTime(600_000);
+    expect(statSync(lock).mtimeMs).toBe(mtimeMs);
+    for (const waitMs of [11_000, 3_600_000]) {
+      expect(codeOf(path)).toBe('SHOAL_DATA_DIR_LOCKED');
+      vi.advanceTimersByTime(waitMs);
+    }
+    // The lock no longer has the owner's mark, so it stays as after a kill.
+    owner.close();
+    expect(codeOf(path)).toBe('SHOAL_DATA_DIR_LOCKED');
+    vi.advanceTimersByTime(11_000);
+    expect(codeOf(path)).toBe('none');
   });
 
   describe('with the lock of another container', () => {

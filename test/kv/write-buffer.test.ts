@@ -8,7 +8,10 @@ import { cases } from '../seed.js';
 type Change = readonly [key: Uint8Array, value: Uint8Array | null];
 
 const key = fc.uint8Array({ min: 97, max: 99, minLength: 1, maxLength: 3 });
-const changes = fc.array(fc.tuple(key, fc.option(fc.uint8Array({ maxLength: 2 }), { freq: 3 })), { maxLength: 30, size: 'max' });
+const changes = fc.array(fc.tuple(key, fc.option(fc.uint8Array({ maxLength: 2 }), { freq: 3 })), {
+  maxLength: 30,
+  size: 'max',
+});
 
 function apply(writer: KvWriter, all: readonly Change[]): void {
   for (const [key, value] of all) {
@@ -24,7 +27,9 @@ function engineWith(all: readonly Change[]): MemoryEngine {
 }
 
 it('a write buffer reads like an engine with its changes, also after an undo, a replay and a commit', () => {
-  const queries = fc.array(fc.tuple(key, key, fc.boolean(), fc.integer({ min: 1, max: 12 })), { minLength: 8 });
+  const queries = fc.array(fc.tuple(key, key, fc.boolean(), fc.integer({ min: 1, max: 12 })), {
+    minLength: 8,
+  });
   const property = fc.property(changes, changes, changes, queries, (stored, kept, undone, asked) => {
     const answersOf = (reader: KvReader) =>
       asked.map(([start, end, reverse, count]) => {

@@ -52,7 +52,10 @@ async function record(durability: string): Promise<DiskEvent[]> {
   const random = randomFor(`kills with ${durability}`);
   const trace = join(root, durability);
   const env = { LD_PRELOAD: join(root, 'recorder.so'), RECORDER_TRACE: trace, RECORDER_EVENTS: '' };
-  const broker = new Broker({ set: { 'threads.mqtt': 1, 'threads.apply': 1, 'storage.durability': durability }, env });
+  const broker = new Broker({
+    set: { 'threads.mqtt': 1, 'threads.apply': 1, 'storage.durability': durability },
+    env,
+  });
   try {
     for (let run = 1; run <= RUNS; run++) {
       env.RECORDER_EVENTS = `${run === RUNS ? -1 : 200 + random.below(200)}`;
@@ -92,7 +95,8 @@ async function numbersIn(path: string): Promise<number[]> {
   await new LmdbEngine({ path, durability: 'flush', mustExist: true }).close();
   const engine = new LmdbEngine({ path, durability: 'flush', isReadOnly: true });
   const numbers = new Set<number>();
-  const add = (message: Uint8Array) => numbers.add(Number(bufferOf(readMessage(new ByteReader(message), new Message()).payload).toString()));
+  const add = (message: Uint8Array) =>
+    numbers.add(Number(bufferOf(readMessage(new ByteReader(message), new Message()).payload).toString()));
   try {
     engine.writeUnflushed(applyJournal);
     const state = new StoredState(engine, CURRENT_LAYOUT);
@@ -110,7 +114,9 @@ async function* lossesOf(events: readonly DiskEvent[], count: number): AsyncGene
   const random = randomFor('power cuts');
   const moments = [...momentsOf(events).values()];
   const serving = events.flatMap(({ kind }, at) => (kind === 'puback' ? [at - 3, at - 2, at] : [])).slice(2);
-  const cuts = Array.from({ length: count }, (_, at) => random.pick(at % 2 === 0 ? serving : moments[(at >> 1) % moments.length]!));
+  const cuts = Array.from({ length: count }, (_, at) =>
+    random.pick(at % 2 === 0 ? serving : moments[(at >> 1) % moments.length]!),
+  );
   const [folder, path] = [new CachedFolder(), join(root, 'cut')];
   let acknowledged = 0;
   let next = 0;
@@ -130,33 +136,44 @@ async function expectNoLoss(events: readonly DiskEvent[], count: number): Promis
   for await (const lost of lossesOf(events, count)) expect(lost, 'acknowledged and lost').toBe(0);
 }
 
-describe.skipIf(lacksProc() || lacksProgram('cc'))('after a power cut', { timeout: HUNG_MS + cases(30_000) }, () => {
-  let events: DiskEvent[] = [];
+describe.skipIf(lacksProc() || lacksProgram('cc'))(
+  'after a power cut',
+  { timeout: HUNG_MS + cases(30_000) },
+  () => {
+    let events: DiskEvent[] = [];
 
-  beforeAll(async () => {
-    root = mkdtempSync(join(tmpdir(), 'shoal-power-'));
-    const source = new URL('power/recorder.c', import.meta.url).pathname;
-    execFileSync('cc', ['-shared', '-fPIC', '-o', join(root, 'recorder.so'), source]);
-    events = await record('flush');
-  });
-  afterAll(() => rmSync(root, { recursive: true }));
+    beforeAll(async () => {
+      root = mkdtempSync(join(tmpdir(), 'shoal-power-'));
+      const source = new URL('power/recorder.c', import.meta.url).pathname;
+      execFileSync('cc', ['-shared', '-fPIC', '-o', join(root, 'recorder.so'), source]);
+      events = await record('flush');
+    });
+    afterAll(() => rmSync(root, { recursive: true }));
 
-  it('the database opens with all that was acknowledged, also if the cut hits a commit or a replay', async () => {
-    expect([...momentsOf(events).keys()]).toEqual(
-      expect.arrayContaining(['serving: write redo.log', 'serving: write data.mdb', 'replaying: write data.mdb', 'replaying: unlink redo.log']),
-    );
-    await expectNoLoss(events, cases(100));
-  });
+    it('the database opens with all that was acknowledged, also if the cut hits a commit or a replay', async () => {
+      expect([...momentsOf(events).keys()]).toEqual(
+        expect.arrayContaining([
+          'serving: write redo.log',
+          'serving: write data.mdb',
+          'replaying: write data.mdb',
+          'replaying: unlink redo.log',
+        ]),
+      );
+      await expectNoLoss(events, cases(100));
+    });
 
-  it.each(['redo.log', 'data.mdb', 'folder'])('that check fails without the flushes of %s', async name => {
-    const first = events.findIndex(({ kind }) => kind === 'puback');
-    const rest = events.filter(({ kind, file }, at) => at < first || kind !== 'flush' || file !== name);
-    await expect(expectNoLoss(rest, 100)).rejects.toThrow(/acknowledged and lost|cut\/(redo\.log|data\.mdb): /);
-  });
+    it.each(['redo.log', 'data.mdb', 'folder'])('that check fails without the flushes of %s', async name => {
+      const first = events.findIndex(({ kind }) => kind === 'puback');
+      const rest = events.filter(({ kind, file }, at) => at < first || kind !== 'flush' || file !== name);
+      await expect(expectNoLoss(rest, 100)).rejects.toThrow(
+        /acknowledged and lost|cut\/(redo\.log|data\.mdb): /,
+      );
+    });
 
-  it('with durability async, the database opens and lacks only its newest messages', async () => {
-    let lost = 0;
-    for await (const count of lossesOf(await record('async'), cases(30))) lost += count;
-    expect(lost).toBeGreaterThan(0);
-  });
-});
+    it('with durability async, the database opens and lacks only its newest messages', async () => {
+      let lost = 0;
+      for await (const count of lossesOf(await record('async'), cases(30))) lost += count;
+      expect(lost).toBeGreaterThan(0);
+    });
+  },
+);

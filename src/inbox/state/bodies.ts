@@ -147,6 +147,11 @@ export function entryEncoder(reader: KvReader): (entry: Uint8Array) => Uint8Arra
   };
 }
 
+/** Returns true if an entry refers to a body that is not stored, which only damage can cause. */
+export function lacksBody(entry: Uint8Array, reader: KvReader): boolean {
+  return isReference(entry) && reader.get(keyOf(PART.MESSAGE, entry)) === undefined;
+}
+
 function keyOf(part: number, entry: Uint8Array): Uint8Array {
   return recordKey(KEY, RECORD.BODY, part).raw(referenceIn(entry)).view();
 }

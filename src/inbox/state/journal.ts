@@ -249,12 +249,7 @@ export class QueueJournal implements StoreJournal {
   writeTail(owner: QueueOwner, writer: KvWriter): void {
     const tail = this.tailOf(owner);
     if (tail === undefined) return;
-    const { keys } = this;
-    const { appended, firstSeq, removed } = tail;
-    for (const seq of removed ?? []) writer.remove(keys.seq(tail, DATA.QUEUED, seq));
-    for (const [at, value] of appended.entries())
-      if (value !== undefined) writer.put(keys.seq(tail, DATA.QUEUED, firstSeq + at), value);
-    for (const receipt of tail.receipts) writer.put(keys.receipt(tail, receipt), NO_BYTES);
+    tail.writeKeys(this.keys, writer);
     this.close(tail);
   }
 

@@ -1,5 +1,6 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
-import type { KvReader } from '../../kv/engine/engine.js';
+import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
 import { DATA, type InboxKeys, NUMBER_BYTES, type SessionAddress } from './keys.js';
 
@@ -130,6 +131,15 @@ export class Tail implements SessionAddress, QueueCounters {
     receipts[receipts.indexOf(receipt)] = receipts[receipts.length - 1]!;
     receipts.pop();
     return this.grow(-this.keyBytes);
+  }
+
+  /** Writes the changes to the keys of the queue. */
+  writeKeys(keys: InboxKeys, writer: KvWriter): void {
+    const { appended, firstSeq, removed } = this;
+    for (const seq of removed ?? []) writer.remove(keys.seq(this, DATA.QUEUED, seq));
+    for (const [at, value] of appended.entries())
+      if (value !== undefined) writer.put(keys.seq(this, DATA.QUEUED, firstSeq + at), value);
+    for (const receipt of this.receipts) writer.put(keys.receipt(this, receipt), NO_BYTES);
   }
 
   private grow(bytes: number): number {

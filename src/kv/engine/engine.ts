@@ -46,11 +46,20 @@ export interface EngineSnapshot extends KvReader, Closable {
   close(): void;
 }
 
+export interface FileSizes {
+  readonly fileBytes: number;
+  /** The part of the file that holds nothing, and can be used again. */
+  readonly unusedBytes: number;
+}
+
 export interface SnapshotEngine extends Engine {
   /** Takes a snapshot of all writes so far. A snapshot must be neither taken nor read inside a transaction. */
   snapshot(): EngineSnapshot;
   /** Returns how many more bytes can be stored. An engine that is limited only by memory omits this method. */
   freeBytes?(): number;
+  /** The total time of the waits for the disk that can also happen outside `write`. */
+  readonly waitedMs?: number;
+  fileSizes?(): FileSizes;
   /** Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_CORRUPT. */
   second?(): void;
 }

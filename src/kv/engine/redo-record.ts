@@ -66,6 +66,7 @@ export function readLog(file: Buffer, id: Uint8Array, commit: number): LogConten
   const records = current.filter(({ number }, at) => number <= at + missing);
   if (!file.subarray(-LOG_ID_BYTES).equals(id))
     return { records, damage: 'it is missing, cut short, or belongs to another database' };
-  if (all.some(record => record.commit > commit)) return { records, damage: 'it is newer than the data file' };
+  if (all.some(record => record.commit > commit))
+    return { records, damage: 'it is newer than the data file' };
   return { records, damage: missing > 0 ? `it lacks ${missing} of ${flushed} flushed records` : undefined };
 }

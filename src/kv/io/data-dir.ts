@@ -15,7 +15,15 @@ import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { PRIVATE_FOLDER, writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
-import { diskOf, isOnNetwork, keepReserve, nameOfDisk, releaseReserve, isOutOfSpace, syncDirectory } from './disk.js';
+import {
+  diskOf,
+  isOnNetwork,
+  isOutOfSpace,
+  keepReserve,
+  nameOfDisk,
+  releaseReserve,
+  syncDirectory,
+} from './disk.js';
 import { closeToOthers } from './permissions.js';
 
 /**
@@ -30,9 +38,12 @@ export const STORAGE_VERSION = 3;
  *
  * The lock is a file that names its owner. Node.js has no flock, so the owner counts as alive if a process with the
  * same boot id, PID namespace, PID and start time exists. Where that cannot be checked, as from another container, a
- * heartbeat decides: the owner touches the file every `HEARTBEAT_MS`, and counts as dead after `SILENCE_MS`. The file
- * is created atomically as a hard link. A stale file is renamed and then verified, so two processes that start together
- * cannot both win.
+ * heartbeat decides: the owner counts as dead once the file's time is `SILENCE_MS` old. Each change of that time writes to
+ * the disk, so the owner sets it `LEASE_MS` ahead. Another process asks for a heartbeat by setting it back to the present,
+ * which the owner notices within `HEARTBEAT_MS`.
+ *
+ * The file is created atomically as a hard link. A stale file is renamed and then verified, so two processes that start
+ * together cannot both win.
  *
  * A full disk would prevent even the lock, so the directory keeps some space in reserve (disk.ts).
  *
@@ -45,24 +56,9 @@ export class DataDir implements Closable {
   private readonly heartbeat: NodeJS.Timeout;
   private closed = false;
 
-  /**
-   * Opens the directory like the constructor, but first waits for a lock that only its heartbeat can prove stale, such
-   * as that of a killed container. The wait ends at the owner's next heartbeat, or after `SILENCE_MS` without one.
-   */
+  /** Opens the directory like the constructor, after {@link awaitHeartbeat}. */
   static async open(path: string, log: Log): Promise<DataDir> {
-    const lockPath = join(path, 'lock');
-    const owner = readOrNothing(lockPath);
-    if (owner !== undefined && checkableMark(owner) === undefined && hasHeartbeat(lockPath)) {
-      log.info(
-        { dataDir: path },
-        'waiting up to ten seconds to see whether the owner of the data directory still runs',
-      );
-      const beatMs = heartbeatMs(lockPath);
-      for (let waitedMs = 0; waitedMs <= SILENCE_MS; waitedMs += POLL_MS) {
-        if (heartbeatMs(lockPath) !== beatMs || !hasHeartbeat(lockPath)) break;
-        await sleep(POLL_MS);
-      }
-    }
+    await awaitHeartbeat(path, log);
     return new DataDir(path);
   }
 
@@ -138,12 +134,8 @@ export class DataDir implements Closable {
   }
 
   private touch(): void {
-    try {
-      const now = new Date();
-      utimesSync(this.lockPath, now, now);
-    } catch {
-      // The directory is gone or read-only, which the databases will report.
-    }
+    if (heartbeatMs(this.lockPath) < Date.now() + SILENCE_MS)
+      setHeartbeat(this.lockPath, Date.now() + LEASE_MS);
   }
 
   private unlock(): void {
@@ -158,7 +150,26 @@ export class DataDir implements Closable {
   }
 }
 
-/** Throws SHOAL_DATA_DIR_LOCKED if a running node uses the directory. It changes nothing in the directory. */
+/**
+ * Waits for a lock that only its heartbeat can prove stale, such as that of a killed container. The wait ends at the
+ * owner's next heartbeat, or after `SILENCE_MS` without one.
+ */
+export async function awaitHeartbeat(path: string, log?: Log): Promise<void> {
+  const lockPath = join(path, 'lock');
+  const owner = readOrNothing(lockPath);
+  if (owner === undefined || checkableMark(owner) !== undefined || !hasHeartbeat(lockPath)) return;
+  log?.info(
+    { dataDir: path },
+    'waiting up to ten seconds to see whether the owner of the data directory still runs',
+  );
+  const beatMs = heartbeatMs(lockPath);
+  for (let waitedMs = 0; waitedMs <= SILENCE_MS; waitedMs += POLL_MS) {
+    if (heartbeatMs(lockPath) !== beatMs || Date.now() - beatMs >= SILENCE_MS) break;
+    await sleep(POLL_MS);
+  }
+}
+
+/** Throws SHOAL_DATA_DIR_LOCKED if a running node uses the directory. It changes no file's contents. */
 export function assertUnlocked(path: string): void {
   const lockPath = join(path, 'lock');
   const owner = readOrNothing(lockPath);
@@ -204,6 +215,7 @@ function makeDirectory(path: string, mode: number): void {
 
 const HEARTBEAT_MS = 2000;
 const SILENCE_MS = 10_000;
+const LEASE_MS = 900_000;
 const POLL_MS = 100;
 const ATTEMPTS_MAX = 10;
 
@@ -270,7 +282,17 @@ function isAlive(owner: string, lockPath: string): boolean {
   return mark === undefined ? hasHeartbeat(lockPath) : startOf(mark.pid) === mark.startedAt;
 }
 
+function setHeartbeat(lockPath: string, atMs: number): void {
+  try {
+    utimesSync(lockPath, new Date(atMs), new Date(atMs));
+  } catch {
+    // The directory is gone or read-only, which the databases will report.
+  }
+}
+
+/** Returns whether the owner may be alive, and asks it for a new heartbeat if the last one lies ahead. */
 function hasHeartbeat(lockPath: string): boolean {
+  if (heartbeatMs(lockPath) > Date.now()) setHeartbeat(lockPath, Date.now());
   return Date.now() - heartbeatMs(lockPath) < SILENCE_MS;
 }
 

@@ -6,7 +6,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { PRIVATE_FILE, PRIVATE_FOLDER } from '../../base/io/private-file.js';
 import { crc32c } from '../engine/crc32c.js';
-import type { EngineSnapshot, EntryVisitor, KvWriter } from '../engine/engine.js';
+import type { EngineSnapshot, EntryVisitor, FileSizes, KvWriter } from '../engine/engine.js';
 import { freeBytesOf, syncDirectory } from './disk.js';
 import { checkLmdbFile } from './lmdb-check.js';
 
@@ -44,12 +44,13 @@ export class DataFile implements KvWriter {
   constructor(path: string, mustExist: boolean) {
     this.path = path;
     try {
-      mkdirSync(path, { recursive: true, mode: PRIVATE_FOLDER });
+      if (!mustExist) mkdirSync(path, { recursive: true, mode: PRIVATE_FOLDER });
     } catch (cause) {
       throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot make ${path}: ${String(cause)}`, { cause });
     }
     this.lastCommit = checkLmdbFile(join(path, DATA_FILE));
-    if (mustExist && this.lastCommit === 0) throw this.corrupt(`${DATA_FILE} is empty, and all that was stored is gone`);
+    if (mustExist && this.lastCommit === 0)
+      throw this.corrupt(`${DATA_FILE} is missing or empty, and all that was stored is gone`);
     this.db = openDatabase(path);
     process.on('exit', this.abort);
     if (this.lastCommit === 0) for (const folder of [path, dirname(path)]) syncDirectory(folder);
@@ -70,7 +71,13 @@ export class DataFile implements KvWriter {
     return this.verified(key, checksumOf(stored, length), stored.subarray(CRC_BYTES, length));
   }
 
-  scan(start: Uint8Array, end: Uint8Array, visit: EntryVisitor, reverse = false, options = this.readOptions()): void {
+  scan(
+    start: Uint8Array,
+    end: Uint8Array,
+    visit: EntryVisitor,
+    reverse = false,
+    options = this.readOptions(),
+  ): void {
     // In reverse lmdb takes the upper bound first and includes it; here the upper bound is never included.
     const range: RangeOptions = reverse
       ? { start: end, end: start, reverse, exclusiveStart: true, inclusiveEnd: true }
@@ -117,12 +124,15 @@ export class DataFile implements KvWriter {
     };
   }
 
-  /** Returns the size of a page, of all pages, and of those that hold nothing and can be used again. */
-  sizes(): { readonly pageBytes: number; readonly fileBytes: number; readonly unusedBytes: number } {
+  sizes(): FileSizes & { readonly pageBytes: number } {
     this.statistics ??= this.db.getStats() as Statistics;
     const { pageSize, lastPageNumber, free } = this.statistics;
     const unused = lastPageNumber + 1 - META_PAGES - pagesOf(this.statistics) - pagesOf(free);
-    return { pageBytes: pageSize, fileBytes: (lastPageNumber + 1) * pageSize, unusedBytes: unused * pageSize };
+    return {
+      pageBytes: pageSize,
+      fileBytes: (lastPageNumber + 1) * pageSize,
+      unusedBytes: unused * pageSize,
+    };
   }
 
   // -- Writing -------------------------------------------------------------------------------------------------

@@ -28,7 +28,8 @@ export function encodeFormat({ version, logId }: Format): Uint8Array {
 export function decodeFormat(record: Uint8Array | undefined, path: string): Format {
   if (record === undefined) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: it has no format record`);
   const reader = new ByteReader(copyOf(record));
-  if (reader.u32() !== MAGIC) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: another program wrote it`);
+  if (reader.u32() !== MAGIC)
+    throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: another program wrote it`);
   const version = reader.u32();
   if (version > FORMAT_WITH_LOG)
     throw new ShoalError(

@@ -3,6 +3,21 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { crc32c } from '../engine/crc32c.js';
 
+export interface Damage {
+  readonly what: string;
+  /** The key of the record that is lost. */
+  readonly key?: Uint8Array;
+  /** The intact keys between which an unknown number of records is lost. */
+  readonly gap?: { readonly after: Uint8Array | null; readonly before: Uint8Array | null };
+}
+
+export interface FileVisitor {
+  /** Receives each record that matches its checksum. */
+  record(key: Uint8Array, value: Uint8Array): void;
+  /** If this is given, the check reports damage instead of throwing, and goes on with whatever it can still reach. */
+  readonly damaged?: ((damage: Damage) => void) | undefined;
+}
+
 /**
  * Checks a whole LMDB data file before LMDB maps it, by reading every page that the last commit reaches. It follows
  * LMDB's format 2 (the structs MDB_page_header, MDB_meta and MDB_node in mdb.c), and verifies the following:
@@ -19,7 +34,7 @@ import { crc32c } from '../engine/crc32c.js';
  * @returns the id of the last commit, or 0 if there is no file or nothing was ever committed.
  * @throws SHOAL_STORAGE_CORRUPT
  */
-export function checkLmdbFile(path: string): number {
+export function checkLmdbFile(path: string, visitor?: FileVisitor): number {
   let fd: number;
   try {
     fd = openSync(path, 'r');
@@ -31,7 +46,11 @@ export function checkLmdbFile(path: string): number {
   }
   try {
     const bytes = fstatSync(fd).size;
-    return bytes === 0 ? 0 : new FileWalk(path, fd, bytes).run();
+    return bytes === 0 ? 0 : new FileWalk(fd, bytes, visitor).run();
+  } catch (error) {
+    throw error instanceof Unreadable
+      ? new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${error.message}`)
+      : error;
   } finally {
     closeSync(fd);
   }
@@ -70,8 +89,13 @@ interface Meta {
   readonly main: Tree;
 }
 
+class Unreadable extends Error {}
+
 class FileWalk {
-  private readonly path: string;
+  private readonly visitor: FileVisitor | undefined;
+  /** The reason why records after `lastKey` were skipped, until the next intact one is found. */
+  private gapReason: string | undefined;
+  private readonly doubts = new Set<string>();
   private readonly fd: number;
   private readonly fileBytes: number;
   private pageBytes = 4096;
@@ -84,23 +108,31 @@ class FileWalk {
   private lastKey: Buffer | null = null;
   private floor: Buffer | null = null;
 
-  constructor(path: string, fd: number, fileBytes: number) {
-    this.path = path;
+  constructor(fd: number, fileBytes: number, visitor: FileVisitor | undefined) {
+    this.visitor = visitor;
     this.fd = fd;
     this.fileBytes = fileBytes;
   }
 
+  /** Returns the commit that was read. */
   run(): number {
+    this.skipIfUnreadable(() => this.walk());
+    this.endGap(null);
+    return this.txnId;
+  }
+
+  private walk(): void {
     const first = this.meta(0, 0);
     this.pageBytes = first.pageBytes;
     const second = this.meta(1, first.pageBytes);
-    if (second.pageBytes !== first.pageBytes) this.fail('its headers disagree about the page size');
+    if (second.pageBytes !== first.pageBytes) this.doubt('its headers disagree about the page size');
     // In a new file both ids are 0. Afterwards, even and odd transactions alternate between the two meta pages.
     const fresh = first.txnId === 0 && second.txnId === 0;
     const neighbours = Math.abs(first.txnId - second.txnId) === 1;
     if (!fresh && !(neighbours && first.txnId % 2 === 0 && second.txnId % 2 === 1))
-      this.fail('its headers are not of neighbouring commits');
+      this.doubt('its headers are not of neighbouring commits');
     const meta = first.txnId >= second.txnId ? first : second;
+    if (this.visitor?.damaged) return this.salvage(meta, meta === first ? second : first);
     this.lastPage = meta.lastPage;
     this.txnId = meta.txnId;
     // The file may end before the last page, because a page that is freed in the transaction that allocated it is never
@@ -108,11 +140,61 @@ class FileWalk {
     this.seen = new Uint8Array(Math.floor(meta.lastPage / 8) + 1);
     this.tree(meta.free, false);
     this.tree(meta.main, true);
-    return meta.txnId;
+  }
+
+  /** Reads the last commit, or the one before it if far more of that can be reached, as after damage to a root. */
+  private salvage(last: Meta, previous: Meta): void {
+    const found = this.countReadable(last);
+    const isLost = 2 * found <= last.main.entries && 2 * found < this.countReadable(previous);
+    if (isLost) this.doubt('its last commit is lost, so the one before it is read');
+    this.readRecords(isLost ? previous : last);
+  }
+
+  private countReadable(meta: Meta): number {
+    let count = 0;
+    const walk = new FileWalk(this.fd, this.fileBytes, { record: () => count++, damaged: () => undefined });
+    walk.pageBytes = this.pageBytes;
+    walk.readRecords(meta);
+    return count;
+  }
+
+  private readRecords({ txnId, main }: Meta): void {
+    this.txnId = txnId;
+    this.lastPage = Math.floor(this.fileBytes / this.pageBytes);
+    this.seen = new Uint8Array(Math.floor(this.lastPage / 8) + 1);
+    this.skipIfUnreadable(() => this.tree(main, true));
   }
 
   private fail(what: string): never {
-    throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: ${what}`);
+    throw new Unreadable(what);
+  }
+
+  /** Reports damage behind which a salvage can read on, because each record has its own checksum. */
+  private doubt(what: string): void {
+    if (this.visitor?.damaged === undefined) this.fail(what);
+    if (!this.doubts.has(what)) this.visitor.damaged({ what });
+    this.doubts.add(what);
+  }
+
+  private skipIfUnreadable(read: () => void): void {
+    try {
+      read();
+    } catch (error) {
+      this.skip(error);
+    }
+  }
+
+  /** Notes that a salvage leaves out a part of the file, also one that the disk cannot read. Otherwise it throws. */
+  private skip(error: unknown): void {
+    const isDamage = error instanceof Unreadable || (error as NodeJS.ErrnoException).code === 'EIO';
+    if (!isDamage || this.visitor?.damaged === undefined) throw error;
+    this.gapReason ??= (error as Error).message;
+  }
+
+  private endGap(before: Buffer | null): void {
+    if (this.gapReason === undefined) return;
+    this.visitor?.damaged?.({ what: this.gapReason, gap: { after: this.lastKey, before } });
+    this.gapReason = undefined;
   }
 
   private read(at: number, bytes: number): Buffer {
@@ -128,21 +210,21 @@ class FileWalk {
 
   private meta(index: number, at: number): Meta {
     const page = this.read(at, META_BYTES);
-    if ((page.readUInt16LE(18) & P_META) === 0) this.fail('it has no header');
-    if (page.readUInt32LE(META_AT) !== MAGIC) this.fail('it has no header');
+    if ((page.readUInt16LE(18) & P_META) === 0) this.doubt('it has no header');
+    if (page.readUInt32LE(META_AT) !== MAGIC) this.doubt('it has no header');
     if ((page.readUInt32LE(META_AT + 4) & 0xffff) !== VERSION)
-      this.fail('its header is of an unknown version');
-    if (Number(page.readBigUInt64LE(0)) !== index) this.fail('a header is out of its place');
+      this.doubt('its header is of an unknown version');
+    if (Number(page.readBigUInt64LE(0)) !== index) this.doubt('a header is out of its place');
     const pageBytes = page.readUInt32LE(META_DBS_AT);
-    if (pageBytes < 512 || pageBytes > 65_536 || (pageBytes & (pageBytes - 1)) !== 0)
-      this.fail('its page size is absurd');
+    const isPageSize = pageBytes >= 512 && pageBytes <= 65_536 && (pageBytes & (pageBytes - 1)) === 0;
+    if (!isPageSize) this.doubt('its page size is absurd');
     const lastPageAt = META_DBS_AT + 2 * DB_BYTES;
     const lastPage = page.readBigUInt64LE(lastPageAt);
     const txnId = page.readBigUInt64LE(lastPageAt + 8);
     if (lastPage > BigInt(this.fileBytes) || txnId > BigInt(Number.MAX_SAFE_INTEGER))
-      this.fail('its header is absurd');
+      this.doubt('its header is absurd');
     return {
-      pageBytes,
+      pageBytes: isPageSize ? pageBytes : this.pageBytes,
       lastPage: Number(lastPage),
       txnId: Number(txnId),
       free: readTree(page, META_DBS_AT),
@@ -157,10 +239,10 @@ class FileWalk {
     this.floor = null;
     this.treeDepth = tree.depth;
     if (tree.root !== NO_PAGE) this.page(tree.root, 1);
-    else if (tree.entries !== 0n) this.fail('a tree has entries and no root');
+    else if (tree.entries !== 0n) this.doubt('a tree has entries and no root');
     const { branch, leaf, overflow, entries } = this.counts;
-    if (branch !== tree.branchPages || leaf !== tree.leafPages) this.fail('pages are missing');
-    if (overflow !== tree.overflowPages || entries !== tree.entries) this.fail('entries are missing');
+    if (branch !== tree.branchPages || leaf !== tree.leafPages) this.doubt('pages are missing');
+    if (overflow !== tree.overflowPages || entries !== tree.entries) this.doubt('entries are missing');
   }
 
   private claim(number: bigint, pages: number): number {
@@ -175,37 +257,42 @@ class FileWalk {
   }
 
   private page(number: bigint, depth: number): void {
-    if (depth > this.treeDepth) this.fail('a tree is deeper than it says');
+    if (depth > this.treeDepth) this.doubt('a tree is deeper than it says');
     const first = this.claim(number, 1);
     const page = this.read(first * this.pageBytes, this.pageBytes);
-    if (page.readBigUInt64LE(0) !== number) this.fail('a page is not the one it should be');
-    if (page.readBigUInt64LE(8) > BigInt(this.txnId)) this.fail('a page is younger than the last commit');
+    if (page.readBigUInt64LE(0) !== number) this.doubt('a page is not the one it should be');
+    if (page.readBigUInt64LE(8) > BigInt(this.txnId)) this.doubt('a page is younger than the last commit');
     const flags = page.readUInt16LE(18);
-    const leaf = depth === this.treeDepth;
-    if (flags !== (leaf ? P_LEAF : P_BRANCH)) this.fail('a page is of the wrong kind');
+    const isLowest = depth === this.treeDepth;
+    const leaf = flags === P_LEAF || (flags !== P_BRANCH && isLowest);
+    if (flags !== (isLowest ? P_LEAF : P_BRANCH)) this.doubt('a page is of the wrong kind');
     const lower = page.readUInt16LE(20);
     const upper = page.readUInt16LE(22);
-    const count = lower >> 1;
     const nodesEnd = this.pageBytes - PAGE_HEADER_BYTES;
-    if (lower % 2 !== 0 || lower > upper || upper > nodesEnd || count === 0)
-      this.fail('a page has absurd bounds');
+    const count = Math.min(lower, nodesEnd) >> 1;
+    if (count === 0) this.fail('a page is empty');
+    if (lower % 2 !== 0 || lower > upper || upper > nodesEnd) this.doubt('a page has absurd bounds');
     if (leaf) {
       this.counts.leaf++;
       this.counts.entries += BigInt(count);
     } else this.counts.branch++;
     for (let i = 0; i < count; i++) {
       const at = page.readUInt16LE(PAGE_HEADER_BYTES + i * 2);
-      if (at < upper || at + NODE_HEADER_BYTES > nodesEnd) this.fail('a node lies outside its page');
-      const node = PAGE_HEADER_BYTES + at;
-      if (leaf) this.leafNode(page, node);
-      else this.branchNode(page, node, i, depth);
+      try {
+        if (at + NODE_HEADER_BYTES > nodesEnd) this.fail('a node lies outside its page');
+        if (at < upper) this.doubt('a node lies outside its page');
+        if (leaf) this.leafNode(page, PAGE_HEADER_BYTES + at);
+        else this.branchNode(page, PAGE_HEADER_BYTES + at, i, depth);
+      } catch (error) {
+        this.skip(error);
+      }
     }
   }
 
   private branchNode(page: Buffer, node: number, index: number, depth: number): void {
     const child = BigInt(page.readUInt32LE(node)) | (BigInt(page.readUInt16LE(node + 4)) << 32n);
     const keyBytes = page.readUInt16LE(node + 6);
-    if (node + NODE_HEADER_BYTES + keyBytes > this.pageBytes) this.fail('a key lies outside its page');
+    if (node + NODE_HEADER_BYTES + keyBytes > this.pageBytes) this.doubt('a key lies outside its page');
     if (index === 0) {
       // The first key of a branch page is implicit, and stands for the smallest key of its subtree.
       this.page(child, depth + 1);
@@ -213,7 +300,7 @@ class FileWalk {
     }
     const separator = page.subarray(node + NODE_HEADER_BYTES, node + NODE_HEADER_BYTES + keyBytes);
     if (this.lastKey !== null && this.compare(this.lastKey, separator) >= 0)
-      this.fail('keys are out of order');
+      this.doubt('keys are out of order');
     // From here on every key must be at least the separator, which its leaf checks against `floor`.
     this.floor = separator;
     this.page(child, depth + 1);
@@ -237,21 +324,21 @@ class FileWalk {
     if (keyBytes === 0 || dataAt + inPage > this.pageBytes) this.fail('a node lies outside its page');
     if (!this.checksums && keyBytes !== 8) this.fail('the free list has an absurd key');
     const key = page.subarray(node + NODE_HEADER_BYTES, dataAt);
-    if (this.lastKey !== null && this.compare(this.lastKey, key) >= 0) this.fail('keys are out of order');
-    if (this.floor !== null && this.compare(key, this.floor) < 0) this.fail('keys are out of order');
-    this.floor = null;
-    this.lastKey = key;
     const data =
       flags === F_BIGDATA
         ? this.overflow(page, dataAt, dataBytes)
         : page.subarray(dataAt, dataAt + dataBytes);
-    if (!this.checksums) {
-      this.freePages(data);
-      return;
+    if (this.checksums && !isIntact(key, data)) {
+      const what = 'a record fails its checksum';
+      return this.visitor?.damaged ? this.visitor.damaged({ what, key }) : this.fail(what);
     }
-    if (data.length < CRC_BYTES) this.fail('a record is cut short');
-    if (crc32c(data, CRC_BYTES, data.length, crc32c(key, 0, keyBytes)) !== data.readUInt32LE(0))
-      this.fail('a record fails its checksum');
+    this.endGap(key);
+    if (this.lastKey !== null && this.compare(this.lastKey, key) >= 0) this.doubt('keys are out of order');
+    if (this.floor !== null && this.compare(key, this.floor) < 0) this.doubt('keys are out of order');
+    this.floor = null;
+    this.lastKey = key;
+    if (this.checksums) this.visitor?.record(key, data.subarray(CRC_BYTES));
+    else this.freePages(data);
   }
 
   /**
@@ -294,6 +381,13 @@ class FileWalk {
     this.counts.overflow += BigInt(pages);
     return run.subarray(PAGE_HEADER_BYTES);
   }
+}
+
+function isIntact(key: Buffer, data: Buffer): boolean {
+  return (
+    data.length >= CRC_BYTES &&
+    crc32c(data, CRC_BYTES, data.length, crc32c(key, 0, key.length)) === data.readUInt32LE(0)
+  );
 }
 
 function readTree(page: Buffer, at: number): Tree {

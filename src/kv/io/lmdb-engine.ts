@@ -1,10 +1,12 @@
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
 import { assert } from '../../base/assert.js';
 import { isStorageFull, ShoalError } from '../../base/errors.js';
 import {
   type EngineSnapshot,
   type EntryVisitor,
+  type FileSizes,
   KEY_BYTES_MAX,
   KEY_FIRST_BYTE_MIN,
   type KvWriter,
@@ -13,7 +15,14 @@ import {
 import { CHANGE_HEAD_BYTES, WriteBuffer } from '../engine/write-buffer.js';
 import { DataFile } from './data-file.js';
 import { freeBytesOf } from './disk.js';
-import { decodeFormat, encodeFormat, FORMAT, FORMAT_WITH_JOURNAL, type Format, KEY_FORMAT } from './format.js';
+import {
+  decodeFormat,
+  encodeFormat,
+  FORMAT,
+  FORMAT_WITH_JOURNAL,
+  type Format,
+  KEY_FORMAT,
+} from './format.js';
 import { LongKeys } from './long-keys.js';
 import { LOG_FILE, RedoLog, readLogIn } from './redo-log.js';
 
@@ -62,6 +71,7 @@ const COMMIT_PAGES = 32;
  * Keys below KEY_FIRST_BYTE_MIN belong to format.ts, data-file.ts and long-keys.ts.
  */
 export class LmdbEngine implements SnapshotEngine, KvWriter {
+  waitedMs = 0;
   private readonly options: LmdbOptions;
   private readonly file: DataFile;
   private readonly buffer: WriteBuffer;
@@ -114,7 +124,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private replay(logId: Uint8Array): number {
     const { path } = this.options;
     const { records, damage } = readLogIn(path, logId, this.file.lastCommit);
-    if (damage !== undefined) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${join(path, LOG_FILE)}: ${damage}`);
+    if (damage !== undefined)
+      throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${join(path, LOG_FILE)}: ${damage}`);
     for (const { changes } of records) this.buffer.replay(changes);
     this.loggedBytes = this.buffer.bytes;
     return records.at(-1)?.end ?? 0;
@@ -198,7 +209,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     const { log } = this;
     if (this.logPauseSeconds > 0) this.logPauseSeconds--;
     if (log === undefined || this.isBroken) return;
-    this.attempt(() => log.flush());
+    if (log.flushed < log.number) this.attempt(() => this.timed(() => log.flush()));
     const isDue = this.loggedBytes > 0 && ++this.uncommittedSeconds >= COMMIT_SECONDS;
     const isShort = !log.takesRecords || freeBytesOf(this.options.path) < DISK_BYTES_MIN;
     if (isShort || (isDue && !this.attempt(() => this.commit()))) this.endLog();
@@ -207,6 +218,10 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   /** Returns the disk's free space plus the size of the file's reusable pages. */
   freeBytes(): number {
     return freeBytesOf(this.options.path) + this.file.sizes().unusedBytes;
+  }
+
+  fileSizes(): FileSizes {
+    return this.file.sizes();
   }
 
   /** A snapshot has its own copy of the buffer, so it needs no commit and also works on a full disk. */
@@ -260,10 +275,17 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 
   private commit(): void {
-    this.transaction().commit();
+    const file = this.transaction();
+    this.timed(() => file.commit());
     this.buffer.truncate(0);
     this.loggedBytes = this.uncommittedSeconds = 0;
     this.log?.restart(this.file.lastCommit);
+  }
+
+  private timed(wait: () => void): void {
+    const startedMs = performance.now();
+    wait();
+    this.waitedMs += performance.now() - startedMs;
   }
 
   private commitFormat(format: Format): void {
@@ -278,7 +300,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     const log = RedoLog.create(path, LOG_BYTES);
     this.log = log;
     if (log === undefined) return;
-    if (!this.attempt(() => this.commitFormat({ version: this.format.version, logId: log.id }))) this.deleteLog();
+    if (!this.attempt(() => this.commitFormat({ version: this.format.version, logId: log.id })))
+      this.deleteLog();
   }
 
   /** Commits the buffer and deletes the log. If even the log's own space is not enough for that, both stay. */

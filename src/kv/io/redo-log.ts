@@ -1,10 +1,27 @@
 import { randomBytes } from 'node:crypto';
-import { closeSync, existsSync, fdatasyncSync, fstatSync, ftruncateSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  fdatasyncSync,
+  fstatSync,
+  ftruncateSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
-import { encodeRecord, LOG_ID_BYTES, type LogContents, RECORD_HEAD_BYTES, type RecordHead, readLog } from '../engine/redo-record.js';
+import {
+  encodeRecord,
+  LOG_ID_BYTES,
+  type LogContents,
+  RECORD_HEAD_BYTES,
+  type RecordHead,
+  readLog,
+} from '../engine/redo-record.js';
 import { isOutOfSpace, syncDirectory } from './disk.js';
 
 export const LOG_FILE = 'redo.log';
@@ -141,7 +158,9 @@ export class RedoLog implements RecordHead {
 
   private failure(cause: unknown): ShoalError {
     if (cause instanceof ShoalError) return cause;
-    return new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: a write failed: ${String(cause)}`, { cause });
+    return new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: a write failed: ${String(cause)}`, {
+      cause,
+    });
   }
 
   close(): void {

@@ -183,11 +183,7 @@ export class RaftStore implements ReplicaHost {
 
   /** True if the store must write although no replica may have work. */
   private get isWriteDue(): boolean {
-    return (
-      this.history.isDue ||
-      !this.table.garbage.isEmpty ||
-      this.parts.journal?.hasWork === true
-    );
+    return this.history.isDue || !this.table.garbage.isEmpty || this.parts.journal?.hasWork === true;
   }
 
   /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */
@@ -508,7 +504,8 @@ export class RaftStore implements ReplicaHost {
     }
     this.isCommitting = false;
     this.isWritten = true;
-    if (this.table.hasChanges || active.some((one, at) => one.isDestroyed || one.descriptor !== before[at])) return false;
+    if (this.table.hasChanges || active.some((one, at) => one.isDestroyed || one.descriptor !== before[at]))
+      return false;
     this.settleBatch();
     return true;
   }

@@ -10,10 +10,12 @@ const NO_QUORUM =
 /** Tracks whether this node can read and write the replicated storage, as reported by one store thread. */
 export class QuorumWatch implements Closable {
   private readonly log: Log;
+  private readonly isClustered: boolean;
   private hasQuorum = true;
   private startTimer: NodeJS.Timeout | undefined;
 
-  constructor(log: Log) {
+  constructor(log: Log, isClustered: boolean) {
+    this.isClustered = isClustered;
     this.log = log;
   }
 
@@ -28,7 +30,8 @@ export class QuorumWatch implements Closable {
     const { onReport } = store;
     return new Promise(resolve => {
       this.startTimer = setTimeout(() => {
-        this.setQuorum(false);
+        // A lone node waits for nobody, and is only slow to open its files.
+        if (this.isClustered) this.setQuorum(false);
         resolve();
       }, STORED_MS_MAX);
       store.onReport = report => {

@@ -7,10 +7,10 @@ import type { Closable } from '../../base/scope.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import { applyJournal } from '../../inbox/state/journal.js';
 import { notesIn } from '../../inbox/state/publisher-dedup.js';
-import { assertUnlocked, versionOf } from '../../kv/io/data-dir.js';
+import { assertUnlocked, awaitHeartbeat, versionOf } from '../../kv/io/data-dir.js';
 import { DATA_FILE } from '../../kv/io/data-file.js';
-import { LOG_FILE } from '../../kv/io/redo-log.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
+import { LOG_FILE } from '../../kv/io/redo-log.js';
 import { SERVICE } from '../../kv/keys.js';
 import { FileJournal } from '../../records/io/journal.js';
 import type { Journal } from '../../records/records.js';
@@ -19,12 +19,12 @@ import { Notes } from '../../store/transfer/notes.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { GROUPS } from '../modules.js';
 import { extraStoresIn, storeFolder } from '../store-folders.js';
-import { RANGES } from '../threads/open-engine.js';
+import { CREATED_MARKER, RANGES } from '../threads/open-engine.js';
 import { assertComplete, newestRanges, type StoredRange } from './stored-ranges.js';
 import { V2_LAYOUT, V2_STORE_DIR, V2Store } from './v2-store.js';
 
 /** The data of one store group: for each service, its parts in key order. */
-type GroupState = Readonly<Record<Service, readonly StoredState[]>>;
+export type GroupState = Readonly<Record<Service, readonly StoredState[]>>;
 type Service = (typeof SERVICE)[keyof typeof SERVICE];
 
 /**
@@ -52,6 +52,7 @@ export class StoppedNodeDirs implements Closable {
 
   private async load(dataDirs: readonly string[]): Promise<void> {
     const where = dataDirs.join(', ');
+    await Promise.all(dataDirs.map(dataDir => awaitHeartbeat(dataDir)));
     const v2Dir = dataDirs.filter(isV2).at(0);
     if (v2Dir !== undefined && dataDirs.length > 1)
       throw unusable(`${v2Dir} is of release 0.1, whose nodes share no data`, 'Import it by itself.');
@@ -84,17 +85,8 @@ export class StoppedNodeDirs implements Closable {
   }
 
   /** Yields retained messages, sessions and map entries. A record's body is valid until the next record. */
-  *records(): Generator<StateRecord> {
-    for (const service of SERVICES)
-      for (const state of this.groups.flatMap(group => group[service])) yield* recordsOf(state, service);
-    const writer = new ByteWriter(1024);
-    for (const state of this.groups.flatMap(group => group[SERVICE.MAP]))
-      for (const { key, value } of state.entriesOfMap())
-        yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(value).view() };
-    for (const { initial } of this.journals)
-      for (const [key, { text, isLocal }] of initial)
-        if (isLocal)
-          yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(Buffer.from(text)).view() };
+  records(): Generator<StateRecord> {
+    return recordsIn(this.groups, this.journals);
   }
 
   async close(): Promise<void> {
@@ -103,6 +95,30 @@ export class StoppedNodeDirs implements Closable {
 }
 
 const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
+
+export function* recordsIn(
+  groups: readonly GroupState[],
+  journals: readonly Journal[],
+): Generator<StateRecord> {
+  for (const service of SERVICES)
+    for (const state of groups.flatMap(group => group[service])) yield* recordsOf(state, service);
+  const writer = new ByteWriter(1024);
+  for (const state of groups.flatMap(group => group[SERVICE.MAP]))
+    for (const { key, value } of state.entriesOfMap())
+      yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(value).view() };
+  for (const { initial } of journals)
+    for (const [key, { text, isLocal }] of initial)
+      if (isLocal)
+        yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(Buffer.from(text)).view() };
+}
+
+/** Returns the databases of each store group, also those whose files are lost. Throws if the node runs, or has none. */
+export async function databasesOfStopped(dataDir: string): Promise<string[][]> {
+  await awaitHeartbeat(dataDir);
+  if (isV2(dataDir))
+    throw unusable(`${dataDir} is of release 0.1`, 'Start a node on it once, which migrates it.');
+  return databasesByGroup([dataDir]);
+}
 
 function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {
   // A crash leaves a queue journal. It is applied in a transaction that `close` aborts.
@@ -156,8 +172,8 @@ function databasesByGroup(dataDirs: readonly string[]): string[][] {
 /** Returns the databases of a group's first store, and of its extra ones. */
 function databasesIn(folder: string): string[] {
   return [folder, ...extraStoresIn(folder).map(number => storeFolder(folder, number))]
-    .map(store => join(store, RANGES))
-    .filter(isDatabase);
+    .filter(store => existsSync(join(store, CREATED_MARKER)) || isDatabase(join(store, RANGES)))
+    .map(store => join(store, RANGES));
 }
 
 function namesIn(folder: string): string[] {

@@ -76,7 +76,9 @@ export class OfflineStore {
     scope.own(new DataDir(node.dataDir));
     try {
       const mustExist = existsSync(join(node.dataDir, CREATED_MARKER));
-      const engine = scope.own(new LmdbEngine({ path: join(node.dataDir, RANGES), durability: 'flush', mustExist }));
+      const engine = scope.own(
+        new LmdbEngine({ path: join(node.dataDir, RANGES), durability: 'flush', mustExist }),
+      );
       const retain = { messagesMax: limits.retainedMessagesMax, bytesMax: limits.retainedBytesMax };
       this.ranges = new StoreRanges({
         engine,

@@ -15,8 +15,9 @@ import type { Closable } from '../../base/scope.js';
 const CHECK_MS = 1000;
 /** The file is rewritten when the wall clock's offset changes by this much, through a step or through drift. */
 const CHANGE_MS = 1000;
-/** The file is rewritten at least this often. */
+/** The file is rewritten at least this often, while the node stores anything and while it is idle. */
 const WRITE_MS = 60_000;
+const IDLE_WRITE_MS = 3_600_000;
 /** A step to the cluster's time is logged if it is at least this large. */
 const STEP_MS = 2000;
 
@@ -45,6 +46,9 @@ export class PersistentClock implements Closable {
   private readonly time: CommonTime;
   private readonly timer: NodeJS.Timeout;
   private saved: SavedClock;
+  private savedWrites = 0;
+  /** Counts the node's writes. Without new ones, no stored time is newer than the file. */
+  writes: () => number = () => 0;
 
   /** The caller must hold the lock of the data directory. Without a directory nothing is saved. */
   constructor(dataDir: string | undefined, log: Log, readings = MACHINE) {
@@ -85,7 +89,9 @@ export class PersistentClock implements Closable {
   saveIfChanged(): void {
     const { aheadMs, nowMs } = this.sample();
     const isSame = Math.abs(aheadMs - this.saved.aheadMs) < CHANGE_MS;
-    if (isSame && nowMs - this.saved.nowMs < WRITE_MS) return;
+    const writes = this.writes();
+    if (isSame && nowMs - this.saved.nowMs < (writes === this.savedWrites ? IDLE_WRITE_MS : WRITE_MS)) return;
+    this.savedWrites = writes;
     this.saved = { aheadMs, nowMs };
     this.write();
   }

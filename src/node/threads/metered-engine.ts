@@ -6,6 +6,8 @@ import {
   type CounterBlock,
   FLUSH_SECONDS,
   STORE_FAILURES,
+  STORE_FILE_BYTES,
+  STORE_UNUSED_BYTES,
 } from '../../base/metrics.js';
 import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../../kv/engine/engine.js';
 
@@ -59,8 +61,10 @@ export class MeteredEngine implements SnapshotEngine {
   }
 
   writeUnflushed(work: (writer: KvWriter) => void): void {
+    const { waitedMs = 0 } = this.engine;
     try {
       this.engine.writeUnflushed(work);
+      this.observeWaitSince(waitedMs);
     } catch (error) {
       if (isStorageFull(error)) this.counters.values[STORE_FAILURES]! += 1;
       throw error;
@@ -68,7 +72,18 @@ export class MeteredEngine implements SnapshotEngine {
   }
 
   second(): void {
-    this.engine.second?.();
+    const { engine, counters } = this;
+    const { waitedMs = 0 } = engine;
+    engine.second?.();
+    this.observeWaitSince(waitedMs);
+    const sizes = engine.fileSizes?.();
+    counters.values[STORE_FILE_BYTES] = sizes?.fileBytes ?? 0;
+    counters.values[STORE_UNUSED_BYTES] = sizes?.unusedBytes ?? 0;
+  }
+
+  private observeWaitSince(beforeMs: number): void {
+    const { waitedMs = 0 } = this.engine;
+    if (waitedMs > beforeMs) this.counters.observe(FLUSH_SECONDS, (waitedMs - beforeMs) / 1000);
   }
 
   snapshot(): EngineSnapshot {

@@ -16,6 +16,10 @@ export interface Readings {
   /** The messages that full queues have dropped since the start. */
   readonly queueDrops: number;
   readonly certificates: readonly CertificateReading[];
+  /** The clients that were refused at a limit of connections since the start. */
+  readonly refusals: number;
+  /** The connections that the limit of open files allows, if it is the lower limit. */
+  readonly connectionsFitting?: number | undefined;
 }
 
 export interface DiskReading {
@@ -61,6 +65,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   'full-queues': 60_000,
   certificate: 0,
   backlogs: 10_000,
+  connections: 60_000,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -88,6 +93,7 @@ export class Alarms {
   private readonly env: Env;
   private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
   private queueDrops = 0;
+  private refusals = 0;
   /** The highest memory pressure that the log has named since the alarm was raised. */
   private loggedPressure = 0;
   private fullQueues: readonly FullQueue[] = [];
@@ -120,7 +126,16 @@ export class Alarms {
       .slice(0, FULL_QUEUES_NAMED_MAX);
   }
 
-  update({ disk, memory, memoryPressure, hasQuorum, queueDrops, certificates }: Readings): void {
+  update({
+    disk,
+    memory,
+    memoryPressure,
+    hasQuorum,
+    queueDrops,
+    certificates,
+    refusals,
+    connectionsFitting,
+  }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
     this.setMemory(memory, memoryPressure);
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
@@ -128,7 +143,9 @@ export class Alarms {
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
+    this.set('connections', refusals > this.refusals ? refusalsProblem(connectionsFitting) : undefined);
     this.queueDrops = queueDrops;
+    this.refusals = refusals;
   }
 
   private setMemory(readings: readonly MemoryReading[], pressure: number): void {
@@ -165,6 +182,17 @@ function diskProblem({ dataDir, freeBytes, totalBytes, isFull }: DiskReading): P
   return {
     what: `The disk of ${dataDir} has ${inMib(freeBytes)} of ${inMib(totalBytes)} left${effect}.`,
     remedy: 'Enlarge the disk or free space on it, end unused sessions, or delete retained messages.',
+  };
+}
+
+function refusalsProblem(connectionsFitting: number | undefined): Problem {
+  const what = 'Clients were refused at a limit of connections within the last minute.';
+  if (connectionsFitting === undefined)
+    return { what, remedy: "Raise limits.connectionsMax or the listener's connectionsMax, or add nodes." };
+  return {
+    what: `${what} The limit of open files allows ${connectionsFitting} connections.`,
+    remedy:
+      "Raise the limit of open files (ulimit -n, LimitNOFILE=) or the listener's connectionsMax, or add nodes.",
   };
 }
 

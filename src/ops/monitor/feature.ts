@@ -28,7 +28,7 @@ import { type Answers, NOTHING, objectOf, question } from '../../control/nodes.j
 import { bridgesFeature } from '../bridges/feature.js';
 import { tenantsFeature } from '../tenants/feature.js';
 import { isWindow, type Series, windowOf } from './history.js';
-import { alarmFindings, mergeHistory, mergeStats } from './merge.js';
+import { alarmFindings, compactionFindings, mergeHistory, mergeStats } from './merge.js';
 import { FIGURE_NAMES } from './meter.js';
 import type { NodeState, NodeStats, StatsSource } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
@@ -95,7 +95,10 @@ export const monitorFeature = feature({
   name: 'monitor',
   start: context => new ClusterStats(context),
   routes: async stats => (await import('./routes.js')).monitorRoutes(stats),
-  findings: async stats => alarmFindings(await stats.states()),
+  findings: async stats => {
+    const states = await stats.states();
+    return [...alarmFindings(states), ...compactionFindings(states)];
+  },
 });
 
 /** Reports this node's figures, also under EMQX's names, and collects those of the other nodes. */

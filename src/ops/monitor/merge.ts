@@ -3,7 +3,6 @@ import type { Answers } from '../../control/nodes.js';
 import type { HistoryWindow, Series } from './history.js';
 import { eachFigure, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
-import { isQueueAlarm } from './queue-alarms.js';
 import type { HistoryReport, StatsReport } from './reports.js';
 
 const sum = (values: readonly number[]) => rounded(values.reduce((total, value) => total + value, 0));
@@ -52,14 +51,38 @@ export function mergeHistory(
   return { atMs, series, missing };
 }
 
-/** Returns the alarms of all nodes. Full queues are the doing of clients, so they do not make a node faulty. */
+const MIB = 2 ** 20;
+const UNUSED_BYTES_MIN = 256 * MIB;
+const UNUSED_SHARE_MIN = 0.75;
+
+/** Suggests a compaction for each node whose data files are large and mostly unused. */
+export function compactionFindings({ answers }: Reports<NodeState>): Finding[] {
+  return answers.flatMap(({ name, value }) => {
+    const { bytes = 0, unusedBytes = 0 } = value.dataFiles ?? {};
+    if (unusedBytes < Math.max(UNUSED_BYTES_MIN, UNUSED_SHARE_MIN * bytes)) return [];
+    return {
+      severity: 'note',
+      node: name,
+      what: `The data files of ${clean(name)} take ${Math.round(bytes / MIB)} MiB, of which ${Math.round(unusedBytes / MIB)} MiB are unused.`,
+      remedy:
+        'New data will use that space. To give it back to the disk, stop the node and run "shoalmq storage compact".',
+    };
+  });
+}
+
+/** Long queues and refusals are the doing of clients, so they do not make a node faulty. */
+export function isClientAlarm(name: string): boolean {
+  return name === 'full-queues' || name === 'backlogs' || name === 'connections';
+}
+
+/** Returns the alarms of all nodes. */
 export function alarmFindings({ answers, missing }: Reports<NodeState>): Finding[] {
   const isLone = answers.length + missing.length === 1;
   return answers
     .flatMap(({ value }) => value.alarms)
     .map(alarm => ({
       ...alarm,
-      severity: isQueueAlarm(alarm.name) ? 'note' : 'wrong',
+      severity: isClientAlarm(alarm.name) ? 'note' : 'wrong',
       what: isLone ? alarm.what : `On ${clean(alarm.node)}: ${alarm.what}`,
     }));
 }

@@ -28,6 +28,8 @@ export interface NodeState {
   /** The contents of the node's replicas, for each store group. */
   readonly stores: readonly StoreContents[];
   readonly dropped: Readonly<Record<string, number>>;
+  /** Nodes before release 0.5 leave this out. */
+  readonly dataFiles?: { readonly bytes: number; readonly unusedBytes: number };
   readonly alarms: readonly Alarm[];
 }
 

@@ -9,10 +9,6 @@ import type { Alarm } from './reports.js';
 
 type Problem = Pick<Alarm, 'what' | 'remedy'>;
 
-export function isQueueAlarm(name: string): boolean {
-  return name === 'full-queues' || name === 'backlogs';
-}
-
 export function fullQueuesProblem(queues: readonly FullQueue[]): Problem {
   const names = queues.map(({ tenant, clientId }) => `${quote(clientId)} of the tenant ${tenant}`);
   const remedies = new Set(queues.map(({ remedy }) => `, or ${remedy}`));

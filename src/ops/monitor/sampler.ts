@@ -4,6 +4,7 @@ import {
   ALARMS,
   BYTES_RECEIVED,
   BYTES_SENT,
+  CONNECTIONS_MAX,
   type CounterBlock,
   DELIVERIES,
   DROP,
@@ -20,12 +21,15 @@ import {
   RETAINED,
   RETAINED_SYS,
   SESSIONS,
+  STORE_FILE_BYTES,
   STORE_FULL,
+  STORE_UNUSED_BYTES,
   SUBSCRIPTIONS,
   total,
 } from '../../base/metrics.js';
 import { isClustered } from '../../config/cluster.js';
 import type { FeatureContext } from '../../control/control.js';
+import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
 import { AMOUNT, FIGURE, type Figures as UsageFigures } from '../../tenants/tenants.js';
 import {
   ALARM_NAMES,
@@ -86,6 +90,7 @@ export class Sampler {
     this.history.add(this.meter.sample(readingOf(blocks), clock.monotonicMs()), clock.wallMs());
     if (this.samplesUntilProbe-- === 0) void this.probe();
     void this.probeDisk();
+    const connectionsMax = threads.block.values[CONNECTIONS_MAX]!;
     alarms.update({
       disk,
       memory,
@@ -93,6 +98,9 @@ export class Sampler {
       hasQuorum: node.hasQuorum(),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
       certificates,
+      refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
+      connectionsFitting:
+        connectionsMax < this.context.config.limits.connectionsMax ? connectionsMax : undefined,
     });
     for (const [at, name] of ALARM_NAMES.entries())
       threads.block.values[ALARMS + at] = Number(alarms.list.some(alarm => alarm.name === name));
@@ -158,6 +166,7 @@ export class Sampler {
       }),
       dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
       alarms: this.alarms.list,
+      dataFiles: { bytes: total(blocks, STORE_FILE_BYTES), unusedBytes: total(blocks, STORE_UNUSED_BYTES) },
     };
   }
 }

@@ -38,7 +38,10 @@ function open(name = 'live', options: Partial<LmdbOptions> = {}): LmdbEngine {
 }
 
 function put(engine: LmdbEngine, key: string, bytes = 10): LmdbEngine {
-  engine.write(writer => writer.put(Buffer.from(key), Buffer.alloc(bytes)), () => undefined);
+  engine.write(
+    writer => writer.put(Buffer.from(key), Buffer.alloc(bytes)),
+    () => undefined,
+  );
   return engine;
 }
 

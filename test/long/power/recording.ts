@@ -19,7 +19,12 @@ export interface DiskEvent {
 export function eventsIn(trace: Buffer): DiskEvent[] {
   const events: DiskEvent[] = [];
   for (const reader = new ByteReader(trace); reader.remaining > 0; )
-    events.push({ kind: KINDS[reader.u32()]!, file: FILES[reader.u32()]!, at: reader.u32(), bytes: reader.blob() });
+    events.push({
+      kind: KINDS[reader.u32()]!,
+      file: FILES[reader.u32()]!,
+      at: reader.u32(),
+      bytes: reader.blob(),
+    });
   return events;
 }
 

@@ -47,6 +47,18 @@ describe('time over a restart', () => {
     expect(start().now() - began).toBe(HOUR + 2000);
   });
 
+  it('is saved each minute only while the node stores something', () => {
+    const { persistent } = start();
+    const saved = () => readFileSync(join(dir, 'time'), 'utf8');
+    const first = saved();
+    machine.pass(HOUR / 2);
+    persistent.saveIfChanged();
+    expect(saved()).toBe(first);
+    persistent.writes = () => 1;
+    persistent.saveIfChanged();
+    expect(saved()).not.toBe(first);
+  });
+
   it('never goes back', () => {
     const before = start();
     machine.pass(HOUR);

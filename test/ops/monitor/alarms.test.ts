@@ -10,6 +10,7 @@ const WELL: Readings = {
   memoryPressure: 0,
   hasQuorum: true,
   queueDrops: 0,
+  refusals: 0,
   certificates: [],
 };
 
@@ -42,6 +43,7 @@ it.each([
   [memory(9.5, 'mqtt-0'), 'heap of thread mqtt-0'],
   [memory(8), undefined],
   [{ hasQuorum: false }, 'has no majority'],
+  [{ refusals: 738, connectionsFitting: 762 }, 'limit of open files allows 762'],
   [certificate(13, 90), 'expires in 13 days'],
   [certificate(-1, 90), 'has expired'],
   [certificate(15, 365), undefined],

@@ -1,10 +1,21 @@
 import { describe, expect, it } from 'vitest';
 import { History, isWindow, windowOf } from '../../../src/ops/monitor/history.js';
-import { mergeHistory, mergeStats } from '../../../src/ops/monitor/merge.js';
+import { compactionFindings, mergeHistory, mergeStats } from '../../../src/ops/monitor/merge.js';
 import { eachFigure, Meter } from '../../../src/ops/monitor/meter.js';
 
 const START_MS = 1_800_000_000_000;
 const figures = (value: number) => eachFigure(() => value);
+
+it('a compaction is suggested for data files that are large and mostly unused', () => {
+  const node = (name: string, mib: number, unusedMib: number) => ({
+    name,
+    value: { dataFiles: { bytes: mib * 2 ** 20, unusedBytes: unusedMib * 2 ** 20 } },
+  });
+  const answers = [node('a', 577, 555), node('b', 100, 99), node('c', 2000, 555), { name: 'old', value: {} }];
+  expect(compactionFindings({ answers } as never)).toMatchObject([
+    { node: 'a', remedy: expect.stringContaining('shoalmq storage compact') },
+  ]);
+});
 
 describe('the meter', () => {
   it('turns totals into rates, leaves amounts alone, and survives the restart of a thread', () => {

@@ -1,0 +1,88 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import type { Command } from 'commander';
+import { ByteWriter } from '../../base/bytes.js';
+import { writeRecord } from '../../contract/state.js';
+import { clean } from '../../control/finding.js';
+import { type ConfigOptions, configOf, print, withConfig } from '../asking.js';
+import { BackupWriter, type Counts } from '../state/backup-file.js';
+import { count } from '../state/cluster-state.js';
+import { countsText } from './backup.js';
+
+const COMPACT_HELP = `
+  $ shoalmq storage compact --config shoalmq.yaml
+
+Stop the node first. The disk needs room for a copy of the data in use. An interrupted command loses nothing.`;
+
+const SALVAGE_HELP = `
+  $ shoalmq storage salvage saved.backup --config shoalmq.yaml
+
+The command prints a line for each damage, and changes no stored data. Afterwards move the data directory away, start the
+node, and run "shoalmq restore saved.backup". The file's disk needs room for two copies of the data.
+
+A node whose ranges have replicas on other nodes needs no salvage: start it with an empty directory.
+
+Exit code 0: the file is written, even if something is lost. 1: it is not; a line says why.`;
+
+const WRITE_BYTES = 256 * 1024;
+
+export function addStorageCommands(program: Command): void {
+  const storage = program
+    .command('storage')
+    .description('compact or salvage the data directory of a stopped node');
+  withConfig(
+    storage.command('compact').description('give the unused space of the data files back to the disk'),
+  )
+    .addHelpText('after', COMPACT_HELP)
+    .action((options: ConfigOptions) => compact(configOf(options).node.dataDir));
+  withConfig(
+    storage
+      .command('salvage <file>')
+      .description('write all that is readable in a damaged directory into a backup'),
+  )
+    .addHelpText('after', SALVAGE_HELP)
+    .action((file: string, options: ConfigOptions) => salvageInto(file, configOf(options).node.dataDir));
+}
+
+async function compact(dataDir: string): Promise<void> {
+  const { databasesOfStopped } = await import('../../node/migrate/data-dir.js');
+  const { DataDir } = await import('../../kv/io/data-dir.js');
+  const { compactDatabase } = await import('../../kv/io/rewrite.js');
+  const paths = (await databasesOfStopped(dataDir)).flat();
+  const inMib = (bytes: number) => `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+  const lock = new DataDir(dataDir);
+  try {
+    for (const path of paths) {
+      const { beforeBytes, afterBytes } = await compactDatabase(path);
+      print(`${path} had ${inMib(beforeBytes)}, and has ${inMib(afterBytes)} now`);
+    }
+  } finally {
+    lock.close();
+  }
+}
+
+async function salvageInto(file: string, dataDir: string): Promise<void> {
+  const { salvage } = await import('../../node/migrate/salvage.js');
+  const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
+  let isDamaged = false;
+  const lost = (words: string) => {
+    isDamaged = true;
+    print(clean(words));
+  };
+  const writer = await BackupWriter.create(file);
+  const work = mkdtempSync(`${file}.work-`);
+  try {
+    await salvage(dataDir, work, lost, async records => {
+      const piece = new ByteWriter();
+      for (const record of records) {
+        count(counts, record.kind);
+        if (writeRecord(piece, record).length >= WRITE_BYTES) await writer.write(piece.take());
+      }
+      await writer.write(piece.take());
+    });
+    await writer.finish(counts, isDamaged ? [`what was damaged in ${dataDir}`] : []);
+  } finally {
+    rmSync(work, { recursive: true });
+    await writer.close();
+  }
+  print(`${file} has ${countsText(counts)}${isDamaged ? '' : '; no damage was found'}`);
+}

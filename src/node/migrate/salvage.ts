@@ -1,0 +1,100 @@
+/** Reads all that is intact in the damaged data directory of a stopped node, and says what is not. */
+import { join, relative } from 'node:path';
+import { readUtf8 } from '../../base/short-text.js';
+import type { StateRecord } from '../../contract/state.js';
+import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../../inbox/state/keys.js';
+import type { Damage } from '../../kv/io/lmdb-check.js';
+import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
+import { salvageDatabase } from '../../kv/io/rewrite.js';
+import { compareKeys, KIND_TOPIC, kindAt, recordSpan, SERVICE, tenantOf } from '../../kv/keys.js';
+import { contains, wholeService } from '../../kv/kv.js';
+import { RECORD } from '../../kv/replicated/records.js';
+import { keyWords } from '../../ops/storage/ranges.js';
+import { FileJournal } from '../../records/io/journal.js';
+import { heldRanges } from '../../store/transfer/held-ranges.js';
+import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
+import { repairQueues } from './damaged-queues.js';
+import { databasesOfStopped, type GroupState, recordsIn } from './data-dir.js';
+
+/**
+ * Passes the directory's sessions, retained messages and map to `save`, and each loss to `lost`. The directory is only
+ * read. The folder `work` receives a copy of its intact records.
+ */
+export async function salvage(
+  dataDir: string,
+  work: string,
+  lost: (words: string) => void,
+  save: (records: Iterable<StateRecord>) => Promise<void>,
+): Promise<void> {
+  const engines: LmdbEngine[] = [];
+  const groups: GroupState[] = [];
+  const journal = await FileJournal.open(dataDir);
+  try {
+    for (const paths of await databasesOfStopped(dataDir)) {
+      for (const path of paths) {
+        const copy = join(work, `${engines.length}`);
+        const damaged = (damage: Damage) => lost(`${relative(dataDir, path)}: ${damageWords(damage)}`);
+        await salvageDatabase(path, copy, damaged);
+        engines.push(new LmdbEngine({ path: copy, durability: 'flush', isReadOnly: true }));
+        engines.at(-1)!.writeUnflushed(writer => {
+          for (const key of repairQueues(writer)) damaged({ what: 'a shared message is missing', key });
+        });
+      }
+      const stores = engines.slice(-paths.length);
+      groups.push({
+        [SERVICE.SESSIONS]: partsOf(stores, SERVICE.SESSIONS),
+        [SERVICE.RETAINED]: partsOf(stores, SERVICE.RETAINED),
+        [SERVICE.MAP]: partsOf(stores, SERVICE.MAP),
+      });
+    }
+    await save(recordsIn(groups, [journal]));
+  } finally {
+    await Promise.all(engines.map(engine => engine.close()));
+  }
+}
+
+/** Reads each key from a store that has its range. If none has, the descriptor may be lost, so all stores are read. */
+function partsOf(engines: readonly LmdbEngine[], service: number): StoredState[] {
+  const held = engines.flatMap(engine =>
+    heldRanges(engine, service).map(({ boundary }) => ({ engine, boundary })),
+  );
+  const spans = [wholeService(service), ...held.map(({ boundary }) => boundary)];
+  const cuts = spans.flatMap(({ start, end }) => [start, end]).sort(compareKeys);
+  return cuts.slice(1).flatMap((end, at) => {
+    const span = { start: cuts[at]!, end };
+    if (compareKeys(span.start, end) === 0) return [];
+    const holder = held.find(({ boundary }) => contains(boundary, span.start));
+    return (holder ? [holder.engine] : engines).map(
+      engine => new StoredState(engine, CURRENT_LAYOUT, { span }),
+    );
+  });
+}
+
+function damageWords({ what, key, gap }: Damage): string {
+  if (key !== undefined) return `${what}; lost is ${recordWords(key)}`;
+  if (gap === undefined) return what;
+  const [after, before] = [
+    gap.after ? recordWords(gap.after) : 'the start',
+    gap.before ? recordWords(gap.before) : 'the end',
+  ];
+  return `${what}; lost is all between ${after} and ${before}`;
+}
+
+/** The key may be damaged itself. */
+function recordWords(key: Uint8Array): string {
+  const kind = key[kindAt(key)];
+  if (key[0] === SERVICE.RETAINED && kind === KIND_TOPIC) return `the retained message ${keyWords(key)}`;
+  if (key[0] === SERVICE.MAP) return `the map's entry ${keyWords(key)}`;
+  if (contains(recordSpan(RECORD.JOURNAL), key))
+    return 'a part of the queue journal, with the newest messages of some sessions';
+  const at = key.indexOf(0, kindAt(key)) + 1;
+  if (key[0] !== SERVICE.SESSIONS || kind !== KIND.CLIENTS || at === 0)
+    return `the record 0x${Buffer.from(key.subarray(0, 16)).toString('hex')}`;
+  if (key[at] === KIND.DELAYED) return `a delayed message of the tenant ${tenantOf(key)}`;
+  const session = `the session ${tenantOf(key)}/${readUtf8(key, kindAt(key) + 1, at - 1)}`;
+  if (key[at] === KIND.SESSION) return session;
+  if (key[at] === KIND.WILL) return `the will of ${session}`;
+  if (holdsEntry(key)) return `a queued message of ${session}`;
+  const isFilter = key[at] === KIND.DATA && key[at + 1 + NUMBER_BYTES] === DATA.FILTER;
+  return `${isFilter ? `the subscription ${readUtf8(key, at + 2 + NUMBER_BYTES)}` : 'a record'} of ${session}`;
+}

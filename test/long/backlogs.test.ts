@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { statfsSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { runInProcess } from '../cli/in-process.js';
 import { freePort } from '../e2e/broker.js';
@@ -143,10 +144,10 @@ it.skipIf(lacks(process.getuid?.() === 0 ? undefined : 'only root can mount a sm
     };
     const alarms = async () => JSON.stringify(await get('/alarms'));
     expect(await refusedOf('large', 2100, 1000)).toBe(0);
-    await eventually(async () => {
-      expect(await device.publish('large', Buffer.alloc(2100), { qos: 1 })).toBe(0);
-      expect(await alarms()).toMatch(/will begin to lose messages in about \d+ /);
-    });
+    do {
+      expect(await refusedOf('large', 2100, 100)).toBe(0);
+      await sleep(1000);
+    } while (!/will begin to lose messages in about \d+ /.test(await alarms()));
     // Each message takes a page of its own, and the four copies of all of them would fill the disk twice.
     expect(await refusedOf('large', 2100, 16_000)).toBeGreaterThan(8000);
     expect((await get('/clients/a')).queuedMessages).toBeGreaterThan(2000);

@@ -26,6 +26,7 @@ interface Options {
   readonly messages: number;
   readonly rounds: number;
   readonly backlog?: number;
+  readonly badRecords?: true;
   readonly delayMs: number;
   readonly relayPort: number;
 }
@@ -33,6 +34,8 @@ interface Options {
 const PUBLISHERS = 20;
 const WINDOW = 100;
 const PAYLOAD = JSON.stringify({ celsius: 21.5, humidity: 48.25, pressure: 1013.25, state: 'ok' });
+/** Each window has one message to a topic that ends like this. */
+const BAD_TOPIC = '50/telemetry';
 const POLL_MS = 100;
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
@@ -140,6 +143,20 @@ async function measureBridge(url: string, { messages }: Options): Promise<number
   );
 }
 
+async function measureBadRecords(url: string, messages: number): Promise<string> {
+  const broker = await startBroker(bridgeSettings(url));
+  let lagSeconds = 0;
+  const finished = async () => {
+    lagSeconds = Math.max(lagSeconds, await broker.metric('shoalmq_bridge_rejection_lag_seconds'));
+    return (
+      (await broker.metric('shoalmq_bridge_messages_total')) +
+      (await broker.metric('shoalmq_dead_letters_messages'))
+    );
+  };
+  const rate = await rateOf(broker.port, messages, finished).finally(broker.stop);
+  return `${formatNumber(rate)} messages a second; the sink reported a lag of up to ${formatNumber(lagSeconds)} s`;
+}
+
 async function measureSubscriber(url: string, { messages }: Options): Promise<number> {
   const broker = await startBroker(['limits.queueMessagesMax=1000000', `limits.queueBytesMax=${2 ** 30}`]);
   const child = fork(new URL('./sink-subscriber.js', import.meta.url), [String(broker.port), url]);
@@ -211,6 +228,7 @@ function parse(args: readonly string[]): Options {
     .option('--messages <n>', 'the messages of one run, a multiple of 2000', positive, 200_000)
     .option('--rounds <n>', 'the runs of which the median is taken', positive, 3)
     .option('--backlog <n>', 'measures a backlog of this many messages instead', positive)
+    .option('--bad-records', 'measures an HTTP server that rejects one record in a hundred instead')
     .option('--delay-ms <n>', 'the time by which a relay delays each request', positive, 20)
     .option(
       '--relay-port <n>',
@@ -224,7 +242,12 @@ function parse(args: readonly string[]): Options {
 
 export async function measureSinks(args: readonly string[]): Promise<void> {
   const options = parse(args);
-  const http = createHttpServer((request, response) => void json(request).finally(() => response.end()));
+  const http = createHttpServer(async (request, response) => {
+    const records = (await json(request).catch(() => [])) as { topic: string }[];
+    if (options.badRecords && records.some(({ topic }) => topic.endsWith(BAD_TOPIC)))
+      response.statusCode = 422;
+    response.end();
+  });
   await once(http.listen(0, '127.0.0.1'), 'listening');
   print(machineLine(describeMachine()));
   const rows = [['target', 'bridge, messages/s', 'MQTT.js subscriber', 'ratio']];
@@ -235,7 +258,10 @@ export async function measureSinks(args: readonly string[]): Promise<void> {
       options,
     );
     if (options.backlog !== undefined) print(`${name}: ${await measureBacklog(relay, options.backlog)}`);
-    else {
+    else if (options.badRecords) {
+      await relay.open();
+      print(`${name}: ${await measureBadRecords(relay.url, options.messages)}`);
+    } else {
       await relay.open();
       const [ours, theirs] = [[] as number[], [] as number[]];
       for (let round = 1; round <= options.rounds; round++) {

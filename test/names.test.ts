@@ -13,6 +13,7 @@ import { readPublishTenant } from '../src/contract/shard.js';
 import { listenerMetrics } from '../src/node/metrics/listeners.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
 import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
+import { deadLetterMetrics } from '../src/ops/dead-letters/metrics.js';
 import { clusterMetrics } from '../src/ops/members/metrics.js';
 import { overlayMetrics, rpcMetrics } from '../src/ops/members/rpc-metrics.js';
 import { SysTopics } from '../src/ops/monitor/sys-topics.js';
@@ -94,6 +95,7 @@ function metrics(): string {
     Tenants: items(tenantMetrics(NOBODY, NOBODY, 0), 'tenant'),
     Queues: items(queueMetrics(NOBODY), 'tenant,queue'),
     'Bridges and sinks': items(bridgeMetrics(NOBODY), 'bridge'),
+    'Dead letters': items(deadLetterMetrics(NOBODY), 'tenant,source'),
     Cluster: items([clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(family => family(NOBODY))),
   };
   return Object.entries(sections)

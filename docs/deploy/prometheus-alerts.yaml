@@ -104,3 +104,76 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} loses events of clients ({{ $labels.reason }})."
           description: docs/monitoring.md explains the reasons.
+      - alert: ShoalmqBridgeDown
+        expr: min by (job, bridge) (shoalmq_bridge_connected) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} passes no messages to its target."
+          description: Run "shoalmq bridges" for the cause and the remedy.
+      - alert: ShoalmqBridgeBacklogGrows
+        expr: sum by (job, bridge) (shoalmq_bridge_backlog_messages) > 10000 and sum by (job, bridge) (deriv(shoalmq_bridge_backlog_messages[10m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backlog of the bridge {{ $labels.bridge }} keeps growing."
+          description: Its target is slower than the publishers. Run "shoalmq bridges".
+      - alert: ShoalmqSinkSlowedByRejections
+        expr: max by (job, bridge) (shoalmq_bridge_rejection_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Rejected records make the sink {{ $labels.bridge }} fall behind."
+          description: Its dead letters name the publishers and the reasons.
+      - alert: ShoalmqBridgeLosesMessages
+        expr: sum by (job, bridge, reason) (increase(shoalmq_bridge_drops_total{reason=~"queue_full|congested|too_large|refused|poison"}[5m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} loses messages ({{ $labels.reason }})."
+          description: Run "shoalmq bridges".
+      - alert: ShoalmqBacklogWithoutBridge
+        expr: max by (job, tenant, bridge) (shoalmq_bridge_leftover_messages) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The removed bridge {{ $labels.bridge }} has a backlog."
+          description: Run "shoalmq bridges hand-over", or end its session.
+      - alert: ShoalmqQueueDown
+        expr: max by (job, tenant, queue) (shoalmq_queue_running) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The queue {{ $labels.queue }} of the tenant {{ $labels.tenant }} hands out no jobs."
+          description: Run "shoalmq queues" for the cause.
+      - alert: ShoalmqQueueStalled
+        expr: max by (job, tenant, queue) (shoalmq_queue_oldest_seconds) > 300 unless sum by (job, tenant, queue) (increase(shoalmq_queue_acknowledged_total[10m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs wait in the queue {{ $labels.queue }} of the tenant {{ $labels.tenant }}, and no worker finishes any."
+          description: Start or repair its workers; "shoalmq queues" says which.
+      - alert: ShoalmqQueueGrows
+        expr: max by (job, tenant, queue) (shoalmq_queue_oldest_seconds) > 300 and max by (job, tenant, queue) (deriv(shoalmq_queue_depth_messages[10m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The queue {{ $labels.queue }} of the tenant {{ $labels.tenant }} keeps growing."
+          description: Start more workers.
+      - alert: ShoalmqQueueRefusesJobs
+        expr: sum by (job, tenant, queue) (increase(shoalmq_queue_refused_total[5m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The queue {{ $labels.queue }} of the tenant {{ $labels.tenant }} is full, and refuses jobs."
+          description: Start more workers, or give the queue more room.
+      - alert: ShoalmqDeadLetters
+        expr: max by (job, tenant, source) (shoalmq_dead_letters_messages) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.source }} of the tenant {{ $labels.tenant }} has dead letters."
+          description: Read their reasons in the dashboard or with "shoalmq dead-letters", repair the cause, and send them again.
+      - alert: ShoalmqDeadLettersFull
+        expr: max by (job, tenant, source) (shoalmq_dead_letters_full) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The dead letters of {{ $labels.source }} of the tenant {{ $labels.tenant }} are running out of space."
+          description: Send them again, delete them, or raise limits.deadLetterBytesMax.

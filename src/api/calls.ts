@@ -89,3 +89,14 @@ export async function readPages<Name extends ListName>(
   } while (cursor !== undefined && items.length < limit);
   return { items, cursor, missing: [...missing], warnings };
 }
+
+/** Repeats a change that works in steps until its answer has no cursor, and adds up the counts. */
+export async function countAll(
+  step: (
+    cursor: string | undefined,
+  ) => Promise<{ readonly count: number; readonly cursor?: string | undefined }>,
+  from?: string,
+): Promise<number> {
+  const { count, cursor } = await step(from);
+  return cursor === undefined ? count : count + (await countAll(step, cursor));
+}

@@ -27,7 +27,16 @@ export interface Numbered {
   readonly publication: Publication;
   /** The sequence number of a stored message, and otherwise a number that the sink has given it. */
   readonly number: number;
+  /** The id of a message that comes from another queue. Any other id follows from the number. */
+  readonly id?: RecordId | undefined;
 }
+
+/**
+ * An id as four numbers of 32 bits. A queue entry carries it in place of subscription identifiers, which no publisher can
+ * set and which the sinks of earlier releases ignore.
+ */
+export type RecordId = readonly number[];
+const ID_OFFSETS = [0, 4, 8, 12];
 
 /** A checksum that continues from an earlier result. It must never change, because ids contain it. */
 export type Checksum = (bytes: Uint8Array, earlier: number) => number;
@@ -35,12 +44,20 @@ export type Checksum = (bytes: Uint8Array, earlier: number) => number;
 /** An id has this many bits of a message's number. */
 export const NUMBER_BITS = 40;
 
+/** A sink numbers the other messages in the upper half, which is out of reach of sequence numbers. */
+export function isStoredNumber(number: number): boolean {
+  return number < 2 ** (NUMBER_BITS - 1);
+}
+
 /** Returns the batch in a buffer of its own, which can be transferred to another thread. */
 export function encodeBatch(items: readonly Numbered[], bytes: number): Buffer {
   const writer = new ByteWriter(bytes + 1);
   const message = new Message();
-  for (const { publication, number } of items)
-    writeMessage(writer.u53(number), publication.toMessage(message));
+  for (const { publication, number, id } of items) {
+    // The number 0 announces an id.
+    writeMessage(writer.u53(id === undefined ? number : 0), publication.toMessage(message));
+    if (id !== undefined) for (const word of id) writer.u32(word);
+  }
   // `view` would return a shared buffer for an empty batch.
   return writer.bytes.subarray(0, writer.length);
 }
@@ -48,7 +65,7 @@ export function encodeBatch(items: readonly Numbered[], bytes: number): Buffer {
 export function decodeBatch(batch: Buffer, bridge: string, tenant: string, checksum: Checksum): SinkRecord[] {
   const reader = new ByteReader(batch);
   const message = new Message();
-  const seed = checksum(Buffer.from(`${bridge}/${tenant}`), 0);
+  const seed = seedOf(bridge, tenant, checksum);
   const records: SinkRecord[] = [];
   while (reader.remaining > 0) {
     const start = reader.position;
@@ -60,7 +77,10 @@ export function decodeBatch(batch: Buffer, bridge: string, tenant: string, check
     const publisher = origin === null ? undefined : decodeOrigin(origin as Buffer);
     const properties = decodeProperties(message.properties as Buffer);
     records.push({
-      id: idOf(publishedAtMs, number, checksum(batch.subarray(start, reader.position), seed)),
+      id:
+        number === 0
+          ? readId(reader)
+          : textOf(idOf(publishedAtMs, number, checksum(batch.subarray(start, reader.position), seed))),
       tenant,
       topic: topic.toString(),
       clientid: publisher?.clientId || null,
@@ -75,19 +95,50 @@ export function decodeBatch(batch: Buffer, bridge: string, tenant: string, check
   return records;
 }
 
+/** Returns the id that `decodeBatch` gives a message. */
+export function recordIdOf(
+  message: Message,
+  number: number,
+  bridge: string,
+  tenant: string,
+  checksum: Checksum,
+): RecordId {
+  const writer = new ByteWriter(256 + message.payload.length);
+  writeMessage(writer.u53(number), message);
+  const id = idOf(message.publishedAtMs, number, checksum(writer.view(), seedOf(bridge, tenant, checksum)));
+  return ID_OFFSETS.map(at => id.readUInt32BE(at));
+}
+
+export function uuidOf(id: RecordId): string {
+  for (const [index, at] of ID_OFFSETS.entries()) ID.writeUInt32BE(id[index]!, at);
+  return textOf(ID);
+}
+
+function readId(reader: ByteReader): string {
+  return uuidOf(ID_OFFSETS.map(() => reader.u32()));
+}
+
+function seedOf(bridge: string, tenant: string, checksum: Checksum): number {
+  return checksum(Buffer.from(`${bridge}/${tenant}`), 0);
+}
+
 const ID = Buffer.alloc(16);
 
 /**
  * Returns a UUID of version 8 (RFC 9562) that sorts by the time of arrival, and then by the position in the queue. A
  * sequence number alone would repeat after a restore or in a new session, and the target would take a new message for an
- * old one. The checksum of the message keeps the ids of several brokers apart.
+ * old one. The checksum of the message keeps the ids of several brokers apart. The next call overwrites the result.
  */
-function idOf(timeMs: number, number: number, checksum: number): string {
+function idOf(timeMs: number, number: number, checksum: number): Buffer {
   const low = number % 2 ** 28;
   ID.writeUIntBE(timeMs % 2 ** 48, 0, 6);
   ID.writeUInt16BE(0x8000 | (((number - low) / 2 ** 28) % 2 ** (NUMBER_BITS - 28)), 6);
   ID.writeUInt32BE(0x8000_0000 + low, 8);
   ID.writeUInt32BE(checksum, 12);
-  const hex = ID.toString('hex');
+  return ID;
+}
+
+function textOf(id: Buffer): string {
+  const hex = id.toString('hex');
   return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-${hex.slice(12, 16)}-${hex.slice(16, 20)}-${hex.slice(20)}`;
 }

@@ -2,7 +2,7 @@
  * A sink is a bridge to Kafka, PostgreSQL or an HTTP server. It writes the messages of its own session in batches.
  *
  * Invariants
- * - A message is acknowledged only after the target has stored it, or its dead letter is published. A reconnect, a restart
+ * - A message is acknowledged only after the target has stored it, or its dead letter is kept. A reconnect, a restart
  *   and a move to another node therefore repeat messages, and lose none.
  * - The target gets one batch at a time, and a failed one is repeated before any later message, so the order holds. The
  *   next batch is encoded meanwhile.
@@ -22,8 +22,9 @@ import type { Publication } from '../mqtt/publish/publication.js';
 import { Backoff } from './backoff.js';
 import { BatchLimits } from './batch-limits.js';
 import { SEE_BRIDGES } from './forecast.js';
+import { RejectionTime } from './rejection-time.js';
 import { Reporter } from './reporter.js';
-import { encodeBatch, NUMBER_BITS, type Numbered } from './sink-record.js';
+import { encodeBatch, NUMBER_BITS, type Numbered, type RecordId } from './sink-record.js';
 import { type Candidate, LONE_MS, Triage } from './triage.js';
 
 interface Problem {
@@ -65,6 +66,7 @@ export interface SinkMessage {
   readonly publication: Publication;
   /** The sequence number in the session's queue, or 0 if the message is not stored. */
   readonly seq: number;
+  readonly id?: RecordId | undefined;
   acknowledge(): void;
 }
 
@@ -74,7 +76,7 @@ export interface SinkOptions {
   readonly env: Env;
   /** Calls `done` once, in a later turn. The outcomes come in the order of the batches. */
   write(write: Write, done: (outcome: Outcome) => void): void;
-  deadLetter(publication: Publication, reason: string, done: () => void): void;
+  deadLetter(publication: Publication, reason: string, done: () => void, numbered: Numbered): void;
   /** Asks for a call of `flush` at the end of the turn. */
   flushSoon(): void;
   onStateChanged(): void;
@@ -96,6 +98,8 @@ const UNSTORED_BYTES_MAX = 64 * 1024 * 1024;
 /** A sink that finds no message that its target takes reads this far ahead, however small its batches are. */
 const SEARCH_MESSAGES = 16_000;
 const SEARCH_BYTES = 64 * 1024 * 1024;
+/** A sink is behind if its oldest message has waited this much longer than `lingerMs`. */
+const BEHIND_MS = 10_000;
 
 export class Sink {
   private readonly options: SinkOptions;
@@ -104,13 +108,17 @@ export class Sink {
   private readonly backoff: Backoff;
   private readonly counts = noFlowCounts();
   private readonly waiting = new Fifo<Item>();
-  /** The messages that wait, are under way, or are being published as dead letters. */
+  /** The messages that wait, are under way, or are being kept as dead letters. */
   private readonly stored = { messages: 0, bytes: 0 };
   private readonly unstored = { messages: 0, bytes: 0 };
   /** The batches that were passed to `write` and have no outcome, at most two. */
   private readonly underWay: Item[][] = [];
   private readonly limits: BatchLimits;
   private readonly triage: Triage<Item>;
+  private readonly rejectionTime: RejectionTime;
+  /** True while the sink that this one replaces may still write. */
+  private isHeld = false;
+  private subscribedAtMs: number | undefined;
   /** The reason for the last pause, until the sink makes progress again. */
   private problem: Problem | undefined;
   private hasProgressed = false;
@@ -136,18 +144,32 @@ export class Sink {
     this.backoff = new Backoff(settings, env);
     this.limits = new BatchLimits(settings, env.clock);
     this.triage = new Triage(this.waiting, env.clock);
+    this.rejectionTime = new RejectionTime(env.clock);
     this.lingerMs = settings.lingerMs;
     this.local = settings.durable ? undefined : { isReady: true };
-    // The upper half of the numbers is out of reach of sequence numbers, and each thread begins elsewhere in it.
+    // Each thread begins elsewhere in the upper half of the numbers.
     this.lastNumber = 2 ** (NUMBER_BITS - 1) + env.random.u32() * 2 ** (NUMBER_BITS - 34);
   }
 
   get status(): BridgeStatus {
-    const { settings, counts } = this;
-    const status = { ...this.reporter.status, tenant: settings.tenant, in: noFlowCounts(), out: counts };
+    const { settings, counts, subscribedAtMs, rejectionLagMs } = this;
+    const status = {
+      ...this.reporter.status,
+      tenant: settings.tenant,
+      in: noFlowCounts(),
+      out: counts,
+      rejectionLagMs,
+    };
     return settings.durable
-      ? status
+      ? { ...status, subscribedAtMs, unstored: { ...this.unstored } }
       : { ...status, durable: false, backlog: { ...this.unstored, dropped: 0 } };
+  }
+
+  private get rejectionLagMs(): number | undefined {
+    const oldest = this.waiting.at(0) ?? this.underWay[0]?.[0];
+    if (oldest === undefined || this.isFailing || !this.rejectionTime.isHigh) return undefined;
+    const lagMs = this.options.env.clock.wallMs() - oldest.publication.publishedAtMs;
+    return lagMs >= this.lingerMs + BEHIND_MS ? lagMs : undefined;
   }
 
   /** True while the sink takes no further stored messages. One message always fits. */
@@ -185,10 +207,16 @@ export class Sink {
     return this.options.env.clock.monotonicMs();
   }
 
+  /** Like `push` for a message that is not stored, but returns false instead of risking a message that is safe elsewhere. */
+  offer(message: SinkMessage): boolean {
+    if (this.isFailing || this.dropOf(false, bytesOf(message.publication)) !== undefined) return false;
+    this.push(message);
+    return true;
+  }
+
   push(message: SinkMessage): void {
-    const { publication, seq } = message;
-    // The topic counts twice, because Kafka gets it as the key and as a header.
-    const bytes = publication.costBytes + publication.topicBytes.length + (publication.origin?.length ?? 0);
+    const { publication, seq, id } = message;
+    const bytes = bytesOf(publication);
     const drop = this.dropOf(seq !== 0, bytes);
     if (drop !== undefined) {
       this.countDrop(drop, publication);
@@ -199,6 +227,7 @@ export class Sink {
       publication,
       bytes,
       number: seq || ++this.lastNumber,
+      id,
       connection: this.connection,
       attempts: 0,
       stream: undefined,
@@ -236,18 +265,20 @@ export class Sink {
     if (drop === 'congested')
       return refused('bridge-drops', 'the bridge has no memory left for messages at QoS 0', 'Set storeQos0.');
     if (this.isFailing) return later('bridge-down', `${down}, so the message would wait`, SEE_BRIDGES);
-    const summary = `Yes: the bridge would write the message to ${url}, or publish it as a dead letter if that rejects it.`;
+    const summary = `Yes: the bridge would write the message to ${url}, or keep it as a dead letter if that rejects it.`;
     return { verdict: 'yes', reason: 'delivered', summary };
   }
 
   onLocalReady(refusals: readonly string[]): void {
     this.local = { isReady: true, problem: refusals.join('; ') || undefined };
+    this.subscribedAtMs = refusals.length === 0 ? this.options.env.clock.wallMs() : undefined;
     this.report();
   }
 
   /** Forgets the stored messages, because their queue sends them again to the next connection. */
   forgetStored(): void {
     this.connection++;
+    this.subscribedAtMs = undefined;
     this.triage.reset();
     this.stored.messages = this.stored.bytes = 0;
     this.putBack(this.waiting.takeAll());
@@ -273,7 +304,7 @@ export class Sink {
   /** A second batch must not be smaller than the first, because it takes a round trip too. */
   private get isWriteDue(): boolean {
     const { underWay, waiting, nowMs } = this;
-    if (nowMs < this.loneDueMs) return false;
+    if (this.isHeld || nowMs < this.loneDueMs) return false;
     const isRecovering = this.isFailing || this.limits.isBisecting || this.triage.hasSuspects;
     if (!isRecovering && this.isLingering) return false;
     if (underWay.length === 0) return this.backoff.isDue && (waiting.length > 0 || nowMs >= this.checkDueMs);
@@ -305,6 +336,7 @@ export class Sink {
         this.limits.onStored(batch.length, this.nowMs - this.startedMs);
         this.onStored(batch);
       } else {
+        if (outcome.kind === 'rejected') this.rejectionTime.add(this.nowMs - this.startedMs);
         const rest = batch.filter((_, at) => !outcome.stored?.has(at));
         this.putBack(underWay.pop() ?? []);
         if (probe === undefined) this.putBack(rest);
@@ -316,12 +348,31 @@ export class Sink {
     });
   }
 
-  /** Logs the messages that are lost because the sink ends. It must not be used afterwards. */
-  close(): void {
+  /** Delays all writes until `inherit`, which keeps the order. */
+  hold(): void {
+    this.isHeld = true;
+  }
+
+  /** Takes the messages that only the memory of a closing sink has. They keep their ids. */
+  inherit(predecessor: Sink): void {
+    const all = [...predecessor.underWay.splice(0).flat(), ...predecessor.waiting.takeAll()];
+    const items = all.filter(({ message }) => message.seq === 0);
+    for (const item of items) {
+      predecessor.count(item, -1);
+      this.count(item, 1);
+      item.attempts = 0;
+    }
+    this.waiting.prepend(items);
+    this.isHeld = false;
+  }
+
+  /** Logs and returns the number of messages that are lost because the sink ends. It must not be used afterwards. */
+  close(): number {
     const { messages } = this.unstored;
     const { name, env } = this.options;
     if (messages > 0)
       env.log.warn({ bridge: name, messages }, 'a bridge ends, and loses messages that were not stored');
+    return messages;
   }
 
   private takeBatch(): { readonly batch: Item[]; readonly bytes: number } {
@@ -395,7 +446,7 @@ export class Sink {
     this.backoff.reset();
     this.onProgress();
     this.countDrop('dead_letter', item.publication, why);
-    this.options.deadLetter(item.publication, why, () => this.finish(item));
+    this.options.deadLetter(item.publication, why, () => this.finish(item), item);
   }
 
   private remove(item: Item): void {
@@ -440,6 +491,11 @@ export class Sink {
       reporter.setState('connected', local.problem);
     }
   }
+}
+
+/** The topic counts twice, because Kafka gets it as the key and as a header. */
+function bytesOf({ costBytes, topicBytes, origin }: Publication): number {
+  return costBytes + topicBytes.length + (origin?.length ?? 0);
 }
 
 function rejectionRemedy(name: string): string {

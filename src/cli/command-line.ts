@@ -27,6 +27,7 @@ import { addBridgesCommand } from './commands/bridges.js';
 import { addClientCommands } from './commands/clients.js';
 import { addClusterCommands } from './commands/cluster.js';
 import { addCompletionCommands } from './commands/completion.js';
+import { addDeadLetterCommands } from './commands/dead-letters.js';
 import { addImportCommand } from './commands/import.js';
 import { addKvCommands } from './commands/kv.js';
 import { addMessageCommands } from './commands/messages.js';
@@ -208,6 +209,7 @@ export function commandLine(): Command {
   addStorageCommands(program);
   addBridgesCommand(program);
   addQueueCommands(program);
+  addDeadLetterCommands(program);
   addTenantCommands(program);
   addBanCommands(program);
   addUserCommands(program);

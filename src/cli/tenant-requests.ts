@@ -1,4 +1,4 @@
-import type { Command } from 'commander';
+import type { Command, CommandOptions } from 'commander';
 import type { InputOf, ItemOf, ListName, Pages, ResultOf, RouteName } from '../api/calls.js';
 import { call, callPages } from '../api/io/client.js';
 import { ShoalError } from '../base/errors.js';
@@ -25,8 +25,8 @@ export class TenantRequests {
     this.remedy = remedy;
   }
 
-  command(parent: Command, usage: string, description: string): Command {
-    return asking(parent.command(usage).description(description))
+  command(parent: Command, usage: string, description: string, options?: CommandOptions): Command {
+    return asking(parent.command(usage, options).description(description))
       .option('--tenant <name>', 'the tenant, if there are several')
       .option('--json', 'as JSON')
       .addHelpText('after', this.help);

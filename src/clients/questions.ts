@@ -1,3 +1,4 @@
+import type { QueueLimits } from '../base/queue-limits.js';
 import type {
   ClientFilter,
   Connection,
@@ -16,6 +17,7 @@ import type {
   TopicLevel,
 } from './clients.js';
 import type { CopyForecast, Probe, StoredQueue } from './forecast.js';
+import type { Appended, NewEntry, RawEntries } from './raw-entries.js';
 import { type ClientKey, mergeSlices, type Scan, type Slice } from './scan.js';
 
 /** The questions that threads answer. A field may be added, but none may change its meaning between releases. */
@@ -25,7 +27,7 @@ export interface Questions {
   findSubscriptions(request: SubscriptionScan): Slice<Subscription>;
   describe(request: DescribeRequest): Slice<Described>;
   /** The answer is null from a thread that does not have the client's queue. */
-  queue(request: ClientKey & MessageScan): Slice<MessageView> | null;
+  queue(request: QueueScan): (Slice<MessageView> & { readonly raw?: RawEntries }) | null;
   /** The answer is null from a thread that has no delayed message of the tenant. A position is an id. */
   delayed(request: DelayedScan): Slice<DelayedView> | null;
 
@@ -36,6 +38,8 @@ export interface Questions {
 
   /** Any one mqtt thread answers these, through the store of the tenant. */
   changeStored(request: SessionChange & StoredTimes): Outcome<FilterResult[]>;
+  appendEntries(request: ClientKey & { readonly entries: readonly NewEntry[] }): Appended[];
+  editQueue(request: QueueEdit): Outcome<true>;
   publish(request: {
     readonly tenant: string;
     readonly messages: readonly NewMessage[];
@@ -52,6 +56,8 @@ export type AnswerOf<K extends Kind> = ReturnType<Questions[K]>;
 export type StoreKind = 'findClients' | 'findSubscriptions' | 'describe' | 'queue' | 'delayed';
 export type AnyThreadKind =
   | 'changeStored'
+  | 'appendEntries'
+  | 'editQueue'
   | 'publish'
   | 'retained'
   | 'retainedChildren'
@@ -156,6 +162,17 @@ export interface SessionChange extends ClientKey {
 /** A request for messages. `from` is empty, or the `next` of the previous slice. */
 export interface MessageScan extends Scan {
   readonly payloadBytesMax: number;
+}
+
+export interface QueueScan extends ClientKey, MessageScan {
+  /** Asks a store for `raw` in place of the items. Stores of release 0.4.0 ignore it. */
+  readonly isRaw?: boolean;
+}
+
+export interface QueueEdit extends ClientKey {
+  readonly expirySeconds: number;
+  readonly limits?: QueueLimits;
+  readonly removedSeqs?: readonly number[];
 }
 
 export interface RetainedScan extends MessageScan {

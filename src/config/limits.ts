@@ -137,6 +137,13 @@ export const LIMITS = {
   delayedBytesMax: perTenant(
     whole(64 * MIB, 0, 64 * GIB, 'bytes of delayed messages of one tenant, whole cluster'),
   ),
+  deadLetterBytesMax: whole(
+    256 * MIB,
+    0,
+    64 * GIB,
+    'bytes of dead letters that one sink or queue keeps; 0 keeps none',
+  ),
+  deadLetterSecondsMax: whole(1_209_600, 1, 315_360_000, 'time for which a dead letter is kept'),
   willBytesMax: perTenant(whole(65_535, 0, 65_535, 'largest will payload')),
   clientMessagesPerSecondMax: perTenant(
     whole(

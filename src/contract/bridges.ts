@@ -50,6 +50,16 @@ export interface BridgeStatus {
   readonly durable?: boolean | undefined;
   /** The outgoing queue, with the messages in flight. It is absent if the store does not answer. */
   readonly backlog?: Backlog | undefined;
+  /** The part of a durable sink's backlog that is only in memory. */
+  readonly unstored?: Omit<Backlog, 'dropped'> | undefined;
+  /** A durable sink has collected every matching message since this time. */
+  readonly subscribedAtMs?: number | undefined;
+  /** The age of a sink's oldest message, while rejected records make it fall behind. */
+  readonly rejectionLagMs?: number | undefined;
+  /** A node of release 0.4.0 leaves them out. */
+  readonly topics?:
+    | readonly { readonly filter: string; readonly direction: string; readonly qos: number }[]
+    | undefined;
   readonly in: FlowCounts;
   readonly out: FlowCounts;
 }
@@ -69,8 +79,17 @@ export interface Backlog {
   readonly dropped: number;
 }
 
+/** The session of a bridge that no node has any more. */
+export interface Leftover {
+  readonly tenant: string;
+  readonly name: string;
+  readonly backlog: Backlog;
+}
+
 export interface BridgesReport {
   readonly items: readonly BridgeRow[];
+  /** Absent if there are none, or if a node is missing, which may have their bridges. */
+  readonly leftovers?: readonly Leftover[] | undefined;
   /** The names of the nodes that did not answer. */
   readonly missing: readonly string[];
 }

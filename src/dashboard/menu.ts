@@ -5,6 +5,8 @@ import { BridgesPage } from './pages/bridges.js';
 import { ClientPage } from './pages/client.js';
 import { ClientsPage } from './pages/clients.js';
 import { ClusterPage } from './pages/cluster.js';
+import { DeadLettersPage } from './pages/dead-letters.js';
+import { DelayedPage } from './pages/delayed.js';
 import { KeysPage } from './pages/keys.js';
 import { ListenersPage } from './pages/listeners.js';
 import { MqttClientPage } from './pages/mqtt-client.js';
@@ -74,12 +76,28 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       icon: 'M6 4h12v16l-6-4-6 4z',
     },
     {
+      name: 'delayed',
+      title: 'Delayed',
+      View: DelayedPage,
+      isFor: views,
+      tenants: 'one',
+      icon: 'M3 12a9 9 0 1 0 18 0 9 9 0 1 0-18 0m9-5v5l3 2',
+    },
+    {
       name: 'queues',
       title: 'Queues',
       View: QueuesPage,
       isFor: views,
       tenants: 'any',
       icon: 'M4 6v12M8 6v12m4-12v12m3-6h6m-3-3 3 3-3 3',
+    },
+    {
+      name: 'dead-letters',
+      title: 'Dead letters',
+      View: DeadLettersPage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M3 5h18v14H3zm0 1 9 7 9-7',
     },
     {
       name: 'trace',

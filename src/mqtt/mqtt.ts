@@ -123,6 +123,8 @@ export interface Limits {
   readonly pendingPublishBytesMax: number;
   readonly delayedMessagesMax: number;
   readonly delayedBytesMax: number;
+  readonly deadLetterBytesMax: number;
+  readonly deadLetterSecondsMax: number;
   readonly willBytesMax: number;
   readonly clientMessagesPerSecondMax: number;
   readonly clientBytesPerSecondMax: number;

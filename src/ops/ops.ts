@@ -23,6 +23,7 @@ import type { Feature, FeatureContext } from '../control/control.js';
 import { accessFeature } from './access/feature.js';
 import { bridgesFeature } from './bridges/feature.js';
 import { clientsFeature } from './clients/feature.js';
+import { deadLettersFeature } from './dead-letters/feature.js';
 import { eventsFeature } from './events/feature.js';
 import { healthFeature } from './health/feature.js';
 import { maintenanceFeature } from './maintenance/feature.js';
@@ -54,6 +55,7 @@ export const FEATURES = [
   tenantsFeature,
   queuesFeature,
   bridgesFeature,
+  deadLettersFeature,
   monitorFeature,
   tracesFeature,
   eventsFeature,

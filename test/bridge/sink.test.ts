@@ -151,6 +151,19 @@ function judge(records: readonly SinkRecord[]): Outcome {
 }
 
 describe('a sink', () => {
+  it.each([true, false])('says that it is behind only if bad records are the cause (%s)', hasBad => {
+    const world = new World(randomFor('behind'), { batchMessagesMax: 8 });
+    world.answer = judge;
+    world.store(...Array.from({ length: 600 }, (_, at) => (hasBad && at % 20 === 9 ? `bad ${at}` : `${at}`)));
+    world.run(60);
+    expect([world.queue.size > 0, world.sink.status.rejectionLagMs]).toEqual([
+      true,
+      hasBad ? 30_000 : undefined,
+    ]);
+    world.drain();
+    expect(world.sink.status.rejectionLagMs).toBeUndefined();
+  });
+
   it('writes every good message in order and under one id, and gives up exactly the bad ones', () => {
     for (let at = 0; at < cases(40); at++) {
       const random = randomFor(`sink ${at}`);

@@ -361,6 +361,32 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await press('Light');
   });
 
+  it('shows dead letters, sends one again, and deletes the rest', async () => {
+    await operator.ask('PUT /queues/late', {}, { filter: 'late', ageSecondsMax: 1 });
+    for (const payload of [MARKUP, 'second'])
+      await operator.ask('POST /publish', {}, { topic: 'late', payload, qos: 1 });
+    await visit('');
+    await sees('The queue late has 2 dead letters');
+    await operator.ask('PUT /queues/late', {}, { filter: 'late' });
+    for (const name of ['Show the dead letters', 'queue/late', 'late'])
+      await page.getByRole('link', { name, exact: true }).first().click();
+    await sees('Dead letter 1 of queue/late');
+    await sees(MARKUP);
+    await picture('dead-letter');
+    await confirm('Send again');
+    await confirm('Delete all');
+    await sees('There are no dead letters');
+    await operator.sees('$bridge/queue/late', { queuedMessages: 1 });
+    await operator.ask('DELETE /queues/late');
+  });
+
+  it('lists and deletes a delayed message', async () => {
+    await operator.ask('POST /publish', {}, { topic: '$delayed/3600/lamp', payload: 'off', qos: 1 });
+    await visit('delayed');
+    await confirm('Delete', page.getByRole('row', { name: 'lamp' }));
+    await sees('No delayed message matches');
+  });
+
   it.each([390, 1360])('fits every page into a width of %i pixels', async width => {
     await page.setViewportSize({ width, height: 900 });
     const lists = ['', 'clients', 'subscriptions', 'retained', 'tenants', 'cluster', 'listeners'];
@@ -369,7 +395,17 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
       'topics?topic=plant/line-1/sensor-0000/temperature',
       'trace?by=topic&text=plant/%23',
     ];
-    const others = ['try', 'users', 'bans', 'keys', 'bridges', 'queues', 'tenant?name=default'];
+    const others = [
+      'try',
+      'users',
+      'bans',
+      'keys',
+      'bridges',
+      'queues',
+      'dead-letters',
+      'delayed',
+      'tenant?name=default',
+    ];
     for (const address of [...lists, ...details, ...others]) {
       await visit(address);
       await page.reload();

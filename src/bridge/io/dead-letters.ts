@@ -1,85 +1,93 @@
-import { Fifo } from '../../base/fifo.js';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { crc32 } from 'node:zlib';
+import { DROP, DROPS } from '../../base/metrics.js';
+import { WaitGroup } from '../../base/wait-group.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../contract/dead-letters.js';
 import { Message } from '../../contract/message.js';
-import { decodeOrigin, encodeUserProperty, type Origin } from '../../contract/origin.js';
-import { REASON } from '../../mqtt/codec/packet.js';
-import { BrokerPublisher } from '../../mqtt/publish/broker-publisher.js';
-import { Publication } from '../../mqtt/publish/publication.js';
+import { append, countFull, editQueue } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
+import { LetterWriter } from '../letter-writer.js';
+import { isStoredNumber, type Numbered, recordIdOf } from '../sink-record.js';
+import { LetterPublisher } from './letter-publisher.js';
 
-const REASON_NAME = 'dead-letter-reason';
-const REASON_PREFIX = encodeUserProperty(REASON_NAME, '').subarray(0, -2);
+export interface DeadLettersOptions {
+  readonly shard: Shard;
+  readonly tenant: string;
+  /** The client id of the sink or the queue. */
+  readonly clientId: string;
+  readonly topic: string;
+  /** True if a letter waits for room. Otherwise it displaces the oldest. */
+  readonly waits: boolean;
+}
+
 const REASON_LENGTH_MAX = 500;
 const RETRY_MS = 1_000;
+/** Dead letters count as queued bytes, so those of one source may take only this share of their tenant's quota. */
+const QUOTA_SHARE = 0.25;
 
-/**
- * Publishes the messages that a bridge or a queue has given up. A dead letter keeps the payload and the properties. User
- * properties in front of those name the reason, the original topic and the publisher. It has QoS 1, and does not expire.
- */
-export class DeadLetters extends BrokerPublisher {
-  override readonly clientId: string;
-  readonly identity: Origin;
-  /** A store without a majority is asked again until it has the message. */
-  override readonly supportsReasonCodes = false;
-  readonly isExemptFromQuota = true;
-  private readonly shard: Shard;
-  private readonly tenant: string;
-  private readonly topic: Buffer;
-  private readonly waiting = new Fifo<{ readonly message: Message; done(): void }>();
-  private isClosed = false;
+/** Keeps and publishes the messages that a sink or a queue has given up. */
+export class DeadLetters {
+  private readonly options: DeadLettersOptions;
+  private readonly source: string;
+  private readonly writer: LetterWriter;
+  private readonly publisher: LetterPublisher;
 
-  /** `clientId` is the owner's, which therefore does not get its own dead letters. */
-  constructor(shard: Shard, tenant: string, clientId: string, topic: string) {
-    super(shard.router);
-    this.shard = shard;
-    this.tenant = tenant;
-    this.clientId = clientId;
-    this.identity = { clientId, user: '' };
-    this.topic = Buffer.from(topic);
-  }
-
-  /**
-   * Calls `done`, possibly at once, when all receivers with room in their queues have the dead letter. A dead letter is not
-   * given up a second time, because two owners could pass it back and forth for ever.
-   */
-  send(original: Publication, reason: string, done: () => void): void {
-    const message = original.toMessage(new Message());
-    const { clientId = '' } = original.origin === null ? {} : decodeOrigin(original.origin);
-    const start = message.properties.subarray(0, REASON_PREFIX.length);
-    if (clientId.startsWith(BRIDGE_ID_PREFIX) && REASON_PREFIX.equals(start)) return done();
-    message.properties = Buffer.concat([
-      // MQTT forbids U+0000 in a string, and a target may quote it.
-      encodeUserProperty(REASON_NAME, reason.slice(0, REASON_LENGTH_MAX).replaceAll('\0', ' ')),
-      encodeUserProperty('dead-letter-topic', original.topicBytes.toString()),
-      encodeUserProperty('dead-letter-clientid', clientId),
-      message.properties,
-    ]);
-    const publishedAtMs = this.shard.wallMs();
-    Object.assign(message, {
-      topic: this.topic,
-      qos: 1,
-      retain: false,
-      expirySeconds: -1,
-      origin: null,
-      publishedAtMs,
+  constructor(options: DeadLettersOptions) {
+    const { shard, tenant, clientId, topic, waits } = options;
+    this.options = options;
+    this.source = clientId.slice(BRIDGE_ID_PREFIX.length);
+    const session = { tenant, clientId: DEAD_LETTERS_ID_PREFIX + this.source };
+    this.publisher = new LetterPublisher(shard, tenant, clientId, topic);
+    this.writer = new LetterWriter({
+      clock: shard,
+      waits,
+      bytesMax: () => this.bytesMax,
+      async renew(limits) {
+        const expirySeconds = expirySecondsFor(shard.limits);
+        return (await editQueue(shard, { ...session, expirySeconds, limits })).kind === 'ok';
+      },
+      append: ({ message, id }) => append(shard, session, message, id),
+      onDropped(result) {
+        if (result === 'full') countFull(shard, session);
+        else shard.counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += 1;
+      },
+      pause: () => sleep(RETRY_MS, undefined, { ref: false }),
     });
-    this.attempt(message, done);
   }
 
-  /** Ends the repetitions. */
+  private get bytesMax(): number {
+    const { shard, tenant } = this.options;
+    const quota = shard.tenants.policyOf(tenant).quotas.queuedBytesMax ?? Number.POSITIVE_INFINITY;
+    return Math.min(shard.limits.deadLetterBytesMax, Math.ceil(quota * QUOTA_SHARE));
+  }
+
+  /** Calls `done`, possibly at once, when the letter is both kept and published. */
+  send({ publication, number, id: earlierId }: Numbered, why: string, done: () => void): void {
+    const { shard, tenant } = this.options;
+    // MQTT forbids U+0000 in a string, and a target may quote it.
+    const reason = why.slice(0, REASON_LENGTH_MAX).replaceAll('\0', ' ');
+    const parts = new WaitGroup(done);
+    if (this.bytesMax > 0) {
+      const message = publication.toMessage(new Message());
+      this.writer.keep({
+        message: wrapLetter({ message, reason, givenUpAtMs: shard.wallMs() }),
+        id: earlierId ?? recordIdOf(message, number, this.source, tenant, crc32),
+        isStored: isStoredNumber(number),
+        done: parts.add(),
+      });
+    }
+    this.publisher.send(publication, reason, parts.add());
+    parts.close();
+  }
+
+  /** Abandons the letters of stored messages, because their queue sends them again to the next connection. */
+  forgetStored(): void {
+    this.writer.forget(({ isStored }) => isStored);
+  }
+
   close(): void {
-    this.isClosed = true;
-  }
-
-  private attempt(message: Message, done: () => void): void {
-    if (this.isClosed) return;
-    this.waiting.push({ message, done });
-    this.publish(this.router.tenant(this.tenant), Publication.of(message));
-  }
-
-  protected override acknowledge({ failure }: Publication): void {
-    const { message, done } = this.waiting.shift()!;
-    if (failure === 0 || failure === REASON.quotaExceeded) done();
-    else setTimeout(() => this.attempt(message, done), RETRY_MS).unref();
+    this.writer.forget(() => true);
+    this.publisher.close();
   }
 }

@@ -7,6 +7,7 @@ import type { Shard } from '../../mqtt/shard.js';
 import { acceptAll, permitAll } from '../../plugin/plugin.js';
 import { Client, type ClientHandler, NO_ANSWER } from '../client.js';
 import { type ConnectRequest, encodeAck, PACKET_BYTES_MAX, SEND_RETAINED } from '../packets.js';
+import type { RecordId } from '../sink-record.js';
 import { openLocalStream } from './local-stream.js';
 
 /** A message of an own session. */
@@ -14,6 +15,8 @@ export interface Delivery {
   readonly publication: Publication;
   /** The message's position in the session's queue, which a redelivery keeps. It is 0 if the message is not stored. */
   readonly seq: number;
+  /** The id of a dead letter that is sent again, or of a message that was handed over. */
+  readonly id: RecordId | undefined;
   /** True if an earlier connection may have received the message. */
   readonly isRedelivery: boolean;
   /** Removes the message from the queue. Any order is allowed, and it has no effect after the connection has ended. */
@@ -113,9 +116,10 @@ export class OwnSession {
         get isFull() {
           return isFull();
         },
-        receive: (publication, packetId, seq, isRedelivery) => {
+        receive: (publication, packetId, seq, isRedelivery, ids) => {
           const acknowledge = seq === 0 ? ignore : () => client.send(encodeAck(PUBACK, packetId));
-          if (client === this.client) onMessage({ publication, seq, isRedelivery, acknowledge });
+          if (client === this.client)
+            onMessage({ publication, seq, id: ids ?? undefined, isRedelivery, acknowledge });
         },
       },
     };

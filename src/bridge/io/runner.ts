@@ -32,7 +32,7 @@ interface Running {
   readonly status: BridgeStatus;
   readonly tap?: Tap | undefined;
   tick(): void;
-  close(): void | Promise<void>;
+  close(successor?: SinkBridge): void | Promise<void>;
 }
 
 /** Runs the bridges that the main thread has assigned to this mqtt thread, and those that every thread runs. */
@@ -57,14 +57,8 @@ export class BridgeRunner {
     const { running } = this;
     const all = Object.entries(configured);
     const wanted = { ...assigned, ...Object.fromEntries(all.filter(([, { durable }]) => !durable)) };
-    for (const [name, { bridge, settings }] of running) {
-      if (isDeepStrictEqual(settings, wanted[name])) continue;
-      running.delete(name);
-      const closed: Promise<void> = Promise.resolve(bridge.close()).finally(() =>
-        this.closing.delete(closed),
-      );
-      this.closing.add(closed);
-    }
+    for (const [name, { settings }] of [...running])
+      if (!isDeepStrictEqual(settings, wanted[name])) this.retire(name, wanted[name]);
     for (const [name, settings] of Object.entries(wanted))
       if (!running.has(name)) running.set(name, { bridge: this.create(name, settings), settings });
     setTaps(this.options.shard.router, 'bridges', [
@@ -75,6 +69,20 @@ export class BridgeRunner {
     if (running.size > 0) this.timer = setInterval(this.tick, TICK_MS);
     this.tick();
     this.report();
+  }
+
+  /** Closes a bridge. A sink that only changes its settings passes the messages in its memory on. */
+  private retire(name: string, next: BridgeSettings | undefined): void {
+    const { running, closing } = this;
+    const { bridge, settings } = running.get(name)!;
+    const isChanged = next?.tenant === settings.tenant && isSink(next) && isSink(settings);
+    const successor = isChanged ? this.createSink(name, next) : undefined;
+    if (successor === undefined) running.delete(name);
+    else running.set(name, { bridge: successor, settings: next! });
+    const closed: Promise<void> = Promise.resolve(bridge.close(successor)).finally(() =>
+      closing.delete(closed),
+    );
+    closing.add(closed);
   }
 
   async close(): Promise<void> {
@@ -91,17 +99,21 @@ export class BridgeRunner {
     this.options.report([...this.running.values()].map(({ bridge }) => bridge.status));
   };
 
+  private createSink(name: string, settings: BridgeSettings): SinkBridge {
+    const { shard, env } = this.options;
+    return new SinkBridge({
+      name,
+      settings,
+      shard,
+      env,
+      thread: this.sinkThread,
+      onStateChanged: this.report,
+    });
+  }
+
   private create(name: string, settings: BridgeSettings): Running {
     const { shard, env, origin } = this.options;
-    if (isSink(settings))
-      return new SinkBridge({
-        name,
-        settings,
-        shard,
-        env,
-        thread: this.sinkThread,
-        onStateChanged: this.report,
-      });
+    if (isSink(settings)) return this.createSink(name, settings);
     const { tenant } = settings;
     const session = () => shard.sessions.get({ tenant, clientId: BRIDGE_ID_PREFIX + name });
     const local: LocalBridge = {

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
+import { DROP, DROPS } from '../../base/metrics.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
@@ -45,7 +46,7 @@ function qos0FiltersOf({ topics, storeQos0 }: BridgeSettings): string[] {
   return topics.filter(({ qos }) => storeQos0 && qos > 0).map(({ filter }) => filter);
 }
 
-/** Connects a sink to its target, its dead-letter topic, and its session or, if it is not durable, its tap. */
+/** Connects a sink to its target, its dead letters, and its session or, if it is not durable, its tap. */
 export class SinkBridge {
   /** Only a sink that is not durable has one. */
   readonly tap: Tap | undefined;
@@ -54,29 +55,42 @@ export class SinkBridge {
   private readonly deadLetters: DeadLetters;
   private readonly session: OwnSession | undefined;
   private readonly qos0Filters: readonly string[];
+  private readonly shard: Shard;
+  /** Resolves when the sink that this one replaces has passed its messages on. */
+  private inherited: Promise<void> | undefined;
   private isClosed = false;
 
   constructor(options: SinkBridgeOptions) {
     const { name, settings, shard, env, thread, onStateChanged } = options;
     const { tenant, topics, deadLetterTopic = `$dead-letters/${name}` } = settings;
     const clientId = BRIDGE_ID_PREFIX + name;
+    this.shard = shard;
     this.target = thread.open(name, settings);
-    this.deadLetters = new DeadLetters(shard, tenant, clientId, deadLetterTopic);
+    this.deadLetters = new DeadLetters({
+      shard,
+      tenant,
+      clientId,
+      topic: deadLetterTopic,
+      waits: settings.whenFull === 'wait',
+    });
     this.qos0Filters = qos0FiltersOf(settings);
     this.sink = new Sink({
       name,
       settings,
       env,
       write: (write, done) => void this.target.write(write).then(one => this.isClosed || done(one)),
-      deadLetter: (publication, reason, done) => this.deadLetters.send(publication, reason, done),
+      deadLetter: (_, reason, done, numbered) => this.deadLetters.send(numbered, reason, done),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,
     });
     const receive = (publication: Publication) =>
       this.sink.push({ publication, seq: 0, acknowledge: ignore });
+    const offer: Tap['offer'] = (publication, id) =>
+      this.sink.offer({ publication, seq: 0, id, acknowledge: ignore });
     const forecast = this.sink.forecast.bind(this.sink);
     if (settings.durable) this.session = this.openSession(clientId, options);
-    else this.tap = { tenant, clientId, filters: topics.map(({ filter }) => filter), receive, forecast };
+    else
+      this.tap = { tenant, clientId, filters: topics.map(({ filter }) => filter), receive, offer, forecast };
   }
 
   get status(): BridgeStatus {
@@ -90,17 +104,30 @@ export class SinkBridge {
     this.sink.flush();
   }
 
-  /** Leaves the session at once, so that a successor can have it, and then writes what the sink still holds in memory. */
-  async close(): Promise<void> {
-    const { sink } = this;
+  /**
+   * Leaves the session at once, so that a successor can have it, and then writes what the sink still holds in memory. A
+   * successor in this thread gets the rest.
+   */
+  async close(successor?: SinkBridge): Promise<void> {
     this.session?.disconnect();
-    sink.forgetStored();
+    this.sink.forgetStored();
+    this.deadLetters.forgetStored();
+    successor?.sink.hold();
+    const settled = this.settle(successor?.sink);
+    if (successor !== undefined) successor.inherited = settled;
+    await settled;
+    this.deadLetters.close();
+    await this.target.close();
+  }
+
+  private async settle(successor: Sink | undefined): Promise<void> {
+    const { sink } = this;
+    await this.inherited;
     sink.stopLingering();
     for (let ms = 0; ms < CLOSE_MS_MAX && !sink.isSettled; ms += CLOSE_POLL_MS) await sleep(CLOSE_POLL_MS);
     this.isClosed = true;
-    sink.close();
-    this.deadLetters.close();
-    await this.target.close();
+    successor?.inherit(sink);
+    this.shard.counters.values[DROPS + DROP.SESSION_GONE]! += sink.close();
   }
 
   private openSession(clientId: string, { settings, shard, env }: SinkBridgeOptions): OwnSession {
@@ -119,7 +146,10 @@ export class SinkBridge {
       isFull: () => sink.isFull,
       onMessage: delivery => this.isStoredToo(delivery) || sink.push(delivery),
       onReady: refusals => sink.onLocalReady(refusals),
-      onLost: why => sink.onLocalLost(why),
+      onLost: why => {
+        this.deadLetters.forgetStored();
+        sink.onLocalLost(why);
+      },
     });
   }
 

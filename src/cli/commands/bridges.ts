@@ -1,24 +1,46 @@
 import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
+import { counted } from '../../clients/words.js';
 import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
 import { bridgeFindings } from '../../ops/bridges/report.js';
-import { type AskingOptions, asking, portOf, printReport } from '../asking.js';
+import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
 import { alignedTable } from '../tables/cluster.js';
 
-/** Defines the command `shoalmq bridges`. */
+/** Defines the commands `shoalmq bridges …`. */
 
 const HEADINGS = ['BRIDGE', 'TENANT', 'URL', 'NODE', 'STATE', 'BACKLOG', 'OUT', 'IN', 'DROPPED'];
 const NUMBER_COLUMNS = new Set([5, 6, 7, 8]);
 const CELL_MAX = 80;
 
 export function addBridgesCommand(program: Command): void {
-  asking(program.command('bridges').description('show the state and the backlog of each bridge'))
+  const bridges = asking(
+    program.command('bridges').description('show the state and the backlog of each bridge'),
+  )
     .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: AskingOptions & { json?: true; tenant?: string }) => {
       const report = await call(portOf(options), 'GET /api/v1/bridges', { tenant: options.tenant });
       printReport(options, report, bridgesText);
     });
+  asking(bridges.command('hand-over <name> <sink>'))
+    .description('give the backlog of a renamed or removed bridge to a sink')
+    .option('--tenant <tenant>', 'default: the default tenant')
+    .action(handOver);
+}
+
+async function handOver(
+  name: string,
+  to: string,
+  options: AskingOptions & { tenant?: string },
+): Promise<void> {
+  const request = { name, tenant: options.tenant, body: { to } };
+  let count = 0;
+  for (let isDone = false; !isDone; ) {
+    const step = await call(portOf(options), 'POST /api/v1/bridges/:name/hand-over', request);
+    count += step.count;
+    isDone = step.isDone;
+  }
+  print(`handed ${counted(count, 'message')} to ${to}`);
 }
 
 function bridgesText(report: BridgesReport): string {

@@ -171,7 +171,7 @@ function addDelayed(program: Command, requests: TenantRequests): void {
     );
 }
 
-function printPayload(options: TenantOptions, message: MessageView): void {
+export function printPayload(options: TenantOptions, message: MessageView): void {
   if (options.json) print(JSON.stringify(message));
   // Any client may have chosen the payload, so a terminal gets no control characters from it.
   else if (process.stdout.isTTY) print(payloadText(message));

@@ -1,13 +1,18 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
+import { BRIDGE_ID_PREFIX, type Leftover } from '../../contract/bridges.js';
 import { useLoad } from '../loading.js';
+import { call } from '../requests.js';
 import { useSession } from '../session.js';
 import { count, plural, size, visible } from '../values/format.js';
+import { Dialog, Select, type Values } from '../widgets/forms.js';
 import {
   Await,
   Badge,
   Card,
+  ClientLink,
   Empty,
   Facts,
   Heading,
@@ -16,6 +21,7 @@ import {
   type Tone,
   When,
 } from '../widgets/layout.js';
+import { KeptLetters } from './dead-letters.js';
 
 type Bridge = ItemOf<'GET /api/v1/bridges'>;
 
@@ -28,7 +34,9 @@ const TONES: Readonly<Record<Bridge['state'], Tone>> = {
 };
 
 export function BridgesPage(): VNode {
-  const loaded = useLoad('GET /api/v1/bridges', { tenant: useSession().tenant });
+  const { tenant } = useSession();
+  const loaded = useLoad('GET /api/v1/bridges', { tenant });
+  const letters = useLoad('GET /api/v1/dead-letters', { tenant }).data?.items;
   return (
     <>
       <Heading
@@ -36,8 +44,8 @@ export function BridgesPage(): VNode {
         about="A bridge passes messages to and from another broker, or writes them to Kafka, PostgreSQL or HTTP."
       />
       <Await loaded={loaded}>
-        {({ items }) =>
-          items.length === 0 ? (
+        {({ items, leftovers = [] }) =>
+          items.length + leftovers.length === 0 ? (
             <Card>
               <Empty title="There are no bridges">
                 The section <code>bridges</code> of the configuration adds them.
@@ -46,7 +54,19 @@ export function BridgesPage(): VNode {
           ) : (
             <div class="columns">
               {items.map(bridge => (
-                <BridgeCard key={bridge.name} bridge={bridge} />
+                <BridgeCard
+                  key={bridge.name}
+                  bridge={bridge}
+                  letters={<KeptLetters tenant={bridge.tenant} source={bridge.name} all={letters} />}
+                />
+              ))}
+              {leftovers.map(one => (
+                <LeftoverCard
+                  key={`${one.tenant}/${one.name}`}
+                  leftover={one}
+                  bridges={items}
+                  onChanged={loaded.reload}
+                />
               ))}
             </div>
           )
@@ -56,10 +76,10 @@ export function BridgesPage(): VNode {
   );
 }
 
-/** Returns the numbers of a bridge's dropped messages, each with its direction and reason in words. */
+/** Returns the numbers of a bridge's dropped messages, each with its direction and reason in words. Dead letters are kept. */
 export function dropsOf(bridge: Bridge): (readonly [reason: string, messages: number])[] {
   const flow = (direction: string, { dropped }: Bridge['in']) =>
-    Object.entries(dropped).map(
+    Object.entries({ ...dropped, dead_letter: 0 }).map(
       ([reason, messages]) => [`${direction}, ${reason.replace('_', ' ')}`, messages] as const,
     );
   return [
@@ -69,8 +89,8 @@ export function dropsOf(bridge: Bridge): (readonly [reason: string, messages: nu
   ].filter(([, messages]) => messages > 0);
 }
 
-function BridgeCard({ bridge }: { readonly bridge: Bridge }): VNode {
-  const { name, state, problem, remedy, backlog } = bridge;
+function BridgeCard({ bridge, letters }: { readonly bridge: Bridge; readonly letters: VNode }): VNode {
+  const { name, state, problem, remedy, backlog, rejectionLagMs } = bridge;
   const drops = dropsOf(bridge).map(([reason, messages]) => (
     <div key={reason} class="bad text">
       {count(messages)} {reason}
@@ -84,18 +104,75 @@ function BridgeCard({ bridge }: { readonly bridge: Bridge }): VNode {
           {remedy && <div>{visible(remedy)}</div>}
         </Notice>
       )}
+      {rejectionLagMs !== undefined && (
+        <Notice tone="warn">
+          The sink is {duration(rejectionLagMs)} behind, because its target rejects records.
+        </Notice>
+      )}
       <Facts
         facts={{
           Target: <Name text={bridge.url} />,
+          Topics: bridge.topics?.map(({ filter, direction, qos }) => (
+            <div key={direction + filter}>
+              <Name text={filter} />{' '}
+              <span class="muted">
+                {direction}, QoS {qos}
+              </span>
+            </div>
+          )),
           Tenant: <Name text={bridge.tenant} />,
           Node: bridge.durable === false ? 'all, without a stored queue' : bridge.node,
           'In this state since': <When atMs={bridge.sinceMs} />,
           Sent: plural(bridge.out.forwarded, 'message'),
           Received: sinkKindOf(bridge.url) ? undefined : plural(bridge.in.forwarded, 'message'),
           Backlog: backlog ? `${plural(backlog.messages, 'message')}, ${size(backlog.bytes)}` : 'unknown',
+          'Given up': sinkKindOf(bridge.url) && plural(bridge.out.dropped.dead_letter, 'message'),
+          'Dead letters': sinkKindOf(bridge.url) && letters,
           Dropped: drops.length === 0 ? 'none' : drops,
         }}
       />
+    </Card>
+  );
+}
+
+function LeftoverCard(props: {
+  readonly leftover: Leftover;
+  readonly bridges: readonly Bridge[];
+  readonly onChanged: () => void;
+}): VNode {
+  const { tenant, name, backlog } = props.leftover;
+  const { mayChange, caller } = useSession();
+  const sinks = props.bridges.filter(one => one.tenant === tenant && sinkKindOf(one.url));
+  const handOver = async ({ to = '' }: Values, before = 0): Promise<string> => {
+    const step = await call('POST /api/v1/bridges/:name/hand-over', { name, tenant, body: { to } });
+    if (!step.isDone) return handOver({ to }, before + step.count);
+    props.onChanged();
+    return `Handed ${plural(before + step.count, 'message')} to ${to}.`;
+  };
+  return (
+    <Card title={name} aside={<Badge tone="warn">removed</Badge>}>
+      <Notice tone="warn">
+        No bridge reads this backlog, and it goes on collecting. Hand it to a sink, or end its session.
+      </Notice>
+      <Facts
+        facts={{
+          Tenant: <Name text={tenant} />,
+          Backlog: `${plural(backlog.messages, 'message')}, ${size(backlog.bytes)}`,
+          Session: <ClientLink clientId={BRIDGE_ID_PREFIX + name} tenant={tenant} />,
+        }}
+      />
+      {mayChange && caller.tenant === undefined && sinks.length > 0 && (
+        <div class="row">
+          <Dialog
+            action="Hand over"
+            title={`Hand the backlog of ${name} over?`}
+            tenant={tenant}
+            onSubmit={handOver}
+          >
+            <Select label="To the sink" name="to" options={sinks.map(one => [one.name, one.name] as const)} />
+          </Dialog>
+        </div>
+      )}
     </Card>
   );
 }

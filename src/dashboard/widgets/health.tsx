@@ -5,6 +5,7 @@ import { plural, visible } from '../values/format.js';
 import { Badge, Link, type Tone } from './layout.js';
 
 interface Finding {
+  readonly name?: string;
   readonly tone: Tone;
   readonly what: string;
   readonly remedy: string;
@@ -15,6 +16,9 @@ interface Health {
   readonly summary: string;
   readonly findings: readonly Finding[];
 }
+
+/** The findings of these features link to the page of the same name. */
+const PAGES = ['bridges', 'queues', 'dead-letters'];
 
 /** A state that could not be refreshed is not shown, because it may be green although the node is dead. */
 function useHealth(): Health {
@@ -28,7 +32,12 @@ function useHealth(): Health {
   }
   if (data === undefined) return { tone: 'plain', summary: 'Checking…', findings: [] };
   const findings = data.findings.map(
-    ({ severity, what, remedy }): Finding => ({ tone: severity === 'wrong' ? 'bad' : 'warn', what, remedy }),
+    ({ name, severity, what, remedy }): Finding => ({
+      name,
+      tone: severity === 'wrong' ? 'bad' : 'warn',
+      what,
+      remedy,
+    }),
   );
   const problems = findings.filter(({ tone }) => tone === 'bad').length;
   if (data.health === 'red') return { tone: 'bad', summary: plural(problems, 'problem'), findings };
@@ -52,9 +61,10 @@ export function HealthPanel({ about }: { readonly about: string | undefined }): 
       <p role="status">
         <strong>{summary}</strong> {tone === 'good' && <span class="muted">{about}</span>}
       </p>
-      {findings.map(({ tone, what, remedy }) => (
+      {findings.map(({ name = '', tone, what, remedy }) => (
         <p key={what} class={`finding ${tone}`}>
-          <b>{visible(what)}</b> {visible(remedy)}
+          <b>{visible(what)}</b> {visible(remedy)}{' '}
+          {PAGES.includes(name) && <Link to={name}>Show the {name.replace('-', ' ')}</Link>}
         </p>
       ))}
     </section>

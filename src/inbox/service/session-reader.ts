@@ -1,7 +1,7 @@
 import { ByteReader } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { readUtf8 } from '../../base/short-text.js';
-import type { DelayedView, MessageView, Subscription } from '../../clients/clients.js';
+import type { DelayedView, Subscription } from '../../clients/clients.js';
 import {
   boundsOfClients,
   boundsOfSubscriptions,
@@ -12,6 +12,7 @@ import {
 import type { StoredQueue } from '../../clients/forecast.js';
 import { MessageViews } from '../../clients/message-view.js';
 import {
+  type AnswerOf,
   type ClientScan,
   type Described,
   type DescribeRequest,
@@ -20,10 +21,12 @@ import {
   mergeSubscriptions,
   type RequestOf,
   type Responder,
+  SLICE_BYTES_MAX,
   type StoredSession,
   type StoreKind,
   type SubscriptionScan,
 } from '../../clients/questions.js';
+import { newEntry, type RawEntry } from '../../clients/raw-entries.js';
 import { type ClientKey, type ClientSource, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { EntryHead } from '../../contract/queue-entry.js';
@@ -170,11 +173,12 @@ export class SessionReader implements Responder<StoreKind> {
   }
 
   /** Reads the queue of a stored session, including the messages in flight. A position is a sequence number. */
-  queue(request: RequestOf<'queue'>): Slice<MessageView> | null {
+  queue(request: RequestOf<'queue'>): AnswerOf<'queue'> {
     const session = this.load(request, this.spans);
     if (session === undefined) return null;
     const from = Number(request.from);
     const fromSeq = Number.isSafeInteger(from) ? Math.max(0, from) : 0;
+    if (request.isRaw) return this.rawQueue(session, fromSeq, request);
     const views = new MessageViews(request, this.options.nowMs());
     const message = new Message();
     let next: string | undefined;
@@ -184,6 +188,30 @@ export class SessionReader implements Responder<StoreKind> {
       return next === undefined;
     });
     return { items: views.items, next };
+  }
+
+  private rawQueue(
+    session: Session,
+    fromSeq: number,
+    { limit, payloadBytesMax }: RequestOf<'queue'>,
+  ): AnswerOf<'queue'> {
+    const { journal, engine } = this.options;
+    const entries: RawEntry[] = [];
+    let next: string | undefined;
+    let bytes = 0;
+    journal.scan(session, fromSeq, engine, (seq, value) => {
+      if (entries.length >= limit || bytes >= SLICE_BYTES_MAX) {
+        next = String(seq);
+        return false;
+      }
+      const { ids } = new EntryHead(this.reader.over(expanded(value, engine)));
+      const { payload, ...rest } = readMessage(this.reader, new Message());
+      const entry = newEntry({ ...rest, payload: payload.subarray(0, payloadBytesMax) }, ids ?? []);
+      entries.push({ ...entry, seq, payloadBytes: payload.length });
+      bytes += entry.messageBase64.length;
+      return true;
+    });
+    return { items: [], next, raw: { entries, endSeq: session.nextSeq } };
   }
 
   delayed(scan: RequestOf<'delayed'>): Slice<DelayedView> | null {

@@ -205,8 +205,6 @@ export type OnRejected = (
 /** A bridge joins its tenant without a login, and its queue has limits of its own. */
 export interface LocalBridge extends QueueLimits {
   readonly tenant: string;
-  /** True if the session stays until the operator deletes it. */
-  readonly neverExpires?: boolean;
   /** Says what the bridge would do with a message that it got now. */
   forecast(topic: string, qos: number, payloadBytes: number): Forecast;
   /** While this returns true, stored messages wait (session/bridge-session.ts). */

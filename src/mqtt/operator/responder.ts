@@ -5,6 +5,7 @@ import { deleteDelayed } from './delayed-deletion.js';
 import { publish } from './operator-publisher.js';
 import { deleteRetained, readChildren, readRetained } from './retained-reader.js';
 import { changeConnected, changeStored, kick } from './session-changes.js';
+import { appendEntries, editQueue } from './stored-queues.js';
 
 /** Returns a shard's handlers for the questions of operators (clients/questions.ts). Each runs as a turn of its own. */
 export function shardResponder(shard: Shard): Responder<Kind> {
@@ -27,6 +28,8 @@ export function shardResponder(shard: Shard): Responder<Kind> {
     kick: inTurn(request => kick(shard, request)),
     changeConnected: inTurn(request => changeConnected(shard, request)),
     changeStored: inTurn(request => changeStored(shard, request)),
+    appendEntries: inTurn(request => appendEntries(shard, request)),
+    editQueue: inTurn(request => editQueue(shard, request)),
     publish: inTurn(request => publish(shard, request)),
     retained: inTurn(request => readRetained(shard, request)),
     retainedChildren: inTurn(request => readChildren(shard, request)),

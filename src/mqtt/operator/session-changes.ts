@@ -2,6 +2,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
 import type { Outcome, RequestOf, SessionChange } from '../../clients/questions.js';
+import type { ClientKey } from '../../clients/scan.js';
 import { OP, type Op } from '../../contract/contract.js';
 import {
   type Attached,
@@ -84,8 +85,16 @@ export function changeConnected(shard: Shard, request: SessionChange): Promise<C
  * Changes a stored session by taking the steps of a connection: it claims the client id, attaches, and detaches again.
  * A client that connects meanwhile waits for the release of its id, and one that has just connected is taken over.
  */
-export async function changeStored(shard: Shard, request: RequestOf<'changeStored'>): Promise<Changed> {
-  const { tenant, clientId } = request;
+export function changeStored(shard: Shard, request: RequestOf<'changeStored'>): Promise<Changed> {
+  return withClientId(shard, request, () => attachAndChange(shard, request));
+}
+
+/** Holds a client id while `change` runs. */
+export async function withClientId<T>(
+  shard: Shard,
+  { tenant, clientId }: ClientKey,
+  change: () => Promise<Outcome<T>>,
+): Promise<Outcome<T>> {
   const ownership = { tenant, clientId, connection: shard.connections.nextId() };
   shard.closingSessions.begin(ownership.connection);
   try {
@@ -96,7 +105,7 @@ export async function changeStored(shard: Shard, request: RequestOf<'changeStore
       frame => writeOwnership(frame, ownership),
       accept,
     );
-    if (isClaimed) return await attachAndChange(shard, request);
+    if (isClaimed) return await change();
     return { kind: 'conflict', message: 'the client is just connecting; try again' };
   } finally {
     releaseClientId(shard, ownership);

@@ -293,14 +293,10 @@ export class InsertCall extends AckCall {
         continue;
       }
       const bound = result === INSERT_RESULT.OVER_BUDGET ? 'budget' : 'limits';
-      router.dropLog?.queueFull(
-        publication.topic!.tenant.name,
-        clientId,
-        bound,
-        result !== INSERT_RESULT.DROPPED_OLDEST,
-      );
-      if (result !== INSERT_RESULT.DROPPED_OLDEST && publication.failure === 0)
-        publication.refuse(REASON.quotaExceeded);
+      const isLeftover = router.leftovers?.has(`${this.tenant.name}\0${clientId}`) === true;
+      const refuses = result !== INSERT_RESULT.DROPPED_OLDEST && !isLeftover;
+      router.dropLog?.queueFull(this.tenant.name, clientId, bound, refuses);
+      if (refuses && publication.failure === 0) publication.refuse(REASON.quotaExceeded);
     }
     values[DROPS + DROP.SESSION_GONE]! += gone;
     values[DROPS + DROP.QUEUE_FULL]! += dropped - gone - overflowed;

@@ -68,6 +68,8 @@ export class Router {
   /** Null unless a bridge or a queue has a tap. */
   taps: Taps | null = null;
   readonly gates = new QueueGates(this);
+  /** The sessions of removed bridges, as tenant, U+0000 and client id. Their full queues refuse no publisher. */
+  leftovers: ReadonlySet<string> | null = null;
   private readonly tenants = new Map<string, Tenant>();
   private readonly message = new Message();
   /** Persistent members that shared groups chose for the message being dispatched. */

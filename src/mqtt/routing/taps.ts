@@ -28,6 +28,8 @@ export interface Tap {
   readonly group?: string;
   /** Gets a copy of each message in the publisher's thread. */
   readonly receive?: ((publication: Publication) => void) | undefined;
+  /** Gives such an owner a message from another queue, with its record id. Returns false if it does not take it. */
+  readonly offer?: (publication: Publication, id: readonly number[]) => boolean;
 }
 
 /** Stores QoS 0 messages. It never repeats an insert, and the call counts a failure as a drop. */
@@ -68,6 +70,10 @@ export class Taps {
 
   matches(topic: Topic): boolean {
     return this.of(topic).length > 0;
+  }
+
+  offerOf(tenant: string, clientId: string): Tap['offer'] {
+    return this.byTenant.get(tenant)?.find(tap => tap.clientId === clientId)?.offer;
   }
 
   /** Applies the matching taps to a message that was published on this thread, before it goes to any receiver. */

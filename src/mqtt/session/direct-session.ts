@@ -10,7 +10,13 @@ export interface DirectReceiver {
   /** While this is true, stored messages wait. The next PUBACK looks again. */
   readonly isFull: boolean;
   /** The publication may be kept. `packetId` and `seq` are 0 for a message that is not stored. */
-  receive(publication: Publication, packetId: number, seq: number, isRedelivery: boolean): void;
+  receive(
+    publication: Publication,
+    packetId: number,
+    seq: number,
+    isRedelivery: boolean,
+    ids: readonly number[] | null,
+  ): void;
 }
 
 /** The credit stays small even if the in-flight limit is large, because the receiver is bounded by bytes. */
@@ -37,10 +43,17 @@ export class DirectSession extends Session {
     return !this.receiver.isFull && super.canWrite();
   }
 
-  override write(publication: Publication, qos: number, packetId: number, dup: number): boolean {
+  override write(
+    publication: Publication,
+    qos: number,
+    packetId: number,
+    dup: number,
+    _retain: number,
+    ids: readonly number[] | null,
+  ): boolean {
     if (!this.shard.sender.countDirect(publication, this.connection, qos, packetId, dup)) return false;
-    if (qos === 0) this.receiver.receive(publication.compactCopy(), 0, 0, false);
-    else this.receiver.receive(publication, packetId, this.inboxConsumer!.seqOf(packetId), dup === 1);
+    if (qos === 0) this.receiver.receive(publication.compactCopy(), 0, 0, false, null);
+    else this.receiver.receive(publication, packetId, this.inboxConsumer!.seqOf(packetId), dup === 1, ids);
     return true;
   }
 

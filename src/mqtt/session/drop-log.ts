@@ -1,6 +1,7 @@
 import type { Log } from '../../base/env.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import type { FullQueue } from '../../contract/events.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import type { Publication } from '../publish/publication.js';
@@ -66,6 +67,8 @@ export class DropLog {
 
 /** The limits of the node and of the tenant do not apply to the sessions of queues and bridges. */
 function ownRemedyFor(clientId: string): string | undefined {
+  if (clientId.startsWith(DEAD_LETTERS_ID_PREFIX))
+    return 'send the dead letters again, or raise limits.deadLetterBytesMax';
   if (clientId.startsWith(QUEUE_ID_PREFIX))
     return "raise the queue's messagesMax or bytesMax, or enlarge the disk if neither is set";
   if (clientId.startsWith(BRIDGE_ID_PREFIX))

@@ -40,8 +40,6 @@ import { Session } from './session.js';
 import { addShardRoute, attach, drop, ownQueueLimits, storeQueueLimits } from './subscribe.js';
 import { type Will, willToStoredMessage } from './will.js';
 
-const BRIDGE_EXPIRY_SECONDS_MIN = 7 * 86_400;
-
 interface RestoredSubscription extends StoredSubscription {
   readonly parsed: Filter;
 }
@@ -192,17 +190,10 @@ export class SessionOpener {
 
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
   private get expirySeconds(): number {
-    const { policy, remote, shard } = this.connection;
-    if (remote.bridge?.neverExpires) return SESSION_EXPIRY_NEVER;
-    // A bridge's session is its queue, which a short expiry would discard during a restart.
-    const floor =
-      remote.bridge === undefined
-        ? 0
-        : Math.max(BRIDGE_EXPIRY_SECONDS_MIN, shard.limits.sessionExpirySecondsMax);
-    return clampExpiry(
-      this.packet.sessionExpirySeconds,
-      Math.max(floor, policy.limits.sessionExpirySecondsMax),
-    );
+    const { policy, remote } = this.connection;
+    // The session of a bridge or a queue stays until the operator ends it.
+    if (remote.bridge !== undefined) return SESSION_EXPIRY_NEVER;
+    return clampExpiry(this.packet.sessionExpirySeconds, policy.limits.sessionExpirySecondsMax);
   }
 
   private attachInbox(): void {

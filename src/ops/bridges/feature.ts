@@ -5,16 +5,22 @@ import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import {
+  BRIDGE_ID_PREFIX,
   type BridgeRow,
   type BridgeStatus,
   type BridgesReport,
+  type Leftover,
   noFlowCounts,
   shownUrl,
 } from '../../contract/bridges.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { NOTHING, objectOf, question } from '../../control/nodes.js';
+import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
+import { recordsFeature } from '../records/feature.js';
+import type { HandOver } from './hand-over.js';
+import { findLeftovers, type Owner } from './leftovers.js';
 import {
   bridgeFindings,
   type Losses,
@@ -24,11 +30,13 @@ import {
   withBacklogs,
   withLosses,
 } from './report.js';
-import { ASSIGNED_BRIDGES, BRIDGE_STATUSES } from './thread.js';
+import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS } from './thread.js';
 
 const TICK_MS = 250;
 /** A node looks this often whether the bridges that it runs have lost messages. */
 const LOSSES_EACH_MS = 5_000;
+/** A node looks this often whether a bridge that it lacks has been removed from all nodes, or has returned. */
+const LEFTOVERS_EACH_MS = 5_000;
 
 export const bridgesFeature = feature({
   name: 'bridges',
@@ -39,12 +47,14 @@ export const bridgesFeature = feature({
   start: context => new BridgeControl(context),
   routes: async bridges => (await import('./routes.js')).bridgeRoutes(bridges),
   metrics: async bridges => (await import('./metrics.js')).bridgeMetrics(bridges),
-  async findings(bridges, { env, nodes }) {
-    const { items, missing } = await bridges.report();
+  async findings(bridges, { env, nodes, use }, isThorough) {
+    const { items, leftovers, missing } = await bridges.report(undefined, isThorough);
     // A member that does not answer, such as one of an older release, may well run the bridge.
     const isComplete = missing.length === nodes.lost().length;
-    const known = items.filter(({ state }) => isComplete || state !== 'unassigned');
-    return bridgeFindings({ items: known, missing }, env.clock.wallMs());
+    const known = items
+      .filter(({ state }) => isComplete || state !== 'unassigned')
+      .filter(({ tenant }) => use(recordsFeature).records.get(TENANT, tenant)?.state !== 'suspended');
+    return bridgeFindings({ items: known, leftovers, missing }, env.clock.wallMs());
   },
 });
 
@@ -64,6 +74,9 @@ export class BridgeControl implements Hooks {
   /** The latest report of each incarnation, so that a dead thread's report does not outlive it. */
   private readonly reports = new WeakMap<object, readonly BridgeStatus[]>();
   private ticking: Closable | undefined;
+  private leftoverTimer: NodeJS.Timeout | undefined;
+  /** The sessions of removed bridges, when this node last looked. */
+  leftovers: readonly Leftover[] = [];
   private isClosed = false;
   private configuredAtMs = 0;
 
@@ -74,7 +87,12 @@ export class BridgeControl implements Hooks {
       list: question({
         request: NOTHING,
         answer: z.array(objectOf<NodeBridge>()),
-        handle: () => this.statuses.map(one => ({ ...one, losses: this.losses.get(one.name) })),
+        handle: () =>
+          this.statuses.map(one => ({
+            ...one,
+            topics: this.topicsOf(one.name),
+            losses: this.losses.get(one.name),
+          })),
       }),
     });
     this.election = new Election(context, 'bridges', () => Object.keys(config.bridges).length > 0);
@@ -84,11 +102,54 @@ export class BridgeControl implements Hooks {
     });
   }
 
-  /** Returns the bridges of the whole cluster, or those of one tenant. */
-  async report(tenant?: string): Promise<BridgesReport> {
+  private topicsOf(name: string): BridgeStatus['topics'] {
+    return this.configured[name]!.topics.map(({ filter, direction, qos }) => ({ filter, direction, qos }));
+  }
+
+  /**
+   * Returns the bridges of the whole cluster, or those of one tenant. Unless `isThorough`, a cluster without a sign of
+   * bridges does not read its sessions.
+   */
+  async report(tenant?: string, isThorough = true): Promise<BridgesReport> {
     const { use, env } = this.context;
+    const { clients, access } = use(clientsFeature);
     const all = await this.questions.list.askAll({});
-    return reportBridges(all, use(clientsFeature).clients, env.clock.wallMs(), tenant);
+    const report = await reportBridges(all, clients, env.clock.wallMs(), tenant);
+    if (report.missing.length > 0 || !(isThorough || this.leftovers.length + report.items.length > 0))
+      return report;
+    const leftovers = await findLeftovers(access, report.items, tenant);
+    return leftovers.length === 0 ? report : { ...report, leftovers };
+  }
+
+  async handOver(request: HandOver): Promise<{ readonly count: number; readonly isDone: boolean }> {
+    const { handOver } = await import('./hand-over.js');
+    return handOver(this.context.use(clientsFeature), await this.report(request.tenant), request);
+  }
+
+  /** Tells the threads which sessions refuse no publisher. That can change while a session is not of this node's bridges. */
+  private async watchLeftovers(): Promise<void> {
+    const { use, threads, node } = this.context;
+    const isForeign =
+      (await findLeftovers(use(clientsFeature).access, this.configuredRows, undefined)).length > 0;
+    const { leftovers = [], missing = [] } = isForeign ? await this.report() : {};
+    if (this.isClosed) return;
+    if (missing.length === 0) {
+      this.leftovers = leftovers;
+      threads.publish(
+        LEFTOVERS,
+        leftovers.map(({ tenant, name }) => `${tenant}\0${BRIDGE_ID_PREFIX}${name}`),
+      );
+    }
+    if (isForeign || !node.hasQuorum()) this.watchLeftoversIn(LEFTOVERS_EACH_MS);
+  }
+
+  private get configuredRows(): Owner[] {
+    return Object.entries(this.configured).map(([name, { tenant, durable }]) => ({ name, tenant, durable }));
+  }
+
+  private watchLeftoversIn(ms: number): void {
+    clearTimeout(this.leftoverTimer);
+    if (!this.isClosed) this.leftoverTimer = setTimeout(() => this.watchLeftovers(), ms).unref();
   }
 
   /** Returns the bridges that this node runs, with their backlogs. */
@@ -133,6 +194,7 @@ export class BridgeControl implements Hooks {
   async open(): Promise<void> {
     const { config } = this.context;
     this.configure(config.bridges);
+    this.watchLeftoversIn(isClustered(config) ? LEFTOVERS_EACH_MS : 0);
     const awaited = Object.entries(config.bridges).filter(
       ([, { url }]) => !isClustered(config) || sinkKindOf(url[0]!),
     );
@@ -146,6 +208,7 @@ export class BridgeControl implements Hooks {
 
   reload(): void {
     this.configure(this.context.config.bridges);
+    this.watchLeftoversIn(0);
   }
 
   private configure(bridges: Bridges): void {
@@ -176,6 +239,7 @@ export class BridgeControl implements Hooks {
   close(): void {
     this.configure({});
     this.isClosed = true;
+    clearTimeout(this.leftoverTimer);
     void this.ticking?.close();
   }
 }

@@ -8,7 +8,7 @@ import type { BridgeControl } from './feature.js';
 const BACKLOG_MS_MAX = 2_000;
 const DIRECTIONS = ['in', 'out'] as const;
 
-/** Returns the `shoalmq_bridge_*` metrics. Only the node that runs a bridge has its series. */
+/** Returns the `shoalmq_bridge_*` metrics. Only the node that runs a bridge has its series, but every node has those of a removed one. */
 export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
   let reading: Promise<readonly BridgeRow[]> | undefined;
   // The families of one scrape share one request to the stores.
@@ -51,6 +51,12 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
         value,
       ]),
     ]),
+    family('gauge', 'rejection_lag_seconds', 'How far rejected records have put a sink behind, or 0.', row =>
+      one((row.rejectionLagMs ?? 0) / 1_000),
+    ),
+    collected('gauge', 'shoalmq_bridge_leftover_messages', 'Messages in the queue of a removed bridge.', () =>
+      bridges.leftovers.map(({ tenant, name, backlog }) => [{ tenant, bridge: name }, backlog.messages]),
+    ),
     family('gauge', 'backlog_messages', 'Messages in the outgoing queue.', row => one(row.backlog?.messages)),
     family('gauge', 'backlog_bytes', 'Bytes in the outgoing queue.', row => one(row.backlog?.bytes)),
   ];

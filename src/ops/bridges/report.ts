@@ -1,5 +1,6 @@
 /** Joins the nodes' reports on their bridges, and finds what is wrong with them. */
 
+import { duration } from '../../base/duration.js';
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
@@ -11,9 +12,11 @@ import {
   type BridgeRow,
   type BridgeStatus,
   type BridgesReport,
+  type Leftover,
 } from '../../contract/bridges.js';
 import { clean, type Finding, note, since, wrong } from '../../control/finding.js';
 import type { Answers } from '../../control/nodes.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 
 /** The count of a bridge's lost messages when its node last looked, and the time at which that count last rose. */
 export interface Losses {
@@ -72,6 +75,7 @@ function withSums<Row extends NodeBridge>(worse: Row, other: Row): Row {
   return {
     ...worse,
     ...(worse.problem === undefined && { node: undefined }),
+    rejectionLagMs: worse.rejectionLagMs ?? other.rejectionLagMs,
     connects: worse.connects + other.connects,
     out: {
       forwarded: worse.out.forwarded + other.out.forwarded,
@@ -123,8 +127,8 @@ export async function withBacklogs<Row extends BridgeStatus>(
       ({ tenant, clientId }) => tenant === row.tenant && clientId === clientIds[at],
     );
     const backlog: Backlog | undefined = found && {
-      messages: found.queuedMessages,
-      bytes: found.queuedBytes,
+      messages: found.queuedMessages + (row.unstored?.messages ?? 0),
+      bytes: found.queuedBytes + (row.unstored?.bytes ?? 0),
       dropped: found.queueDropped,
     };
     return { ...row, backlog: row.backlog ?? backlog };
@@ -134,12 +138,29 @@ export async function withBacklogs<Row extends BridgeStatus>(
 /** A bridge that has changed its tenant leaves a session in the old one, so there can be more sessions than bridges. */
 const SESSIONS_MAX = 1_000;
 
-export function bridgeFindings({ items }: BridgesReport, atMs: number): Finding[] {
-  return items.flatMap(row => {
+export function bridgeFindings({ items, leftovers = [] }: BridgesReport, atMs: number): Finding[] {
+  const ofRows = items.flatMap(row => {
     const [state, loss] = [stateFinding(row, atMs), lossFinding(row, atMs)];
-    const found = [state && { ...state, sinceMs: row.sinceMs }, loss];
+    const found = [state && { ...state, sinceMs: row.sinceMs }, loss, lagFinding(row)];
     return found.flatMap(one => (one === undefined ? [] : { ...one, node: row.node }));
   });
+  return [...ofRows, ...leftovers.map(leftoverFinding)];
+}
+
+function leftoverFinding({ tenant, name, backlog }: Leftover): Finding {
+  const option = tenant === DEFAULT_TENANT ? '' : ` --tenant ${clean(tenant)}`;
+  return (backlog.messages === 0 ? note : wrong)(
+    `No bridge reads the queue of the former bridge ${name}, which holds ${counted(backlog.messages, 'message')} and collects further ones.`,
+    `Put the bridge back, give the messages to a sink with "shoalmq bridges hand-over ${name} SINK${option}", or discard them with "shoalmq clients kick --end-session '${BRIDGE_ID_PREFIX}${name}'${option}".`,
+  );
+}
+
+function lagFinding({ name, rejectionLagMs }: BridgeRow): Finding | undefined {
+  if (rejectionLagMs === undefined) return undefined;
+  return wrong(
+    `The bridge ${name} is ${duration(rejectionLagMs)} behind, because its target rejects records and each takes many requests to find.`,
+    'Its dead letters name the publishers and the reasons. Correct those publishers, or let the target accept such records.',
+  );
 }
 
 function stateFinding(
@@ -178,11 +199,11 @@ function lossFinding({ name, backlog, lastLossMs, ...flows }: BridgeRow, atMs: n
   const counts = LOSSES.map(why => [why, flows.in.dropped[why] + flows.out.dropped[why]] as const);
   const words = [['queue_full', full] as const, ...counts].filter(([, count]) => count > 0);
   return wrong(
-    `The bridge ${name} has lost messages within the last minute. In all: ${words.map(([why, count]) => `${count} ${why}`).join(', ')}.`,
+    `The bridge ${name} has ${words.every(([why]) => why === 'dead_letter') ? 'given up' : 'lost'} messages within the last minute. In all: ${words.map(([why, count]) => `${count} ${why}`).join(', ')}.`,
     full > 0
       ? enlarge
       : flows.out.dropped.dead_letter > 0
-        ? `The log of its node has the reasons. Subscribe to bridges.${name}.deadLetterTopic, by default $dead-letters/${name}, to keep such messages.`
+        ? `Dead letters can be read and sent again, in the dashboard or with "shoalmq dead-letters". They are also published, by default to $dead-letters/${name}.`
         : 'The section on metrics in docs/bridges.md explains each reason, and the log of its node has details.',
   );
 }

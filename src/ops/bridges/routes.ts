@@ -1,12 +1,18 @@
 import { z } from 'zod';
-import { BRIDGE_DROPS, BRIDGE_STATES } from '../../contract/bridges.js';
+import { BRIDGE_DROPS, BRIDGE_ID_PREFIX, BRIDGE_STATES } from '../../contract/bridges.js';
 import { ok } from '../../control/answer.js';
 import { route } from '../../control/route.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { refuseBridge } from '../clients/node-topics.js';
 import type { BridgeControl } from './feature.js';
 
 const flow = z
   .object({ forwarded: z.number(), dropped: z.record(z.enum(BRIDGE_DROPS), z.number()) })
   .describe('The messages since the bridge started on its present node.');
+
+const backlog = z
+  .object({ messages: z.number(), bytes: z.number(), dropped: z.number() })
+  .describe('The outgoing queue, and the messages that it has lost because it was full.');
 
 const bridge = z.object({
   name: z.string(),
@@ -28,10 +34,20 @@ const bridge = z.object({
   in: flow,
   out: flow,
   lastLossMs: z.number().optional().describe('The time at which the bridge last lost a message.'),
-  backlog: z
-    .object({ messages: z.number(), bytes: z.number(), dropped: z.number() })
+  backlog: backlog.optional(),
+  unstored: z
+    .object({ messages: z.number(), bytes: z.number() })
     .optional()
-    .describe('The outgoing queue, and the messages that it has lost because it was full.'),
+    .describe("The part of a durable sink's backlog that is only in memory."),
+  subscribedAtMs: z
+    .number()
+    .optional()
+    .describe('A durable sink has collected every matching message since this time.'),
+  rejectionLagMs: z
+    .number()
+    .optional()
+    .describe("The age of a sink's oldest message, while rejected records make it fall behind."),
+  topics: z.array(z.object({ filter: z.string(), direction: z.string(), qos: z.number() })).optional(),
 });
 
 export function bridgeRoutes(bridges: BridgeControl) {
@@ -44,9 +60,28 @@ export function bridgeRoutes(bridges: BridgeControl) {
       scope: 'tenant',
       response: z.object({
         items: z.array(bridge),
+        leftovers: z
+          .array(z.object({ tenant: z.string(), name: z.string(), backlog }))
+          .optional()
+          .describe('The queues of bridges that were renamed or removed, if there are any.'),
         missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
       }),
       handle: async ({ tenant }) => ok(await bridges.report(tenant)),
+    }),
+    route({
+      method: 'POST',
+      path: '/api/v1/bridges/:name/hand-over',
+      summary: 'Give the backlog of a renamed or removed bridge to a sink',
+      role: 'administrator',
+      scope: 'tenant',
+      params: z.object({ name: z.string() }),
+      body: z.strictObject({ to: z.string().describe('A sink of the same tenant.') }),
+      response: z.object({
+        count: z.int(),
+        isDone: z.boolean().describe('Repeat the request until this is true.'),
+      }),
+      handle: ({ params: { name }, body: { to }, caller, tenant = DEFAULT_TENANT }) =>
+        refuseBridge(caller, BRIDGE_ID_PREFIX + name) ?? bridges.handOver({ tenant, name, to }).then(ok),
     }),
   ];
 }

@@ -7,6 +7,7 @@ import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 /** The bridges that each mqtt thread runs, by its index. */
 export const ASSIGNED_BRIDGES = threadMessage<readonly Bridges[]>('assigned-bridges');
 export const BRIDGE_STATUSES = threadMessage<readonly BridgeStatus[]>('bridge-statuses');
+export const LEFTOVERS = threadMessage<readonly string[]>('leftover-bridges');
 
 /** The code of bridges is loaded when the configuration has the first one. */
 export const bridgesInThread: ThreadFeature = context => {
@@ -27,6 +28,9 @@ export const bridgesInThread: ThreadFeature = context => {
   main.on(ASSIGNED_BRIDGES, all => {
     assigned = all[shard.links.shard]!;
     return update();
+  });
+  main.on(LEFTOVERS, sessions => {
+    shard.router.leftovers = sessions.length === 0 ? null : new Set(sessions);
   });
   return {
     beforeListening: update,

@@ -14,7 +14,10 @@ import { CLIENTS_QUESTION } from './thread-messages.js';
 
 export const clientsFeature = feature({
   name: 'clients',
-  start: context => ({ clients: clusterClients(connect(context)) }),
+  start(context) {
+    const access = connect(context);
+    return { access, clients: clusterClients(access) };
+  },
   routes: async ({ clients }) => [
     ...(await import('./routes.js')).clientRoutes(clients),
     ...(await import('./message-routes.js')).messageRoutes(clients),

@@ -146,7 +146,7 @@ export async function describeOne(
   return described ?? key;
 }
 
-async function describe(
+export async function describe(
   context: RequestContext,
   keys: readonly ClientKey[],
   seesAllTenants: boolean,

@@ -21,7 +21,7 @@ import { type RequestContext, tenantIn, unwrap } from './request-context.js';
 
 type Query<Method extends keyof Clients> = Parameters<Clients[Method]>[0];
 
-const PREVIEW_BYTES_DEFAULT = 256;
+export const PREVIEW_BYTES_DEFAULT = 256;
 
 /** Publishes in batches, one after the other. Messages after a batch that got no answer are not attempted. */
 export async function publish(context: RequestContext, request: Query<'publish'>): Promise<PublishResult[]> {

@@ -10,6 +10,7 @@ import type { Found, SessionChange } from '../../clients/questions.js';
 import type { Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import { describeOne, findClients, noSuchClient } from './listing.js';
 import { type RequestContext, unwrap } from './request-context.js';
 import { searchWarnings } from './search-warnings.js';
@@ -52,6 +53,8 @@ export async function changeSession(
       'conflict',
       'the session belongs to a running bridge or queue; change the filters in its settings',
     );
+  if (change.kind === 'subscribe' && clientId.startsWith(DEAD_LETTERS_ID_PREFIX))
+    throw new ClientsError('conflict', 'the session holds dead letters, and takes no other messages');
   if (live !== undefined) return changeConnected(context, { tenant, clientId, change }, live.connection.node);
   if (stored === undefined) throw await noSuchClient(context, described, name);
   if (stored.isAttached && context.silent.length > 0)

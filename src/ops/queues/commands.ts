@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Clock } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
 import { hasOtherDeadLetterTopic, OWN_DEAD_LETTERS, type QueueSettings } from '../../config/queues.js';
+import { DEAD_LETTERS_ID_PREFIX, QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import {
   limitsOfQueue,
   QUEUE_ID_PREFIX,
@@ -90,7 +91,7 @@ function faultOf(
 }
 
 /**
- * Deletes a queue with its jobs, or the session that a queue of the configuration has left. It can be repeated after a
+ * Deletes a queue with its jobs and dead letters, or the session that a queue of the configuration has left. It can be repeated after a
  * failure.
  *
  * @throws ClientsError or RecordsError.
@@ -101,14 +102,16 @@ export async function deleteQueue(sources: QueueSources, name: QueueName): Promi
   if (isInFile) return previous === undefined ? inFile(name) : undefined;
   // A runner that has not learnt of the deletion would open a new session.
   await settle(sources, name, nodes => nodes.flat().length === 0);
-  const client = { tenant: name.tenant, clientId: QUEUE_ID_PREFIX + name.name };
-  try {
-    await sources.clients.endSession(client);
-  } catch (error) {
-    if (!(error instanceof ClientsError) || error.kind !== 'not-found') throw error;
-    if (previous === undefined) return noSuchQueue(name);
-  }
-  return undefined;
+  const end = (prefix: string) =>
+    sources.clients.endSession({ tenant: name.tenant, clientId: prefix + name.name }).then(
+      () => true,
+      error => {
+        if (error instanceof ClientsError && error.kind === 'not-found') return false;
+        throw error;
+      },
+    );
+  const found = [await end(QUEUE_ID_PREFIX), await end(DEAD_LETTERS_ID_PREFIX + QUEUE_SOURCE_PREFIX)];
+  return previous !== undefined || found.includes(true) ? undefined : noSuchQueue(name);
 }
 
 export function noSuchQueue({ tenant, name }: QueueName): Refusal {

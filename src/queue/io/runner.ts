@@ -89,7 +89,6 @@ export class QueueRunner {
       clientId: QUEUE_ID_PREFIX + name,
       local: {
         tenant,
-        neverExpires: true,
         ...limitsOfQueue(queue),
         forecast: () => this.forecast(),
       },
@@ -144,7 +143,8 @@ export class QueueRunner {
     const fieldsOf = () => ({ tenant, queue: name, topic: job.topic.slice(0, TOPIC_LENGTH_MAX), reason });
     this.log.write(fieldsOf, 'a queue gives up a job');
     const { deadLetters } = this;
-    deadLetters.send(job.delivery.publication, reason, () => {
+    const { publication, seq, id } = job.delivery;
+    deadLetters.send({ publication, number: seq, id }, reason, () => {
       if (deadLetters === this.deadLetters) this.remove(job);
     });
   }
@@ -163,7 +163,13 @@ export class QueueRunner {
 
   private newDeadLetters(): DeadLetters {
     const { tenant, name, deadLetterTopic } = this.queue;
-    return new DeadLetters(this.options.shard, tenant, QUEUE_ID_PREFIX + name, deadLetterTopic);
+    return new DeadLetters({
+      shard: this.options.shard,
+      tenant,
+      clientId: QUEUE_ID_PREFIX + name,
+      topic: deadLetterTopic,
+      waits: this.queue.whenFull === 'wait',
+    });
   }
 
   private forecast(): Forecast {

@@ -45,8 +45,17 @@ describe.skipIf(lacksProgram('promtool'))('promtool', () => {
       constant('shoalmq_connections{instance="b",thread="mqtt-1"}', 45),
       constant('shoalmq_connections_max{instance="b",thread="main"}', 100),
       constant('shoalmq_connections_max{instance="b",thread="mqtt-0"}', 0),
+      constant('shoalmq_bridge_connected{instance="a",bridge="down"}', 0),
+      constant('shoalmq_bridge_connected{instance="a",bridge="up"}', 1),
+      ...['a', 'b'].map(node => constant(`shoalmq_dead_letters_messages{instance="${node}",source="up"}`, 3)),
+      ...['idle', 'busy'].map(queue => constant(`shoalmq_queue_oldest_seconds{queue="${queue}"}`, 900)),
+      { series: 'shoalmq_queue_acknowledged_total{queue="busy"}', values: '0+1x10' },
     ];
     const exp_samples = [
+      ...['BridgeDown', 'DeadLetters', 'QueueStalled'].map(name => ({
+        labels: `{alertname="Shoalmq${name}"}`,
+        value: 1,
+      })),
       { labels: '{alertname="ShoalmqDiskLow",instance="a"}', value: 1 },
       { labels: '{alertname="ShoalmqConnectionsNearLimit",instance="b"}', value: 1 },
     ];

@@ -1,0 +1,83 @@
+import { Fifo } from '../../base/fifo.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { REASON_PROPERTY } from '../../contract/dead-letters.js';
+import { Message } from '../../contract/message.js';
+import { decodeOrigin, encodeUserProperty, type Origin } from '../../contract/origin.js';
+import { REASON } from '../../mqtt/codec/packet.js';
+import { BrokerPublisher } from '../../mqtt/publish/broker-publisher.js';
+import { Publication } from '../../mqtt/publish/publication.js';
+import type { Shard } from '../../mqtt/shard.js';
+
+const REASON_PREFIX = encodeUserProperty(REASON_PROPERTY, '').subarray(0, -2);
+const RETRY_MS = 1_000;
+
+/**
+ * Publishes the messages that a bridge or a queue has given up. A dead letter keeps the payload and the properties. User
+ * properties in front of those name the reason, the original topic and the publisher. It has QoS 1, and does not expire.
+ */
+export class LetterPublisher extends BrokerPublisher {
+  override readonly clientId: string;
+  readonly identity: Origin;
+  /** A store without a majority is asked again until it has the message. */
+  override readonly supportsReasonCodes = false;
+  readonly isExemptFromQuota = true;
+  private readonly shard: Shard;
+  private readonly tenant: string;
+  private readonly topic: Buffer;
+  private readonly waiting = new Fifo<{ readonly message: Message; done(): void }>();
+  private isClosed = false;
+
+  /** `clientId` is the owner's, which therefore does not get its own dead letters. */
+  constructor(shard: Shard, tenant: string, clientId: string, topic: string) {
+    super(shard.router);
+    this.shard = shard;
+    this.tenant = tenant;
+    this.clientId = clientId;
+    this.identity = { clientId, user: '' };
+    this.topic = Buffer.from(topic);
+  }
+
+  /**
+   * Calls `done`, possibly at once, when all receivers with room in their queues have the dead letter. A dead letter is not
+   * published a second time, because two owners could pass it back and forth for ever.
+   */
+  send(original: Publication, reason: string, done: () => void): void {
+    const message = original.toMessage(new Message());
+    const { clientId = '' } = original.origin === null ? {} : decodeOrigin(original.origin);
+    const start = message.properties.subarray(0, REASON_PREFIX.length);
+    if (clientId.startsWith(BRIDGE_ID_PREFIX) && REASON_PREFIX.equals(start)) return done();
+    message.properties = Buffer.concat([
+      encodeUserProperty(REASON_PROPERTY, reason),
+      encodeUserProperty('dead-letter-topic', original.topicBytes.toString()),
+      encodeUserProperty('dead-letter-clientid', clientId),
+      message.properties,
+    ]);
+    const publishedAtMs = this.shard.wallMs();
+    Object.assign(message, {
+      topic: this.topic,
+      qos: 1,
+      retain: false,
+      expirySeconds: -1,
+      origin: null,
+      publishedAtMs,
+    });
+    this.attempt(message, done);
+  }
+
+  /** Ends the repetitions. */
+  close(): void {
+    this.isClosed = true;
+  }
+
+  private attempt(message: Message, done: () => void): void {
+    if (this.isClosed) return;
+    this.waiting.push({ message, done });
+    this.publish(this.router.tenant(this.tenant), Publication.of(message));
+  }
+
+  protected override acknowledge({ failure }: Publication): void {
+    const { message, done } = this.waiting.shift()!;
+    if (failure === 0 || failure === REASON.quotaExceeded) done();
+    else setTimeout(() => this.attempt(message, done), RETRY_MS).unref();
+  }
+}

@@ -1,0 +1,123 @@
+/** Stores the dead letters of one source in their session (contract/dead-letters.ts), in batches and with retries. */
+import type { Clock } from '../base/env.js';
+import { Fifo } from '../base/fifo.js';
+import type { QueueLimits } from '../base/queue-limits.js';
+import { type Appended, isQueued } from '../clients/raw-entries.js';
+import { RENEW_SECONDS } from '../contract/dead-letters.js';
+import type { Message } from '../contract/message.js';
+
+export interface Letter {
+  readonly message: Message;
+  readonly id: readonly number[];
+  /** True if the source's queue has the message until `done` is called. */
+  readonly isStored: boolean;
+  done(): void;
+}
+
+export interface LetterWriterOptions {
+  readonly clock: Pick<Clock, 'monotonicMs'>;
+  /** True if a letter waits for room. Otherwise it displaces the oldest. */
+  readonly waits: boolean;
+  bytesMax(): number;
+  /** Creates the session or renews it, and resolves with false if that has failed. */
+  renew(limits: QueueLimits): Promise<boolean>;
+  append(letter: Letter): Promise<Appended>;
+  onDropped(result: Appended): void;
+  /** Resolves when a failed attempt is to be repeated. */
+  pause(): Promise<void>;
+}
+
+const BATCH_LETTERS_MAX = 256;
+const BATCH_BYTES_MAX = 1024 * 1024;
+/** A sink without a stored queue must work without a store, so its letters are dropped after this many failures in a row. */
+const UNSTORED_FAILURES_MAX = 5;
+
+/** The waiting letters are bounded by their source, which counts each as held until it is done. */
+export class LetterWriter {
+  private readonly options: LetterWriterOptions;
+  private readonly waiting = new Fifo<Letter>();
+  /** The letters that are being stored and are still wanted. */
+  private readonly batch = new Set<Letter>();
+  private renewed: { readonly bytesMax: number; readonly untilMs: number } | undefined;
+  private failures = 0;
+  private isRunning = false;
+
+  constructor(options: LetterWriterOptions) {
+    this.options = options;
+  }
+
+  keep(letter: Letter): void {
+    this.waiting.push(letter);
+    if (this.isRunning) return;
+    this.isRunning = true;
+    queueMicrotask(() => this.run());
+  }
+
+  /** Abandons letters without calling their `done`. */
+  forget(isForgotten: (letter: Letter) => boolean): void {
+    this.waiting.prepend(this.waiting.takeAll().filter(letter => !isForgotten(letter)));
+    for (const letter of this.batch) if (isForgotten(letter)) this.batch.delete(letter);
+  }
+
+  private async run(): Promise<void> {
+    while (this.waiting.length > 0) {
+      const problem = await this.storeBatch();
+      this.failures = problem === 'failed' ? this.failures + 1 : 0;
+      if (problem === undefined) continue;
+      // The session may have been ended, or may have lost its limits in a move.
+      this.renewed = undefined;
+      if (this.failures >= UNSTORED_FAILURES_MAX) this.dropUnstored();
+      await this.options.pause();
+    }
+    this.isRunning = false;
+  }
+
+  /** Returns the result of a letter that must be repeated, if there is one. */
+  private async storeBatch(): Promise<Appended | undefined> {
+    const { options, batch, renewed } = this;
+    const isDue = renewed?.bytesMax !== options.bytesMax() || options.clock.monotonicMs() >= renewed.untilMs;
+    if (isDue && !(await this.renew())) return 'failed';
+    // After a problem, one letter shows whether it has ended.
+    const letters = this.takeBatch(isDue ? 1 : BATCH_LETTERS_MAX);
+    const results = await Promise.all(letters.map(letter => options.append(letter)));
+    let problem: Appended | undefined;
+    for (const [at, letter] of letters.entries()) {
+      const result = results[at]!;
+      const isTooLarge = result === 'full' && isDue && !options.waits;
+      if (isTooLarge) options.onDropped(result);
+      if (!isTooLarge && !isQueued(result)) problem = result;
+      else if (batch.delete(letter)) letter.done();
+    }
+    this.waiting.prepend([...batch]);
+    batch.clear();
+    return problem;
+  }
+
+  private async renew(): Promise<boolean> {
+    const { options } = this;
+    const bytesMax = options.bytesMax();
+    this.renewed = { bytesMax, untilMs: options.clock.monotonicMs() + RENEW_SECONDS * 1_000 };
+    const queueDropPolicy = options.waits ? 'newest' : 'oldest';
+    return options.renew({ queueMessagesMax: bytesMax, queueBytesMax: bytesMax, queueDropPolicy });
+  }
+
+  private takeBatch(countMax: number): Letter[] {
+    const { waiting, batch } = this;
+    for (let bytes = 0; waiting.length > 0 && batch.size < countMax && bytes < BATCH_BYTES_MAX; ) {
+      const letter = waiting.shift()!;
+      bytes += letter.message.payload.length + letter.message.properties.length;
+      batch.add(letter);
+    }
+    return [...batch];
+  }
+
+  private dropUnstored(): void {
+    for (const letter of this.waiting.takeAll()) {
+      if (letter.isStored) this.waiting.push(letter);
+      else {
+        this.options.onDropped('failed');
+        letter.done();
+      }
+    }
+  }
+}

@@ -1,0 +1,124 @@
+import type { Command } from 'commander';
+import { countAll } from '../../api/calls.js';
+import { duration } from '../../base/duration.js';
+import { ShoalError } from '../../base/errors.js';
+import type { Page } from '../../clients/clients.js';
+import { counted } from '../../clients/words.js';
+import { clean } from '../../control/finding.js';
+import type { LetterView } from '../../ops/dead-letters/commands.js';
+import type { LettersReport } from '../../ops/dead-letters/report.js';
+import { wholeNumber } from '../arguments.js';
+import { agrees } from '../asking.js';
+import { previewOf } from '../tables/clients.js';
+import { alignedTable } from '../tables/cluster.js';
+import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
+import { printPayload } from './messages.js';
+
+/** Defines the commands `shoalmq dead-letters …`. */
+
+const HELP = `
+  $ shoalmq dead-letters
+  $ shoalmq dead-letters list hook
+  $ shoalmq dead-letters get hook 17
+  $ shoalmq dead-letters resend hook
+  $ shoalmq dead-letters delete queue/crew 17
+
+A source is the name of a sink, or queue/ and the name of a queue.`;
+const CELL_MAX = 100;
+const NONE = 'There are no dead letters.';
+const ONE = ['[number]', 'one dead letter; default: all', wholeNumber] as const;
+
+type Options = TenantOptions & { readonly to?: string; readonly yes?: true };
+
+export function addDeadLetterCommands(program: Command): void {
+  const requests = new TenantRequests(
+    HELP,
+    '"shoalmq dead-letters" lists the sources that have dead letters.',
+  );
+  const letters = program
+    .command('dead-letters')
+    .description('list the messages that sinks and queues have given up, send them again, or delete them')
+    .addHelpText('after', HELP);
+  requests
+    .command(letters, 'count', 'count the dead letters of each source', { isDefault: true })
+    .action(async (options: Options) =>
+      printResult(options, await requests.ask(options, 'GET /api/v1/dead-letters', {}), sourcesText),
+    );
+  requests
+    .listCommand(letters, 'list <source>', 'list dead letters with their reasons, oldest first')
+    .action(async (source: string, options: PageOptions) =>
+      printResult(
+        options,
+        await requests.list(options, 'GET /api/v1/dead-letters/messages', { source }),
+        lettersText,
+      ),
+    );
+  requests
+    .command(letters, 'get <source>', 'print the payload of a dead letter')
+    .argument('<number>', 'its number in the list', wholeNumber)
+    .action(async (source: string, number: number, options: Options) =>
+      printPayload(
+        options,
+        await requests.ask(options, 'GET /api/v1/dead-letters/message', { source, number }),
+      ),
+    );
+  addChanges(letters, requests);
+}
+
+function addChanges(letters: Command, requests: TenantRequests): void {
+  requests
+    .command(letters, 'resend <source>', 'send dead letters again to their sink or queue')
+    .argument(...ONE)
+    .option('--to <source>', 'send them to another sink or queue')
+    .action(async (source: string, number: number | undefined, options: Options) => {
+      const count = await countAll(cursor =>
+        requests.ask(options, 'POST /api/v1/dead-letters/resend', {
+          body: { source, number, to: options.to, cursor },
+        }),
+      );
+      printResult(options, { count }, () => `sent ${counted(count, 'dead letter')} again`);
+    });
+  requests
+    .command(letters, 'delete <source>', 'delete dead letters')
+    .argument(...ONE)
+    .option('-y, --yes', 'do not ask before deleting all')
+    .action(async (source: string, number: number | undefined, options: Options) => {
+      if (number === undefined && !options.yes) await confirmDeletion(source);
+      const count = await countAll(cursor =>
+        requests.ask(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
+      );
+      printResult(options, { count }, () => `deleted ${counted(count, 'dead letter')}`);
+    });
+}
+
+async function confirmDeletion(source: string): Promise<void> {
+  if (process.stdin.isTTY && (await agrees(`Delete all dead letters of ${clean(source)}? [y/N] `))) return;
+  throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', { remedy: 'To delete all, add --yes.' });
+}
+
+function sourcesText({ items }: LettersReport): string {
+  if (items.length === 0) return NONE;
+  const rows = items.map(one => [one.source, one.tenant, one.messages, one.bytes, one.dropped].map(String));
+  return alignedTable(
+    [['SOURCE', 'TENANT', 'DEAD LETTERS', 'BYTES', 'DROPPED'], ...rows],
+    new Set([2, 3, 4]),
+    CELL_MAX,
+  );
+}
+
+function lettersText({ items }: Page<LetterView>): string {
+  if (items.length === 0) return NONE;
+  const rows = items.map(one => [
+    String(one.number),
+    duration(Date.now() - one.publishedAtMs),
+    one.topic,
+    one.clientId ?? '-',
+    previewOf(one),
+    one.reason,
+  ]);
+  return alignedTable(
+    [['NUMBER', 'AGE', 'TOPIC', 'FROM', 'PAYLOAD', 'REASON'], ...rows],
+    new Set([0, 1]),
+    CELL_MAX,
+  );
+}

@@ -1,0 +1,211 @@
+import type { VNode } from 'preact';
+import { countAll, type ItemOf } from '../../api/calls.js';
+import { NEVER, useLoad, usePages } from '../loading.js';
+import { goTo } from '../location.js';
+import { call } from '../requests.js';
+import { DEFAULT_TENANT, type PageProps, useSession } from '../session.js';
+import { payloadOf } from '../values/bytes.js';
+import { count, plural, size, visible } from '../values/format.js';
+import { Dialog, Input, type Values } from '../widgets/forms.js';
+import { Await, Badge, Card, Empty, Facts, Heading, Link, Name, When } from '../widgets/layout.js';
+import { Message } from '../widgets/message.js';
+import { PayloadPreview } from '../widgets/payload.js';
+import { PagedTable, Table, useTenantColumn } from '../widgets/table.js';
+
+type Source = Pick<ItemOf<'GET /api/v1/dead-letters'>, 'tenant' | 'source'>;
+
+const PAGE = 'dead-letters';
+const PER_PAGE = 50;
+
+export function DeadLettersPage({ params: { source, of, number } }: PageProps): VNode {
+  const tenant = useSession().tenant ?? of ?? DEFAULT_TENANT;
+  if (source === undefined) return <Sources />;
+  if (number === undefined) return <Letters tenant={tenant} source={source} />;
+  return <Letter tenant={tenant} source={source} number={Number(number)} />;
+}
+
+/** Renders how many dead letters a sink or a queue keeps, as a link to them. */
+export function KeptLetters({
+  tenant,
+  source,
+  all,
+}: Source & { readonly all: readonly ItemOf<'GET /api/v1/dead-letters'>[] | undefined }): VNode {
+  const row = all?.find(one => one.tenant === tenant && one.source === source);
+  if (row === undefined) return <span>{all ? 'none' : 'unknown'}</span>;
+  return (
+    <Link to={PAGE} params={{ source, of: tenant }}>
+      {count(row.messages)} kept
+    </Link>
+  );
+}
+
+function Sources(): VNode {
+  const loaded = useLoad('GET /api/v1/dead-letters', { tenant: useSession().tenant });
+  const tenantColumn = useTenantColumn();
+  const link = ({ source, tenant }: Source) => (
+    <Link to={PAGE} params={{ source, of: tenant }}>
+      <Name text={source} />
+    </Link>
+  );
+  return (
+    <>
+      <Heading
+        title="Dead letters"
+        about="Sinks and queues keep the messages that they have given up. Repair the cause, and send them again."
+      />
+      <Card>
+        <Await loaded={loaded}>
+          {({ items }) => (
+            <Table
+              rows={items}
+              keyOf={({ tenant, source }) => `${tenant}/${source}`}
+              columns={[
+                { title: 'Sink or queue', cell: link },
+                tenantColumn,
+                { title: 'Dead letters', cell: ({ messages }) => count(messages), isNumber: true },
+                {
+                  title: 'Size',
+                  cell: ({ bytes, bytesMax, isFull }) => (
+                    <>
+                      {isFull && <Badge tone="bad">full</Badge>} {size(bytes)} of {size(bytesMax)}
+                    </>
+                  ),
+                  isNumber: true,
+                },
+                { title: 'Dropped', cell: ({ dropped }) => count(dropped), isNumber: true },
+                { title: '', cell: row => <Actions {...row} onChanged={loaded.reload} /> },
+              ]}
+              empty={<NoLetters />}
+            />
+          )}
+        </Await>
+      </Card>
+    </>
+  );
+}
+
+function NoLetters(): VNode {
+  return (
+    <Empty title="There are no dead letters">
+      A message appears here when a target or the workers of a queue keep rejecting it.
+    </Empty>
+  );
+}
+
+function Letters({ tenant, source }: Source): VNode {
+  const paged = usePages('GET /api/v1/dead-letters/messages', { tenant, source }, PER_PAGE);
+  const link = ({ number, topic }: { readonly number: number; readonly topic: string }) => (
+    <Link to={PAGE} params={{ source, of: tenant, number: String(number) }}>
+      <Name text={topic} />
+    </Link>
+  );
+  return (
+    <>
+      <Heading
+        title={`Dead letters of ${visible(source)}`}
+        about="The oldest come first. A topic opens its dead letter."
+      >
+        {paged.data?.items[0] && <Actions tenant={tenant} source={source} onChanged={paged.reload} />}
+      </Heading>
+      <Card>
+        <PagedTable
+          paged={paged}
+          keyOf={({ number }) => number}
+          columns={[
+            { title: 'Topic', cell: link },
+            { title: 'Payload', cell: letter => <PayloadPreview payload={payloadOf(letter)} /> },
+            { title: 'Reason', cell: ({ reason }) => <Name text={reason} /> },
+            {
+              title: 'Publisher',
+              cell: ({ clientId }) => clientId && <Name text={clientId} />,
+              isOptional: true,
+            },
+            { title: 'Published', cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} /> },
+          ]}
+          empty={<NoLetters />}
+        />
+      </Card>
+    </>
+  );
+}
+
+function Letter({ tenant, source, number }: Source & { readonly number: number }): VNode {
+  const loaded = useLoad('GET /api/v1/dead-letters/message', { tenant, source, number }, NEVER);
+  const back = () => goTo(PAGE, { source, of: tenant });
+  return (
+    <>
+      <Heading title={`Dead letter ${number} of ${visible(source)}`}>
+        {loaded.data && <Actions tenant={tenant} source={source} number={number} onChanged={back} />}
+      </Heading>
+      <Card>
+        <Await loaded={loaded}>
+          {letter => (
+            <>
+              <Facts
+                facts={{
+                  Reason: <Name text={letter.reason} />,
+                  'Given up': <When atMs={letter.givenUpAtMs} />,
+                  Topic: <Name text={letter.topic} />,
+                  Publisher: letter.clientId && <Name text={letter.clientId} />,
+                  User: letter.user && <Name text={letter.user} />,
+                  Id: <Name text={letter.id} />,
+                }}
+              />
+              <Message message={letter} />
+            </>
+          )}
+        </Await>
+      </Card>
+    </>
+  );
+}
+
+/** Renders the buttons for one dead letter, or for all of a source. */
+function Actions(props: Source & { readonly number?: number; readonly onChanged: () => void }): VNode | null {
+  const { tenant, source, number } = props;
+  const { mayChange, caller, health } = useSession();
+  if (!mayChange || (caller.tenant !== undefined && !source.startsWith('queue/'))) return null;
+  const [all, which] =
+    number === undefined ? [' all', `all dead letters of ${source}`] : ['', 'this dead letter'];
+  const change = async (step: Parameters<typeof countAll>[0]) => {
+    const letters = await countAll(step);
+    props.onChanged();
+    health.reload();
+    return plural(letters, 'dead letter');
+  };
+  const resend = async ({ to }: Values) => {
+    const letters = await change(cursor =>
+      call('POST /api/v1/dead-letters/resend', { tenant, body: { source, number, to, cursor } }),
+    );
+    return `Sent ${letters} again.`;
+  };
+  const remove = async () => {
+    const letters = await change(cursor =>
+      call('DELETE /api/v1/dead-letters/messages', { tenant, source, number, cursor }),
+    );
+    return `Deleted ${letters}.`;
+  };
+  return (
+    <>
+      <Dialog
+        action={`Send${all} again`}
+        title={`Send ${which} again?`}
+        tenant={tenant}
+        onSubmit={resend}
+        isPrimary
+      >
+        <p>No other subscriber gets them again. A message that still fails comes back here.</p>
+        <Input label="To the sink, or queue/NAME" name="to" value={source} required />
+      </Dialog>{' '}
+      <Dialog
+        action={`Delete${all}`}
+        title={`Delete ${which}?`}
+        tenant={tenant}
+        onSubmit={remove}
+        isDangerous
+      >
+        <p>That cannot be undone.</p>
+      </Dialog>
+    </>
+  );
+}

@@ -1,0 +1,84 @@
+/** Hands the backlog of a removed bridge (leftovers.ts) to a sink. */
+import { crc32 } from 'node:zlib';
+import { bufferOf } from '../../base/bytes.js';
+import { recordIdOf } from '../../bridge/sink-record.js';
+import { type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
+import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
+import { quote, silenceOf } from '../../clients/words.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
+import { BRIDGE_ID_PREFIX, type BridgeRow, type BridgesReport } from '../../contract/bridges.js';
+import type { Message } from '../../contract/message.js';
+import { SESSION_EXPIRY_NEVER } from '../../mqtt/codec/packet.js';
+import { matchesBytes } from '../../topic/topic.js';
+import { removeEntries } from '../clients/own-queues.js';
+import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
+
+export interface HandOver {
+  readonly tenant: string;
+  readonly name: string;
+  readonly to: string;
+}
+
+/** The clocks of two nodes are taken to differ by at most this much. */
+const CLOCK_SKEW_MS = 1_000;
+
+/** Moves messages for a few seconds, and ends the session once it is empty. @throws ClientsError. */
+export async function handOver(
+  { access, clients }: { readonly access: ClusterAccess; readonly clients: Clients },
+  report: BridgesReport,
+  request: HandOver,
+): Promise<{ readonly count: number; readonly isDone: boolean }> {
+  const { tenant, name } = request;
+  const sink = successorIn(report, request);
+  const client = { tenant, clientId: BRIDGE_ID_PREFIX + name };
+  const filters = (await clients.subscriptions({ ...client, limit: PAGE_ITEMS_MAX })).items.map(
+    one => one.filter,
+  );
+  if (filters.length > 0) await clients.unsubscribe(client, filters);
+  const convert = (entry: RawEntry) => {
+    const message = messageIn(entry);
+    if (entry.ids.length > 0) return entry;
+    return hasCollected(sink, message)
+      ? undefined
+      : { ...entry, ids: recordIdOf(message, entry.seq, name, tenant, crc32) };
+  };
+  const { count, rest } = await removeEntries(new RequestContext(access), {
+    from: { ...client, expirySeconds: SESSION_EXPIRY_NEVER },
+    fromSeq: 0,
+    to: { clientId: BRIDGE_ID_PREFIX + sink.name, convert },
+  });
+  const isDone = rest === undefined && (await clients.get(client)).queuedMessages === 0;
+  if (isDone) await clients.endSession(client);
+  return { count, isDone };
+}
+
+function successorIn(
+  { items, leftovers = [], missing }: BridgesReport,
+  { tenant, name, to }: HandOver,
+): BridgeRow {
+  if (missing.length > 0)
+    throw new ClientsError('unavailable', `${silenceOf(missing)}, and may still have the bridge`);
+  if (!leftovers.some(one => one.name === name))
+    throw items.some(one => one.name === name)
+      ? new ClientsError(
+          'conflict',
+          `a node still has the bridge ${quote(name)}; remove it there, and reload`,
+        )
+      : new ClientsError('not-found', `tenant ${quote(tenant)} has no backlog of a bridge ${quote(name)}`);
+  const sink = items.find(one => one.name === to && sinkKindOf(one.url));
+  if (sink === undefined)
+    throw new ClientsError('not-found', `tenant ${quote(tenant)} has no sink ${quote(to)}`);
+  if (sink.state === 'starting' || sink.state === 'unassigned')
+    throw new ClientsError('conflict', `the sink ${quote(to)} has not started; try again`);
+  return sink;
+}
+
+/** Returns true if the sink has certainly got the message through a subscription of its own. */
+function hasCollected({ subscribedAtMs, topics = [], backlog, out }: BridgeRow, message: Message): boolean {
+  if (subscribedAtMs === undefined || backlog?.dropped !== 0 || out.dropped.offline > 0) return false;
+  return (
+    message.qos > 0 &&
+    message.publishedAtMs > subscribedAtMs + CLOCK_SKEW_MS &&
+    topics.some(({ filter, qos }) => qos > 0 && matchesBytes(filter, bufferOf(message.topic)))
+  );
+}

@@ -1,0 +1,122 @@
+/** Reads the queues of the broker's own sessions, and moves their entries. */
+import { ClientsError } from '../../clients/clients.js';
+import type { StoredSession } from '../../clients/questions.js';
+import {
+  type Appended,
+  isQueued,
+  type NewEntry,
+  type RawEntries,
+  type RawEntry,
+} from '../../clients/raw-entries.js';
+import { type ClientKey, SLICE_ITEMS_MAX } from '../../clients/scan.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { describe, findClients } from './listing.js';
+import { type RequestContext, unwrap } from './request-context.js';
+
+export type OwnSession = ClientKey & StoredSession;
+
+/** The entries from `fromSeq` up to, and without, `endSeq`. By default they end where the queue ends at the first read. */
+export interface SeqSpan {
+  readonly fromSeq: number;
+  readonly endSeq?: number | undefined;
+}
+
+export interface Removal extends SeqSpan {
+  /** The session, which has no connection, and the expiry that it gets. */
+  readonly from: ClientKey & { readonly expirySeconds: number };
+  /** The removal ends before the first entry for which this returns true. */
+  endsAt?(entry: RawEntry): boolean;
+  /** The session of the same tenant that gets the entries first. `convert` returns undefined for one that it does not need. */
+  readonly to?: { readonly clientId: string; convert(entry: RawEntry): NewEntry | undefined };
+}
+
+/** A request stops after this time, and tells its caller how to go on. */
+const REMOVAL_MS_MAX = 2_000;
+const WHOLE = Number.MAX_SAFE_INTEGER;
+
+/** Returns the stored sessions whose client ids have a prefix and pass a test. */
+export async function ownSessions(
+  context: RequestContext,
+  filter: { readonly tenant: string | undefined; readonly prefix: string },
+  isWanted: (key: ClientKey) => boolean = () => true,
+): Promise<OwnSession[]> {
+  const all = { limit: WHOLE, skip: 0 };
+  const { items } = await context.page(all, scan => findClients(context, { ...scan, filter }));
+  const described = await describe(context, items.filter(isWanted), false);
+  return described.flatMap(({ tenant, clientId, stored }) => (stored ? { tenant, clientId, ...stored } : []));
+}
+
+/** Reads one slice of a queue from the replica that has come furthest. A session that does not exist has no entries. */
+export async function readEntries(
+  context: RequestContext,
+  { tenant, clientId }: ClientKey,
+  scan: { readonly from: string; readonly limit: number; readonly payloadBytesMax: number },
+): Promise<RawEntries & { readonly next?: string | undefined }> {
+  const answers = await context.askAll('queue', { ...scan, tenant, clientId, isRaw: true });
+  const slices = answers.flatMap(one => (one?.raw === undefined ? [] : { ...one.raw, next: one.next }));
+  const [newest] = slices.sort((one, other) => other.endSeq - one.endSeq);
+  if (newest !== undefined) return newest;
+  if (answers.some(one => one !== null))
+    throw new ClientsError(
+      'unavailable',
+      'only nodes of an earlier release store these messages; upgrade one of them',
+    );
+  if (context.silent.length > 0) throw context.notFound('no node has these messages');
+  return { entries: [], endSeq: 0 };
+}
+
+/**
+ * Removes entries in order, each after its new queue has it, so a failure can repeat a message and loses none. Resolves with
+ * the number of those that were moved, or removed if there is no `to`, and with the span that remains.
+ */
+export async function removeEntries(
+  context: RequestContext,
+  removal: Removal,
+): Promise<{ readonly count: number; readonly rest?: SeqSpan }> {
+  const { clock } = context.access;
+  const { from, to } = removal;
+  const dueMs = clock.monotonicMs() + REMOVAL_MS_MAX;
+  let { fromSeq, endSeq } = removal;
+  let count = 0;
+  do {
+    const scan = { from: String(fromSeq), limit: SLICE_ITEMS_MAX, payloadBytesMax: to ? WHOLE : 0 };
+    const slice = await readEntries(context, from, scan);
+    endSeq ??= slice.endSeq;
+    const end = slice.entries.findIndex(one => one.seq >= endSeq! || removal.endsAt?.(one));
+    const entries = end < 0 ? slice.entries : slice.entries.slice(0, end);
+    const results = await copy(context, removal, entries);
+    const removedSeqs = entries.map(({ seq }) => seq).filter(seq => isQueued(results.get(seq) ?? 'queued'));
+    if (removedSeqs.length > 0) unwrap(await context.askAny('editQueue', { ...from, removedSeqs }));
+    count += to ? [...results.values()].filter(isQueued).length : entries.length;
+    const problem = [...results.values()].find(result => result !== 'queued');
+    if (problem !== undefined) throw refusalOf(problem, to!.clientId);
+    if (end >= 0 || slice.next === undefined) return { count };
+    fromSeq = Number(slice.next);
+  } while (clock.monotonicMs() < dueMs);
+  return { count, rest: { fromSeq, endSeq } };
+}
+
+/** Returns the result for each entry that the new queue needs, by its sequence number. */
+async function copy(
+  context: RequestContext,
+  { from: { tenant }, to }: Removal,
+  all: readonly RawEntry[],
+): Promise<Map<number, Appended>> {
+  const entries = all.flatMap(entry => {
+    const converted = to?.convert(entry);
+    return converted === undefined ? [] : { ...converted, seq: entry.seq };
+  });
+  if (entries.length === 0) return new Map();
+  const results = await context.askAny('appendEntries', { tenant, clientId: to!.clientId, entries });
+  return new Map(entries.map(({ seq }, at) => [seq, results[at]!]));
+}
+
+function refusalOf(result: Appended, clientId: string): ClientsError {
+  const name = clientId.slice(BRIDGE_ID_PREFIX.length);
+  const rest = 'the remaining messages are kept, so try again later';
+  if (result === 'failed') return new ClientsError('unavailable', `the store did not answer; ${rest}`);
+  return new ClientsError(
+    'conflict',
+    `${name} ${result === 'gone' ? 'has not started' : 'has no room'}; ${rest}`,
+  );
+}

@@ -1,0 +1,158 @@
+/** Lists dead letters, sends them again, and deletes them. Each function may throw a ClientsError. */
+import { bufferOf } from '../../base/bytes.js';
+import { uuidOf } from '../../bridge/sink-record.js';
+import {
+  ClientsError,
+  type MessageView,
+  type Page,
+  type Paging,
+  type Preview,
+} from '../../clients/clients.js';
+import { viewOf } from '../../clients/message-view.js';
+import { messageIn, newEntry, type RawEntry } from '../../clients/raw-entries.js';
+import { quote } from '../../clients/words.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import {
+  DEAD_LETTERS_ID_PREFIX,
+  expirySecondsFor,
+  QUEUE_SOURCE_PREFIX,
+  unwrapLetter,
+} from '../../contract/dead-letters.js';
+import { decodeOrigin } from '../../contract/origin.js';
+import { PREVIEW_BYTES_DEFAULT } from '../clients/messages.js';
+import { type Removal, readEntries, removeEntries } from '../clients/own-queues.js';
+import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
+import { reportLetters, type SourceName } from './report.js';
+
+export interface LetterSources {
+  readonly access: ClusterAccess;
+  readonly limits: { readonly deadLetterSecondsMax: number };
+  /** Returns whether any node has this sink or queue. */
+  exists(name: SourceName): Promise<boolean>;
+}
+
+export interface LetterView extends MessageView {
+  readonly number: number;
+  readonly id: string;
+  readonly reason: string;
+  readonly givenUpAtMs: number;
+  readonly clientId?: string | undefined;
+  readonly user?: string | undefined;
+}
+
+/** One letter, the rest of an earlier request, or else all letters that exist now. */
+export interface Selection extends SourceName {
+  readonly number?: number | undefined;
+  readonly cursor?: string | undefined;
+}
+
+export interface Progress {
+  readonly count: number;
+  readonly cursor?: string | undefined;
+}
+
+export function listLetters(
+  sources: LetterSources,
+  query: SourceName & Paging & Preview,
+): Promise<Page<LetterView>> {
+  const context = new RequestContext(sources.access);
+  const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
+  return context.page(query, async scan => {
+    const { entries, next } = await readEntries(context, sessionOf(sources, query), {
+      ...scan,
+      payloadBytesMax,
+    });
+    return { items: entries.map(letterOf), next };
+  });
+}
+
+export async function getLetter(
+  sources: LetterSources,
+  name: SourceName & { readonly number: number },
+): Promise<LetterView> {
+  const scan = { from: String(name.number), limit: 1, payloadBytesMax: Number.MAX_SAFE_INTEGER };
+  const [entry] = (await readEntries(new RequestContext(sources.access), sessionOf(sources, name), scan))
+    .entries;
+  if (entry?.seq !== name.number) throw noSuchLetter(name);
+  return letterOf(entry);
+}
+
+/** Moves letters to the end of the queue of `to`. No other subscriber of their topics gets them again. */
+export async function resendLetters(
+  sources: LetterSources,
+  selection: Selection,
+  to: string,
+): Promise<Progress> {
+  const { tenant } = selection;
+  if (!(await sources.exists({ tenant, source: to })))
+    throw new ClientsError(
+      'not-found',
+      `tenant ${quote(tenant)} has no sink or queue ${quote(to)}; name one to send to, as NAME or queue/NAME`,
+    );
+  const convert = (entry: RawEntry) => {
+    const { message } = unwrapLetter(messageIn(entry));
+    // A job that was given up for its age would otherwise come back at once.
+    if (to.startsWith(QUEUE_SOURCE_PREFIX)) message.publishedAtMs = sources.access.clock.wallMs();
+    return newEntry(message, entry.ids);
+  };
+  return removeLetters(sources, selection, { to: { clientId: BRIDGE_ID_PREFIX + to, convert } });
+}
+
+export async function removeLetters(
+  sources: LetterSources,
+  selection: Selection,
+  how: Pick<Removal, 'to' | 'endsAt'> = {},
+): Promise<Progress> {
+  const { number, cursor } = selection;
+  const [fromSeq = 0, endSeq] =
+    number === undefined ? (cursor?.split('-').map(Number) ?? []) : [number, number + 1];
+  const removal = { ...how, from: sessionOf(sources, selection), fromSeq, endSeq };
+  const { count, rest } = await removeEntries(new RequestContext(sources.access), removal);
+  if (number !== undefined && count === 0) throw noSuchLetter(selection);
+  return { count, cursor: rest && number === undefined ? `${rest.fromSeq}-${rest.endSeq}` : undefined };
+}
+
+/** Deletes the letters that are too old. A source whose store does not answer is left for the next call. */
+export async function expireLetters(
+  sources: LetterSources,
+  onExpired: (name: SourceName, count: number) => void,
+): Promise<void> {
+  const oldestMs = sources.access.clock.wallMs() - sources.limits.deadLetterSecondsMax * 1_000;
+  const endsAt = (entry: RawEntry) => unwrapLetter(messageIn(entry)).givenUpAtMs > oldestMs;
+  const expire = async (name: SourceName, from?: string): Promise<void> => {
+    const { count, cursor } = await removeLetters(sources, { ...name, cursor: from }, { endsAt });
+    if (count > 0) onExpired(name, count);
+    if (cursor !== undefined) await expire(name, cursor);
+  };
+  for (const { tenant, source } of (await reportLetters(sources.access)).items)
+    await expire({ tenant, source }).catch(error => {
+      if (!(error instanceof ClientsError)) throw error;
+    });
+}
+
+function sessionOf({ limits }: LetterSources, { tenant, source }: SourceName): Removal['from'] {
+  return { tenant, clientId: DEAD_LETTERS_ID_PREFIX + source, expirySeconds: expirySecondsFor(limits) };
+}
+
+function letterOf(entry: RawEntry): LetterView {
+  const { seq, ids, payloadBytes } = entry;
+  const { message, reason, givenUpAtMs } = unwrapLetter(messageIn(entry));
+  const origin = message.origin === null ? undefined : decodeOrigin(bufferOf(message.origin));
+  return {
+    number: seq,
+    id: uuidOf(ids),
+    reason,
+    givenUpAtMs,
+    clientId: origin?.clientId || undefined,
+    user: origin?.user || undefined,
+    ...viewOf(message, payloadBytes, givenUpAtMs),
+    payloadBytes,
+  };
+}
+
+function noSuchLetter({ tenant, source, number }: Selection): ClientsError {
+  return new ClientsError(
+    'not-found',
+    `${quote(source)} of tenant ${quote(tenant)} has no dead letter ${number}`,
+  );
+}

@@ -1,0 +1,100 @@
+/** Shows the dead letters that sinks and queues keep (contract/dead-letters.ts), and deletes those that are too old. */
+import { everyTick } from '../../base/io/every-tick.js';
+import { DROP, DROPS } from '../../base/metrics.js';
+import type { Closable } from '../../base/scope.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
+import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import type { Finding } from '../../control/finding.js';
+import { bridgesFeature } from '../bridges/feature.js';
+import { clientsFeature } from '../clients/feature.js';
+import { queuesFeature } from '../queues/feature.js';
+import type { LetterSources } from './commands.js';
+import type { SourceName } from './report.js';
+
+const SWEEP_SECONDS = 60;
+
+export const deadLettersFeature = feature({
+  name: 'dead-letters',
+  start: context => new DeadLetterControl(context),
+  routes: async letters => (await import('./routes.js')).deadLetterRoutes(letters),
+  metrics: async letters => (await import('./metrics.js')).deadLetterMetrics(letters),
+  findings: (letters, _, isThorough) => letters.findings(isThorough),
+});
+
+export class DeadLetterControl implements Hooks, LetterSources {
+  readonly access;
+  private readonly context: FeatureContext;
+  private readonly bridges;
+  private readonly queues;
+  private ticking: Closable | undefined;
+  private isSweeping = false;
+  private hadLetters = false;
+
+  constructor(context: FeatureContext) {
+    this.context = context;
+    this.access = context.use(clientsFeature).access;
+    this.bridges = context.use(bridgesFeature);
+    this.queues = context.use(queuesFeature);
+  }
+
+  get limits(): LetterSources['limits'] {
+    return this.context.config.limits;
+  }
+
+  /** A node that runs a sink or a queue sweeps and measures all dead letters. */
+  get runsSource(): boolean {
+    return (
+      this.bridges.running.some(({ url }) => sinkKindOf(url)) || this.queues.own().some(one => one.status)
+    );
+  }
+
+  async exists({ tenant, source }: SourceName): Promise<boolean> {
+    if (!source.startsWith(QUEUE_SOURCE_PREFIX))
+      return (await this.bridges.report(tenant)).items.some(
+        ({ name, url }) => name === source && sinkKindOf(url),
+      );
+    const { answers } = await this.queues.askAll(tenant);
+    return answers.some(({ value }) =>
+      value.some(({ queue }) => QUEUE_SOURCE_PREFIX + queue.name === source),
+    );
+  }
+
+  async findings(isThorough: boolean): Promise<Finding[]> {
+    if (!isThorough && !this.hadLetters && this.bridges.statuses.length + this.queues.own().length === 0)
+      return [];
+    const { letterFindings, reportLetters } = await import('./report.js');
+    const { items } = await reportLetters(this.access);
+    this.hadLetters = items.length > 0;
+    return letterFindings(items);
+  }
+
+  open(): void {
+    this.close();
+    const seconds = Math.min(SWEEP_SECONDS, this.limits.deadLetterSecondsMax);
+    this.ticking = everyTick(seconds * 1_000, () => void this.sweep());
+  }
+
+  reload(): void {
+    if (this.ticking !== undefined) this.open();
+  }
+
+  close(): void {
+    void this.ticking?.close();
+    this.ticking = undefined;
+  }
+
+  private async sweep(): Promise<void> {
+    if (this.isSweeping || !this.runsSource) return;
+    const { threads, env } = this.context;
+    this.isSweeping = true;
+    await (await import('./commands.js')).expireLetters(this, (name, messages) => {
+      threads.block.values[DROPS + DROP.EXPIRED]! += messages;
+      env.log.warn(
+        { ...name, messages },
+        'dead letters have reached limits.deadLetterSecondsMax, and are deleted',
+      );
+    });
+    this.isSweeping = false;
+  }
+}

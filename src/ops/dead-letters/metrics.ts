@@ -1,0 +1,33 @@
+import { type CollectedMetric, collected } from '../../control/metrics.js';
+import { TIMERS } from '../storage/timers.js';
+import type { DeadLetterControl } from './feature.js';
+import { reportLetters, type SourceRow } from './report.js';
+
+/** A scrape waits this long for the stores, and then leaves the series out. */
+const READ_MS_MAX = 2_000;
+
+/** Returns the `shoalmq_dead_letters_*` metrics, with a series for each source that has dead letters. */
+export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[] {
+  const readRows = async () =>
+    letters.runsSource
+      ? ((await TIMERS.inTime(reportLetters(letters.access), READ_MS_MAX))?.items ?? [])
+      : [];
+  let reading: Promise<readonly SourceRow[]> | undefined;
+  const family = (short: string, help: string, of: (row: SourceRow) => number): CollectedMetric => {
+    const name = `shoalmq_dead_letters_${short}`;
+    const type = short.endsWith('_total') ? 'counter' : 'gauge';
+    const get = async () => {
+      const rows = await (reading ??= readRows().finally(() => (reading = undefined)));
+      return collected(type, name, help, () =>
+        rows.map(row => [{ tenant: row.tenant, source: row.source }, of(row)]),
+      ).get();
+    };
+    return { name, help, type, get };
+  };
+  return [
+    family('messages', 'Dead letters that are kept.', row => row.messages),
+    family('bytes', 'Bytes of the dead letters that are kept.', row => row.bytes),
+    family('full', '1 while their space is nearly or wholly used.', row => Number(row.isFull)),
+    family('dropped_total', 'Dead letters that were dropped for lack of space.', row => row.dropped),
+  ];
+}

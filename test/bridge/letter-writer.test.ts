@@ -1,0 +1,73 @@
+import { setImmediate as settled } from 'node:timers/promises';
+import { expect, it } from 'vitest';
+import { LetterWriter } from '../../src/bridge/letter-writer.js';
+import type { Appended } from '../../src/clients/raw-entries.js';
+import { Message } from '../../src/contract/message.js';
+
+/** A writer before a store that gives every letter the same answer. */
+function rigOf(answer: Appended, waits = false) {
+  let resume = (): void => undefined;
+  const writer = new LetterWriter({
+    clock: { monotonicMs: () => rig.nowMs },
+    waits,
+    bytesMax: () => 1_000,
+    renew: async ({ queueDropPolicy }) => rig.renewals.push(queueDropPolicy) > 0,
+    append: async () => rig.answer,
+    onDropped: result => rig.dropped.push(result),
+    pause: () => new Promise(done => (resume = done)),
+  });
+  const rig = {
+    writer,
+    answer,
+    nowMs: 0,
+    done: [] as string[],
+    dropped: [] as string[],
+    renewals: [] as string[],
+    keep(name: string, isStored = true): Promise<void> {
+      writer.keep({ message: new Message(), id: [], isStored, done: () => rig.done.push(name) });
+      return settled();
+    },
+    async retry(times: number, next: Appended): Promise<void> {
+      rig.answer = next;
+      for (let left = times; left > 0; left--) await settled(resume());
+    },
+  };
+  return rig;
+}
+
+it.each(['failed', 'gone', 'full'] as const)(
+  'finishes no stored letter while the answer is %s',
+  async answer => {
+    const rig = rigOf(answer, true);
+    await Promise.all([rig.keep('a'), rig.keep('b')]);
+    await rig.retry(20, answer);
+    expect(rig.done).toEqual([]);
+    await rig.retry(1, 'queued');
+    expect([rig.done, rig.dropped, rig.renewals[0]]).toEqual([['a', 'b'], [], 'newest']);
+  },
+);
+
+it('drops a letter that does not fit only after it has renewed the limits', async () => {
+  const rig = rigOf('queued');
+  await rig.keep('small');
+  rig.answer = 'full';
+  await rig.keep('large');
+  expect(rig.dropped).toEqual([]);
+  await rig.retry(1, 'full');
+  expect([rig.done, rig.dropped, rig.renewals]).toEqual([['small', 'large'], ['full'], ['oldest', 'oldest']]);
+});
+
+it('renews the session once a minute, so that it outlives its letters', async () => {
+  const rig = rigOf('queued');
+  for (rig.nowMs of [0, 59_000, 60_000]) await rig.keep('a');
+  expect(rig.renewals).toHaveLength(2);
+});
+
+it('gives up letters that only memory has when the store stays away, and never finishes a forgotten one', async () => {
+  const rig = rigOf('failed');
+  await Promise.all([rig.keep('stored'), rig.keep('unstored', false)]);
+  await rig.retry(5, 'failed');
+  rig.writer.forget(({ isStored }) => isStored);
+  await rig.retry(1, 'queued');
+  expect([rig.done, rig.dropped]).toEqual([['unstored'], ['failed']]);
+});

@@ -1,0 +1,252 @@
+/** Dead letters and the backlogs of changed sinks, on one node. test/long/dead-letters.test.ts has a cluster. */
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import type { SinkRecord } from '../../src/bridge/sink-record.js';
+import { runInProcess } from '../cli/in-process.js';
+import { freePort, get } from './broker.js';
+import { connect, type TestClient } from './client/client.js';
+import { at, FileBroker } from './config-file.js';
+import { eventually } from './deadline.js';
+import { HttpServer } from './http-target.js';
+import { LONG } from './rotation.js';
+import { readWhenThere } from './sink-suite.js';
+
+const RESEND = 'POST /api/v1/dead-letters/resend';
+const numbered = (count: number, bytes = 0) =>
+  Array.from({ length: count }, (_, at) => String(at).padEnd(bytes));
+
+class Site {
+  readonly broker = new FileBroker({ 'storage.groups': 'gold' });
+  readonly api = this.broker.api;
+  readonly server = new HttpServer();
+  readonly refused = new Map<string, SinkRecord>();
+  status = 422;
+  port = 0;
+  device!: TestClient;
+
+  /** Each sink has the filter `x`, and gives a message up at its first rejection. */
+  private configOf(sinks: Record<string, object>, more: object): object {
+    const common = { topics: [{ filter: 'x' }], attemptsMax: 1, reconnectMinMs: 50, reconnectMaxMs: 100 };
+    const all = Object.entries(sinks).map(([name, one]) => [
+      name,
+      { ...this.server.settings(name), ...common, ...one },
+    ]);
+    return {
+      listeners: { tcp: { port: this.port }, ws: { enabled: false } },
+      bridges: Object.fromEntries(all),
+      ...more,
+    };
+  }
+
+  async start(sinks: Record<string, object>, more: object = {}): Promise<this> {
+    await this.server.start();
+    onTestFinished(() => this.server.remove());
+    this.server.statusOf = records => {
+      if (this.status !== 200) for (const record of records) this.refused.set(record.id, record);
+      return this.status;
+    };
+    this.port = await freePort();
+    await this.broker.write(this.configOf(sinks, more)).start();
+    this.device = await connect(at(this.port), { version: 5, clientId: 'device', username: 'ann' });
+    return this;
+  }
+
+  async reload(sinks: Record<string, object>, more: object = {}): Promise<void> {
+    expect((await this.broker.reload(this.configOf(sinks, more))).status).toBe(200);
+  }
+
+  async publish(payloads: readonly string[], qos: 0 | 1 = 1): Promise<void> {
+    const properties = { userProperties: { 'dead-letter-reason': 'forged' } };
+    for (const payload of payloads) await this.device.publish('x', payload, { qos, properties });
+  }
+
+  run(...args: string[]) {
+    return runInProcess(
+      [...args, '--set', `node.dataDir=${join(this.broker.dataDir, 'data')}`],
+      this.broker.folder,
+    );
+  }
+
+  sees(path: string, expected: object) {
+    return eventually(async () => {
+      const { body } = await this.api.send(`GET /api/v1/${path}`);
+      expect(body).toMatchObject(expected);
+      return body;
+    });
+  }
+
+  finds(severity: string, what: RegExp) {
+    const finding = expect.objectContaining({ severity, what: expect.stringMatching(what) });
+    return this.sees('status', { findings: expect.arrayContaining([finding]) });
+  }
+
+  measures(line: RegExp): Promise<void> {
+    return eventually(async () =>
+      expect((await get(this.broker.metricsPort, '/metrics')).body).toMatch(line),
+    );
+  }
+
+  async payloadsAt(name: string, count: number): Promise<string[]> {
+    return (await readWhenThere(this.server, name, count)).map(({ payload }) => `${payload}`);
+  }
+}
+
+it('keeps dead letters, and sends the same records again to their sink alone', async () => {
+  const site = await new Site().start({ direct: { durable: false }, hook: {} });
+  await site.publish(numbered(3));
+  await site.sees('dead-letters', { items: ['direct', 'hook'].map(source => ({ source, messages: 3 })) });
+  await site.finds('note', /^The sink hook has 3 dead letters\.$/);
+  await site.measures(/^shoalmq_dead_letters_messages\{tenant="default",source="hook"\} 3$/m);
+  expect((await site.run('dead-letters')).stdout).toMatch(/^hook +default +3 /m);
+  expect((await site.run('dead-letters', 'list', 'hook')).stdout).toMatch(/^ +2 .* x +device +1 +.*422/m);
+  expect((await site.run('dead-letters', 'delete', 'hook')).stderr).toContain('add --yes');
+  expect((await site.run('dead-letters', 'delete', 'hook', '2')).stdout).toBe('deleted 1 dead letter\n');
+  expect(await site.api.status(RESEND, { source: 'hook', number: 2 })).toBe(404);
+  expect(await site.api.status(RESEND, { source: 'hook', to: 'other' })).toBe(404);
+
+  const [own, other] = await Promise.all(
+    ['default', 'other'].map(one => site.api.newKey(one, 'administrator', one)),
+  );
+  expect(await own.status(RESEND, { source: 'hook' })).toBe(403);
+  expect(await own.status(RESEND, { source: 'queue/crew', to: 'hook' })).toBe(403);
+  expect(await own.status('DELETE /api/v1/dead-letters/messages?source=hook')).toBe(403);
+  for (const path of ['', '/messages?source=hook']) {
+    expect((await own.send(`GET /api/v1/dead-letters${path}`)).body.items).toHaveLength(2);
+    expect((await other.send(`GET /api/v1/dead-letters${path}`)).body.items).toEqual([]);
+  }
+
+  // A letter that fails again returns with its id and its time.
+  const { id, publishedAtMs } = await site.sees('dead-letters/message?source=hook&number=1', { user: 'ann' });
+  expect((await site.run('dead-letters', 'resend', 'hook')).stdout).toBe('sent 2 dead letters again\n');
+  await site.sees('dead-letters/messages?source=hook', {
+    items: [{ number: 4, id, publishedAtMs }, { number: 5 }],
+  });
+  site.status = 200;
+  for (const [source, count] of [
+    ['hook', 2],
+    ['direct', 3],
+  ] as const) {
+    expect((await site.api.send(RESEND, { source })).body).toEqual({ count });
+    for (const record of await readWhenThere(site.server, source, count))
+      expect(record).toEqual(site.refused.get(record.id));
+  }
+  expect(await site.payloadsAt('hook', 2)).toEqual(['0', '2']);
+  await site.sees('dead-letters', { items: [] });
+});
+
+it('reports the backlog of a renamed sink, refuses nobody for it, and hands it over', async () => {
+  const site = await new Site().start({ old: { queueMessagesMax: 3 } });
+  site.status = 503;
+  await site.publish(numbered(3));
+  await eventually(async () => expect(site.refused.size).toBe(3));
+  expect(await site.api.status('POST /api/v1/bridges/old/hand-over', { to: 'old' })).toBe(409);
+  await site.reload({ hook: {} });
+  await site.sees('bridges', { items: [{ name: 'hook', state: 'connected' }], leftovers: [{ name: 'old' }] });
+  await site.finds('wrong', /former bridge old, which holds 3 messages/);
+  await site.measures(/^shoalmq_bridge_leftover_messages\{.*"old"\} 3$/m);
+  await site.sees('clients/$bridge%2Fold', { expirySeconds: 0xffff_ffff });
+  site.status = 200;
+  const message = { topic: 'x', payload: 'new', qos: 1 };
+  expect(await site.api.status('POST /api/v1/publish', message)).toBe(200);
+  expect((await site.run('bridges', 'hand-over', 'old', 'hook')).stdout).toBe('handed 3 messages to hook\n');
+  expect((await readWhenThere(site.server, 'hook', 4)).slice(1)).toEqual([...site.refused.values()]);
+  expect(await site.api.status('GET /api/v1/clients/$bridge%2Fold')).toBe(404);
+});
+
+it(
+  'hands over no message that the new sink has collected itself, and keeps those without room',
+  LONG,
+  async () => {
+    const site = await new Site().start({ old: {} });
+    site.status = 503;
+    await site.publish(numbered(5));
+    await site.reload({ hook: {}, small: { queueMessagesMax: 2, topics: [{ filter: 'y' }] } });
+    const { items } = await site.sees('bridges', { items: [{ state: 'connected' }, { state: 'connected' }] });
+    await eventually(async () =>
+      expect((await site.sees('status', {})).atMs).toBeGreaterThan(items[0].subscribedAtMs + 1_500),
+    );
+    await site.publish(['both']);
+    expect((await site.run('bridges', 'hand-over', 'old', 'small')).stderr).toContain('small has no room');
+    expect((await site.run('bridges', 'hand-over', 'old', 'hook')).stdout).toBe(
+      'handed 3 messages to hook\n',
+    );
+    site.status = 200;
+    expect(await site.payloadsAt('small', 2)).toEqual(['0', '1']);
+    expect(await site.payloadsAt('hook', 4)).toEqual(['both', '2', '3', '4']);
+  },
+);
+
+it('keeps the messages in memory through reloads', LONG, async () => {
+  const sinks = (password: string) => ({ direct: { password, durable: false }, hook: { password } });
+  const site = await new Site().start(sinks('a'));
+  site.server.statusOf = (_, { authorization }) => (authorization === 'Bearer c' ? 200 : 401);
+  await site.publish(numbered(5), 0);
+  const waiting = { state: 'disconnected', backlog: { messages: 5 } };
+  await site.sees('bridges', { items: [waiting, waiting] });
+  for (const password of ['b', 'c']) await site.reload(sinks(password));
+  for (const name of ['direct', 'hook']) expect(await site.payloadsAt(name, 5)).toEqual(numbered(5));
+});
+
+it(
+  'drops the oldest dead letters or waits when their space is full, and deletes old ones',
+  LONG,
+  async () => {
+    const sinks = { drops: {}, waits: { whenFull: 'wait' } };
+    const site = await new Site().start(sinks, { limits: { deadLetterBytesMax: 4_000 } });
+    await site.publish(numbered(5, 1_000));
+    await site.sees('dead-letters', {
+      items: [
+        { messages: 3, dropped: 2 },
+        { messages: 3, dropped: 0 },
+      ],
+    });
+    await site.sees('dead-letters/messages?source=drops', { items: [3, 4, 5].map(number => ({ number })) });
+    await site.sees('bridges', {
+      items: [0, 2].map(messages => ({ backlog: { messages }, out: { dropped: { dead_letter: 5 } } })),
+    });
+    await site.finds('wrong', /sink drops .* displace the oldest\. It has dropped 2 older ones/);
+    await site.finds('wrong', /sink waits .* hold up its backlog/);
+    await site.measures(/^shoalmq_alarms\{name="full-queues".* 1$/m);
+    site.status = 200;
+    await site.api.send(RESEND, { source: 'waits' });
+    await site.sees('dead-letters', { items: [{ messages: 3 }, { messages: 2 }] });
+    await site.api.send(RESEND, { source: 'waits' });
+    expect(await site.payloadsAt('waits', 5)).toEqual(numbered(5, 1_000));
+    await site.reload(sinks, { limits: { deadLetterSecondsMax: 1 } });
+    await site.sees('dead-letters', { items: [] });
+    await site.measures(/^shoalmq_drops_total\{reason="expired".* 3$/m);
+  },
+);
+
+it(
+  "keeps a queue's dead letters through a kill, a backup and a move, and deletes them with the queue",
+  LONG,
+  async () => {
+    const site = await new Site().start({});
+    await site.api.send('PUT /api/v1/queues/crew', { filter: 'x', ageSecondsMax: 1 });
+    await site.publish(numbered(2));
+    await site.sees('queues/crew', { depth: { messages: 0 } });
+    const path = 'dead-letters/messages?source=queue/crew';
+    const letters = await site.sees(path, {
+      items: [{ clientId: 'device' }, { reason: expect.stringContaining('1 s') }],
+    });
+    await site.api.send('PUT /api/v1/queues/crew', { filter: 'x' });
+    await site.broker.kill9();
+    await site.broker.launch();
+    const backup = join(site.broker.folder, 'backup');
+    expect(await site.api.run('backup', backup)).toMatchObject({ code: 0 });
+    const restored = await new Site().start({});
+    expect(await restored.api.run('restore', backup)).toMatchObject({ code: 0 });
+    expect(await restored.api.run('traffic', 'place', 'default', 'gold')).toMatchObject({ code: 0 });
+    await restored.sees(path, letters);
+    const owner = await restored.api.newKey('owner', 'administrator', 'default');
+    expect((await owner.send(RESEND, { source: 'queue/crew', number: 2 })).body).toEqual({ count: 1 });
+    const { oldest } = await restored.sees('queues/crew', { oldest: { topic: 'x' } });
+    expect(oldest.publishedAtMs).toBeGreaterThan(letters.items[1].givenUpAtMs);
+    const worker = await connect(at(restored.port), { version: 5 });
+    await worker.subscribe('$queue/crew', { qos: 1 });
+    await worker.receive({ topic: 'x', payload: '1' });
+    await owner.send('DELETE /api/v1/queues/crew');
+    await restored.sees('dead-letters', { items: [] });
+  },
+);

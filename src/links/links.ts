@@ -83,6 +83,7 @@ import { SlabPool } from './outgoing.js';
 /** A link is congested above this many unacknowledged bytes. The limit is lower when there are many hosts. */
 const LINK_BYTES_MAX = 4 * 1024 * 1024;
 const LINK_BYTES_MIN = 64 * 1024;
+const LATE_TICKS = 15;
 const SILENT_TICKS = 30;
 /** The membership protocol needs about as long to declare a host dead. */
 export const STALL_TICKS = 80;
@@ -309,6 +310,11 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   isUp(peer: number): boolean {
     const link = this.byPeer.get(peer);
     return link !== undefined && link.connection !== null;
+  }
+
+  /** Returns whether the peer has acknowledged nothing for longer than its heartbeats take. */
+  isLate(peer: number): boolean {
+    return (this.byPeer.get(peer)?.unacknowledgedTicks ?? 0) > LATE_TICKS;
   }
 
   /** Returns whether the link that this thread opens to the peer has made no progress for seconds. */

@@ -183,8 +183,9 @@ describe('a link without progress', () => {
     const { world, a, b, peer, sender } = open();
     world.cuts.add(pair(a, b));
     for (const padding of [0, 100_000, 0]) for (const thread of a.threads) thread.send(peer, padding);
+    expect(sender.linkSet.isLate(peer)).toBe(false);
     world.run(6_000);
-    expect(sender.linkSet.has(peer)).toBe(true);
+    expect([sender.linkSet.has(peer), sender.linkSet.isLate(peer)]).toEqual([true, true]);
     world.run(3_000);
     expect([sender.linkSet.has(peer), sender.lost, sender.discarded]).toEqual([false, 1, 3]);
     expect([a.match.linkSet.isStalled(peer), a.match.discarded]).toEqual([true, 0]);

@@ -118,6 +118,8 @@ const devices: AnnouncingDevice[] = [];
 /** The devices that use only one node. */
 const fixed = new Map<NetnsNode, AnnouncingDevice[]>();
 const acknowledged: string[] = [];
+/** The nodes that the last fault has spared. The others may tell their clients of it during the next one. */
+let healthyBefore = nodes;
 
 function addDevices(where: () => NetnsNode, timeoutMs: number): AnnouncingDevice[] {
   const target = () => cluster.targetOf(where());
@@ -211,12 +213,16 @@ async function play(
   });
   // A range on the other side of a cut takes the sessions of this side for disconnected.
   const spared = healthy
+    .filter(one => healthyBefore.includes(one))
     .flatMap(one => fixed.get(one)!)
     .filter(({ options }) => !(harmsPartner && options.isPersistent));
-  expect(
-    spared.flatMap(({ reasons }) => reasons),
-    `${name}: clients of healthy nodes`,
-  ).toEqual([]);
+  expect
+    .soft(
+      spared.flatMap(({ reasons }) => reasons),
+      `${name}: clients of healthy nodes`,
+    )
+    .toEqual([]);
+  healthyBefore = healthy;
   await expectReplicated(nodes);
   return `${name} (${victim.name}): ${figures.join('; ')}; all served ${recovery} after the heal`;
 }

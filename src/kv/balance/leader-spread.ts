@@ -14,8 +14,8 @@ import {
 /**
  * Evens out how many ranges each store leads, first per service and then in total, by transferring leadership to the
  * voter whose store leads the fewest. The process converges: only a store above the mean gives up a range, and only to
- * a store that is not above the mean, leads at least two fewer, and leads fewer of that service. A store that is draining,
- * is slow (slowness.ts) or has a full disk gives up all the ranges that it can, and gets none.
+ * a store that is not above the mean, leads at least two fewer, and leads fewer of that service. A store that is draining
+ * or has a full disk gives up all the ranges that it can, and gets none. Neither does a slow one (slowness.ts).
  */
 export const leaderSpread: Balancer = {
   name: 'leader-spread',
@@ -60,7 +60,7 @@ function spreadLeaders(
   const open = eligible(view, service).filter(one => !one.isFull && !isSlow(one));
   const mine = led.get(self) ?? 0;
   const status = statusOf(view, self);
-  const givesUpAll = status?.draining === true || status?.isFull === true || isSlow(status);
+  const givesUpAll = status?.draining === true || status?.isFull === true;
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
   if (!givesUpAll && mine <= Math.ceil(mean)) return NO_ACTION;
   let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;

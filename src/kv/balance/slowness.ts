@@ -25,7 +25,7 @@ const IDLE_SECONDS_MAX = 300;
 
 /**
  * Decides whether a store's disk or process is much slower than those of the stores that vote with it. A slow store
- * leads no ranges (leader-spread.ts). It goes on flushing as a follower, and so notices when it has recovered. Load is
+ * leads no ranges (store-manager.ts). It goes on flushing as a follower, and so notices when it has recovered. Load is
  * not slowness: the time in which the process works does not count.
  */
 export class Slowness {

@@ -7,7 +7,17 @@ import type { RaftStore } from '../replicated/raft-store.js';
 import { isConverted } from '../replicated/replay.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
-import { eligible, leadersOf, MEMBER, replicaAt, statusOf } from './cluster-view.js';
+import {
+  eligible,
+  isSlow,
+  leadersOf,
+  MEMBER,
+  replicaAt,
+  SLOW,
+  type StoreStatus,
+  statusOf,
+} from './cluster-view.js';
+import { leaderSpread } from './leader-spread.js';
 import {
   type BalancerReport,
   type DrainMode,
@@ -110,10 +120,16 @@ export class StoreManager {
     return true;
   }
 
-  /** Takes the delays of the last second, and publishes with the next tick whether the store is slow. */
+  /**
+   * Takes the delays of the last second. A slow store hands over all its ranges at once, because each command of a
+   * balancer would take it seconds. An operator who has stopped `leader-spread` has stopped this too.
+   */
   measured(sample: DelaySample): void {
     const delays = this.slowness.second(sample, this.statuses.view(), this.options.store.id);
     if (delays !== this.status.delays) this.status = { ...this.status, delays };
+    if (delays.slow === SLOW.NONE || this.overrides.stopped.includes(leaderSpread.name)) return;
+    // A range takes no proposals until its next leader has the whole log.
+    this.handOver((status, hasCommitted) => hasCommitted && !status.isFull && !isSlow(status));
   }
 
   tick(): void {
@@ -217,10 +233,10 @@ export class StoreManager {
   }
 
   /**
-   * Transfers the leadership of each range to its most up-to-date voter. This store is no longer eligible to get it
-   * back.
+   * Transfers the leadership of each range to the most up-to-date voter that `accepts` allows. This store is no longer
+   * eligible to get it back.
    */
-  private handOver(): OrderAnswer {
+  private handOver(accepts = (_status: StoreStatus, _hasCommitted: boolean) => true): OrderAnswer {
     const view = this.statuses.view();
     let left = 0;
     for (const replica of this.options.store.replicas) {
@@ -232,6 +248,7 @@ export class StoreManager {
       const [target] = membersOf(descriptor)
         .filter(({ role, store }) => role === MEMBER.VOTER && store !== this.options.store.id)
         .filter(({ store }) => staying.includes(store))
+        .filter(one => accepts(statusOf(view, one.store)!, matched(one.replica) >= replica.raft.commitIndex))
         .sort((one, other) => matched(other.replica) - matched(one.replica));
       if (target === undefined) continue;
       this.options.store.transfer(rangeId, target.store);

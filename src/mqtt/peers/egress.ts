@@ -120,9 +120,9 @@ export class Egress {
         this.drop(publication, source);
         continue;
       }
-      const needsReply = publication.qos > 0 && (target.wants & QUEUED) !== 0;
+      const isQueued = publication.qos > 0 && (target.wants & QUEUED) !== 0;
       const isFull = this.remote.congested(peer);
-      if (needsReply && (isFull || this.waiting.has(peer))) {
+      if (isQueued && (isFull || this.waiting.has(peer))) {
         publication.waits++;
         this.wait(publication, source, target);
         continue;
@@ -131,6 +131,8 @@ export class Egress {
         this.monitor?.droppedFrom(source, publication, 'link_congested');
         continue;
       }
+      // The wait for a node that is already late would only end in its time-out.
+      const needsReply = isQueued && !this.remote.isLate(peer);
       if (needsReply) publication.waits++;
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
       const call = needsReply ? this.callFor(publication, source, target) : null;
@@ -295,7 +297,7 @@ export class Egress {
   }
 
   /** Counts a message that was lost with its link, and reports it to traces and events. */
-  drop(publication: Publication, source: Source): void {
+  private drop(publication: Publication, source: Source): void {
     this.countLost(publication.count);
     this.monitor?.droppedFrom(source, publication, 'link_lost');
   }

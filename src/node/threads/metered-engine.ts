@@ -47,10 +47,7 @@ export class MeteredEngine implements SnapshotEngine {
           isDurable = true;
           counters.values[COMMITS]! += 1;
           counters.observe(COMMIT_SECONDS, (workedMs - startedMs) / 1000);
-          const flushMs = performance.now() - workedMs;
-          this.flushes++;
-          this.flushMs += flushMs;
-          counters.observe(FLUSH_SECONDS, flushMs / 1000);
+          this.observeFlush(performance.now() - workedMs);
           durable();
         },
       );
@@ -83,7 +80,13 @@ export class MeteredEngine implements SnapshotEngine {
 
   private observeWaitSince(beforeMs: number): void {
     const { waitedMs = 0 } = this.engine;
-    if (waitedMs > beforeMs) this.counters.observe(FLUSH_SECONDS, (waitedMs - beforeMs) / 1000);
+    if (waitedMs > beforeMs) this.observeFlush(waitedMs - beforeMs);
+  }
+
+  private observeFlush(ms: number): void {
+    this.flushes++;
+    this.flushMs += ms;
+    this.counters.observe(FLUSH_SECONDS, ms / 1000);
   }
 
   snapshot(): EngineSnapshot {

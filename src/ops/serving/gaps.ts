@@ -44,17 +44,19 @@ export class Outages {
  */
 export class Gaps {
   private readonly reports = new Map<HostId, Outage>();
-  private reportedMs = 0;
+  /** The reports are judged once after each new one, because a later cut makes the members fewer. */
+  private dueMs = Number.POSITIVE_INFINITY;
 
   report(from: HostId, outage: Outage, nowMs: number): void {
     this.reports.set(from, outage);
-    this.reportedMs = nowMs;
+    this.dueMs = nowMs + SETTLE_MS;
   }
 
   /** Returns the time until which subscribers may have missed messages, once for each gap. `members` includes this node. */
   second(members: number, nowMs: number): number | undefined {
     forgetOld(this.reports, nowMs);
-    if (nowMs - this.reportedMs < SETTLE_MS) return undefined;
+    if (nowMs < this.dueMs) return undefined;
+    this.dueMs = Number.POSITIVE_INFINITY;
     const outages = [...this.reports.values()];
     for (const { startMs: atMs } of outages) {
       const together = outages.filter(({ startMs, endMs }) => startMs <= atMs && atMs <= endMs);

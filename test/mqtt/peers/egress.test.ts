@@ -192,6 +192,16 @@ describe('a message for another node', () => {
     expect(hasAck(publisher, later)).toBe(true);
   });
 
+  it('does not wait for a node that is already late, and still arrives', () => {
+    const { b, there, publisher, carry } = open(QUEUED);
+    const subscriber = b.connect();
+    subscriber.subscribe('t', { qos: 1 });
+    there.isLate = () => true;
+    expect(hasAck(publisher, publishOnly(publisher, 't', 'x', { qos: 1 }))).toBe(true);
+    carry();
+    expect(subscriber.messages()).toMatchObject([{ qos: 1 }]);
+  });
+
   it('is counted once when its link is given up, wherever it was', () => {
     const { a, there, publisher } = open(QUEUED);
     const [shard] = a.shards;

@@ -89,6 +89,12 @@ describe('a gap', () => {
     expect(ends).toEqual([undefined, isGap ? 9_000 : undefined, undefined]);
   });
 
+  it('does not arise from an old report when further members are lost', () => {
+    const gaps = new Gaps();
+    gaps.report(1, givenUp, 10_000);
+    expect([gaps.second(3, 12_000), gaps.second(2, 20_000)]).toEqual([undefined, undefined]);
+  });
+
   it('is still reported if the node fails again before it has heard of it', () => {
     const outages = new Outages();
     outages.down(1, true, 0);

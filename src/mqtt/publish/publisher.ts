@@ -257,6 +257,8 @@ export abstract class Publisher implements Source {
   }
 
   private mustWait(step: Step): boolean {
+    // A deferred insert is dispatched, and that of a will may wait for as long as there is no majority.
+    if (step instanceof Marker) return false;
     return this.deferredCount > 0 || (this.stepsUnderWay > 0 && step.followsSteps && !step.hasStarted);
   }
 

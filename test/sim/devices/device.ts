@@ -55,7 +55,7 @@ export class Device {
     this.#random = world.random.fork(id);
     this.#isPersistent = isPersistent;
     this.#version = this.#random.pick([4, 5, 5] as const);
-    this.#timeoutMs = this.#random.pick([1500, 3000, 6000]);
+    this.#timeoutMs = this.#random.pick([1500, 3000, 6000, 30_000]);
     world.time.after(this.#random.between(0, STEP_MS), () => this.#step());
   }
 
@@ -94,6 +94,7 @@ export class Device {
     const waitedMs = time.nowMs - attempt.askedMs;
     if (attempt.onAnswer !== undefined) {
       if (waitedMs >= this.#timeoutMs) this.leave('gives up');
+      else if (attempt.isAccepted && waitedMs >= ECHO_MS) attempt.socket.up({ cmd: 'pingreq' });
     } else if (!attempt.isAnnounced) this.#announce(attempt);
     else if (!attempt.isSubscribed) this.#subscribe(attempt);
     else if (waitedMs >= ECHO_MS) this.#echo(attempt);
@@ -171,6 +172,7 @@ export class Device {
 
   #receive(attempt: Attempt, packet: AnyPacket): void {
     const { cmd, reasonCode, messageId } = packet;
+    if (cmd === 'pingresp') return;
     if (cmd === 'disconnect' && reasonCode === REASON.sessionTakenOver)
       fail(`the newest connection stays: an older one has taken over from ${this.id}`);
     if (cmd === 'disconnect' || cmd === 'closed')

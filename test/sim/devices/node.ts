@@ -18,6 +18,7 @@ import type { SimNode } from '../node.js';
 import { PEER } from '../sessions/front.js';
 import { fail } from '../underlay/checkers.js';
 import { SimHost } from '../underlay/host.js';
+import { SimServing } from './serving.js';
 import { StoreThread } from './store.js';
 import { dial, Pipe, TRUSTING } from './tcp.js';
 import { Thread } from './thread.js';
@@ -44,6 +45,7 @@ export class WholeNode {
   readonly dict: SessionDict;
   readonly shard: Shard;
   readonly store: StoreThread;
+  readonly serving: SimServing;
   readonly #routes: RoutesService;
   /** The numbers of the other hosts that the threads know. */
   readonly #numbers = new Map<WholeNode, number>();
@@ -66,6 +68,7 @@ export class WholeNode {
     this.#routes = this.#openRoutes();
     this.shard = this.#openShard();
     this.store = new StoreThread(this);
+    this.serving = new SimServing(this);
   }
 
   start(seed: WholeNode): void {

@@ -1,3 +1,4 @@
+import { STOP_GRACE_MS } from '../../../src/inbox/state/lifecycle.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { LAN } from '../network.js';
 import type { RunSettings } from '../playable.js';
@@ -50,12 +51,14 @@ export const DEVICE_SCENARIOS = [
 ];
 
 const DEVICES = 12;
-const FAULTS_MS = 40_000;
+const FAULTS_MS = 30_000;
 const SERVED_MS = 15_000;
-/** The keep-alive of a dead device ends, and its will is published, within this time after all others are served. */
-const TRUE_MS = 15_000;
+/** A node that sends its subscribers away puts off their stored wills, also those of devices that have died unnoticed. */
+const TRUE_MS = STOP_GRACE_MS + SERVED_MS;
 /** Late effects get this long to make a true state false again. */
 const WATCHED_MS = 10_000;
+/** A device may just have been told of a gap. */
+const RECONNECT_MS = 3000;
 
 export function playDevices(
   { faults }: { readonly faults: readonly Fault[] },
@@ -92,8 +95,9 @@ function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): read
     repair();
   }
   const servedMs = world.until(() => unserved(devices, healMs), SERVED_MS);
-  world.until(() => untrue(world, devices), TRUE_MS);
   time.run(WATCHED_MS);
+  const living = devices.filter(({ isDead }) => !isDead);
+  world.until(() => untrue(world, living), RECONNECT_MS);
   world.until(() => untrue(world, devices), TRUE_MS);
   return [
     { what: 'connections', text: String(devices.reduce((sum, { connections }) => sum + connections, 0)) },

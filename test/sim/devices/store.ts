@@ -68,7 +68,10 @@ export class StoreThread {
       ranges.tick();
     });
     thread.every(MANAGER_MS, () => this.#manage());
-    thread.every(1000, () => ranges.second());
+    thread.every(1000, () => {
+      ranges.second();
+      this.manager.measured({ flushMs: this.disk.flushMs, stallMs: 0 });
+    });
   }
 
   #flush(): void {

@@ -30,7 +30,7 @@ function client(at: number, options: ConnectOptions = {}): Promise<TestClient> {
   return connect(hosts[at]!.broker, { version: 5, ...options });
 }
 
-/** A node that stalls may refuse or close even the newest connection, whose client must then connect again (guarantees.md). */
+/** Of two CONNECTs that race closely, even the later one may lose, and its client must then connect again (guarantees.md). */
 function asksToReconnect(packet: Received): boolean {
   if (packet.cmd === 'connack') return packet.reasonCode === SERVER_UNAVAILABLE;
   return packet.cmd === 'disconnect' && packet.reasonCode === SERVER_BUSY;

@@ -7,7 +7,6 @@ interface Row {
   readonly scenario: string;
   /** The name of one of the scenario's figures, or undefined for the processor time that the scenario took. */
   readonly figure: string | undefined;
-  readonly wanted: string;
 }
 
 /** The rows of docs/simulation.md: each is one figure of one scenario. */
@@ -16,85 +15,71 @@ const ROWS: readonly Row[] = [
     label: 'all hosts join at once through one seed: all see all',
     scenario: 'join',
     figure: 'all see all',
-    wanted: '100 hosts: 10 s, 1,000: 30 s',
   },
   {
     label: 'one host dies: first suspected, p50 / p99',
     scenario: 'kill',
     figure: 'first suspected p50/p99',
-    wanted: '',
   },
   {
     label: 'one host dies: evicted by the first host, p50 / p99',
     scenario: 'kill',
     figure: 'first evicted p50/p99',
-    wanted: '',
   },
   {
     label: 'one host dies: evicted by the last host, p50 / p99',
     scenario: 'kill',
     figure: 'last evicted p50/p99',
-    wanted: '3 hosts: 10 s, 100: 15 s',
   },
   {
     label: 'a tenth of the hosts dies at once: converged',
     scenario: 'kill-tenth',
     figure: 'all converged',
-    wanted: '30 s',
   },
   {
     label: 'false evictions in one hour with 10 % packet loss',
     scenario: 'loss',
     figure: 'false evictions',
-    wanted: 'none',
   },
   {
     label: 'one host of 20 stops for 10 s every minute: false evictions of healthy hosts',
     scenario: 'pauses',
     figure: 'false evictions of healthy hosts',
-    wanted: 'none',
   },
   {
     label: 'halves for ten minutes, then joined: one cluster',
     scenario: 'halves',
     figure: 'one cluster',
-    wanted: '30 s',
   },
   {
     label: 'five unequal parts for ten minutes, then joined',
     scenario: 'five-parts',
     figure: 'one cluster',
-    wanted: '30 s',
   },
   {
     label: 'one host cannot send to one other: evictions',
     scenario: 'one-way-link',
     figure: 'evictions',
-    wanted: 'none',
   },
   {
     label: 'a third cannot send to the others, then mended',
     scenario: 'one-way-group',
     figure: 'one cluster',
-    wanted: '30 s',
   },
   {
     label: 'half cut off for 20 s of every 40 s, then joined',
     scenario: 'flapping-cut',
     figure: 'one cluster',
-    wanted: '30 s',
   },
   {
     label: 'bytes a second that an idle host sends, headers included',
     scenario: 'idle',
     figure: 'bytes/s a host',
-    wanted: '100 hosts: 2,000; log N',
   },
   {
     label: 'processor time of the join and ten idle virtual minutes, one core',
     scenario: 'idle',
     figure: undefined,
-    wanted: '1,000 hosts: 60 s',
   },
 ];
 
@@ -146,13 +131,12 @@ export function table(
     if (isFailed) tellFailure(what, outcome);
     else tellDone(what, outcome);
   }
-  const head = ['what', ...SIZES.map(size => `${size.toLocaleString('en')} hosts`), 'wanted'];
+  const head = ['what', ...SIZES.map(size => `${size.toLocaleString('en')} hosts`)];
   const lines = ROWS.map(row => [
     row.label,
     ...SIZES.map(size => cell(row, played.get(`${row.scenario} ${size}`))),
-    row.wanted,
   ]);
-  return [head, head.map((_, at) => (at === 0 || at > SIZES.length ? '---' : '---:')), ...lines]
+  return [head, head.map((_, at) => (at === 0 ? '---' : '---:')), ...lines]
     .map(cells => `| ${cells.join(' | ')} |`)
     .join('\n');
 }

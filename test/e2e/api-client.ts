@@ -1,6 +1,5 @@
 /** Sends HTTP requests to the administration port of a test's broker. */
 import { request } from 'node:http';
-import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { streamAdmin } from '../../src/api/io/client.js';
 import { announcedUrl, readToken, tokenFile } from '../../src/api/io/token.js';
@@ -25,7 +24,7 @@ export class ApiClient {
   }
 
   private get dataDir(): string {
-    return join(this.broker.dataDir, 'data');
+    return String(this.broker.settings()['node.dataDir']);
   }
 
   get url(): string {

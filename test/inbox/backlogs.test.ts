@@ -118,6 +118,9 @@ describe('on one node', () => {
     expect(warning!.bound).toBe(bound);
     expect(warning!.leftMs).toBeGreaterThan(10_000);
     expect(Math.abs(warning!.atMs + warning!.leftMs - broker.wallMs)).toBeLessThan(3000);
+    broker.filling = [];
+    broker.advance(1000);
+    expect(broker.filling).toEqual([]);
   });
 
   it('a backlog that is far from its bound raises no alarm', () => {

@@ -1,11 +1,11 @@
 /** Receivers are away while devices keep publishing, on real nodes and real disks. */
 import { execFileSync } from 'node:child_process';
-import { statfsSync, symlinkSync } from 'node:fs';
+import { statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { runInProcess } from '../cli/in-process.js';
-import { freePort } from '../e2e/broker.js';
+import { freePort, type Settings } from '../e2e/broker.js';
 import { connect, type TestClient } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { at, FileBroker } from '../e2e/config-file.js';
@@ -27,9 +27,8 @@ const OLD = { version: 4, keepalive: 0 } as const;
 
 type Target = Parameters<typeof connect>[0];
 
-async function start(config: object = {}, disk?: string) {
-  const [broker, port] = [new FileBroker(), await freePort()];
-  if (disk !== undefined) symlinkSync(disk, join(broker.dataDir, 'data'));
+async function start(config: object = {}, set: Settings = {}) {
+  const [broker, port] = [new FileBroker(set), await freePort()];
   await broker
     .write({ listeners: { tcp: { host: '127.0.0.1', port }, ws: { enabled: false } }, ...config })
     .start();
@@ -128,9 +127,9 @@ it.skipIf(lacks(process.getuid?.() === 0 ? undefined : 'only root can mount a sm
   'backlogs never fill a small disk, and the status tells how to end one',
   async () => {
     const disk = scratchFolder();
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=128m,mode=700', 'tmpfs', disk]);
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=128m', 'tmpfs', disk]);
     onTestFinished(() => void execFileSync('umount', ['-l', disk]));
-    const { broker, node, get, command } = await start({}, disk);
+    const { broker, node, get, command } = await start({}, { 'node.dataDir': join(disk, 'data') });
     for (const clientId of 'abcd') await leave(node, clientId, 'large');
     await leave(node, 'small', 'small');
     const device = await connect(node, { version: 5, keepalive: 0 });
@@ -169,6 +168,7 @@ it.skipIf(lacks(process.getuid?.() === 0 ? undefined : 'only root can mount a sm
 it('a restored queue takes its overdue jobs', async () => {
   const [old, file] = [await start(), join(scratchFolder(), 'backup')];
   await old.command('queues', 'set', 'crew', 'fleet/#');
+  await old.command('queues', 'update', 'crew', '--when-full', 'wait');
   const progress = await publishAll([old.node], 1500);
   await until('the jobs are stored', () => progress.acknowledged === 1500);
   const device = await connect(old.node, OLD);
@@ -176,10 +176,28 @@ it('a restored queue takes its overdue jobs', async () => {
   for (let n = 0; n < 100; n++) await device.expect('puback');
   expect(await old.command('backup', file)).toMatchObject({ code: 0 });
   const { get, command } = await start({ limits: { queueMessagesMax: 1000 } });
-  const whole = { mayGrow: true, depth: { messages: 1600, dropped: 0 } };
+  const whole = { mayGrow: true, whenFull: 'wait', depth: { messages: 1600, dropped: 0 } };
   await eventually(async () => expect(await old.get('/queues/crew')).toMatchObject(whole));
   expect(await command('restore', file)).toMatchObject({ code: 0 });
   await eventually(async () => expect(await get('/queues/crew')).toMatchObject(whole));
+});
+
+it('dead letters reach a second queue although the tenant is at its quota', async () => {
+  const queues = { crew: { filter: 'fleet/#', attemptsMax: 1 }, failed: { filter: '$dead-letters/#' } };
+  const { broker, node, get } = await start({ queues });
+  const progress = await publishAll([node], 200);
+  await until('the jobs are stored', () => progress.acknowledged === 200);
+  await leave(node, 'probe', 'probe');
+  await broker.api.send('PUT /api/v1/tenants/default', { quotas: { queuedBytesMax: 1024 } });
+  const worker = await connect(node, { version: 5 });
+  await until('the quota holds', async () => (await worker.publish('probe', 'x', { qos: 1 })) === 0x97);
+  await worker.subscribe('$share/crew/fleet/#', { qos: 1 });
+  for (let n = 0; n < 200; n++) {
+    const { messageId } = await worker.expect('publish');
+    worker.send({ cmd: 'puback', messageId, reasonCode: n % 2 === 0 ? 0x80 : 0 });
+  }
+  await eventually(async () => expect((await get('/queues/crew')).depth.messages).toBe(0));
+  await eventually(async () => expect((await get('/queues/failed')).depth.messages).toBe(100));
 });
 
 it('Explain knows a sink that has no session', async () => {

@@ -112,7 +112,8 @@ export class Backlogs {
       const { warning } = forecast;
       const waitsWhenFull = session.queueLimits?.waitsWhenFull === true;
       // The alarm `full-queues` reports a queue that is losing messages.
-      const isReported = warning !== undefined && (warning.leftMs > 0 || waitsWhenFull);
+      const isReported =
+        warning !== undefined && (waitsWhenFull || (warning.leftMs > 0 && !forecast.hasDropped));
       if (isReported && replica.isLeader)
         filling.push({ tenant, clientId, messages, waitsWhenFull, ...warning });
       if (isReported || !forecast.isIdle)
@@ -139,6 +140,7 @@ export class Backlogs {
     return {
       atMs: monotonicMs(),
       messages: queueMessages,
+      dropped: session.dropped,
       leftMessages: queueLimits.queueMessagesMax - queueMessages,
       leftBytes: queueLimits.queueBytesMax - queueBytes,
       leftAllowanceBytes: (allowanceBytesOf(session, limits.allowance) ?? 0) - queueBytes,

@@ -4,6 +4,7 @@ import type { FillingQueue } from '../../contract/events.js';
 export interface FillSample {
   readonly atMs: number;
   readonly messages: number;
+  readonly dropped: number;
   readonly leftMessages: number;
   readonly leftBytes: number;
   readonly leftAllowanceBytes: number;
@@ -33,6 +34,10 @@ export class FillForecast {
     if (sample.messages < this.middle.messages) this.first = this.middle = sample;
     else if (sample.atMs - this.middle.atMs >= WINDOW_MS) [this.first, this.middle] = [this.middle, sample];
     this.last = sample;
+  }
+
+  get hasDropped(): boolean {
+    return this.last.dropped > this.first.dropped;
   }
 
   get isIdle(): boolean {

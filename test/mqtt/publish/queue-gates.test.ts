@@ -1,9 +1,11 @@
 /** Publishers wait for a full sink or queue with `whenFull: wait`. */
+
 import { afterEach, expect, it, vi } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
 import { ownLimits } from '../../../src/base/queue-limits.js';
 import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
 import { ROOM_VERSION } from '../../../src/kv/replicated/records.js';
+import { publish } from '../../../src/mqtt/operator/operator-publisher.js';
 import { setTaps } from '../../../src/mqtt/routing/taps.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
@@ -79,6 +81,17 @@ it('a client that reconnects and resends adds nothing to the queue, and its will
   for (let n = 0; n < 3; n++) send(broker.connect(options), 'cd');
   expect(broker.drops(DROP.STORE_UNAVAILABLE)).toBe(5);
   expect(drain(sink)).toBe('abcWcd');
+});
+
+it('a message of the API is refused', async () => {
+  const sink = open();
+  send(broker.connect(), 'abc');
+  const outcome = publish(broker.shards[0], {
+    tenant: 'default',
+    messages: [{ topic: 't', payloadBase64: 'eA==', qos: 1 }],
+  });
+  await broker.settle();
+  expect([await outcome, drain(sink)]).toEqual([{ kind: 'ok', value: ['refused'] }, 'abc']);
 });
 
 it('QoS 0 is dropped and counted', () => {

@@ -21,7 +21,7 @@ const topicOf = (payload: string) => /^(\w+):/.exec(payload)?.[1] ?? 't';
 
 /** A sink between a model of its queue and a model of its target. */
 class World {
-  readonly sink: Sink;
+  sink: Sink;
   readonly queue = new Map<number, string>();
   readonly written: SinkRecord[] = [];
   readonly letters: string[] = [];
@@ -42,9 +42,22 @@ class World {
   private sentSeq = 0;
 
   constructor(random: SeededRandom, more: object = {}) {
-    const ignore = () => undefined;
     this.random = random;
-    this.sink = new Sink({
+    this.sink = this.newSink(more);
+  }
+
+  /** Replaces the sink. After a reload it inherits from the old one, and after a kill or a rename it has only the queue. */
+  restart(isReload: boolean, more: object): void {
+    const old = this.sink;
+    this.sink = this.newSink(more);
+    this.sentSeq = this.held = this.writes.length = this.events.length = 0;
+    if (isReload) this.sink.inherit(old);
+  }
+
+  private newSink(more: object): Sink {
+    const { random } = this;
+    const ignore = () => undefined;
+    const sink = new Sink({
       name: 'sink',
       settings: bridges.parse({ sink: { url: 'http://far', topics: [{ filter: '#' }], ...more } }).sink!,
       env: {
@@ -67,7 +80,8 @@ class World {
       flushSoon: ignore,
       onStateChanged: ignore,
     });
-    this.sink.onLocalReady([]);
+    sink.onLocalReady([]);
+    return sink;
   }
 
   get payloads(): string[] {
@@ -298,6 +312,51 @@ describe('a sink with bad messages or a bad target', () => {
         sent.filter(one => !one.includes('bad')).sort(),
       );
       expect(world.letters.toSorted(), name).toEqual(sent.filter(one => one.includes('bad')).sort());
+    }
+  });
+
+  it('loses nothing through reloads, moves, kills and restores, whatever the target does', {
+    tags: 'long',
+  }, () => {
+    for (let at = 0; at < cases(200); at++) {
+      const name = `eventful history ${at}`;
+      const random = randomFor(name);
+      const settings = () => ({
+        batchMessagesMax: random.pick([1, 5, 4_000]),
+        attemptsMax: random.pick([undefined, undefined, 2]),
+      });
+      const world = new World(random, settings());
+      const repaired = rejectingBad(random.pick([INVALID, AMBIGUOUS]));
+      const slow: World['answer'] = records => (records.length > 2 ? TIMEOUT : repaired(records));
+      const sent: string[] = [];
+      const outside = (...places: Iterable<string>[]) => {
+        const found = new Set(places.flatMap(place => [...place]));
+        return sent.filter(one => !found.has(one));
+      };
+      for (let step = 0; step < 8; step++) {
+        const broken = random.pick([INVALID, AMBIGUOUS, DOWN, TIMEOUT]);
+        world.answer = random.pick([repaired, slow, () => broken]);
+        for (let left = random.below(8); left > 0; left--) {
+          sent.push(`${random.below(3)}:${sent.length} ${random.chance(0.2) ? 'bad' : ''}`);
+          world.store(sent.at(-1)!);
+        }
+        const backup = { queue: [...world.queue], letters: world.letters.length };
+        world.run(random.below(30));
+        const event = random.pick(['none', 'reload', 'move', 'kill', 'restore']);
+        if (event === 'restore') {
+          for (const [seq, payload] of backup.queue) world.queue.set(seq, payload);
+          world.letters.length = backup.letters;
+        }
+        if (event === 'move') world.reconnect();
+        else if (event !== 'none') world.restart(event === 'reload', settings());
+        expect(outside(world.payloads, world.queue.values(), world.letters), name).toEqual([]);
+      }
+      world.answer = repaired;
+      world.drain();
+      world.store(...world.letters.splice(0));
+      world.drain();
+      const bad = sent.filter(one => one.includes('bad'));
+      expect([outside(world.payloads), new Set(world.letters)], name).toEqual([bad, new Set(bad)]);
     }
   });
 

@@ -21,31 +21,50 @@ export class Bench {
   /** The fate of each finished job, or the reason of its dead letter. */
   readonly finished = new Map<Job, string>();
   readonly members = new Map<number, { filter: string; window: number }>();
-  readonly queue: JobQueue<Job, null>;
+  queue: JobQueue<Job, null>;
+  private readonly jobs: Job[] = [];
+  private readonly random = randomFor('tokens');
+  private rules: Rules;
   onSent: (sent: Sent) => void = () => undefined;
 
   constructor(rules: Partial<Rules> = {}) {
+    this.rules = { ...RULES, ...rules };
+    this.queue = this.newQueue();
+  }
+
+  /** Replaces the runner, as a reload, a restore or the death of its node does. Its members report within a second. */
+  restart(rules: Partial<Rules> = {}): void {
+    this.rules = { ...this.rules, ...rules };
+    this.queue = this.newQueue();
+    this.reconnect();
+  }
+
+  /** Lets the session deliver all unfinished jobs again, as after a move of its tenant. */
+  reconnect(): void {
+    this.queue.clear();
+    for (const job of this.jobs) if (!this.finished.has(job)) this.queue.add(job);
+  }
+
+  private newQueue(): JobQueue<Job, null> {
     const clock = { wallMs: () => this.nowMs, monotonicMs: () => this.nowMs };
-    this.queue = new JobQueue(
-      { ...RULES, ...rules },
-      {
-        env: { clock, random: randomFor('tokens') },
-        counts: this.counts,
-        send: (_, member, token, job) => {
-          expect(this.finished.has(job), 'a finished job is sent').toBe(false);
-          this.sent.push({ member, token, job, atMs: this.nowMs });
-          this.onSent(this.sent.at(-1)!);
-        },
-        finish: (job, fate, reason) => {
-          expect(this.finished.has(job), 'a job is finished twice').toBe(false);
-          this.finished.set(job, reason || fate);
-        },
+    return new JobQueue(this.rules, {
+      env: { clock, random: this.random },
+      counts: this.counts,
+      send: (_, member, token, job) => {
+        expect(this.finished.has(job), 'a finished job is sent').toBe(false);
+        this.sent.push({ member, token, job, atMs: this.nowMs });
+        this.onSent(this.sent.at(-1)!);
       },
-    );
+      finish: (job, fate, reason) => {
+        expect(this.finished.has(job), 'a job is finished twice').toBe(false);
+        this.finished.set(job, reason || fate);
+      },
+    });
   }
 
   add(topic = 'jobs/a', expiryMs = Number.POSITIVE_INFINITY): Job {
     const job = { topic, publishedAtMs: this.nowMs, expiresAtMs: this.nowMs + expiryMs };
+    this.jobs.push(job);
     this.queue.add(job);
     return job;
   }

@@ -172,7 +172,9 @@ it('a queue says when jobs have waited five minutes without a worker', () => {
   expect(shop.queue.workerProblem).toBeUndefined();
 });
 
-it('after any outage, all good jobs are done and all bad ones are given up', { tags: 'long' }, () => {
+it('after any outage and change of the runner, all good jobs are done and all bad ones are given up', {
+  tags: 'long',
+}, () => {
   for (let round = 0; round < cases(200); round++) {
     const random = randomFor(`crew history ${round}`);
     const shop = new Workshop({ inflightMax: random.pick([1, 3, 10]) });
@@ -183,8 +185,22 @@ it('after any outage, all good jobs are done and all bad ones are given up', { t
       for (let at = 0; at < count; at++) jobs.push(shop.add(random.chance(badShare) ? BAD : undefined));
     };
     for (let count = 1 + random.below(4); count > 0; count--) shop.hire(random.pick([100, 1_000, 5_000]));
+    let backup = new Set<Job>();
+    const events = [
+      () => undefined,
+      () => shop.reconnect(),
+      () => shop.restart({ inflightMax: random.pick([1, 3, 10]) }),
+      // A restore brings back the jobs that were finished after the backup.
+      () => {
+        for (const job of jobs) if (!backup.has(job)) shop.finished.delete(job);
+        shop.restart();
+      },
+    ];
     publish(random.below(20));
-    shop.work(random.below(20_000));
+    shop.work(random.below(10_000));
+    backup = new Set(shop.finished.keys());
+    random.pick(events)();
+    shop.work(random.below(10_000));
     const faults = random.pick<Reaction[]>([
       ['refuse'],
       ['crash'],
@@ -193,7 +209,10 @@ it('after any outage, all good jobs are done and all bad ones are given up', { t
     ]);
     shop.react = () => random.pick(faults);
     publish(10 + random.below(20));
-    shop.work(random.pick([3_000, 10_000, 200_000]));
+    for (let phase = 0; phase < 2; phase++) {
+      shop.work(random.pick([3_000, 10_000, 200_000]));
+      random.pick(events)();
+    }
     shop.react = react;
     // Only other jobs that pass show that a job is bad.
     for (let step = 0; step < 300 && !jobs.every(job => shop.finished.has(job)); step++) {

@@ -30,10 +30,6 @@ export interface QueueName {
 
 export const ATTEMPTS_DEFAULT = 5;
 
-export function defaultDeadLetterTopic(name: string): string {
-  return `$dead-letters/queue/${name}`;
-}
-
 /** config/queues.ts describes the settings. */
 export interface Queue extends QueueName {
   readonly filter: string;

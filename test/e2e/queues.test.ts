@@ -160,10 +160,11 @@ async function changeByCommands(site: Site): Promise<void> {
   const { broker } = site;
   const queues = async (...words: string[]) => {
     const where = ['--set', `node.dataDir=${join(broker.dataDir, 'data')}`];
-    const { code, stderr } = await runInProcess(['queues', ...words, ...where], broker.folder);
+    const { code, stdout, stderr } = await runInProcess(['queues', ...words, ...where], broker.folder);
     expect(code, stderr).toBe(0);
-    return stderr;
+    return stdout + stderr;
   };
+  expect(await queues('show', 'scan')).toMatch(/^--attempts +2$.*^scan\/1 .* b$/ms);
   await queues('update', 'scan', '--ack-timeout', '10m');
   await site.sees('scan', { attemptsMax: 2, hasDefaultAttempts: false, ackTimeoutSeconds: 600 });
   expect(await queues('set', 'scan', 'scan/#', '--inflight', '3')).toContain(

@@ -5,6 +5,7 @@
 import { join } from 'node:path';
 import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
 import { freePort, runCli } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../e2e/cluster-host.js';
@@ -266,6 +267,24 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await open('Bans');
     await confirm('Remove');
     await sees('Nobody is banned');
+  });
+
+  it('changes a queue without resetting it, and adds none over it', async () => {
+    const api = new ApiClient(hosts[0].broker);
+    await api.send('PUT /api/v1/queues/print', { filter: 'print/#', ageSecondsMax: 99 });
+    await open('Queues');
+    await confirm('Change', card('print'), { 'Seconds for': '77' });
+    await picture('queues');
+    await submit('Add queue', page, { Name: 'print', 'Topic filter': 'print/#' });
+    await sees('exists already', dialog());
+    await press('Cancel', dialog());
+    expect((await api.send('GET /api/v1/queues/print')).body).toMatchObject({
+      ageSecondsMax: 99,
+      ackTimeoutSeconds: 77,
+      mayGrow: true,
+      hasDefaultAttempts: true,
+    });
+    await api.send('DELETE /api/v1/queues/print');
   });
 
   it(

@@ -3,9 +3,10 @@ import { call } from '../../api/io/client.js';
 import { duration } from '../../base/duration.js';
 import { ShoalError } from '../../base/errors.js';
 import { counted } from '../../clients/words.js';
-import { defaultDeadLetterTopic } from '../../contract/queues.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { clean } from '../../control/finding.js';
 import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queues/report.js';
+import { declarationOf } from '../../ops/queues/settings.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { durationSeconds, wholeNumber } from '../arguments.js';
 import {
@@ -18,17 +19,20 @@ import {
   warnOfNewTenant,
 } from '../asking.js';
 import { complain } from '../report.js';
+import { retainedText } from '../tables/clients.js';
 import { alignedTable } from '../tables/cluster.js';
 
 /** Defines the commands `shoalmq queues …`. */
 
 const HELP = `
   $ shoalmq queues
+  $ shoalmq queues show crew
   $ shoalmq queues set crew 'jobs/#' --ack-timeout 5m --attempts 3
   $ shoalmq queues update crew --inflight 1
   $ shoalmq queues delete crew
 
 Workers read the queue crew by subscribing to $share/crew/jobs/# at QoS 1.
+$queue/crew is short for that, but some client libraries acknowledge its jobs unseen.
 "set" gives the options that are left out their defaults, and "update" keeps them.`;
 
 const HEADINGS = [
@@ -46,6 +50,7 @@ const HEADINGS = [
 ];
 const NUMBER_COLUMNS = new Set([5, 6, 7, 8, 9, 10]);
 const CELL_MAX = 60;
+const JOBS_SHOWN = 10;
 
 type Options = AskingOptions & {
   json?: true;
@@ -91,13 +96,17 @@ export function addQueueCommands(program: Command): void {
       const report = await call(portOf(options), 'GET /api/v1/queues', { tenant: options.tenant });
       printReport(options, report, queuesText);
     });
+  ofOneTenant(queues.command('show <name>'))
+    .description('show the settings and the oldest jobs of a queue, without taking any')
+    .option('--json', 'print JSON instead of a table')
+    .action(showQueue);
   withSettings(ofOneTenant(queues.command('set <name> <filter>')))
     .description('declare a queue, or replace its settings')
     .action(setQueue);
   withSettings(ofOneTenant(queues.command('update <name>')))
     .description('change the given settings of a queue, and keep the others')
     .action(updateQueue);
-  ofOneTenant(queues.command('delete <name>').description('delete a queue with its jobs'))
+  ofOneTenant(queues.command('delete <name>').description('delete a queue with its jobs and dead letters'))
     .option('-y, --yes', 'do not ask for confirmation')
     .action(deleteQueue);
 }
@@ -131,6 +140,29 @@ function withSettings(command: Command): Command {
     .option('--json', 'print JSON instead of a table');
 }
 
+async function showQueue(name: string, options: Options): Promise<void> {
+  const port = portOf(options);
+  const row = await call(port, 'GET /api/v1/queues/:name', { name, tenant: options.tenant });
+  const oldest = { id: QUEUE_ID_PREFIX + name, tenant: row.tenant, limit: JOBS_SHOWN };
+  const jobs = row.depth?.messages ? await call(port, 'GET /api/v1/clients/:id/queue', oldest) : undefined;
+  const declared = declarationOf(row);
+  const settings = SETTINGS.map(([key, , flag]) => [
+    flag,
+    valueText(row, key) + (declared[key] === undefined ? ' (not set)' : ''),
+  ]);
+  printReport(options, { ...row, jobs: jobs?.items ?? [] }, () =>
+    [
+      queuesText({ items: [row], leftovers: [], missing: [] }),
+      alignedTable(settings, new Set(), Number.POSITIVE_INFINITY),
+      ...(jobs?.items.length ? [retainedText(jobs)] : []),
+    ].join('\n\n'),
+  );
+}
+
+function valueText(row: QueueRow, key: (typeof SETTINGS)[number][0]): string {
+  return clean(String(row[key])) + (key.includes('Seconds') ? 's' : '');
+}
+
 async function setQueue(name: string, filter: string, options: Options): Promise<void> {
   await warnOfNewTenant(options);
   const { items } = await call(portOf(options), 'GET /api/v1/queues', { tenant: options.tenant });
@@ -138,8 +170,9 @@ async function setQueue(name: string, filter: string, options: Options): Promise
   const before = items.find(one => one.name === name && one.tenant === row.tenant);
   if (before === undefined) return;
   const resets = SETTINGS.filter(
-    ([key, option]) => options[option] === undefined && settingOf(before, key) !== settingOf(row, key),
-  ).map(([key, , flag]) => `${flag} ${clean(String(before[key]))}${key.includes('Seconds') ? 's' : ''}`);
+    ([key, option]) =>
+      options[option] === undefined && declarationOf(before)[key] !== declarationOf(row)[key],
+  ).map(([key, , flag]) => `${flag} ${valueText(before, key)}`);
   if (resets.length > 0)
     complain(
       `these settings were reset to their defaults: ${resets.join(' ')}; "queues update" changes only what is given`,
@@ -153,19 +186,14 @@ async function updateQueue(name: string, options: Options): Promise<void> {
 
 /** Stores the settings and prints the queue. The options that are left out come from `kept`, or get their defaults. */
 async function putQueue(name: string, filter: string, options: Options, kept?: QueueRow): Promise<QueueRow> {
-  const settings = SETTINGS.map(([key, option]) => [key, options[option] ?? (kept && settingOf(kept, key))]);
+  const settings = SETTINGS.map(([key, option]) => [
+    key,
+    options[option] ?? (kept && declarationOf(kept)[key]),
+  ]);
   const body = { filter, ...Object.fromEntries(settings) };
   const row = await call(portOf(options), 'PUT /api/v1/queues/:name', { name, tenant: options.tenant, body });
   printReport(options, row, () => queuesText({ items: [row], leftovers: [], missing: [] }));
   return row;
-}
-
-/** Returns undefined for the defaults that would mean more, or be refused, if they were set. */
-function settingOf(row: QueueRow, key: (typeof SETTINGS)[number][0]): number | string | undefined {
-  if (row.mayGrow && (key === 'messagesMax' || key === 'bytesMax')) return undefined;
-  const isDefault =
-    key === 'attemptsMax' ? row.hasDefaultAttempts : row[key] === defaultDeadLetterTopic(row.name);
-  return isDefault ? undefined : row[key];
 }
 
 async function deleteQueue(name: string, options: Options): Promise<void> {
@@ -178,7 +206,7 @@ async function deleteQueue(name: string, options: Options): Promise<void> {
       one => one.name === name && one.tenant === (tenant ?? DEFAULT_TENANT),
     )?.depth;
     const jobs = depth === undefined ? 'its jobs' : counted(depth.messages, 'job');
-    if (!(await agrees(`Delete the queue ${clean(name)} with ${jobs}? [y/N] `)))
+    if (!(await agrees(`Delete the queue ${clean(name)} with ${jobs} and its dead letters? [y/N] `)))
       throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
         remedy: 'Answer with "y", or add --yes.',
       });

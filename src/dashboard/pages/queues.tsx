@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { declarationOf } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
@@ -13,12 +14,14 @@ import {
   Empty,
   Facts,
   Heading,
+  Link,
   Name,
   Notice,
   type Tone,
   When,
 } from '../widgets/layout.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
+import { KeptLetters } from './dead-letters.js';
 
 type Queue = ItemOf<'GET /api/v1/queues'>;
 
@@ -32,6 +35,7 @@ const TONES: Readonly<Record<Queue['state'], Tone>> = {
 export function QueuesPage(): VNode {
   const { tenant, mayChange } = useSession();
   const loaded = useLoad('GET /api/v1/queues', { tenant });
+  const letters = useLoad('GET /api/v1/dead-letters', { tenant }).data?.items;
   return (
     <>
       <Heading title="Queues" about="A queue keeps each job until one of its workers has acknowledged it.">
@@ -48,7 +52,12 @@ export function QueuesPage(): VNode {
           ) : (
             <div class="columns">
               {items.map(queue => (
-                <QueueCard key={`${queue.tenant}/${queue.name}`} queue={queue} onDeleted={loaded.reload} />
+                <QueueCard
+                  key={`${queue.tenant}/${queue.name}`}
+                  queue={queue}
+                  letters={<KeptLetters tenant={queue.tenant} source={`queue/${queue.name}`} all={letters} />}
+                  onChanged={loaded.reload}
+                />
               ))}
             </div>
           )
@@ -58,11 +67,23 @@ export function QueuesPage(): VNode {
   );
 }
 
-function QueueCard({ queue, onDeleted }: { readonly queue: Queue; readonly onDeleted: () => void }): VNode {
+interface CardProps {
+  readonly queue: Queue;
+  readonly letters: VNode;
+  readonly onChanged: () => void;
+}
+
+function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
   const { name, tenant, state, problem, depth, oldest, counts } = queue;
+  const edit = async (values: Values) => {
+    const body = { ...declarationOf(queue), ...settingsOf(values) };
+    await call('PUT /api/v1/queues/:name', { name, tenant, body });
+    onChanged();
+    return `The queue ${name} was changed.`;
+  };
   const remove = async () => {
     await call('DELETE /api/v1/queues/:name', { name, tenant });
-    onDeleted();
+    onChanged();
     return `The queue ${name} was deleted.`;
   };
   const { mayChange } = useSession();
@@ -70,13 +91,22 @@ function QueueCard({ queue, onDeleted }: { readonly queue: Queue; readonly onDel
     <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
       {problem && <Notice tone="bad">{visible(problem)}</Notice>}
       {queue.workerProblem === 'failing' && <Notice tone="bad">The workers fail every job.</Notice>}
+      {queue.workerProblem === 'absent' && (
+        <Notice tone="warn">Jobs wait, and no worker is connected.</Notice>
+      )}
       {oldest?.isUnwanted && <Notice tone="warn">No member can take the oldest job.</Notice>}
       <Facts
         facts={{
           Filter: <Name text={queue.filter} />,
           Tenant: <Name text={tenant} />,
           Node: queue.node,
-          Depth: depth ? `${plural(depth.messages, 'job')}, ${size(depth.bytes)}` : 'unknown',
+          Depth: depth ? (
+            <Link to="client" params={{ id: `$bridge/queue/${name}`, of: tenant }}>
+              {plural(depth.messages, 'job')}, {size(depth.bytes)}
+            </Link>
+          ) : (
+            'unknown'
+          ),
           'Oldest job': oldest ? (
             <>
               <Name text={oldest.topic} />, <When atMs={oldest.publishedAtMs} />
@@ -87,50 +117,85 @@ function QueueCard({ queue, onDeleted }: { readonly queue: Queue; readonly onDel
           Members: `${count(queue.members)}, with ${plural(queue.inflight, 'job')} in flight`,
           Acknowledged: count(counts.acknowledged),
           'Failed attempts': count(counts.failedAttempts),
-          'Dead letters': (
+          'Given up': (
             <>
               {count(counts.deadLettered)} to <Name text={queue.deadLetterTopic} />
             </>
           ),
+          'Dead letters': letters,
           'Refused while full': depth && count(depth.dropped),
           Limits: `${queue.mayGrow ? 'a share of the disk' : `${plural(queue.messagesMax, 'job')}, ${size(queue.bytesMax)}`}, ${duration(queue.ageSecondsMax * 1_000)}`,
           Attempts: `${count(queue.attemptsMax)} of ${duration(queue.ackTimeoutSeconds * 1_000)} each`,
         }}
       />
       {mayChange && queue.source === 'api' && (
-        <Dialog action="Delete" title="Delete this queue?" tenant={tenant} onSubmit={remove} isDangerous>
-          <p>
-            The queue <Name text={name} /> is deleted with all its jobs.
-          </p>
-        </Dialog>
+        <div class="row">
+          <Dialog action="Change" title="Change this queue" tenant={tenant} onSubmit={edit}>
+            <Settings queue={queue} />
+          </Dialog>
+          <Dialog action="Delete" title="Delete this queue?" tenant={tenant} onSubmit={remove} isDangerous>
+            <p>
+              The queue <Name text={name} /> is deleted with all its jobs and dead letters.
+            </p>
+          </Dialog>
+        </div>
       )}
     </Card>
   );
 }
 
 function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded: () => void }): VNode {
-  const add = async ({ tenant, name = '', filter = '', attempts, seconds }: Values) => {
-    const body = {
-      filter,
-      attemptsMax: attempts ? Number(attempts) : undefined,
-      ackTimeoutSeconds: Number(seconds),
-    };
+  const add = async ({ tenant, name = '', filter = '', ...values }: Values) => {
+    const { items } = await call('GET /api/v1/queues', { tenant });
+    if (items.some(one => one.name === name)) throw new Error(`The queue ${name} exists already.`);
+    const body = { filter, ...settingsOf(values) };
     await call('PUT /api/v1/queues/:name', { name, tenant, body });
     props.onAdded();
-    return `Workers can now subscribe to $queue/${name}.`;
+    return `Workers can now subscribe to $share/${name}/${filter}.`;
   };
   return (
     <Dialog action="Add queue" title="New queue" onSubmit={add} isPrimary>
       <TenantSelect value={props.tenant ?? 'default'} />
       <Input label="Name" name="name" required />
       <Input label="Topic filter" name="filter" required />
+      <Settings />
+    </Dialog>
+  );
+}
+
+function Settings({ queue }: { readonly queue?: Queue }): VNode {
+  const { attemptsMax = '', ackTimeoutSeconds = 30, inflightMax = 10 } = queue ? declarationOf(queue) : {};
+  return (
+    <>
       <Input
         label="Attempts for each job"
         name="attempts"
         type="number"
+        value={`${attemptsMax}`}
         placeholder="5, not counting outages"
       />
-      <Input label="Seconds for an acknowledgement" name="seconds" type="number" value="30" required />
-    </Dialog>
+      <Input
+        label="Seconds for an acknowledgement"
+        name="seconds"
+        type="number"
+        value={`${ackTimeoutSeconds}`}
+        required
+      />
+      <Input
+        label="Jobs in flight for each worker"
+        name="inflight"
+        type="number"
+        value={`${inflightMax}`}
+        required
+      />
+    </>
   );
+}
+
+function settingsOf({ attempts, seconds, inflight }: Values) {
+  return {
+    attemptsMax: attempts ? Number(attempts) : undefined,
+    ackTimeoutSeconds: Number(seconds),
+    inflightMax: Number(inflight),
+  };
 }

@@ -1,13 +1,8 @@
 import { z } from 'zod';
 import { type QueueSettings, queueKeys } from '../../config/queues.js';
-import {
-  ATTEMPTS_DEFAULT,
-  defaultDeadLetterTopic,
-  limitsOfQueue,
-  type Queue,
-  type QueueName,
-} from '../../contract/queues.js';
+import { ATTEMPTS_DEFAULT, limitsOfQueue, type Queue, type QueueName } from '../../contract/queues.js';
 import type { RecordKind } from '../../records/records.js';
+import { defaultDeadLetterTopic } from './settings.js';
 
 /** EMQX allows these names. Those of the configuration file are among them. */
 export const queueName = z

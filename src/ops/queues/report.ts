@@ -167,11 +167,6 @@ function findingsOf(row: QueueRow, all: readonly QueueRow[]): Finding[] {
         `No member of the ${title} can take its oldest job, whose topic is ${clean(oldest.topic)}.`,
         'Connect a worker whose filter matches that topic, that may read it, and that accepts a packet of its size.',
       ),
-    counts.deadLettered > 0 &&
-      note(
-        `The ${title} has given up ${counted(counts.deadLettered, 'job')}.`,
-        `The messages to ${clean(row.deadLetterTopic)} and the log name the reasons.`,
-      ),
   ];
   return found.flatMap(one => one || []);
 }

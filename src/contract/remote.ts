@@ -80,7 +80,9 @@ export const TAKE = {
   /** A member that has capacity, or has just had some, may take the message. Older nodes read it as WITH_CAPACITY. */
   IDLE: 3,
   /** Nobody gets the message, but it is refused unless a member has capacity. */
-  PROBE: 4,
+  PROBE_IDLE: 4,
+  /** The same, but a member with a short or a stored queue suffices. */
+  PROBE_ROOM: 5,
 } as const;
 
 /** Names a shared group on another node to which messages are offered. */

@@ -199,6 +199,25 @@ describe('the stored messages of a shared group', () => {
     expect(broker.connect(stored('full')).receive()).toEqual([...own, ...texts]);
   });
 
+  it.each([GROUP, '$oshare/g/jobs/+'])(
+    'of %s stay on disk while a clean member has no room',
+    { tags: 'long' },
+    key => {
+      const broker = new Broker({ shards: 2, limits: { queueMessagesMax: 8, connectedQueuesBytesMax: 0 } });
+      const publisher = broker.connect();
+      for (const clientId of ['first', 'second']) {
+        const member = join(broker, stored(clientId, ONE_AT_A_TIME), key);
+        for (let at = 0; at < 8; at++) publisher.publish('jobs/a', Buffer.alloc(70_000), { qos: 1 });
+        member.cut();
+      }
+      const heir = join(broker, { ...ONE_AT_A_TIME, shard: 1 }, key);
+      broker.advance(AWAY_MS);
+      let received = 0;
+      for (let second = 0; second < 5; second++, broker.advance(1000)) received += heir.receive().length;
+      expect([received, broker.drops(DROP.QUEUE_FULL)]).toEqual([16, 0]);
+    },
+  );
+
   it('go to their own group if a session is in several that match', () => {
     const broker = new Broker();
     join(broker, stored('both'), [GROUP, '$oshare/h/#']).cut();

@@ -3,38 +3,61 @@ import type { ByteReader } from '../../base/bytes.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { ASKS_NAME, TAKE } from '../../contract/remote.js';
 import type { Router } from '../routing/router.js';
 import type { Tenant } from '../tenant.js';
 import { ReportingPublisher } from './broker-publisher.js';
 import { Publication } from './publication.js';
 import { mustBeRepeated } from './store-calls.js';
 
-/** Handles INBOX_RETURNED. */
+/** A request whose messages take this much memory is a part of a backlog. */
+const BACKLOG_BYTES = 64 * 1024;
+
+export class MovePublisher extends ReportingPublisher {
+  readonly isMove = true;
+}
+
+/**
+ * Handles INBOX_RETURNED. A stored backlog may be larger than the memory of clean members, so it is refused while all
+ * connected members have long queues. The store asks again.
+ */
 export function publishReturned(router: Router, peer: number, callId: number, reader: ByteReader): void {
-  const { caller, counters } = router;
+  const { caller } = router;
   const incarnation = caller.incarnationOf(peer);
+  const reply = (status: Status) => caller.reply(peer, incarnation, callId, status);
   const tenant = router.tenant(reader.text());
-  const group = reader.text();
-  const nowMs = router.wallMs();
+  const key = reader.text();
   const message = new Message();
+  const all: Publication[] = [];
+  while (reader.remaining > 0) {
+    const id = reader.u53();
+    all.push(markReturned(Publication.of(readMessage(reader, message)), key, id, router.wallMs()));
+  }
+  const publish = () => publishAll(router, tenant, all, reply);
+  if (all.reduce((sum, { costBytes }) => sum + costBytes, 0) < BACKLOG_BYTES) return publish();
+  probeGroup(router, tenant, key, TAKE.PROBE_ROOM, hasRoom => {
+    if (hasRoom) publish();
+    else hasConnectedMember(router, tenant, key, has => (has ? reply(STATUS.UNAVAILABLE) : publish()));
+  });
+}
+
+function publishAll(
+  router: Router,
+  tenant: Tenant,
+  all: readonly Publication[],
+  reply: (status: Status) => void,
+): void {
   let status: Status = STATUS.OK;
   let open = 1;
   const settle = () => {
-    if (--open === 0) caller.reply(peer, incarnation, callId, status);
+    if (--open === 0) reply(status);
   };
   const publisher = new ReportingPublisher(router, publication => {
     if (mustBeRepeated(publication)) status = STATUS.UNAVAILABLE;
     settle();
   });
-  while (reader.remaining > 0) {
-    const deduplicationId = reader.u53();
-    const publication = markReturned(
-      Publication.of(readMessage(reader, message)),
-      group,
-      deduplicationId,
-      nowMs,
-    );
-    if (publication.expirySeconds === 0) counters.values[DROPS + DROP.EXPIRED]! += 1;
+  for (const publication of all) {
+    if (publication.expirySeconds === 0) router.counters.values[DROPS + DROP.EXPIRED]! += 1;
     else {
       open++;
       publisher.publish(tenant, publication);
@@ -54,10 +77,32 @@ export function markReturned(publication: Publication, key: string, id: number, 
 }
 
 /** Returns an empty message to a topic that the filter of the shared group `key` matches. */
-export function probeFor(key: string): Publication {
+function probeFor(key: string): Publication {
   const probe = new Publication();
   probe.topicBytes = Buffer.from(key.split('/').slice(2).join('/').replace(/[+#]/g, 'x'));
   return probe;
+}
+
+/**
+ * Finds out whether the shared group `key` has a member of a kind in the cluster. Nodes of 0.4.0 and older read each kind
+ * as WITH_CAPACITY. Their clients do not get the probe either, because it has expired and a persistent member is only named.
+ */
+export function probeGroup(
+  router: Router,
+  tenant: Tenant,
+  key: string,
+  kind: typeof TAKE.PROBE_IDLE | typeof TAKE.PROBE_ROOM,
+  done: (has: boolean) => void,
+): void {
+  const probe = probeFor(key);
+  probe.onlyGroup = key;
+  probe.take = kind + ASKS_NAME;
+  probe.qos = 1;
+  probe.expirySeconds = 0;
+  const publisher = new MovePublisher(router, ({ failure }) =>
+    done(failure === 0 || failure === STATUS.NAMED),
+  );
+  publisher.publish(tenant, probe);
 }
 
 /** Handles INBOX_HAS_MEMBER. */

@@ -23,6 +23,8 @@ const MEMBERS_TRIED_MAX = 64;
 /** An idle member may queue this many moved messages within this time, so that it stays busy until it is offered more. */
 const IDLE_CREDIT = 256;
 const IDLE_CREDIT_MS = 500;
+/** A stored backlog stays on disk while every member has this much in memory. */
+const SHORT_QUEUE_BYTES = 8 * 1024 * 1024;
 
 /** A shared group's members on this shard. */
 export class LocalGroup {
@@ -106,6 +108,14 @@ export class LocalGroup {
     const at = this.members.findIndex(member => hasCapacity(member, 1));
     if (at >= 0) this.turn = (at || this.members.length) - 1;
     return this.members[at];
+  }
+
+  findWithRoom(): Subscription | undefined {
+    return this.members.find(
+      ({ session }) =>
+        session.queuedCount === 0 ||
+        (session.sendQueue!.bytes < SHORT_QUEUE_BYTES && hasSpareRoom(session, 0)),
+    );
   }
 
   private count(nowMs: number): void {

@@ -67,7 +67,7 @@ export class SharedRouter {
 
   private choose(publication: Publication, group: TopicGroup, publisher: Source): void {
     const { isRemote } = publication;
-    if (group.ordered) {
+    if (group.ordered && !isProbe(publication)) {
       const source = sourceOf(publication, group, publisher);
       const peer = group.pickForSource(source, this.router.links.node, isRemote);
       if (peer === undefined) this.deliverOffline(publication, group, publisher);
@@ -236,12 +236,13 @@ export class SharedRouter {
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
     if (take === TAKE.IDLE)
       return group.pickIdle(publication.qos, publication.costBytes, this.router.wallMs());
-    return take === TAKE.PROBE ? group.findIdle() : group.pickRoundRobin();
+    if (take === TAKE.PROBE_ROOM) return group.findWithRoom();
+    return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickRoundRobin();
   }
 
   /** Delivers a message to a member on this shard. */
   private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
-    if (publication.take === TAKE.PROBE + ASKS_NAME) return;
+    if (isProbe(publication)) return;
     const { session } = member;
     const effective = Math.min(publication.qos, member.qos);
     // A queue's member may lack rights, and a node that does not know the queue sends it messages all the same.
@@ -296,6 +297,10 @@ interface Waiting {
 function firstTakeOf({ take, deduplicationId }: Publication): number {
   if (take >= 0) return take % ASKS_NAME;
   return isReturnedId(deduplicationId) ? TAKE.IDLE : TAKE.WITH_CAPACITY;
+}
+
+function isProbe({ take }: Publication): boolean {
+  return take === TAKE.PROBE_IDLE + ASKS_NAME || take === TAKE.PROBE_ROOM + ASKS_NAME;
 }
 
 /** Returns true if the message's source has asked for one kind of member, and keeps the message if there is none. */

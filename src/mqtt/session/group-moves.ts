@@ -10,9 +10,8 @@ import { DROP, DROPS, MOVING_MESSAGES } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { TAKE } from '../../contract/remote.js';
 import { AMOUNT } from '../../tenants/tenants.js';
-import { ReportingPublisher } from '../publish/broker-publisher.js';
 import type { Publication } from '../publish/publication.js';
-import { markReturned } from '../publish/returned-messages.js';
+import { MovePublisher, markReturned } from '../publish/returned-messages.js';
 import { mustBeRepeated } from '../publish/store-calls.js';
 import type { Shard } from '../shard.js';
 import { resumeSending } from './publish-out.js';
@@ -25,10 +24,6 @@ export const WINDOW_BYTES = 512 * 1024;
 /** A move repeats failed messages at this interval, in ticks of 100 ms. It gives up a minute after its last success. */
 const REPEAT_TICKS = 10;
 const FAILING_TICKS_MAX = 600;
-
-export class MovePublisher extends ReportingPublisher {
-  readonly isMove = true;
-}
 
 export class GroupMoves {
   private readonly shard: Shard;

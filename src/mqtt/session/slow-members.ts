@@ -1,17 +1,9 @@
-/**
- * Lets the idle members of a shared group take the messages that a slow member has not been sent. Ordered groups keep
- * their messages where they are.
- *
- * A group with a slow member on this thread has one round in each tick. The round asks whether any member in the cluster
- * has capacity, so that nothing moves while all are busy. If one has, the next slow member gives up its oldest messages.
- */
-import { STATUS } from '../../contract/contract.js';
-import { ASKS_NAME, TAKE } from '../../contract/remote.js';
-import { probeFor } from '../publish/returned-messages.js';
+import { TAKE } from '../../contract/remote.js';
+import { probeGroup } from '../publish/returned-messages.js';
 import type { Router } from '../routing/router.js';
 import type { LocalGroup } from '../routing/shared-group.js';
 import type { Subscription } from '../tenant.js';
-import { MovePublisher, WINDOW_BYTES, WINDOW_MESSAGES } from './group-moves.js';
+import { WINDOW_BYTES, WINDOW_MESSAGES } from './group-moves.js';
 import type { Session } from './session.js';
 
 /** A member is slow if its next message has waited this long. */
@@ -59,7 +51,7 @@ function isSlow({ session }: Subscription): boolean {
 }
 
 function runRound(session: Session, key: string, done: () => void): void {
-  hasIdleMember(session, key, has => {
+  probeGroup(session.router, session.tenant, key, TAKE.PROBE_IDLE, has => {
     if (!has || session.ended) return done();
     if (session.inboxConsumer === null) {
       const oldest = session.sendQueue!.takeOfGroup(key, WINDOW_MESSAGES, WINDOW_BYTES);
@@ -68,20 +60,4 @@ function runRound(session: Session, key: string, done: () => void): void {
     session.inboxConsumer.returnWaiting(key);
     done();
   });
-}
-
-/**
- * Nodes of 0.4.0 and older read PROBE as WITH_CAPACITY. Their clients do not get the probe either, because it has expired
- * and a persistent member is only named.
- */
-function hasIdleMember({ router, tenant }: Session, key: string, done: (has: boolean) => void): void {
-  const probe = probeFor(key);
-  probe.onlyGroup = key;
-  probe.take = TAKE.PROBE + ASKS_NAME;
-  probe.qos = 1;
-  probe.expirySeconds = 0;
-  const publisher = new MovePublisher(router, ({ failure }) =>
-    done(failure === 0 || failure === STATUS.NAMED),
-  );
-  publisher.publish(tenant, probe);
 }

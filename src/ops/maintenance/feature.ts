@@ -127,7 +127,8 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     const nowMs = env.clock.monotonicMs();
     const { phase: before, isForGood } = machine;
     const isEmpty = this.confirmed !== 'no' && this.isEmpty;
-    const steps = machine.tick({ nowMs, clients: sum(clients), isEmpty });
+    const isMoving = threads.mqtt.some(({ block }) => total([block], MOVING_MESSAGES) > 0);
+    const steps = machine.tick({ nowMs, clients: sum(clients), isEmpty, isMoving });
     if (machine.phase === 'drained' && before !== 'drained') env.log.info({}, 'this node is drained');
     threads.publish(REDIRECT, { isClosed: steps.refusesNewcomers, isForGood });
     for (const [at, count] of distribute(steps.clients, clients).entries())
@@ -149,7 +150,6 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
   }
 
   private get isEmpty(): boolean {
-    if (this.context.threads.mqtt.some(({ block }) => total([block], MOVING_MESSAGES) > 0)) return false;
     const { isForGood } = this.machine;
     const { leads, votes, held, electing } = this.departure(this.ownStores, isForGood);
     return leads + votes + electing + (isForGood ? held : 0) === 0;

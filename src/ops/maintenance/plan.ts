@@ -44,8 +44,10 @@ export interface NodeState {
   readonly nowMs: number;
   /** The number of connected clients. */
   readonly clients: number;
-  /** True if the node has no leader, voter or message of a shared group left that another node can take over. */
+  /** True if the node's stores have no leader or voter left that another node can take over. */
   readonly isEmpty: boolean;
+  /** True while the backlog of a client is on its way to other members of its shared group. */
+  readonly isMoving?: boolean;
 }
 
 /** The actions that the node must take after a tick. */
@@ -113,14 +115,14 @@ export class Maintenance {
       const clients = shed === undefined ? 0 : this.shedNow(shed, state);
       return { clients, refusesNewcomers: false, stores: 'no' };
     }
-    const { nowMs, clients: left, isEmpty } = state;
+    const { nowMs, clients: left, isEmpty, isMoving } = state;
     if (this.phase === 'announced') {
       this.lastMs = nowMs;
       if (nowMs - this.announcedMs >= drain.noticeMs) this.phase = 'clients';
     }
     const clients = this.phase === 'announced' ? 0 : this.paced(drain.clientsPerSecond, left, nowMs);
     if (this.phase === 'clients' && left === 0) this.phase = 'ranges';
-    else if (this.phase === 'ranges' && isEmpty) this.phase = 'drained';
+    else if (this.phase === 'ranges' && isEmpty && !isMoving) this.phase = 'drained';
     const isLeft = this.phase === 'ranges' || this.phase === 'drained';
     const emptiness = drain.isForGood ? 'for-good' : 'yes';
     return { clients, refusesNewcomers: this.phase !== 'announced', stores: isLeft ? emptiness : 'no' };

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { MOVING_MESSAGES, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
+import { DROP, MOVING_MESSAGES, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { TopicGroup } from '../../../src/mqtt/routing/shared-group.js';
 import { WINDOW_MESSAGES } from '../../../src/mqtt/session/group-moves.js';
@@ -245,6 +245,14 @@ describe('the backlog of a clean member', () => {
     there.isGone = false;
     a.advance(1000);
     expect(receiveAll()).toEqual(numbers(3));
+  });
+
+  it('is dropped and counted if that link stays lost for a minute', { tags: 'long' }, () => {
+    const { a, there, behind } = openBehind(3);
+    there.isGone = true;
+    behind.cut();
+    for (let part = 0; part < 3; part++) a.advance(20_000);
+    expect([a.drops(DROP.STORE_UNAVAILABLE), a.counter(MOVING_MESSAGES)]).toEqual([3, 0]);
   });
 
   it('keeps a stopping thread busy until it has moved', () => {

@@ -131,6 +131,18 @@ describe('quotas of amounts', () => {
     expect(back.receive()).toEqual(['queued']);
   });
 
+  it('hold for the backlog that a clean member leaves to an absent one', () => {
+    start({ quotas: { queuedBytesMax: 100 } });
+    const [absent, clean] = [broker.connect({ clientId: 'absent', ...STORED }), broker.connect()];
+    absent.subscribe(['t', '$share/g/jobs'], { qos: 1 });
+    absent.cut();
+    clean.subscribe('$share/g/jobs', { qos: 1 });
+    for (const topic of ['t', 'jobs']) broker.connect().publish(topic, 'x'.repeat(100), { qos: 1 });
+    broker.advance(500);
+    clean.cut();
+    expect(broker.connect({ clientId: 'absent', ...STORED }).messages()).toMatchObject([{ topic: 't' }]);
+  });
+
   it('refuse new and larger retained messages, but not replacements and deletions', () => {
     start({ quotas: { retainedMessagesMax: 2, retainedBytesMax: 200 } });
     const client = broker.connect();

@@ -16,6 +16,7 @@ class Node {
   nowMs = 5_000;
   clients: number;
   isEmpty = false;
+  isMoving = false;
   returning = 0;
   steps: Steps = { clients: 0, refusesNewcomers: false, stores: 'no' };
 
@@ -53,6 +54,17 @@ describe('a node that is drained', () => {
     node.machine.apply({ kind: 'undrain' }, node.nowMs);
     expect(node.machine.isBusy).toBe(false);
     expect(node.pass(TICK_MS)).toEqual({ clients: 0, refusesNewcomers: false, stores: 'no' });
+  });
+
+  it('waits until the backlogs of its shared groups have moved', () => {
+    const node = new Node(1);
+    node.isEmpty = node.isMoving = true;
+    node.machine.apply(DRAIN, node.nowMs);
+    node.pass(5_000);
+    expect(node.machine.phase).toBe('ranges');
+    node.isMoving = false;
+    node.pass(TICK_MS);
+    expect(node.machine.phase).toBe('drained');
   });
 
   it('continues at the new rate when the order is repeated', () => {

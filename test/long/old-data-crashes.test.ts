@@ -1,11 +1,15 @@
 /** Nodes crash while they migrate the data directories of released builds. Everything stored is still served once. */
+
+import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { V2Store } from '../../src/node/migrate/v2-store.js';
 import { EVERYWHERE, expectStored } from '../cluster/stored/contents.js';
 import { settings, unpack } from '../cluster/stored/data.js';
 import { writeBreaker } from '../e2e/breakage.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 
 /** The number of data directories. The first crashes again and again, and each further one once, a write later. */
@@ -76,6 +80,10 @@ it('a cluster merges the old data of all its nodes, although one of them crashes
   // The others may need the crashing node for a majority, and become ready only when it is back.
   await Promise.all([crash(), hosts[0].broker.start(), hosts[2].broker.start()]);
   await expectWhole(hosts);
+  // A node that has had no majority for ten seconds is ready before its migration is complete.
+  await eventually(() =>
+    expect(hosts.some(({ broker }) => V2Store.isMigrationPending(join(broker.dataDir, 'data')))).toBe(false),
+  );
   for (const [at, name] of names.entries()) await expectStored(hosts[(at + 1) % 3].broker, name, 0);
   const client = await connect(hosts[0].broker, {
     version: 5,

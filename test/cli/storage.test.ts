@@ -72,10 +72,10 @@ async function salvage(): Promise<{ stdout: string; lost: string[] }> {
 
 describe('shoalmq storage salvage', () => {
   it.each([
-    ['<state 7>', DATA, `lost is the retained message ${TENANT}/state/7\n`],
-    ['<keyed>', DATA, `lost is a queued message of the session ${TENANT}/pump\n`],
-    ['<shared>', DATA, `lost is a queued message of the session ${TENANT}/fan\n`],
-    ['<journal 2>', DATA, 'lost is a part of the queue journal'],
+    ['<state 7>', DATA, `so the retained message ${TENANT}/state/7 is lost`],
+    ['<keyed>', DATA, `so a queued message of the session ${TENANT}/pump is lost`],
+    ['<shared>', DATA, `so a queued message of the session ${TENANT}/fan is lost`],
+    ['<journal 2>', DATA, 'so a part of the queue journal'],
     ['<logged 2>', LOG, 'redo.log: it lacks 1 of'],
   ])('saves all but the message %s with a flipped bit, and names the loss', async (mark, file, words) => {
     flip(file, mark);

@@ -71,13 +71,13 @@ function partsOf(engines: readonly LmdbEngine[], service: number): StoredState[]
 }
 
 function damageWords({ what, key, gap }: Damage): string {
-  if (key !== undefined) return `${what}; lost is ${recordWords(key)}`;
+  if (key !== undefined) return `${what}, so ${recordWords(key)} is lost`;
   if (gap === undefined) return what;
   const [after, before] = [
     gap.after ? recordWords(gap.after) : 'the start',
     gap.before ? recordWords(gap.before) : 'the end',
   ];
-  return `${what}; lost is all between ${after} and ${before}`;
+  return `${what}, so all records between ${after} and ${before} are lost`;
 }
 
 /** The key may be damaged itself. */
@@ -86,7 +86,7 @@ function recordWords(key: Uint8Array): string {
   if (key[0] === SERVICE.RETAINED && kind === KIND_TOPIC) return `the retained message ${keyWords(key)}`;
   if (key[0] === SERVICE.MAP) return `the map's entry ${keyWords(key)}`;
   if (contains(recordSpan(RECORD.JOURNAL), key))
-    return 'a part of the queue journal, with the newest messages of some sessions';
+    return 'a part of the queue journal (the newest messages of some sessions)';
   const at = key.indexOf(0, kindAt(key)) + 1;
   if (key[0] !== SERVICE.SESSIONS || kind !== KIND.CLIENTS || at === 0)
     return `the record 0x${Buffer.from(key.subarray(0, 16)).toString('hex')}`;

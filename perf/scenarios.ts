@@ -324,7 +324,7 @@ const COMMIT_ROWS: readonly Row[] = [
   ),
   commits('nodes', 'the same on three nodes', STEADY, steadyGoals(675, 21_000, 6000), 3),
   commits('lone', 'one publisher that waits for each acknowledgement', '-P 1 --window 1', unpaused(1)),
-  commits('lone-nodes', 'the same on three nodes', '-P 1 --window 1', [], 3),
+  commits('lone-nodes', 'the same on three nodes', '-P 1 --window 1', unpaused(1), 3),
   commits('few', 'eight such publishers', '-P 8 --window 1', unpaused(8)),
 ];
 

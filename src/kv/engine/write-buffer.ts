@@ -20,6 +20,8 @@ export class WriteBuffer implements KvWriter {
   private readonly below: KvReader;
   private readonly changes: ByteWriter;
   private index = new Int32Array(256);
+  /** The number of leading bytes that the last comparison found equal. */
+  private equalBytes = 0;
   private readonly reader = new ByteReader();
 
   constructor(below: KvReader, capacityBytes: number) {
@@ -126,12 +128,21 @@ export class WriteBuffer implements KvWriter {
   /** Returns the slot of a key, or the complement of the slot at which it belongs. */
   private search(key: Uint8Array, start: number, end: number): number {
     let low = 0;
+    // Keys have long common prefixes. The bytes that the key shares with both bounds need no further comparison.
+    let lowBytes = 0;
+    let highBytes = 0;
     for (let high = this.keys; low < high; ) {
-      const middle = (low + high) >>> 1;
-      const order = this.compare(middle, key, start, end);
+      // Keys often ascend, so the last one comes first.
+      const middle = high === this.keys ? high - 1 : (low + high) >>> 1;
+      const order = this.compare(middle, key, start, end, Math.min(lowBytes, highBytes));
       if (order === 0) return middle;
-      if (order < 0) low = middle + 1;
-      else high = middle;
+      if (order < 0) {
+        low = middle + 1;
+        lowBytes = this.equalBytes;
+      } else {
+        high = middle;
+        highBytes = this.equalBytes;
+      }
     }
     return ~low;
   }
@@ -141,16 +152,15 @@ export class WriteBuffer implements KvWriter {
     return slot < 0 ? ~slot : slot;
   }
 
-  private compare(slot: number, key: Uint8Array, start: number, end: number): number {
+  private compare(slot: number, key: Uint8Array, start: number, end: number, knownBytes = 0): number {
     const { bytes } = this.changes;
     const at = this.index[slot]! + 4;
     const length = u32At(bytes, at - 4) | 0;
     const shared = Math.min(length, end - start);
-    for (let i = 0; i < shared; i++) {
-      const order = bytes[at + i]! - key[start + i]!;
-      if (order !== 0) return order;
-    }
-    return length - (end - start);
+    let i = knownBytes;
+    while (i < shared && bytes[at + i] === key[start + i]) i++;
+    this.equalBytes = i;
+    return i < shared ? bytes[at + i]! - key[start + i]! : length - (end - start);
   }
 
   private keyAt(slot: number): Uint8Array {

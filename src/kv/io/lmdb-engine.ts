@@ -41,7 +41,9 @@ export interface LmdbOptions {
 const LOG_BYTES = 8 * 1024 * 1024;
 const BUFFER_BYTES_MAX = 2 * 1024 * 1024;
 /** A larger write is committed at once, because writing it twice would cost more than the commit. */
-const RECORD_BYTES_MAX = 128 * 1024;
+const RECORD_BYTES_MAX = 64 * 1024;
+/** So is a write with more changes, unless the durability is `async`, which rather spends CPU time than waits. */
+const RECORD_CHANGES_MAX = 128;
 /** The buffer is committed once its removals have cost scans as much as a commit does. */
 const SKIPPED_BYTES_MAX = 1024 * 1024;
 const COMMIT_SECONDS = 300;
@@ -80,6 +82,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private log: RedoLog | undefined;
   /** The size of the buffer without the changes of the running write. */
   private loggedBytes = 0;
+  /** The number of changes that the running write may still add to the buffer. */
+  private changesLeft = 0;
   private uncommittedSeconds = 0;
   /** The time until a write tries again to start a log. */
   private logPauseSeconds = 0;
@@ -174,7 +178,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private run(work: (writer: KvWriter) => void, flushes: boolean): void {
     assert(!this.writing, 'one write transaction at a time');
     assert(!this.isBroken, 'an engine that failed is not used again');
-    const { isReadOnly } = this.options;
+    const { isReadOnly, durability } = this.options;
+    this.changesLeft = durability === 'flush' ? RECORD_CHANGES_MAX : RECORD_BYTES_MAX / CHANGE_HEAD_BYTES;
     this.writing = true;
     try {
       if (this.log === undefined && this.logPauseSeconds === 0 && !isReadOnly) this.startLog();
@@ -362,6 +367,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     const recordBytes = bufferBytes - this.loggedBytes;
     const commitBytes = bufferBytes + (buffer.keys + COMMIT_PAGES) * this.pageBytes;
     const fits =
+      this.changesLeft-- > 0 &&
       recordBytes <= RECORD_BYTES_MAX &&
       bufferBytes <= BUFFER_BYTES_MAX &&
       recordBytes + commitBytes <= log.freeBytes &&

@@ -5,6 +5,7 @@ import type { QueueLimits } from '../base/queue-limits.js';
 import { type Appended, isQueued } from '../clients/raw-entries.js';
 import { RENEW_SECONDS } from '../contract/dead-letters.js';
 import type { Message } from '../contract/message.js';
+import { queueEntryBytes } from '../contract/queue-entry.js';
 
 export interface Letter {
   readonly message: Message;
@@ -98,14 +99,16 @@ export class LetterWriter {
     const bytesMax = options.bytesMax();
     this.renewed = { bytesMax, untilMs: options.clock.monotonicMs() + RENEW_SECONDS * 1_000 };
     const queueDropPolicy = options.waits ? 'newest' : 'oldest';
-    return options.renew({ queueMessagesMax: bytesMax, queueBytesMax: bytesMax, queueDropPolicy });
+    // A letter that is larger than the whole space would wait for ever.
+    const queueBytesMax = options.waits ? Math.max(bytesMax, bytesOf(this.waiting.at(0)!)) : bytesMax;
+    return options.renew({ queueMessagesMax: bytesMax, queueBytesMax, queueDropPolicy });
   }
 
   private takeBatch(countMax: number): Letter[] {
     const { waiting, batch } = this;
     for (let bytes = 0; waiting.length > 0 && batch.size < countMax && bytes < BATCH_BYTES_MAX; ) {
       const letter = waiting.shift()!;
-      bytes += letter.message.payload.length + letter.message.properties.length;
+      bytes += bytesOf(letter);
       batch.add(letter);
     }
     return [...batch];
@@ -120,4 +123,8 @@ export class LetterWriter {
       }
     }
   }
+}
+
+function bytesOf({ id, message: { topic, payload, properties, origin } }: Letter): number {
+  return queueEntryBytes(id, '', topic, payload.length + properties.length + (origin?.length ?? 0));
 }

@@ -217,7 +217,8 @@ export class Sink {
   push(message: SinkMessage): void {
     const { publication, seq, id } = message;
     const bytes = bytesOf(publication);
-    const drop = this.dropOf(seq !== 0, bytes);
+    // A message with an id was moved here by the operator, and waits whatever the settings say.
+    const drop = id === undefined ? this.dropOf(seq !== 0, bytes) : undefined;
     if (drop !== undefined) {
       this.countDrop(drop, publication);
       return message.acknowledge();

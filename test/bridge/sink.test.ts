@@ -165,6 +165,18 @@ function judge(records: readonly SinkRecord[]): Outcome {
 }
 
 describe('a sink', () => {
+  it('keeps a message that the operator has moved to it, although it queues no others', () => {
+    const world = new World(randomFor('moved'), { queueWhileDisconnected: false });
+    world.answer = () => DOWN;
+    world.run(10);
+    const moved = { publication: publicationOf('moved'), id: [1, 2, 3, 4], acknowledge: () => undefined };
+    expect(world.sink.offer({ ...moved, seq: 0 })).toBe(false);
+    world.sink.push({ ...moved, seq: 1 });
+    world.answer = judge;
+    world.run(100);
+    expect(world.written).toMatchObject([{ id: '00000001-0000-0002-0000-000300000004' }]);
+  });
+
   it.each([true, false])('says that it is behind only if bad records are the cause (%s)', hasBad => {
     const world = new World(randomFor('behind'), { batchMessagesMax: 8 });
     world.answer = judge;

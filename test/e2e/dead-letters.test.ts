@@ -212,9 +212,14 @@ it(
     await site.sees('dead-letters', { items: [{ messages: 3 }, { messages: 2 }] });
     await site.api.send(RESEND, { source: 'waits' });
     expect(await site.payloadsAt('waits', 5)).toEqual(numbered(5, 1_000));
+    site.status = 422;
+    await site.publish(numbered(1, 5_000));
+    await site.sees('dead-letters', { items: [{ messages: 3 }, { messages: 1, isFull: true }] });
     await site.reload(sinks, { limits: { deadLetterSecondsMax: 1 } });
     await site.sees('dead-letters', { items: [] });
-    await site.measures(/^shoalmq_drops_total\{reason="expired".* 3$/m);
+    await site.measures(/^shoalmq_drops_total\{reason="expired".* 4$/m);
+    await site.reload(sinks, { limits: { deadLetterSecondsMax: 2 } });
+    await site.sees('clients/$bridge%2Fdead%2Fdrops', { expirySeconds: 122 });
   },
 );
 

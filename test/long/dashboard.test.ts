@@ -387,7 +387,8 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await visit('');
     await sees('The queue late has 2 dead letters');
     await operator.ask('PUT /queues/late', {}, { filter: 'late' });
-    for (const name of ['Show the dead letters', 'queue/late', 'late'])
+    await page.locator('.finding', { hasText: 'has 2 dead letters' }).getByRole('link').click();
+    for (const name of ['queue/late', 'late'])
       await page.getByRole('link', { name, exact: true }).first().click();
     await sees('Dead letter 1 of queue/late');
     await sees(MARKUP);

@@ -24,7 +24,7 @@ const HELP = `
   $ shoalmq dead-letters delete queue/crew 17
 
 A source is the name of a sink, or queue/ and the name of a queue.`;
-const CELL_MAX = 100;
+const CELL_MAX = 300;
 const NONE = 'There are no dead letters.';
 const ONE = ['[number]', 'one dead letter; default: all', wholeNumber] as const;
 

@@ -114,7 +114,7 @@ function Letters({ tenant, source }: Source): VNode {
           columns={[
             { title: 'Topic', cell: link },
             { title: 'Payload', cell: letter => <PayloadPreview payload={payloadOf(letter)} /> },
-            { title: 'Reason', cell: ({ reason }) => <Name text={reason} /> },
+            { title: 'Reason', cell: ({ reason }) => <div class="prose reason">{visible(reason)}</div> },
             {
               title: 'Publisher',
               cell: ({ clientId }) => clientId && <Name text={clientId} />,

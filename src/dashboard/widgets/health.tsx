@@ -63,8 +63,7 @@ export function HealthPanel({ about }: { readonly about: string | undefined }): 
       </p>
       {findings.map(({ name = '', tone, what, remedy }) => (
         <p key={what} class={`finding ${tone}`}>
-          <b>{visible(what)}</b> {visible(remedy)}{' '}
-          {PAGES.includes(name) && <Link to={name}>Show the {name.replace('-', ' ')}</Link>}
+          <b>{visible(what)}</b> {visible(remedy)} {PAGES.includes(name) && <Link to={name}>Details</Link>}
         </p>
       ))}
     </section>

@@ -118,6 +118,8 @@ export class BridgeControl implements Hooks {
     if (report.missing.length > 0 || !(isThorough || this.leftovers.length + report.items.length > 0))
       return report;
     const leftovers = await findLeftovers(access, report.items, tenant);
+    // A restore brings sessions without a reload.
+    if (leftovers.length > this.leftovers.length) this.watchLeftoversIn(0);
     return leftovers.length === 0 ? report : { ...report, leftovers };
   }
 
@@ -129,18 +131,14 @@ export class BridgeControl implements Hooks {
   /** Tells the threads which sessions refuse no publisher. That can change while a session is not of this node's bridges. */
   private async watchLeftovers(): Promise<void> {
     const { use, threads, node } = this.context;
-    const isForeign =
-      (await findLeftovers(use(clientsFeature).access, this.configuredRows, undefined)).length > 0;
-    const { leftovers = [], missing = [] } = isForeign ? await this.report() : {};
+    const foreign = await findLeftovers(use(clientsFeature).access, this.configuredRows, undefined);
+    const { leftovers = [], missing = [] } = foreign.length > 0 ? await this.report() : {};
     if (this.isClosed) return;
-    if (missing.length === 0) {
-      this.leftovers = leftovers;
-      threads.publish(
-        LEFTOVERS,
-        leftovers.map(({ tenant, name }) => `${tenant}\0${BRIDGE_ID_PREFIX}${name}`),
-      );
-    }
-    if (isForeign || !node.hasQuorum()) this.watchLeftoversIn(LEFTOVERS_EACH_MS);
+    const keyOf = ({ tenant, name }: Leftover) => `${tenant}\0${BRIDGE_ID_PREFIX}${name}`;
+    const known = (missing.length === 0 ? leftovers : this.leftovers).map(keyOf);
+    this.leftovers = foreign.filter(one => known.includes(keyOf(one)));
+    threads.publish(LEFTOVERS, this.leftovers.map(keyOf));
+    if (foreign.length > 0 || !node.hasQuorum()) this.watchLeftoversIn(LEFTOVERS_EACH_MS);
   }
 
   private get configuredRows(): Owner[] {
@@ -149,7 +147,12 @@ export class BridgeControl implements Hooks {
 
   private watchLeftoversIn(ms: number): void {
     clearTimeout(this.leftoverTimer);
-    if (!this.isClosed) this.leftoverTimer = setTimeout(() => this.watchLeftovers(), ms).unref();
+    const onError = (error: unknown) => {
+      this.context.env.log.warn({ err: String(error) }, 'the sessions of removed bridges could not be read');
+      this.watchLeftoversIn(LEFTOVERS_EACH_MS);
+    };
+    if (!this.isClosed)
+      this.leftoverTimer = setTimeout(() => this.watchLeftovers().catch(onError), ms).unref();
   }
 
   /** Returns the bridges that this node runs, with their backlogs. */

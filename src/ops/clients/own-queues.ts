@@ -88,9 +88,9 @@ export async function removeEntries(
     const removedSeqs = entries.map(({ seq }) => seq).filter(seq => isQueued(results.get(seq) ?? 'queued'));
     if (removedSeqs.length > 0) unwrap(await context.askAny('editQueue', { ...from, removedSeqs }));
     count += to ? [...results.values()].filter(isQueued).length : entries.length;
+    if ((end >= 0 || slice.next === undefined) && removedSeqs.length === entries.length) return { count };
     const problem = [...results.values()].find(result => result !== 'queued');
     if (problem !== undefined) throw refusalOf(problem, to!.clientId);
-    if (end >= 0 || slice.next === undefined) return { count };
     fromSeq = Number(slice.next);
   } while (clock.monotonicMs() < dueMs);
   return { count, rest: { fromSeq, endSeq } };

@@ -20,9 +20,15 @@ import {
 } from '../../contract/dead-letters.js';
 import { decodeOrigin } from '../../contract/origin.js';
 import { PREVIEW_BYTES_DEFAULT } from '../clients/messages.js';
-import { type Removal, readEntries, removeEntries } from '../clients/own-queues.js';
+import {
+  type OwnSession,
+  ownSessions,
+  type Removal,
+  readEntries,
+  removeEntries,
+} from '../clients/own-queues.js';
 import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
-import { reportLetters, type SourceName } from './report.js';
+import type { SourceName } from './report.js';
 
 export interface LetterSources {
   readonly access: ClusterAccess;
@@ -112,7 +118,10 @@ export async function removeLetters(
   return { count, cursor: rest && number === undefined ? `${rest.fromSeq}-${rest.endSeq}` : undefined };
 }
 
-/** Deletes the letters that are too old. A source whose store does not answer is left for the next call. */
+/**
+ * Deletes the letters that are too old, and prolongs the sessions if the limit has been raised. A source whose store does not
+ * answer is left for the next call.
+ */
 export async function expireLetters(
   sources: LetterSources,
   onExpired: (name: SourceName, count: number) => void,
@@ -124,8 +133,15 @@ export async function expireLetters(
     if (count > 0) onExpired(name, count);
     if (cursor !== undefined) await expire(name, cursor);
   };
-  for (const { tenant, source } of (await reportLetters(sources.access)).items)
-    await expire({ tenant, source }).catch(error => {
+  const context = new RequestContext(sources.access);
+  const sweep = async ({ tenant, clientId, expirySeconds }: OwnSession) => {
+    const name = { tenant, source: clientId.slice(DEAD_LETTERS_ID_PREFIX.length) };
+    const wanted = sessionOf(sources, name);
+    if (expirySeconds < wanted.expirySeconds) await context.askAny('editQueue', wanted);
+    await expire(name);
+  };
+  for (const session of await ownSessions(context, { tenant: undefined, prefix: DEAD_LETTERS_ID_PREFIX }))
+    await sweep(session).catch(error => {
       if (!(error instanceof ClientsError)) throw error;
     });
 }

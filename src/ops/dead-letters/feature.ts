@@ -88,13 +88,17 @@ export class DeadLetterControl implements Hooks, LetterSources {
     if (this.isSweeping || !this.runsSource) return;
     const { threads, env } = this.context;
     this.isSweeping = true;
-    await (await import('./commands.js')).expireLetters(this, (name, messages) => {
+    const onExpired = (name: SourceName, messages: number) => {
       threads.block.values[DROPS + DROP.EXPIRED]! += messages;
       env.log.warn(
         { ...name, messages },
         'dead letters have reached limits.deadLetterSecondsMax, and are deleted',
       );
-    });
+    };
+    const { expireLetters } = await import('./commands.js');
+    await expireLetters(this, onExpired).catch(error =>
+      env.log.error({ err: String(error) }, 'old dead letters could not be deleted'),
+    );
     this.isSweeping = false;
   }
 }

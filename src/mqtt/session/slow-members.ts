@@ -1,3 +1,10 @@
+/**
+ * Lets the idle members of a shared group take the messages that a slow member has not been sent. Ordered groups keep
+ * their messages where they are.
+ *
+ * A group with a slow member on this thread has one round in each tick. The round asks whether any member in the cluster
+ * has capacity, so that nothing moves while all are busy. If one has, the next slow member gives up its oldest messages.
+ */
 import { TAKE } from '../../contract/remote.js';
 import { probeGroup } from '../publish/returned-messages.js';
 import type { Router } from '../routing/router.js';

@@ -43,11 +43,14 @@ function programSuite(language: string, program: string, ...args: string[]): voi
     return running;
   }
 
-  it('the device is online until it dies', async () => {
+  it('the device returns when it is sent away, and is online until it dies', async () => {
     await api.send('DELETE /api/v1/retained?filter=%23');
     const watcher = await connect(broker, { version: 5 });
     await watcher.subscribe('devices/+/state');
     const running = start(device);
+    await watcher.receive({ payload: 'online' });
+    await api.send('POST /api/v1/clients/sensor-17/kick', { serverReference: '127.0.0.1' });
+    await watcher.receive({ payload: 'offline' });
     await watcher.receive({ payload: 'online' });
     await running.kill();
     await watcher.receive({ payload: 'offline' });

@@ -3,7 +3,8 @@ import { describe, expect, it } from 'vitest';
 import { useBroker } from './broker.js';
 import { connectBytes, field, packet, properties } from './client/bytes.js';
 import { connect, open, unique } from './client/client.js';
-import { resume } from './protocol/sessions.js';
+import { offline, resume } from './protocol/sessions.js';
+import { LONG } from './rotation.js';
 
 const broker = useBroker({
   transports: ['tcp', 'ws'],
@@ -129,6 +130,21 @@ describe('the drop policy', () => {
     for (let index = 0; index < 50; index++) await publisher.publish(topic, `${index}`, { qos: 1 });
     const back = await resume(broker, clientId);
     expect(await back.receiveTexts(20)).toEqual(Array.from({ length: 20 }, (_, index) => `${index + 30}`));
+    await back.expectNoMore();
+    await back.disconnect();
+  });
+});
+
+describe('limits.queueMessagesMax alone', LONG, () => {
+  const limited = useBroker({ set: { 'limits.queueMessagesMax': 20 } });
+
+  it('makes a full queue drop the newest, and the rest stays in order', async () => {
+    await offline(limited, 'away', 'news');
+    const publisher = await connect(limited, { version: 4 });
+    for (let index = 0; index < 50; index++) await publisher.publish('news', `${index}`, { qos: 1 });
+    const back = await resume(limited, 'away');
+    expect(await back.receiveTexts(20)).toEqual(Array.from({ length: 20 }, (_, index) => `${index}`));
+    // The SUBACK follows the stored acknowledgements, so the queue has room for the marker.
     await back.expectNoMore();
     await back.disconnect();
   });

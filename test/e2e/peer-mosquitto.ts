@@ -9,7 +9,7 @@ export function mosquittoConfig(settings: Settings): string {
     'persistence true',
     `persistence_location ${settings['node.dataDir']}/`,
     `max_inflight_messages ${settings['limits.inflightOutboundMax'] ?? 256}`,
-    `max_queued_messages ${settings['limits.queueMessagesMax'] ?? 1000}`,
+    `max_queued_messages ${settings['limits.queueMessagesMax'] ?? 0}`,
     `sys_interval ${settings['sys.intervalSeconds'] ?? 10}`,
   ];
   if (settings['limits.keepAliveSecondsMax']) {

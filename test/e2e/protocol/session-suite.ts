@@ -4,8 +4,8 @@ import { connect, unique, VERSIONS } from '../client/client.js';
 import { offline, resume } from './sessions.js';
 
 const QOS = [1, 2] as const;
-/** The default of limits.queueMessagesMax. */
-const QUEUE_MAX = 1000;
+/** This is more than the default of limits.queueMessagesMax. */
+const BACKLOG = 1100;
 
 export function sessionSuite(broker: Broker): void {
   describe.each(VERSIONS)('protocol level %i', version => {
@@ -244,19 +244,18 @@ export function sessionSuite(broker: Broker): void {
     });
   });
 
-  it('a full queue drops the newest, and the rest stays in order', async () => {
+  it('a client that was away briefly gets its whole backlog, in order', async () => {
     const [clientId, topic] = [unique('c'), unique('t')];
     await offline(broker, clientId, topic);
     const publisher = await connect(broker, { version: 5 });
-    for (let first = 0; first <= QUEUE_MAX; first += 100) {
+    for (let first = 0; first < BACKLOG; first += 100) {
       for (let index = first; index < first + 100; index++) publisher.post(topic, `${index}`, { qos: 1 });
       for (let index = 0; index < 100; index++) await publisher.expect('puback');
     }
     const back = await resume(broker, clientId);
-    const texts = await back.receiveTexts(QUEUE_MAX);
-    // The SUBACK follows the stored acknowledgements, so the queue has room for the marker.
+    const texts = await back.receiveTexts(BACKLOG);
     await back.expectNoMore();
-    expect(texts).toEqual(Array.from({ length: QUEUE_MAX }, (_, index) => `${index}`));
+    expect(texts).toEqual(Array.from({ length: BACKLOG }, (_, index) => `${index}`));
     await publisher.publish(topic, 'next', { qos: 1 });
     await back.receive({ payload: 'next' });
     await back.disconnect();

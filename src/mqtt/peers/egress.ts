@@ -80,6 +80,8 @@ export class Egress {
   /** True if the current input went to a full link, so that its source must be paused. */
   hitFullLink = false;
   monitor: ShardMonitor | null = null;
+  /** The nodes whose process keeps standing still (ops/serving). No publisher waits for their replies. */
+  slowPeers: readonly number[] = [];
   private readonly remote: Remote;
   private readonly caller: Caller;
   private readonly counters: CounterBlock;
@@ -132,7 +134,7 @@ export class Egress {
         continue;
       }
       // The wait for a node that is already late would only end in its time-out.
-      const needsReply = isQueued && !this.remote.isLate(peer);
+      const needsReply = isQueued && !this.remote.isLate(peer) && !this.slowPeers.includes(peer);
       if (needsReply) publication.waits++;
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
       const call = needsReply ? this.callFor(publication, source, target) : null;

@@ -3,14 +3,16 @@ import { everyTick } from '../../base/io/every-tick.js';
 import { total, UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import { TIMINGS } from '../../base/timings.js';
+import { HOST_PEER } from '../../contract/hosts.js';
 import type { ClusterState } from '../../control/cluster.js';
 import type { FeatureContext, Hooks } from '../../control/control.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
 import { NOTHING, question } from '../../control/nodes.js';
 import type { WorkerThread } from '../../control/threads.js';
+import { SLOW } from '../../kv/balance/cluster-view.js';
 import type { HostId } from '../../underlay/message.js';
 import { Gaps, Outages } from './gaps.js';
-import { ABANDONED, CLOSE_FRONTENDS, GAP, REACH, type StoreReach } from './thread-messages.js';
+import { ABANDONED, CLOSE_FRONTENDS, GAP, REACH, SLOW_PEERS, type StoreReach } from './thread-messages.js';
 import { Unserved } from './unserved.js';
 
 const SECOND_MS = 1_000;
@@ -52,6 +54,7 @@ export class Serving implements Hooks {
   private others: State['stores'] = [];
   private isAsking = false;
   private published = '[]';
+  private slowPeers = '';
   /** The count of refused clients in each of the last seconds, oldest first. */
   private readonly refusals = [0];
   private timer: Closable | undefined;
@@ -101,6 +104,7 @@ export class Serving implements Hooks {
     this.reportOutages();
     if (this.context.config.cluster.disconnectUnserved) this.abandonSessions();
     this.checkGaps();
+    this.publishSlowPeers();
   }
 
   // -- Stored sessions -----------------------------------------------------------------------------------------
@@ -183,6 +187,22 @@ export class Serving implements Hooks {
   }
 
   // -- Clean sessions ------------------------------------------------------------------------------------------
+
+  private publishSlowPeers(): void {
+    const { context } = this;
+    const slow = context.groups.all.flatMap(({ statuses }) =>
+      statuses
+        .view()
+        .stores.filter(({ delays }) => delays?.slow === SLOW.PROCESS)
+        .map(({ store }) => statuses.hostOf(store)),
+    );
+    const peers = context
+      .hosts()
+      .hosts.flatMap(({ id, number }) => (slow.includes(id) ? HOST_PEER + number : []));
+    if (peers.join() === this.slowPeers) return;
+    this.slowPeers = peers.join();
+    context.threads.publish(SLOW_PEERS, peers);
+  }
 
   private reportOutages(): void {
     const { outages, nowMs, context } = this;

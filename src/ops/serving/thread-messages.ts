@@ -16,3 +16,5 @@ export const CLOSE_FRONTENDS = threadMessage<undefined>('close-frontends');
 export const ABANDONED = threadMessage<ReadonlyMap<number, readonly KeySpan[]>>('abandoned');
 /** Clean subscribers may have missed messages until this many milliseconds ago. */
 export const GAP = threadMessage<number>('gap');
+/** The peer numbers of the nodes whose process is much slower than the others'. */
+export const SLOW_PEERS = threadMessage<readonly number[]>('slow-peers');

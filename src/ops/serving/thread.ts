@@ -1,9 +1,12 @@
 import type { ThreadFeature } from '../../control/worker.js';
 import { Disconnector } from './disconnector.js';
-import { ABANDONED, GAP } from './thread-messages.js';
+import { ABANDONED, GAP, SLOW_PEERS } from './thread-messages.js';
 
 export const servingInThread: ThreadFeature = context => {
   const disconnector = new Disconnector(context);
   context.main.on(ABANDONED, spans => disconnector.abandon(spans));
   context.main.on(GAP, endedAgoMs => disconnector.reportGap(endedAgoMs));
+  context.main.on(SLOW_PEERS, peers => {
+    context.shard.router.egress!.slowPeers = peers;
+  });
 };

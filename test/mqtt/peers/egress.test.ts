@@ -192,11 +192,12 @@ describe('a message for another node', () => {
     expect(hasAck(publisher, later)).toBe(true);
   });
 
-  it('does not wait for a node that is already late, and still arrives', () => {
-    const { b, there, publisher, carry } = open(QUEUED);
+  it.each(['late', 'slow'])('does not wait for a node that is already %s, and still arrives', kind => {
+    const { a, b, there, publisher, carry } = open(QUEUED);
     const subscriber = b.connect();
     subscriber.subscribe('t', { qos: 1 });
-    there.isLate = () => true;
+    if (kind === 'late') there.isLate = () => true;
+    else a.shards[0]!.router.egress!.slowPeers = [B];
     expect(hasAck(publisher, publishOnly(publisher, 't', 'x', { qos: 1 }))).toBe(true);
     carry();
     expect(subscriber.messages()).toMatchObject([{ qos: 1 }]);

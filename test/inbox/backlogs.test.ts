@@ -33,6 +33,7 @@ describe('on one node', () => {
     const client = resume(clientId);
     client.subscribe(filter, { qos: 1 });
     client.cut();
+    broker.advance(100);
   }
   /** Publishes without any time passing, and returns the number of messages that were accepted. */
   function accepted(topic: string, count: number, payload = LARGE): number {
@@ -40,6 +41,11 @@ describe('on one node', () => {
     const answers = Array.from({ length: count }, () => publisher.publish(topic, payload, { qos: 1 }));
     return answers.filter(({ reasonCode }) => !reasonCode).length;
   }
+
+  it('an unused range stays pristine, so that a new cluster can discard a duplicate of it', () => {
+    open(2 ** 30);
+    expect([...broker.store.raft.replicas].filter(({ descriptor }) => !descriptor!.pristine).length).toBe(0);
+  });
 
   it('a session grows for an hour, keeps its backlog afterwards, and grows again when it is back', () => {
     open(2 ** 30);

@@ -94,8 +94,9 @@ export class RoomGrants {
       this.publishedBytes = this.ownBytes;
   }
 
-  private mayGrant(replica: Replica): boolean {
-    return replica.isLeader && replica.descriptor!.version >= ROOM_VERSION;
+  /** A grant is a write. The nodes of a new cluster may each create a first range, and can discard only a pristine one. */
+  private mayGrant({ isLeader, descriptor }: Replica): boolean {
+    return isLeader && !descriptor!.pristine && descriptor!.version >= ROOM_VERSION;
   }
 
   private grant(replica: Replica): void {

@@ -232,6 +232,7 @@ export const MOVING_MESSAGES = gauge(
 );
 
 // -- Subscriptions, matching, retained messages ------------------------------------------------------------
+export const OWN_SESSIONS = gauge('own_sessions', 'Connected sessions that belong to bridges and queues.');
 export const SUBSCRIPTIONS = gauge('subscriptions', 'Subscriptions of the sessions of this thread.');
 export const ROUTES = gauge('routes', 'Routes in the subscription index.');
 export const MATCH_CACHE_HITS = counter(

@@ -59,6 +59,10 @@ async function declareForEarlyWorker(site: Site): Promise<void> {
   expect(site.broker.log()).toContain('names a queue that does not exist');
   await site.declare({ crew: CREW });
   await site.sees('crew', { state: 'running', members: 1 });
+  // The worker and the writer are clients, and the queue's own session is none.
+  await eventually(async () =>
+    expect((await site.broker.api.send('GET /api/v1/stats')).body.total.connections).toBe(2),
+  );
   await site.writer.publish('jobs/a', 'first', { qos: 1 });
   await early.receive({ topic: 'jobs/a', payload: 'first' });
   expect(await early.subscribe(['$queue/crow', '$queue/crew/other/#'])).toEqual([0x8f, 0x8f]);

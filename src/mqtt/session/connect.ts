@@ -3,6 +3,7 @@ import {
   CONNECT_REFUSAL,
   CONNECT_REFUSALS,
   CONNECTS,
+  OWN_SESSIONS,
   SESSIONS,
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
@@ -219,6 +220,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     connection.lastReceivedMs = shard.monotonicMs();
     session.opened = true;
     shard.counters.values[SESSIONS + (session.inboxConsumer === null ? 0 : 1)]! += 1;
+    if (this.connection.remote.bridge !== undefined) shard.counters.values[OWN_SESSIONS]! += 1;
     if (session.inboxConsumer !== null) shard.inboxConsumers.add(session.inboxConsumer);
     shard.clientLog.lifecycle(connection, 'a client is connected');
     shard.observer?.connected?.(session.identity);

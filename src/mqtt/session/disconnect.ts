@@ -1,4 +1,4 @@
-import { DISCONNECTS, DROP, DROPS, SESSIONS, WILLS } from '../../base/metrics.js';
+import { DISCONNECTS, DROP, DROPS, OWN_SESSIONS, SESSIONS, WILLS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
@@ -54,6 +54,8 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   const { shard, inboxConsumer, tenant, clientId, connection } = session;
   if (inboxConsumer !== null) shard.inboxConsumers.remove(inboxConsumer);
   if (session.opened) shard.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
+  if (session.opened && session.connection.remote.bridge !== undefined)
+    shard.counters.values[OWN_SESSIONS]! -= 1;
   let isReleased = false;
   const all = new WaitGroup(() => {
     isReleased = true;

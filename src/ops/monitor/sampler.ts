@@ -15,6 +15,7 @@ import {
   LOOP_UTILIZATION,
   MEMORY_PRESSURE,
   METRICS,
+  OWN_SESSIONS,
   PUBLISHES,
   QUEUED,
   QUEUED_BYTES,
@@ -174,7 +175,7 @@ export class Sampler {
 function readingOf(blocks: readonly CounterBlock[]): Figures {
   const sum = (base: number) => total(blocks, ...all(base));
   return {
-    connections: total(blocks, SESSIONS, CONNECTED_KINDS),
+    connections: total(blocks, SESSIONS, CONNECTED_KINDS) - total(blocks, OWN_SESSIONS),
     subscriptions: sum(SUBSCRIPTIONS),
     messagesReceivedRate: sum(PUBLISHES),
     messagesSentRate: sum(DELIVERIES),

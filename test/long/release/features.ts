@@ -30,6 +30,8 @@ import { lacksPostgres, Postgres } from '../sinks/postgres.js';
 
 const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
 const TOKEN_SECRET = 'a secret of more than thirty-two bytes';
+/** The hash of the password `imported`. */
+const BCRYPT_HASH = '$2b$04$qD0uwMG1L4Yee2sehHRHje91zsPgkKKFC.AXySTA9EKwerg61Tp/y';
 const ANN = { version: 5, username: 'ann', password: 'wonderland' } as const;
 
 /** The program takes the arguments of `shoalmq start`, so that one harness starts both. */
@@ -166,7 +168,9 @@ export function featureSuite(projectOf: () => string): void {
 
     it('checks logins against a password file, stored users, a token and a server', async () => {
       await api.send('PUT /api/v1/users/bob?tenant=acme', { password: 'of the store' });
+      await run('users', 'import', written('users.csv', `user_id,password_hash\neve,${BCRYPT_HASH}\n`));
       const passwords = {
+        eve: 'imported',
         ann: ANN.password,
         cy: tokenFor('cy'),
         dee: 'of the server',
@@ -201,6 +205,12 @@ export function featureSuite(projectOf: () => string): void {
       );
       await publish('jobs');
       expect(await (await subscribed('$queue/crew')).receiveTexts(1)).toEqual([name]);
+    });
+
+    it('keeps a dead letter', async () => {
+      await run('queues', 'set', 'brief', 'brief', '--age', '1s');
+      await publish('brief');
+      await eventually(async () => expect(await run('dead-letters', 'list', 'queue/brief')).toContain(name));
     });
 
     it('forwards through a bridge and to each kind of sink', async () => {

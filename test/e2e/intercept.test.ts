@@ -1,3 +1,4 @@
+/** The hook `intercept` in a plugin file, with the examples of the manual, on a broker that has a bridge. */
 import { expect, it } from 'vitest';
 import { blocks } from '../markdown.js';
 import { freePort, useBroker } from './broker.js';

@@ -290,7 +290,7 @@ export class Shard {
     }
     this.egress?.tick();
     this.flusher.tick();
-    this.router.routes.reportUnregistered();
+    this.router.routes.reportUnregistered(this.router.subscribers.filterCount);
     this.router.fence?.tick(nowMs);
     this.paused.tick();
     this.outbox.tick();

@@ -74,6 +74,10 @@ export class FilterTable implements TableChanges {
     return this.tenants.size === 0 && this.slots.size === 0;
   }
 
+  hasFiltersOf(tenant: string): boolean {
+    return this.tenants.has(tenant);
+  }
+
   // -- Filters -------------------------------------------------------------------------------------------------
 
   /** Adds a value at a valid plain filter, which must not have that value yet. */

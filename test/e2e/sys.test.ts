@@ -140,3 +140,14 @@ describe('HTTP', () => {
     await eventually(async () => expect(await sample('shoalmq_connections{')).toBe(connections));
   });
 });
+
+it('the metric of routes counts each distinct filter once', async () => {
+  const expectRoutes = (count: number) =>
+    eventually(async () => expect(await broker.metric('shoalmq_routes')).toBe(count));
+  const [one, other] = [await connect(broker), await connect(broker)];
+  for (const filter of ['a', 'b/+', '$share/g/a']) await one.subscribe(filter);
+  await other.subscribe('a');
+  await expectRoutes(3);
+  await one.disconnect();
+  await expectRoutes(1);
+});

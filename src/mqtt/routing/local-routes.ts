@@ -71,13 +71,13 @@ export class RouteChange {
 
   /** Counts one more subscription to the filter on this shard. `wants` comes from {@link wantsOf}. */
   addSubscription(filter: string, group: string, ordered: boolean, wants: number): void {
+    if (!this.routes.registers(group)) return;
     const { tenant } = this;
     const key = group === '' ? filter : groupKey(group, ordered, filter);
     let route = tenant.routes.get(key);
     if (route === undefined) {
       route = new LocalRoute(key, filter, group, ordered);
       tenant.routes.set(key, route);
-      if (!this.routes.registers(route)) this.routes.unregistered++;
     }
     route.count++;
     this.need(route, wants, group !== '');
@@ -93,7 +93,6 @@ export class RouteChange {
    * Adds the route to the request if the match thread lacks part of it, and waits for the route unless it is active.
    */
   private need(route: LocalRoute, wants: number, hasMembers: boolean): void {
-    if (!this.routes.registers(route)) return;
     const isMore = (wants & ~route.wants) !== 0 && route.group === '';
     if (isMore) {
       route.wants |= wants;
@@ -191,7 +190,6 @@ class RouteRequest implements Call {
 export class LocalRoutes {
   readonly caller: Caller;
   readonly routesPeer: number;
-  unregistered = 0;
   private reported = 0;
   private readonly shard: number;
   private readonly isSole: boolean;
@@ -205,14 +203,14 @@ export class LocalRoutes {
     this.isSole = isSole;
   }
 
-  registers({ group }: LocalRoute): boolean {
+  registers(group: string): boolean {
     return !this.isSole || group !== '';
   }
 
-  /** Tells the match thread the number of unregistered routes, if that has changed. */
-  reportUnregistered(): void {
-    if (this.reported === this.unregistered) return;
-    this.reported = this.unregistered;
+  /** Tells the match thread the number of ordinary filters, if they are not registered and their number has changed. */
+  reportUnregistered(filters: number): void {
+    if (!this.isSole || this.reported === filters) return;
+    this.reported = filters;
     this.caller.begin(OP.ROUTES_UNREGISTERED, null).u32(this.reported);
     this.caller.send(this.routesPeer);
   }
@@ -228,8 +226,7 @@ export class LocalRoutes {
     route.count--;
     if (route.count === 0) {
       tenant.routes.delete(route.key);
-      if (this.registers(route)) this.send(OP.ROUTES_REMOVE, tenant, [this.shardRoute(route)]);
-      else this.unregistered--;
+      this.send(OP.ROUTES_REMOVE, tenant, [this.shardRoute(route)]);
     } else if (group !== '') this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
   }
 
@@ -237,8 +234,7 @@ export class LocalRoutes {
   repeatAll(tenants: Iterable<Tenant>): void {
     this.reported = 0;
     for (const tenant of tenants)
-      for (const route of tenant.routes.values())
-        if (this.registers(route)) this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
+      for (const route of tenant.routes.values()) this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
     this.flush(); // ROUTES_SYNCED must follow all of them.
   }
 

@@ -65,6 +65,8 @@ interface MergedList {
  * It is emptied when it is outdated, because an idle connection may keep its last topic for ever.
  */
 export class LocalSubscribers {
+  /** The number of distinct filters. */
+  filterCount = 0;
   /** Changes whenever a topic's list may be outdated. */
   private version = 0;
   private readonly table: FilterTable;
@@ -82,14 +84,20 @@ export class LocalSubscribers {
     });
   }
 
+  hasFiltersOf({ name }: Tenant): boolean {
+    return this.table.hasFiltersOf(name);
+  }
+
   // -- Changes -------------------------------------------------------------------------------------------------
 
   add(subscription: Subscription): void {
     const { session, filter } = subscription;
     const index = this.indexOf(session.tenant, filter);
     this.version++;
-    if (index === 0) this.table.add(session.tenant.name, filter, this.held.hold(subscription));
-    else this.change(index).members.add(subscription);
+    if (index === 0) {
+      this.table.add(session.tenant.name, filter, this.held.hold(subscription));
+      this.filterCount++;
+    } else this.change(index).members.add(subscription);
   }
 
   remove(subscription: Subscription): void {
@@ -104,6 +112,7 @@ export class LocalSubscribers {
     }
     this.table.remove(session.tenant.name, filter, index);
     this.held.release(index);
+    this.filterCount--;
     if (this.table.isEmpty) this.held.clear();
   }
 

@@ -13,7 +13,8 @@ export const IDLE_SEARCH_MS = 10_000;
 export function findIdleTenants(router: Router, isNeeded: (tenant: Tenant) => boolean): Set<Tenant> {
   const idle = new Set<Tenant>();
   for (const tenant of router.allTenants) {
-    const isUsed = tenant.name === DEFAULT_TENANT || tenant.routes.size > 0 || isNeeded(tenant);
+    const hasFilters = tenant.routes.size > 0 || router.subscribers.hasFiltersOf(tenant);
+    const isUsed = tenant.name === DEFAULT_TENANT || hasFilters || isNeeded(tenant);
     if (!isUsed && tenant.isIdle) idle.add(tenant);
     tenant.isIdle = !isUsed;
   }

@@ -11,6 +11,8 @@ const PROBE_TIMEOUT_MS = 10_000;
 const ONE_SLOT: ConnectionSlots = { take: () => SLOT.ADMITTED, release: () => {} };
 /** More than a loopback socket takes in one write, so that the asynchronous path is exercised too. */
 const PROBE_BYTES = 8 * 1024 * 1024;
+/** The period of the probe's bytes is prime, so that a lost or swapped chunk shifts it. */
+const PATTERN_BYTES = 251;
 
 /**
  * True when a loopback listener on Node's own handle accepts a connection, echoes eight MiB both ways, and
@@ -78,18 +80,13 @@ function echoThrough(socket: Socket, length: number): Promise<boolean> {
     socket.on('data', (chunk: Buffer) => {
       timer.refresh();
       // A sample of each chunk tells whether bytes were lost or swapped.
-      intact &&= chunk[0] === patternByte(receivedBytes);
+      intact &&= chunk[0] === receivedBytes % PATTERN_BYTES;
       receivedBytes += chunk.length;
-      intact &&= chunk.at(-1) === patternByte(receivedBytes - 1);
+      intact &&= chunk.at(-1) === (receivedBytes - 1) % PATTERN_BYTES;
       if (receivedBytes === length) socket.end();
     });
     socket.on('end', () => finish(intact && receivedBytes === length));
-    const bytes = Buffer.allocUnsafeSlow(length);
-    for (let i = 0; i < length; i++) bytes[i] = patternByte(i);
-    socket.write(bytes);
+    const period = Uint8Array.from({ length: PATTERN_BYTES }, (_, at) => at);
+    socket.write(Buffer.alloc(length, period));
   });
-}
-
-function patternByte(index: number): number {
-  return (index * 31 + (index >> 8)) & 255;
 }

@@ -344,7 +344,8 @@ export function transportContract(name: string, harness: TransportHarness): void
         server.onBytes = undefined;
       };
       for (let i = 0; i < 40; i++) client.send(pattern(16 * KIB));
-      await client.until(() => client.ended, 'the end');
+      // A TLS socket of uWebSockets.js may close with unread input, which the client sees as a reset.
+      await client.until(() => client.ended || client.socket.destroyed, 'the end');
       expect(client.received.toString()).toBe('refused');
       client.finish();
       await until(() => server.closes === 1, 'onClose');

@@ -18,11 +18,14 @@ it('refuses connections while a backlog fills the memory, delivers it, and recov
   await reader.subscribe('t', 1);
   reader.setReading(false);
   let sent = 0;
-  while ((await pressure()) < PRESSURE.NO_CONNECTIONS) {
+  while (faults.length === 0) {
     for (let i = 0; i < 4; i++) await publisher.publish('t', numberedPayload(sent++, 1_000_000), 1);
     expect(sent).toBeLessThan(256);
+    if ((await pressure()) < PRESSURE.NO_CONNECTIONS) continue;
+    // The metric is the peak of all threads, and the mqtt thread may not have reached it yet.
+    const late = await connect('late');
+    if (faults.length === 0) await late.disconnect();
   }
-  await connect('late');
   expect(faults[0]).toBe(`late was refused with ${0x97}`);
   await until('the log names the measure', () => broker.log().includes('refuses new connections'));
 

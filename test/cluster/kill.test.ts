@@ -1,4 +1,5 @@
 /** One of three nodes is killed. Each test starts it again, so all share one cluster. */
+
 import { afterEach, describe, expect, it } from 'vitest';
 import { connect, sleep, type TestClient, unique } from '../e2e/client/client.js';
 import {
@@ -10,6 +11,7 @@ import {
   useCluster,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+import { LONG } from '../e2e/rotation.js';
 
 const DEVICES = 24;
 /** A node copies a will to another node within two ticks of its client's CONNECT. Nothing shows when that has happened. */
@@ -50,7 +52,7 @@ describe('a node that is killed', () => {
     expect(a.broker.log()).toContain('a host is lost');
   });
 
-  it('is replaced by a new identity at its address when it starts again at once', async () => {
+  it('is replaced by a new identity at its address when it starts again at once', LONG, async () => {
     const [a, , c] = hosts;
     const before = (await c.members()).self.id;
     await c.broker.kill9();
@@ -112,7 +114,7 @@ describe('the wills of the clients of a killed node', () => {
     await Promise.all(connected.map(client => client.disconnect()));
   });
 
-  it('are published once for persistent sessions', async () => {
+  it('are published once for persistent sessions', LONG, async () => {
     const topic = unique('state/');
     const watcher = await connect(hosts[1].broker, { version: 5 });
     await watcher.subscribe(topic, { qos: 1 });

@@ -123,7 +123,7 @@ it('generated programs behave like the model', { tags: 'long' }, () =>
 );
 
 describe('the death', () => {
-  it('of any one backend loses nothing acknowledged', async () => {
+  it('of any one backend loses nothing acknowledged', { tags: 'long' }, async () => {
     const topic = unique('store-dies/');
     const sessions = frontends.map((_, at) => ({
       at,

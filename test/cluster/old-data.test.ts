@@ -3,9 +3,11 @@
  * storage version, written by long/write-data.test.ts. long/old-data-crashes.test.ts crashes nodes while they migrate.
  * The directory of version 3 comes from release 0.4.0.
  */
+
 import { it } from 'vitest';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
+import { rotate } from '../e2e/rotation.js';
 import { COPIES, expectEntries, expectStored } from './stored/contents.js';
 import { settings, unpack } from './stored/data.js';
 
@@ -13,9 +15,8 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-it.each(['1', '2', '3'])(
-  'a single node serves storage version %s, also after a stop and a kill',
-  async name => {
+for (const [name, tier] of rotate('storage version', ['1', '2', '3']))
+  it(`a single node serves storage version ${name}, also after a stop and a kill`, tier, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(broker);
@@ -26,8 +27,7 @@ it.each(['1', '2', '3'])(
     await broker.kill9();
     await broker.launch();
     await expectStored(broker, name, 2);
-  },
-);
+  });
 
 it('all nodes of a cluster serve the old data that one of them brings', async () => {
   const hosts: ClusterHost[] = [];

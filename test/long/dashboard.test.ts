@@ -287,60 +287,56 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await api.send('DELETE /api/v1/queues/print');
   });
 
-  it(
-    'creates a tenant, limits it, gives it a user and rules, suspends it and deletes it',
-    SMOKE,
-    async () => {
-      const stored = async (path: string) => hosts[0].ask('GET', `/api/v1/${path}`);
-      await open('Tenants');
-      await page.getByRole('link', { name: 'default', exact: true }).waitFor();
-      await picture('tenants');
-      await confirm('Create tenant', page, { Name: 'acme' });
-      await fill('Size of all queues', 'much');
-      await press('Save');
-      await sees('takes a size such as 10 MB', page.getByRole('alert'));
-      await fill('Size of all queues', '10MB');
-      await fill('Longest session expiry', '2h');
-      await press('Save');
-      await sees('Saved 2 settings of the tenant acme');
-      expect(await stored('tenants/acme')).toMatchObject({
-        quotas: { queuedBytesMax: 10_000_000 },
-        limits: { sessionExpirySecondsMax: 7_200 },
-      });
-      await picture('tenant');
-      await open('Users');
-      await tenant().selectOption('acme');
-      await sees('Stored users have no effect', card('Users'));
-      await sees('Stored rules have no effect', card('Access rules'));
-      await confirm('Add user', page, { Name: MARKUP, Password: 'secret' });
-      await sees(MARKUP, card('Users'));
-      await confirm('Add rules', page, { Name: 'bob', 'Rules, one': 'allow all old/#' });
-      const rules = 'deny all home/secret/#\nallow publish qos=0,1 retain=false home/#';
-      await submit('Add rules', page, { Name: 'bob', 'Rules, one': rules });
-      await sees('allow all old/#', dialog());
-      await press('Replace');
-      await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
-      await picture('users');
-      await confirm('Change');
-      expect((await stored('access-rules')).items).toMatchObject([
-        {
-          tenant: 'acme',
-          name: 'bob',
-          rules: [{ permission: 'deny' }, { qos: [0, 1], retain: false, topic: 'home/#' }],
-        },
-      ]);
-      for (const title of ['Users', 'Access rules']) await confirm('Delete', card(title));
-      await sees('There are no stored users');
-      await sees('There are no stored rules');
-      await visit('tenant?name=acme');
-      await confirm('Suspend');
-      await press('Resume');
-      await sees('is active again');
-      await confirm('Delete');
-      await page.getByRole('button', { name: 'Create tenant' }).waitFor();
-      await expect(stored('tenants/acme')).rejects.toThrow();
-    },
-  );
+  it('creates a tenant, limits it, gives it a user and rules, suspends it and deletes it', async () => {
+    const stored = async (path: string) => hosts[0].ask('GET', `/api/v1/${path}`);
+    await open('Tenants');
+    await page.getByRole('link', { name: 'default', exact: true }).waitFor();
+    await picture('tenants');
+    await confirm('Create tenant', page, { Name: 'acme' });
+    await fill('Size of all queues', 'much');
+    await press('Save');
+    await sees('takes a size such as 10 MB', page.getByRole('alert'));
+    await fill('Size of all queues', '10MB');
+    await fill('Longest session expiry', '2h');
+    await press('Save');
+    await sees('Saved 2 settings of the tenant acme');
+    expect(await stored('tenants/acme')).toMatchObject({
+      quotas: { queuedBytesMax: 10_000_000 },
+      limits: { sessionExpirySecondsMax: 7_200 },
+    });
+    await picture('tenant');
+    await open('Users');
+    await tenant().selectOption('acme');
+    await sees('Stored users have no effect', card('Users'));
+    await sees('Stored rules have no effect', card('Access rules'));
+    await confirm('Add user', page, { Name: MARKUP, Password: 'secret' });
+    await sees(MARKUP, card('Users'));
+    await confirm('Add rules', page, { Name: 'bob', 'Rules, one': 'allow all old/#' });
+    const rules = 'deny all home/secret/#\nallow publish qos=0,1 retain=false home/#';
+    await submit('Add rules', page, { Name: 'bob', 'Rules, one': rules });
+    await sees('allow all old/#', dialog());
+    await press('Replace');
+    await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
+    await picture('users');
+    await confirm('Change');
+    expect((await stored('access-rules')).items).toMatchObject([
+      {
+        tenant: 'acme',
+        name: 'bob',
+        rules: [{ permission: 'deny' }, { qos: [0, 1], retain: false, topic: 'home/#' }],
+      },
+    ]);
+    for (const title of ['Users', 'Access rules']) await confirm('Delete', card(title));
+    await sees('There are no stored users');
+    await sees('There are no stored rules');
+    await visit('tenant?name=acme');
+    await confirm('Suspend');
+    await press('Resume');
+    await sees('is active again');
+    await confirm('Delete');
+    await page.getByRole('button', { name: 'Create tenant' }).waitFor();
+    await expect(stored('tenants/acme')).rejects.toThrow();
+  });
 
   it('has an MQTT client that subscribes and publishes', async () => {
     await open('MQTT client');

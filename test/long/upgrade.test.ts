@@ -18,7 +18,6 @@ import {
   startAll,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/rotation.js';
 import { HUNG_MS } from '../hung.js';
 import { randomFor } from '../seed.js';
 import { Broadcasts } from './broadcasts.js';
@@ -53,23 +52,16 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
   });
 }
 
-describe.each([
-  { release: THIRD_RELEASE, rounds: ROUNDS },
-  { release: LAST_RELEASE, rounds: ROUNDS },
-  { release: LAST_RELEASE, rounds: 0 },
-])('a cluster of release $release, with $rounds downgrades,', ({ release, rounds }) => {
+describe.each([THIRD_RELEASE, LAST_RELEASE])('a cluster of release %s', release => {
   it.skipIf(lacksCommit(release))(
     'is upgraded node by node under load, and no message is lost',
-    {
-      ...(rounds === 0 && SMOKE),
-      timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS),
-    },
+    { timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS) },
     async () => {
       const previous = commandOf(release);
       const hosts = await makeHosts('a', 'b', 'c');
       const current = hosts[0].broker.cli;
       for (const { broker } of hosts) broker.cli = previous;
-      if (rounds > 0) hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
+      hosts[0].broker.changed = { 'threads.apply': 2, 'threads.mqtt': 2 };
       await startAll(hosts);
       await expectWhole(hosts);
       await expectReplicated(hosts);
@@ -99,13 +91,13 @@ describe.each([
         await expectTakeovers(hosts);
         await Promise.all([clients.expectProgress(), sleep(BETWEEN_MS)]);
       };
-      for (let round = 0; round < rounds; round++)
+      for (let round = 0; round < ROUNDS; round++)
         for (const cli of [current, previous]) await replace(hosts[round % hosts.length], cli);
       for (const host of hosts) await replace(host, current);
       await expectRangeVersion(hosts[0], RANGE_VERSION);
       await broadcasts.send();
       // This node reads both formats from its disk.
-      if (rounds > 0) await replace(hosts[0], current);
+      await replace(hosts[0], current);
       await broadcasts.expectAllDelivered();
       expect(await clients.settle()).toEqual([]);
       console.log(

@@ -1,6 +1,7 @@
 import { closeSync, openSync, readdirSync, readFileSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 import type { Log } from '../../base/env.js';
+import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
 
 /**
@@ -37,7 +38,7 @@ export function connectionsThatFit(mqttThreads: number): number {
  */
 export function watchDescriptors(log: Log): Closable {
   let loggedAtMs = Number.NEGATIVE_INFINITY;
-  const timer = setInterval(() => {
+  return everyTick(CHECK_MS, () => {
     try {
       closeSync(openSync('/dev/null', 'r'));
     } catch (error) {
@@ -46,7 +47,5 @@ export function watchDescriptors(log: Log): Closable {
       loggedAtMs = performance.now();
       log.error({ code }, `no file can be opened and no connection be accepted: ${DESCRIPTORS_REMEDY}`);
     }
-  }, CHECK_MS);
-  timer.unref();
-  return { close: () => clearInterval(timer) };
+  });
 }

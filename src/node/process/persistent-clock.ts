@@ -2,6 +2,7 @@ import { readFileSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { CommonTime, type TimeSample } from '../../base/common-time.js';
 import type { Log } from '../../base/env.js';
+import { everyTick } from '../../base/io/every-tick.js';
 import { writePrivate } from '../../base/io/private-file.js';
 import {
   type ClockSource,
@@ -44,7 +45,7 @@ export class PersistentClock implements Closable {
   private readonly log: Log;
   private readonly readings: ClockSource;
   private readonly time: CommonTime;
-  private readonly timer: NodeJS.Timeout;
+  private readonly timer: Closable;
   private saved: SavedClock;
   private savedWrites = 0;
   /** Counts the node's writes. Without new ones, no stored time is newer than the file. */
@@ -62,8 +63,7 @@ export class PersistentClock implements Closable {
     this.time = new CommonTime(() => clock.elapsedMs(), this.origin.zeroMs);
     this.saved = this.sample();
     this.write();
-    this.timer = setInterval(() => this.saveIfChanged(), CHECK_MS);
-    this.timer.unref();
+    this.timer = everyTick(CHECK_MS, () => this.saveIfChanged());
   }
 
   tell(): TimeSample {
@@ -107,7 +107,7 @@ export class PersistentClock implements Closable {
   }
 
   close(): void {
-    clearInterval(this.timer);
+    this.timer.close();
     this.saved = this.sample();
     this.write();
   }

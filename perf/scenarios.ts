@@ -176,8 +176,8 @@ const RULES = { rules: ['pattern write t/%c/#', 'pattern read t/#'], targets: ['
 
 /** Rows whose publishers change their topic with every message. A session has at most 10,000 filters. */
 const TOPIC_ROWS: readonly Row[] = [
-  topics('exact', '200 publishers, 200,000 topics, exact filters', '-P 200', cpuOfTarget('flashmq', 1.5)),
-  topics('wild', 'the same with wildcard filters', '--wild 100', cpuOfTarget('flashmq', 1.5)),
+  topics('exact', '200 publishers, 200,000 topics, exact filters', '-P 200', cpuOfTarget('flashmq', 1.2)),
+  topics('wild', 'the same with wildcard filters', '--wild 100', cpuOfTarget('flashmq', 1.2)),
   topics(
     'one-exact',
     'one publisher, 200,000 topics, exact filters',
@@ -305,7 +305,7 @@ function retained(name: string, count: number, readers: number): Row {
     load: `retained --retained ${count} -S ${readers} --sub-qos 0 --settle 1 --keep`.split(' '),
     transport: 'tcp',
     targets: BROKERS,
-    goals: [rate('setsPerSecond', 'set/s', 0.5), rate('readsPerSecond', 'delivered/s', 2)],
+    goals: [rate('setsPerSecond', 'set/s', 1), rate('readsPerSecond', 'delivered/s', 2)],
   };
 }
 

@@ -48,9 +48,9 @@ it.skipIf(lacksProgram('python3'))('openapi-python-client makes a working client
   const options = ['--path', 'openapi.json', '--meta', 'none', '--output-path', 'shoal'];
   const generated = await run(join(bin, 'openapi-python-client'), 'generate', ...options);
   // The generator cannot read streams.
-  expect((generated.stdout + generated.stderr).match(/WARNING.*/g)).toEqual([
-    expect.stringContaining('POST /api/v1/users/import'),
+  expect((generated.stdout + generated.stderr).match(/WARNING.*/g)?.sort()).toEqual([
     expect.stringContaining('GET /api/v1/trace'),
+    expect.stringContaining('POST /api/v1/users/import'),
   ]);
 
   await connect(broker, { version: 5, clientId: 'sensor' });

@@ -28,6 +28,9 @@ const ISOLATED = [
   'test/topic/memory.test.ts',
   'test/{rpc,underlay}/io/hostile.test.ts',
   'test/mqtt/codec/decoder.fuzz.test.ts',
+  // These count fake timers while real time passes, so they would also count those that an earlier suite's libraries set.
+  'test/underlay/io/resolve.test.ts',
+  'test/mqtt/io/accept-pacer.test.ts',
 ];
 
 /** These unit tests replace modules, or test files that are not in dist, so vitest must load the source for them. */

@@ -345,7 +345,8 @@ export function transportContract(name: string, harness: TransportHarness): void
       };
       for (let i = 0; i < 40; i++) client.send(pattern(16 * KIB));
       // A TLS socket of uWebSockets.js may close with unread input, which the client sees as a reset.
-      await client.until(() => client.ended || client.socket.destroyed, 'the end');
+      const isReset = () => harness.losesLastBytes === true && client.socket.destroyed;
+      await client.until(() => client.ended || isReset(), 'the end');
       expect(client.received.toString()).toBe('refused');
       client.finish();
       await until(() => server.closes === 1, 'onClose');

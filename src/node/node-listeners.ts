@@ -5,8 +5,14 @@ import { type ListenerSettings, listenersOf } from '../config/listeners.js';
 import type { Threads, WorkerThread } from '../control/threads.js';
 import { listenerMemory } from '../mqtt/connection/listener-slots.js';
 import { openSharedPort, openSharedSocket, type SharedPort } from '../mqtt/io/shared-port.js';
+import { connectionsThatFit } from './process/file-limit.js';
 import { messageBytesFor, type SharedListener, webSocketsOf } from './threads/listeners.js';
 import { LISTEN } from './threads/mqtt-messages.js';
+
+/** A busy thread accepts one connection in a turn, and one more for each of these duplicates of a listener's descriptor. */
+const BATCH_FDS_MAX = 15;
+/** The duplicates of one listener take at most this part of the free descriptors. */
+const BATCH_FDS_SHARE = 1 / 1024;
 
 interface Entry {
   shared: SharedListener;
@@ -21,6 +27,9 @@ export class NodeListeners implements Closable {
   private readonly threads: Threads;
   private readonly log: Log;
   private readonly entries = new Map<string, Entry>();
+  private freeDescriptors = Number.POSITIVE_INFINITY;
+  private batchFds = 0;
+  private mqttThreads = 0;
 
   constructor(threads: Threads, log: Log) {
     this.threads = threads;
@@ -29,6 +38,21 @@ export class NodeListeners implements Closable {
 
   get all(): SharedListener[] {
     return Array.from(this.entries.values(), ({ shared }) => shared);
+  }
+
+  /** Divides the descriptors that are free now between listeners and connections. Call it before the mqtt threads start. */
+  planDescriptors(mqttThreads: number): void {
+    this.mqttThreads = mqttThreads;
+    this.freeDescriptors = connectionsThatFit(mqttThreads);
+    this.batchFds = Math.min(
+      BATCH_FDS_MAX,
+      Math.floor((this.freeDescriptors * BATCH_FDS_SHARE) / mqttThreads),
+    );
+  }
+
+  /** Returns how many connections fit under the limit of open files beside the listeners of a configuration. */
+  connectionsFitting(config: Config): number {
+    return this.freeDescriptors - listenersOf(config).length * this.mqttThreads * this.batchFds;
   }
 
   /** Binds the listeners of a configuration that are not bound yet, and returns their names. */
@@ -64,7 +88,9 @@ export class NodeListeners implements Closable {
     for (const name of names) {
       const entry = this.entries.get(name)!;
       const { shared, socket } = entry;
-      const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd };
+      const duplicates = socket ? Array.from({ length: this.batchFds }, () => socket.descriptor()) : [];
+      const batchFds = await Promise.all(duplicates);
+      const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd, batchFds };
       const { port, fd } = await this.threads.ask(thread, LISTEN, listener);
       if (!shared.isBound) entry.shared = { ...shared, port, fd, isBound: true };
     }

@@ -70,7 +70,7 @@ import { configOf, groupsOf } from './modules.js';
 import { NodeListeners } from './node-listeners.js';
 import { dieBy } from './process/die.js';
 import { DiskWatch } from './process/disk-watch.js';
-import { connectionsThatFit, watchDescriptors } from './process/file-limit.js';
+import { watchDescriptors } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
 import { MemoryWatch, type MemoryWatchInput, memoryWatchInput } from './process/memory-watch.js';
 import { PersistentClock } from './process/persistent-clock.js';
@@ -170,8 +170,6 @@ class Node {
     thread => this.die(thread),
   );
   private readonly listeners: NodeListeners;
-  /** The number of connections that the limit of open files allows. */
-  private connectionsFitting = Number.POSITIVE_INFINITY;
   private ready = false;
   private disk: DiskWatch | undefined;
   /** One watch for each store group. */
@@ -292,7 +290,7 @@ class Node {
       control.groups.all[0]!.setStatus({ ...STANDALONE_STATUS, isSettled: true });
     await cluster?.start();
     const admin = config.admin.enabled === true ? await this.openAdmin() : undefined;
-    this.connectionsFitting = connectionsThatFit(this.plan.mqtt);
+    this.listeners.planDescriptors(this.plan.mqtt);
     this.limitConnections();
     // Listeners open only after the match thread has learned the subscriptions of other nodes.
     const known = cluster && this.plan.mqtt > 0 ? this.threadsOf('match')[0]!.next('open') : undefined;
@@ -359,7 +357,7 @@ class Node {
    */
   private limitConnections(): AdmissionInput {
     const { connectionsMax } = this.config.limits;
-    const fitting = this.connectionsFitting;
+    const fitting = this.listeners.connectionsFitting(this.config);
     this.admission = {
       ...this.admission,
       connectionsMax: Math.min(connectionsMax, fitting),

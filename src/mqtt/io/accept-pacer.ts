@@ -1,9 +1,11 @@
 import type { ConnectionSlots } from '../connection/transport.js';
+import { AcceptBatcher, type ListeningHandle } from './accept-batcher.js';
 
-/** The calls of a listening handle with which libuv starts and stops to watch its descriptor. */
-export interface WatchedHandle {
-  readStart(): number;
-  readStop(): number;
+export interface AcceptOptions {
+  readonly slots: ConnectionSlots;
+  readonly backlog: number;
+  /** Duplicates of the listener's descriptor, which it owns; see `accept-batcher.ts`. */
+  readonly batchFds?: readonly number[] | undefined;
 }
 
 const PAUSE_MS = 20;
@@ -21,24 +23,28 @@ const WINDOW_CONNECTIONS = 4;
  * on a handle that was opened from a descriptor. On any other handle both calls do nothing.
  */
 export class AcceptPacer {
-  private readonly handle: WatchedHandle;
+  private readonly handle: ListeningHandle;
+  private readonly batcher: AcceptBatcher;
   private readonly slots: ConnectionSlots;
   private timer: NodeJS.Timeout | undefined;
   private windowLeft = 0;
 
-  constructor(handle: WatchedHandle, slots: ConnectionSlots) {
+  constructor(handle: ListeningHandle, { slots, backlog, batchFds = [] }: AcceptOptions) {
     this.handle = handle;
+    this.batcher = new AcceptBatcher(handle, batchFds, backlog);
     this.slots = slots;
   }
 
   /** Must be called after each accepted connection has taken its slot. */
   accepted(): void {
+    this.batcher.accepted();
     if (--this.windowLeft <= 0) this.pauseIfAboveShare();
   }
 
   private readonly pauseIfAboveShare = (): void => {
     this.windowLeft = 0;
     if (this.slots.isAboveShare !== true) return;
+    this.batcher.setBatching(false);
     this.handle.readStart();
     this.handle.readStop();
     this.schedule(this.resume, PAUSE_MS);
@@ -57,6 +63,7 @@ export class AcceptPacer {
 
   /** Must be called before the handle is closed. */
   close(): void {
+    this.batcher.close();
     clearTimeout(this.timer);
   }
 }

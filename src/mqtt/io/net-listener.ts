@@ -2,7 +2,8 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { listenError } from '../../base/listen-error.js';
 import { type Listener, type ListenerCounters, SLOT, type TransportName } from '../connection/transport.js';
-import { AcceptPacer, type WatchedHandle } from './accept-pacer.js';
+import type { ListeningHandle } from './accept-batcher.js';
+import { AcceptPacer } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
 import { ProxyHeaderParser, type ProxySource } from './proxy-protocol.js';
@@ -53,8 +54,8 @@ export class NetListener implements Listener, NetPeerOwner {
     return this.#handle?.fd ?? -1;
   }
 
-  get #handle(): (WatchedHandle & { fd?: number }) | null | undefined {
-    return (this.#server as unknown as { _handle?: WatchedHandle | null })._handle;
+  get #handle(): (ListeningHandle & { fd?: number }) | null | undefined {
+    return (this.#server as unknown as { _handle?: ListeningHandle | null })._handle;
   }
 
   get connections(): number {
@@ -79,7 +80,7 @@ export class NetListener implements Listener, NetPeerOwner {
     // Later errors are failed accepts; libuv goes on accepting after them.
     this.#server.on('error', () => this.counters.acceptErrors++);
     const handle = this.#handle;
-    if (typeof handle?.readStop === 'function') this.#pacer = new AcceptPacer(handle, this.#options.slots);
+    if (typeof handle?.readStop === 'function') this.#pacer = new AcceptPacer(handle, this.#options);
     const bound = this.#server.address();
     if (bound !== null && typeof bound === 'object') this.#port = bound.port;
   }

@@ -12,7 +12,7 @@
  * the last one, clients wait in the kernel's queue for its replacement instead of being refused.
  *
  * The handle in which a duplicate arrives cannot be closed without closing the duplicate, so it is abandoned. That
- * costs a few hundred bytes per thread start.
+ * costs a few hundred bytes for each duplicate.
  *
  * This needs the same internal bindings as `tcp-handle.ts`. `openSharedPort` tries them once per port, and returns
  * undefined if they do not work. Threads must then share the first listener's `Listener.fd`, with the drawback

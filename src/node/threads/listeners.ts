@@ -42,6 +42,8 @@ export interface SharedListener extends OpenListener {
   readonly memory: SharedArrayBuffer;
   /** The descriptor to accept on, or -1 if the thread binds `port` itself. */
   readonly fd: number;
+  /** Duplicates of `fd`, with which the thread accepts several connections in a turn. */
+  readonly batchFds?: readonly number[];
   /** True if the main thread or another mqtt thread has the port already. */
   readonly isBound: boolean;
 }
@@ -59,7 +61,7 @@ export function messageBytesFor({ packetBytesMax, connectBytesMax }: Config['lim
 export async function openListener(
   settings: ListenerSettings,
   { limits, node }: Config,
-  { host, port, fd, isBound }: SharedListener,
+  { host, port, fd, batchFds, isBound }: SharedListener,
   accept: Accept,
   about: Pick<ListenerOptions, 'slots' | 'onRejected'> & Pick<TlsOptions, 'resumption'>,
 ): Promise<Listener> {
@@ -67,6 +69,7 @@ export async function openListener(
     host,
     port,
     fd: fd < 0 ? undefined : fd,
+    batchFds,
     ...about,
     endTimeoutMs: END_TIMEOUT_MS,
     backlog: settings.backlog,

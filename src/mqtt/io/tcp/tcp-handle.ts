@@ -46,7 +46,7 @@ export class HandleListener implements Listener {
     this.#handle = handle;
     this.#options = options;
     this.#accept = accept;
-    this.#pacer = new AcceptPacer(handle, options.slots);
+    this.#pacer = new AcceptPacer(handle, options);
     this.host = options.host;
     this.port = port;
     this.endTimeoutMs = options.endTimeoutMs;
@@ -169,11 +169,12 @@ export async function listenOnHandle(
   const address = await resolveHost(transport, options.host, options.port);
   const handle = new binding.TCP(binding.kindServer);
   let status = bindHandle(handle, address, options);
-  const listener = status === 0 ? create(handle, boundPort(handle, options.port)) : undefined;
   if (INHERITS && status === 0) setSocketOptions(handle, options);
+  const listener = status === 0 ? create(handle, boundPort(handle, options.port)) : undefined;
   if (status === 0) status = handle.listen(options.backlog);
   if (listener === undefined || status !== 0) {
-    handle.close();
+    if (listener === undefined) handle.close();
+    else await listener.close();
     throw listenError(transport, options.host, options.port, getSystemErrorName(status));
   }
   return listener;

@@ -25,11 +25,12 @@
  * A paused TCP peer is not read, so it does not notice that its client has gone. The session's keep-alive does.
  */
 import type { Accept, Listener, ListenerOptions } from '../../connection/transport.js';
+import type { AcceptOptions } from '../accept-pacer.js';
 import { listenTcpHandle } from './tcp-handle.js';
 import { listenTcpNet } from './tcp-net.js';
 import { probeTcpHandle } from './tcp-probe.js';
 
-export interface TcpListenOptions extends ListenerOptions {
+export interface TcpListenOptions extends ListenerOptions, AcceptOptions {
   /** Accept on this listening (or bound) socket of this process instead of opening one; see `shared-port.ts`. */
   readonly fd?: number | undefined;
   /** Each connection begins with a PROXY protocol header, version 1 or 2; without one it is closed. */

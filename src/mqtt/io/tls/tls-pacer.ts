@@ -1,7 +1,7 @@
 /**
  * Paces the new connections of one TLS listener in one thread, so that a reconnect storm neither delays connected
  * clients nor makes the new ones time out. A handshake takes about a millisecond, so a turn starts only a few. Accepting
- * comes first, because libuv accepts one connection in a turn, and the kernel drops clients when its backlog is full.
+ * comes first, because a turn accepts only a few connections, and the kernel drops clients when its backlog is full.
  *
  * A connection joins the queue with its first bytes, so a silent one takes no place. No time-out of the broker runs in
  * the queue. A connection that finds WAITING_MAX others waiting is closed.

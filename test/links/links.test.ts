@@ -58,7 +58,8 @@ describe('links between the threads of nodes', () => {
     { tags: 'long' },
     seed => {
       const random = new SeededRandom(seed);
-      const world = new World(random, ['a', 'b', 'c'], 2);
+      // A random cut may last longer than a node keeps a link by default.
+      const world = new World(random, ['a', 'b', 'c'], 2, { stallTicks: 200 });
       world.run(12_000, () => {
         sendAll(world, 0.1);
         const thread = world.threads[random.u32() % world.threads.length]!;
@@ -147,7 +148,7 @@ describe('links between the threads of nodes', () => {
   });
 
   it('report congestion and its end, each link separately', () => {
-    const world = new World(new SeededRandom(7), ['a', 'b', 'c'], 1, 256 << 10);
+    const world = new World(new SeededRandom(7), ['a', 'b', 'c'], 1, { bytesMax: 256 << 10 });
     const [a, b, c] = world.hosts as [never, never, never] as unknown as typeof world.hosts;
     world.run(500);
     const [sender] = a!.mqtt;

@@ -138,7 +138,8 @@ export class Thread implements LinkSetHandler {
       schedule: () => {
         this.wantsFlush = true;
       },
-      bytesMax: world.bytesMax,
+      bytesMax: 64 << 20,
+      ...world.limits,
     });
   }
 
@@ -301,7 +302,7 @@ export class SimHost {
 
 export class World {
   readonly random: SeededRandom;
-  readonly bytesMax: number;
+  readonly limits: { readonly bytesMax?: number; readonly stallTicks?: number };
   readonly hosts: SimHost[] = [];
   readonly connecting: { dueMs: number; near: End; far: End; handler: Opener }[] = [];
   nowMs = 1_000;
@@ -314,9 +315,14 @@ export class World {
   /** Hosts that are cut off from each other, as `a|b`. */
   readonly cuts = new Set<string>();
 
-  constructor(random: SeededRandom, names: readonly string[], mqttThreads: number, bytesMax = 64 << 20) {
+  constructor(
+    random: SeededRandom,
+    names: readonly string[],
+    mqttThreads: number,
+    limits: World['limits'] = {},
+  ) {
     this.random = random;
-    this.bytesMax = bytesMax;
+    this.limits = limits;
     for (const name of names) this.hosts.push(new SimHost(this, name, 1_000 + this.hosts.length));
     for (const host of this.hosts) {
       host.match = new Thread(this, host, -1);

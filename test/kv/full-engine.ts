@@ -12,4 +12,8 @@ export class FullEngine extends MemoryEngine {
       if (this.full) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
     }, durable);
   }
+
+  override writeUnflushed(work: (writer: KvWriter) => void): void {
+    this.write(work, () => undefined);
+  }
 }

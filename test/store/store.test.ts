@@ -1,11 +1,9 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../src/base/bytes.js';
-import { ShoalError } from '../../src/base/errors.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { writeMessage } from '../../src/contract/message.js';
-import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
@@ -24,6 +22,7 @@ import {
   to,
 } from '../inbox/inbox-calls.js';
 import { CrashEngine } from '../kv/crash-engine.js';
+import { FullEngine } from '../kv/full-engine.js';
 import { Cluster, SERVICE as OTHER_SERVICE } from '../kv/replicated/cluster.js';
 import { message, StoreHarness } from '../kv/store-harness.js';
 import { page, set, setRequest } from '../retain/retain-calls.js';
@@ -207,18 +206,6 @@ describe('a store and crashes', () => {
   });
 });
 
-/** An engine whose transactions fail while `isFull` is set. */
-class FullEngine extends MemoryEngine {
-  isFull = false;
-
-  override write(...[work, durable]: Parameters<MemoryEngine['write']>): void {
-    super.write(writer => {
-      work(writer);
-      if (this.isFull) throw new ShoalError('SHOAL_STORAGE_FULL', 'no space');
-    }, durable);
-  }
-}
-
 describe('a store with a full disk', () => {
   const opened = () => {
     const engine = new FullEngine();
@@ -228,7 +215,7 @@ describe('a store with a full disk', () => {
     pull(store, attachment, 1, 10);
     insert(store, message('t', 'before'));
     expect(payloads(store)).toEqual(['1:before']);
-    engine.isFull = true;
+    engine.full = true;
     const calls = [
       store.ask(1, OP.INBOX_INSERT, insertRequest(message('t', 'x'))),
       store.ask(1, OP.RETAIN_SET, setRequest('t', 'x')),
@@ -242,7 +229,7 @@ describe('a store with a full disk', () => {
     const { engine, store, answers } = opened();
     store.pass(5000);
     expect([answers(), payloads(store)]).toEqual([[undefined, undefined, undefined], []]);
-    engine.isFull = false;
+    engine.full = false;
     store.pass(5000);
     expect(answers()).toEqual([STATUS.OK, STATUS.OK, STATUS.OK]);
     expect(payloads(store)).toEqual(['2:x']);
@@ -253,7 +240,7 @@ describe('a store with a full disk', () => {
     const { engine, store, answers } = opened();
     store.pass(11_000);
     expect(answers()).toEqual([STATUS.NO_QUORUM, STATUS.NO_QUORUM, STATUS.NO_QUORUM]);
-    engine.isFull = false;
+    engine.full = false;
     store.pass(5000);
     expect(insert(store, message('t', 'after')).receivers).toBe(1);
     expect(payloads(store).at(-1)).toMatch(/:after$/);
@@ -268,7 +255,7 @@ describe('a store with a full disk', () => {
     const ended = { attachment, expirySeconds: 100, nowMs: store.nowMs, will: WILL.KEEP, sentSeq: 0 };
     store.tell(1, OP.INBOX_DETACH, writer => void writeDetach(writer, ended));
     store.pass(11_000);
-    engine.isFull = false;
+    engine.full = false;
     store.pass(5000);
     store.pass(100_000);
     expect(attach(store, { clientId: 'c' }).sessionPresent).toBe(false);
@@ -281,7 +268,7 @@ describe('a store with a full disk', () => {
     store.ranges.retain.importMessage(7, 1, 'acme', old.copy());
     store.pass(60_000);
     expect(store.ranges.retain.messages).toBe(0);
-    engine.isFull = false;
+    engine.full = false;
     store.pass(5000);
     expect(store.ranges.retain.messages).toBe(1);
   });

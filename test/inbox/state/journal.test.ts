@@ -77,6 +77,10 @@ class TestEngine extends MemoryEngine {
       durable();
     });
   }
+
+  override writeUnflushed(work: (writer: KvWriter) => void): void {
+    this.write(work, () => undefined);
+  }
 }
 
 const CLIENTS = ['a', 'b', 'c', 'd', 'e'];

@@ -150,6 +150,10 @@ export class CutEngine extends MemoryEngine {
     if (this.isDurable) super.write(work, () => undefined);
     throw new Crash();
   }
+
+  override writeUnflushed(work: (writer: KvWriter) => void): void {
+    this.write(work, () => undefined);
+  }
 }
 
 /** Returns the frame without the Raft messages of `range`. */

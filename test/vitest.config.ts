@@ -2,6 +2,7 @@
 import { availableParallelism } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { defineConfig, type Plugin } from 'vitest/config';
+import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
 
 const COMMON = {
@@ -80,6 +81,15 @@ const BUILT_PRODUCT: Plugin = {
   },
 };
 
+/** Starts the files that install and build first. Each takes many minutes, and at the end it would leave the other cores idle. */
+class InstallsFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const rank = ({ moduleId }: TestSpecification) =>
+      /\/test\/long\/(release|upgrade)/.test(moduleId) ? 0 : 1;
+    return (await super.sort(files)).sort((one, other) => rank(one) - rank(other));
+  }
+}
+
 const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
 
 /** Projects of different groups never run at the same time, so a simulation never starves nodes with short timings. */
@@ -94,6 +104,7 @@ export default defineConfig({
   test: {
     root: COMMON.root,
     maxWorkers: 3,
+    sequence: { sequencer: InstallsFirst },
     globalSetup: ['test/runner/watch.ts'],
     // Vitest does not see which tests depend on a source file, because they import its build.
     forceRerunTriggers: [join(COMMON.root, '{src,workers}/**')],

@@ -7,13 +7,17 @@ export class FullEngine extends MemoryEngine {
   full = false;
 
   override write(work: (writer: KvWriter) => void, durable: () => void): void {
-    super.write(writer => {
-      work(writer);
-      if (this.full) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
-    }, durable);
+    super.write(this.unlessFull(work), durable);
   }
 
   override writeUnflushed(work: (writer: KvWriter) => void): void {
-    this.write(work, () => undefined);
+    super.writeUnflushed(this.unlessFull(work));
+  }
+
+  private unlessFull(work: (writer: KvWriter) => void) {
+    return (writer: KvWriter) => {
+      work(writer);
+      if (this.full) throw new ShoalError('SHOAL_STORAGE_FULL', 'no room');
+    };
   }
 }

@@ -1,3 +1,4 @@
+import { isMainThread } from 'node:worker_threads';
 import type { Log } from '../base/env.js';
 import type { Closable } from '../base/scope.js';
 import type { Config } from '../config/config.js';
@@ -44,10 +45,8 @@ export class NodeListeners implements Closable {
   planDescriptors(mqttThreads: number): void {
     this.mqttThreads = mqttThreads;
     this.freeDescriptors = connectionsThatFit(mqttThreads);
-    this.batchFds = Math.min(
-      BATCH_FDS_MAX,
-      Math.floor((this.freeDescriptors * BATCH_FDS_SHARE) / mqttThreads),
-    );
+    const fitting = Math.floor((this.freeDescriptors * BATCH_FDS_SHARE) / mqttThreads);
+    this.batchFds = isMainThread ? Math.min(BATCH_FDS_MAX, fitting) : 0;
   }
 
   /** Returns how many connections fit under the limit of open files beside the listeners of a configuration. */
@@ -78,6 +77,8 @@ export class NodeListeners implements Closable {
       return openSharedSocket(name, settings.socketFile, Number.parseInt(settings.socketMode, 8));
     const webSockets = webSocketsOf(settings);
     if (webSockets !== undefined) this.log.info({ listener: name, ...webSockets }, 'WebSockets are served');
+    // A node that is embedded in a worker duplicates as few descriptors as it can; see `openSharedPort`.
+    if (!isMainThread && this.mqttThreads === 1) return undefined;
     return webSockets?.library === 'uWebSockets.js'
       ? undefined
       : openSharedPort(name, settings.host, settings.port);
@@ -92,7 +93,9 @@ export class NodeListeners implements Closable {
       const batchFds = await Promise.all(duplicates);
       const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd, batchFds };
       const { port, fd } = await this.threads.ask(thread, LISTEN, listener);
-      if (!shared.isBound) entry.shared = { ...shared, port, fd, isBound: true };
+      // The descriptor of a lone thread ends with it, so its replacement binds the port again.
+      if (!shared.isBound)
+        entry.shared = { ...shared, port, fd: this.mqttThreads > 1 ? fd : -1, isBound: true };
     }
   }
 

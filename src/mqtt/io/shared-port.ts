@@ -101,7 +101,7 @@ export class SharedPort {
 
 /**
  * Binds a port for several threads. Returns undefined if this Node's internals do not allow that, and throws
- * SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. Only the main thread may call it: at a worker's exit Node would close the
+ * SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. Avoid it outside the main thread: at a worker's exit Node closes the
  * abandoned handles, whose descriptors may mean other files by then.
  */
 export async function openSharedPort(

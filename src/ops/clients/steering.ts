@@ -55,7 +55,11 @@ export async function changeSession(
     );
   if (change.kind === 'subscribe' && clientId.startsWith(DEAD_LETTERS_ID_PREFIX))
     throw new ClientsError('conflict', 'the session holds dead letters, and takes no other messages');
-  if (live !== undefined) return changeConnected(context, { tenant, clientId, change }, live.connection.node);
+  if (live !== undefined) {
+    const results = await changeConnected(context, { tenant, clientId, change }, live.connection.node);
+    if (results !== undefined) return results;
+    if (change.kind !== 'end' || stored === undefined) throw new ClientsError('conflict', JUST_CHANGED);
+  }
   if (stored === undefined) throw await noSuchClient(context, described, name);
   if (stored.isAttached && context.silent.length > 0)
     throw new ClientsError('unavailable', `the client is connected, but ${silenceOf(context.silent)}`);
@@ -74,14 +78,15 @@ export async function changeSession(
 
 const JUST_CHANGED = 'the client is just connecting or disconnecting; try again';
 
+/** Returns undefined if the client has disconnected. */
 async function changeConnected(
   context: RequestContext,
   request: SessionChange,
   node: string,
-): Promise<FilterResult[]> {
+): Promise<FilterResult[] | undefined> {
   const outcome = (await context.askAll('changeConnected', request, node)).find(answer => answer !== null);
   if (outcome !== undefined) return unwrap(outcome);
-  if (!context.silent.includes(node)) throw new ClientsError('conflict', JUST_CHANGED);
+  if (!context.silent.includes(node)) return undefined;
   throw new ClientsError(
     'unavailable',
     `node ${node} did not answer, so the change may or may not have been made`,

@@ -114,7 +114,7 @@ static void greet(struct client *client) {
   const struct options *options = client->loop->options;
   uint8_t packet[MQTT_CONNECT_BYTES_MAX];
   char id[64];
-  snprintf(id, sizeof id, CLIENT_ID_FORMAT, options->run_id, client->index);
+  snprintf(id, sizeof id, CLIENT_ID_FORMAT, CLIENT_ID_VALUES(options->run_id, client->index));
   struct mqtt_connect connect = {
       .version = client->version,
       .client_id = id,

@@ -10,7 +10,9 @@
 #include "websocket.h"
 
 /* A client id holds the number of the run and the index of the client. */
-#define CLIENT_ID_FORMAT "load-%08x-%u"
+/* The first digit goes round, so that ranges of ids hold equal numbers of clients. */
+#define CLIENT_ID_FORMAT "load%u-%08x-%u"
+#define CLIENT_ID_VALUES(run_id, index) (index) % 8, (run_id), (index)
 
 enum client_state {
   CLIENT_UNUSED,

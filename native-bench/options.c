@@ -45,6 +45,7 @@ static const char help[] =
     "  --version 4|5 (4)         3.1.1 or 5          --user NAME --password TEXT\n"
     "  --keep-alive SECONDS (0)  announced in CONNECT; no PINGREQ is sent, so keep it above the run's length\n"
     "  --pid PID[,PID...]        the broker's process, or those of its nodes: report their CPU time and memory\n"
+    "  --by-thread               with --pid: also the CPU time and the wake-ups of each thread\n"
     "  --subscriber-port N[,N...]  subscribers go to these ports in turn: other nodes of the same broker\n"
     "  --sources N (auto)        spread clients over 127.0.0.1 .. 127.0.0.N, 20000 on each\n"
     "  --segment BYTES           largest TCP segment; with loopback's own size the kernel buffers megabytes for a client\n"
@@ -85,7 +86,7 @@ enum {
   OPTION_SOURCES, OPTION_BURST, OPTION_QOS, OPTION_SUB_QOS, OPTION_PAYLOAD, OPTION_WINDOW, OPTION_WINDOW_BY,
   OPTION_RATE, OPTION_FILTERS, OPTION_FILTERS_PER_PACKET, OPTION_WILD, OPTION_RETAINED, OPTION_PRIME, OPTION_ORDERED,
   OPTION_PERSISTENT_SUBSCRIBERS, OPTION_PERSISTENT_PUBLISHERS, OPTION_TOPICS, OPTION_ONCE, OPTION_KEEP, OPTION_CHURN,
-  OPTION_SLOW, OPTION_SEGMENT,
+  OPTION_SLOW, OPTION_SEGMENT, OPTION_BY_THREAD,
   OPTION_WARMUP, OPTION_SECONDS, OPTION_DRAIN, OPTION_SETTLE, OPTION_STALL, OPTION_HUMAN, OPTION_HELP,
 };
 
@@ -101,6 +102,7 @@ static const struct option long_options[] = {
     {"user", 1, 0, OPTION_USER},
     {"password", 1, 0, OPTION_PASSWORD},
     {"pid", 1, 0, OPTION_PID},
+    {"by-thread", 0, 0, OPTION_BY_THREAD},
     {"subscriber-port", 1, 0, OPTION_SUBSCRIBER_PORT},
     {"sources", 1, 0, OPTION_SOURCES},
     {"connect-burst", 1, 0, OPTION_BURST},
@@ -180,6 +182,7 @@ static void apply(struct options *o, int option, const char *name) {
     case OPTION_USER: o->user = optarg; break;
     case OPTION_PASSWORD: o->password = optarg; break;
     case OPTION_PID: o->pids = several(name, optarg, 1 << 30); break;
+    case OPTION_BY_THREAD: o->by_thread = true; break;
     case OPTION_SUBSCRIBER_PORT: o->subscriber_ports = several(name, optarg, 65535); break;
     case OPTION_SOURCES: o->sources = whole(name, optarg, 1, 250); break;
     case OPTION_BURST: o->connect_burst = whole(name, optarg, 1, 10000); break;

@@ -37,7 +37,7 @@ struct options {
   struct in_addr address;
   int version, qos, subscriber_qos;
   struct numbers ports, pids, subscriber_ports; /* of the broker, or of its nodes */
-  bool tls, websocket, ws_batch, human, ordered, once, keep, persistent_subscribers, persistent_publishers;
+  bool tls, websocket, ws_batch, human, by_thread, ordered, once, keep, persistent_subscribers, persistent_publishers;
   uint32_t publishers, subscribers, connections, window, payload, sources, connect_burst, keep_alive_s;
   uint32_t filters, filters_per_packet, wild_percent, retained, prime, topics, slow_percent, segment;
   enum window_by window_by;

@@ -1,6 +1,8 @@
 #include "process.h"
 
+#include <dirent.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
 #include <time.h>
@@ -61,6 +63,38 @@ bool process_read(const struct numbers *pids, bool with_memory, struct process_u
     sum->threads += usage.threads;
   }
   return pids->count > 0;
+}
+
+static bool read_thread(int pid, int id, struct thread_usage *usage) {
+  char path[64];
+  unsigned long long cpu_ns;
+  snprintf(path, sizeof path, "/proc/%d/task/%d/schedstat", pid, id);
+  FILE *file = fopen(path, "r");
+  if (!file) return false;
+  bool known = fscanf(file, "%llu", &cpu_ns) == 1;
+  fclose(file);
+  if (!known) return false;
+  *usage = (struct thread_usage){.id = id, .cpu_s = (double)cpu_ns / 1e9};
+  const char *name = "voluntary_ctxt_switches";
+  uint64_t *value = &usage->wake_ups;
+  snprintf(path, sizeof path, "/proc/%d/task/%d/status", pid, id);
+  read_fields(path, &name, &value, 1);
+  return true;
+}
+
+void process_read_threads(const struct numbers *pids, struct threads_usage *threads) {
+  threads->count = 0;
+  for (int i = 0; i < pids->count; i++) {
+    char path[64];
+    snprintf(path, sizeof path, "/proc/%d/task", pids->items[i]);
+    DIR *tasks = opendir(path);
+    if (!tasks) continue;
+    for (struct dirent *task; threads->count < THREADS_MAX && (task = readdir(tasks));) {
+      int id = atoi(task->d_name);
+      if (id > 0 && read_thread(pids->items[i], id, &threads->items[threads->count])) threads->count++;
+    }
+    closedir(tasks);
+  }
 }
 
 uint64_t process_anonymous_kb(int pid) {

@@ -86,13 +86,33 @@ void usage_begin(struct usage_span *span, const struct options *options) {
   /* Reading the memory map takes milliseconds, which messages that are due would count as latency. */
   span->known = process_read(&options->pids, options->scenario == SCENARIO_IDLE, &span->broker_from);
   if (options->pids.count && !span->known) die("--pid: no such process, or not readable");
+  span->threads_from.count = span->threads_to.count = 0;
+  if (options->by_thread) process_read_threads(&options->pids, &span->threads_from);
   span->own_from_s = process_own_cpu_s();
 }
 
 void usage_end(struct usage_span *span, const struct options *options, double seconds) {
   span->own_to_s = process_own_cpu_s();
   span->seconds = seconds;
+  if (options->by_thread) process_read_threads(&options->pids, &span->threads_to);
   if (span->known && !process_read(&options->pids, true, &span->broker_to)) die("the broker has ended");
+}
+
+/* Each thread gets a section that is named by its id. A thread that began in between counts from zero. */
+static void report_threads(const struct usage_span *span) {
+  report_open("byThread");
+  for (int i = 0; i < span->threads_to.count; i++) {
+    struct thread_usage to = span->threads_to.items[i], from = {0};
+    for (int k = 0; k < span->threads_from.count; k++)
+      if (span->threads_from.items[k].id == to.id) from = span->threads_from.items[k];
+    char id[16];
+    snprintf(id, sizeof id, "%d", to.id);
+    report_open(id);
+    report_number("cpuUs", (to.cpu_s - from.cpu_s) * 1e6);
+    report_count("wakeUps", to.wake_ups - from.wake_ups);
+    report_close();
+  }
+  report_close();
 }
 
 void report_usage(const struct usage_span *span, uint64_t messages) {
@@ -109,6 +129,7 @@ void report_usage(const struct usage_span *span, uint64_t messages) {
     report_count("rssKb", span->broker_to.rss_kb);
     report_count("anonymousKb", span->broker_to.anonymous_kb);
     report_count("pssKb", span->broker_to.pss_kb);
+    if (span->threads_to.count) report_threads(span);
     report_close();
   }
   report_open("generator");

@@ -24,6 +24,7 @@ void report_latency(const char *section, const struct histogram *histogram);
 /* The broker's and our own use of the machine between two readings; the broker's only where --pid was given. */
 struct usage_span {
   struct process_usage broker_from, broker_to;
+  struct threads_usage threads_from, threads_to; /* empty without --by-thread */
   double own_from_s, own_to_s, seconds;
   bool known;
 };

@@ -38,7 +38,7 @@ static void put_hex(uint8_t *out, int digits, uint64_t value) {
 
 void topics_first(const struct options *o, uint32_t publisher, char *out) {
   struct place place = place_of(o, publisher, 0);
-  snprintf(out, TOPIC_TEXT_MAX, "t/" CLIENT_ID_FORMAT "/%05x/%05x/00000000", o->run_id, o->subscribers + publisher,
+  snprintf(out, TOPIC_TEXT_MAX, "t/" CLIENT_ID_FORMAT "/%05x/%05x/00000000", CLIENT_ID_VALUES(o->run_id, o->subscribers + publisher),
            place.owner, place.item);
 }
 
@@ -67,7 +67,7 @@ void topics_filter(const struct options *o, uint32_t client, uint32_t number, ch
   if (o->scenario == SCENARIO_TOPICS) {
     const char *leaf = o->once || number % 100 < o->wild_percent ? "+" : "00000000";
     uint32_t from = o->subscribers + client / (o->subscribers / o->publishers);
-    snprintf(out, TOPIC_TEXT_MAX, "t/" CLIENT_ID_FORMAT "/%05x/%05x/%s", o->run_id, from, client, number, leaf);
+    snprintf(out, TOPIC_TEXT_MAX, "t/" CLIENT_ID_FORMAT "/%05x/%05x/%s", CLIENT_ID_VALUES(o->run_id, from), client, number, leaf);
   } else if (client < o->subscribers) {
     snprintf(out, TOPIC_TEXT_MAX, "t/+/+/%05x/#", number);
   } else {

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { freePort } from './kv-cluster.js';
+import { CHOSEN_SHAPE, spreadLoadSessions } from './shape.js';
 import { listenerSettings, ROOT, type Running, type Variant } from './targets.js';
 
 const START_MS = 60_000;
@@ -135,6 +136,7 @@ export async function startCluster(count: number, { root, transport = 'tcp' }: V
   try {
     await Promise.all(nodes.map(node => node.start()));
     if (count > 1) await Promise.all(nodes.map(node => node.whenMet(count)));
+    if (CHOSEN_SHAPE !== undefined) await spreadLoadSessions(path.join(directory, '0'), CHOSEN_SHAPE);
   } catch (error) {
     await stop();
     throw error;

@@ -23,10 +23,13 @@ function listenBlock({ protocol, port, certificate, noDelay = false }: FlashMqLi
   ];
 }
 
-/** Writes the configuration into `directory`, and returns the arguments that start FlashMQ with it. */
+/**
+ * Writes the configuration into `directory`, and returns the arguments that start FlashMQ with it. Without `threads` it
+ * keeps its default.
+ */
 export function configureFlashMq(
   directory: string,
-  hasOneThread: boolean,
+  threads: number | undefined,
   listener: FlashMqListener,
 ): string[] {
   const file = path.join(directory, 'flashmq.conf');
@@ -38,7 +41,7 @@ export function configureFlashMq(
     `client_max_write_buffer_size ${2 ** 30}`,
     // ShoalMQ logs nothing for a connection either.
     'log_level warning',
-    ...(hasOneThread ? ['thread_count 1'] : []),
+    ...(threads === undefined ? [] : [`thread_count ${threads}`]),
     ...listenBlock(listener),
   ];
   writeFileSync(file, `${lines.join('\n')}\n`);

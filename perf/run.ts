@@ -14,6 +14,8 @@
  *   statistics.ts   medians
  *   report.ts       the judgement and the tables
  *   machine.ts      what the figures were measured on
+ *   shape.ts        `SHOALMQ_CORES`, which gives the nodes of every benchmark the threads of a larger host
+ *   cores/          `npm run perf -- cores`: CPU time and wake-ups of each thread, with the threads of larger hosts
  *   micro.ts        a program of its own: the benchmark.js suites in micro/
  *   fleet/          `npm run perf -- fleet`: many clients that send single messages, over TCP, TLS and secure WebSocket
  *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
@@ -49,6 +51,7 @@ import { Command, Option } from 'commander';
 import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
 import { compareBuilds } from './compare.js';
+import { measureCores } from './cores/cores.js';
 import { measureDeployments } from './deployments.js';
 import { measureFirmware } from './firmware.js';
 import { measureFleet } from './fleet/fleet.js';
@@ -63,6 +66,7 @@ import { judgeAll, markdownReport, type Setting, textReport } from './report.js'
 import { measureRpc } from './rpc.js';
 import { measureScale } from './scale.js';
 import { ROWS, type Row, serverOf, TARGETS, type TargetName } from './scenarios.js';
+import { CHOSEN_SHAPE, environmentOfShape } from './shape.js';
 import { measureSinks } from './sinks.js';
 import { measureStored } from './stored.js';
 import { buildNative, ROOT, targetVersion, type Variant } from './targets.js';
@@ -108,6 +112,10 @@ function parse(): Options {
     .option('--warmup <s>', 'seconds before them', positive, 2)
     .option('--secured', 'ShoalMQ checks a JWT, cached HTTP rights and all quotas', false)
     .addHelpText('after', `\nRows:\n${ROWS.map(row => `  ${row.name.padEnd(31)}${row.title}`).join('\n')}`)
+    .addHelpText(
+      'after',
+      '\nSHOALMQ_CORES=4, 8 or 16 gives the nodes of every command the threads of such a host.',
+    )
     .addHelpText('after', `\nOther commands, each with its own --help:\n  ${Object.keys(topics).join(', ')}`)
     .parse()
     .opts<Options>();
@@ -199,9 +207,11 @@ async function main(): Promise<void> {
 
 process.on('SIGINT', () => process.exit(130));
 process.on('SIGTERM', () => process.exit(143));
+if (CHOSEN_SHAPE !== undefined) Object.assign(process.env, environmentOfShape(CHOSEN_SHAPE));
 const [topic, ...rest] = process.argv.slice(2);
 const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>>> = {
   compare: compareBuilds,
+  cores: measureCores,
   fleet: measureFleet,
   firmware: measureFirmware,
   offline: measureOffline,

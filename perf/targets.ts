@@ -7,6 +7,7 @@ import { makeCertificate } from './certificate.js';
 import { configureFlashMq, type FlashMqListener } from './flashmq.js';
 import { serverOf, type TargetName, type Transport } from './scenarios.js';
 import { openSecurity } from './secured.js';
+import { CHOSEN_SHAPE, keysOfShape, type Shape, spreadLoadSessions } from './shape.js';
 
 /** The project's directory, seen from dist/perf. */
 export const ROOT = path.resolve(import.meta.dirname, '..', '..');
@@ -26,6 +27,8 @@ export interface Running {
   readonly ports: readonly number[];
   /** The arguments with which the load generator logs in. */
   readonly loadArguments: readonly string[];
+  /** Returns the metrics of a single node of ShoalMQ. */
+  metrics?(): Promise<string>;
   stop(): Promise<void>;
 }
 
@@ -55,6 +58,10 @@ export interface Variant {
   readonly rules?: readonly string[] | undefined;
   /** The path of FlashMQ's binary. */
   readonly flashmq?: string | undefined;
+  /** The host whose threads the server gets; by default that of `SHOALMQ_CORES`, or this one. */
+  readonly shape?: Shape | undefined;
+  /** False if the load has no persistent sessions, which then need not be spread over the stores. */
+  readonly spreadsSessions?: boolean;
 }
 
 type Launcher = (directory: string, ports: Ports, variant: Variant) => Launch;
@@ -65,8 +72,11 @@ export function listenerSettings(transport: Transport, port: number, directory: 
   return Object.entries(keys).map(([key, value]) => `listeners.${transport}.${key}=${value}`);
 }
 
-function launchShoalMq(directory: string, ports: Ports, { root = ROOT, rules, transport }: Variant): Launch {
+function launchShoalMq(directory: string, ports: Ports, variant: Variant): Launch {
+  const { root = ROOT, rules, transport, shape } = variant;
   const settings = [
+    ...Object.entries(shape === undefined ? {} : keysOfShape(shape)).map(entry => entry.join('=')),
+    'admin.port=0',
     `listeners.tcp.port=${ports.tcp}`,
     `listeners.ws.port=${ports.ws}`,
     `metrics.port=${ports.metrics}`,
@@ -110,7 +120,7 @@ function launchMosquitto(directory: string, ports: Ports, { transport }: Variant
 }
 
 function flashMqLauncher(hasOneThread: boolean): Launcher {
-  return (directory, ports, { flashmq, transport = 'tcp' }) => {
+  return (directory, ports, { flashmq, transport = 'tcp', shape = CHOSEN_SHAPE }) => {
     const listener: FlashMqListener = {
       protocol: transport === 'ws' ? 'websockets' : 'mqtt',
       port: ports[transport],
@@ -118,7 +128,7 @@ function flashMqLauncher(hasOneThread: boolean): Launcher {
     };
     return {
       command: flashmq!,
-      args: configureFlashMq(directory, hasOneThread, listener),
+      args: configureFlashMq(directory, hasOneThread ? 1 : shape?.mqtt, listener),
       awaits: [listener.port],
     };
   };
@@ -254,7 +264,13 @@ export async function startTarget(name: TargetName, variant: Variant = {}): Prom
       throw error;
     },
   );
+  const { shape = CHOSEN_SHAPE, spreadsSessions = true } = variant;
+  const isOwn = serverOf(name) === 'shoalmq';
+  if (isOwn && shape !== undefined && spreadsSessions)
+    await spreadLoadSessions(path.join(directory, 'data'), shape);
+  const metrics = async () => (await fetch(`http://127.0.0.1:${ports.metrics}/metrics`)).text();
   return {
+    ...(isOwn ? { metrics } : {}),
     pids: [server.pid],
     tcpPorts: [ports.tcp],
     ports: [port],

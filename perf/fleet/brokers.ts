@@ -6,6 +6,7 @@ import type { Certificate } from '../certificate.js';
 import { ClusterNode } from '../cluster-node.js';
 import { configureFlashMq, type FlashMqListener } from '../flashmq.js';
 import { freePort } from '../kv-cluster.js';
+import { CHOSEN_SHAPE } from '../shape.js';
 import { FLOOR, type Launch, ROOT, startServer, targetVersion } from '../targets.js';
 import { TRANSPORTS, type Transport } from './scenes.js';
 
@@ -139,7 +140,10 @@ export function flashMq(binary: string, certificate: Certificate): Broker[] {
         certificate: transport === 'tcp' ? undefined : certificate,
         noDelay: true,
       };
-      return { command: binary, args: configureFlashMq(directory, hasOneThread, listener) };
+      return {
+        command: binary,
+        args: configureFlashMq(directory, hasOneThread ? 1 : CHOSEN_SHAPE?.mqtt, listener),
+      };
     }),
   }));
 }

@@ -10,6 +10,7 @@ import { bridgeFaults } from './bridges.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
+import { LIMITS } from './limits.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
 import { memoryBytesOf } from './memory.js';
 import { queueFaults } from './queues.js';
@@ -244,10 +245,12 @@ export function nest(effective: ReadonlyMap<string, { value: unknown }>): Record
   return root;
 }
 
+const BUDGET_BYTES = LIMITS.connectedQueuesBytesMax.initial;
+
 /** Returns the default budget, lowered to a quarter of the node's memory. A packet of the largest size always fits. */
-function defaultQueueBudget({ node, limits: { connectedQueuesBytesMax, queueBytesMax } }: Config): number {
+function defaultQueueBudget({ node, limits: { queueBytesMax } }: Config): number {
   const affordable = Math.floor(memoryBytesOf(node.memoryBytesMax) / 4);
-  return Math.max(Math.min(connectedQueuesBytesMax, affordable), 2 * queueBytesMax);
+  return Math.max(Math.min(BUDGET_BYTES, affordable), 2 * queueBytesMax);
 }
 
 /** Adapts the defaults for queues, so that none of them lifts a limit that the operator has set. */
@@ -257,11 +260,12 @@ function deriveQueueLimits(config: Config, isSet: (key: keyof Config['limits']) 
   const mayGrow = !hasQueueLimits && storage.kind === 'disk';
   if (!isSet('queueBytesMax'))
     limits.queueBytesMax = Math.max(limits.queueBytesMax, queueBytesFor(limits.packetBytesMax));
-  if (!isSet('connectedQueuesBytesMax'))
-    limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultQueueBudget(config);
+  const defaultBudget = defaultQueueBudget(config);
+  if (!isSet('connectedQueuesBytesMax')) limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultBudget;
   if (!isSet('backlogAwaySecondsMax') && !mayGrow) limits.backlogAwaySecondsMax = 0;
   if (!isSet('backlogWhileConnected'))
-    limits.backlogWhileConnected = mayGrow && !isSet('connectedQueuesBytesMax');
+    limits.backlogWhileConnected =
+      mayGrow && limits.connectedQueuesBytesMax >= Math.min(defaultBudget, BUDGET_BYTES);
 }
 
 /** Checks the rules that involve several keys. */

@@ -117,7 +117,7 @@ export const LIMITS = {
   ),
   backlogWhileConnected: flag(
     true,
-    'let the queue of a connected persistent session grow within that share; by default false if any limit of queues is set',
+    'let the queue of a connected persistent session grow within that share; by default false if one of those three is set, or connectedQueuesBytesMax is below its default',
   ),
   connectionBufferBytesMax: perTenant(
     whole(MIB, 16 * KIB, GIB, 'bytes waiting for a slow socket before QoS 0 is dropped'),

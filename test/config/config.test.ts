@@ -231,6 +231,11 @@ it.each([
   ['{}', 3600, true],
   ['limits: {queueMessagesMax: 1000}', 0, false],
   ['limits: {connectedQueuesBytesMax: 5000}', 3600, false],
+  ['limits: {connectedQueuesBytesMax: 268435456}', 3600, true],
+  ['limits: {connectedQueuesBytesMax: 1073741824}', 3600, true],
+  ['limits: {connectedQueuesBytesMax: 1073741824, backlogWhileConnected: false}', 3600, false],
+  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217728}}', 3600, true],
+  ['{node: {memoryBytesMax: 536870912}, limits: {connectedQueuesBytesMax: 134217727}}', 3600, false],
   ['limits: {queueMessagesMax: 5, backlogAwaySecondsMax: 60}', 60, false],
   ['storage: {kind: memory}', 0, false],
 ])('backlogs lift no limit that is set: %s', (text, backlogAwaySecondsMax, backlogWhileConnected) => {

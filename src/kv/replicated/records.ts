@@ -51,8 +51,9 @@ export const RECORDS_VERSION = 2;
  *   9  a queue entry may refer to a message that is stored once (inbox/state/bodies.ts),
  *      a queue may grow within a share of the disk, or make its publishers wait (inbox/state/backlog-room.ts), and
  *      a replica pushes a message once for all connections of another gateway (inbox/service/pull-server.ts)
+ *  10  a session records where its queue began to grow, and growth heeds the tenant's quota (inbox/state/queue.ts)
  */
-export const RANGE_VERSION = 9;
+export const RANGE_VERSION = 10;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;
@@ -62,5 +63,6 @@ export const FOREIGN_HASHES_VERSION = 9;
 /** Sessions, and the topics of retained wills, name their newest connections (contract/fence.ts). */
 export const FENCE_VERSION = 9;
 export const ROOM_VERSION = 9;
+export const POLICY_VERSION = 10;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

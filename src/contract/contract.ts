@@ -102,7 +102,7 @@ export const OP = {
    * Main asks an mqtt thread to publish a message in the broker's name. The body is tenant, Message. There is no reply.
    */
   SHARD_ANNOUNCE: 62,
-  /** A variant of SHARD_PUBLISH for QoS 0 packets that can be sent on in the bytes in which they arrived. */
+  /** A variant of SHARD_PUBLISH for one or more packets that can be sent on in the bytes in which they arrived. */
   SHARD_PACKETS: 64,
   /** Asks an mqtt thread of any node to reply once earlier messages have arrived (FLUSH in contract/shard.ts). */
   SHARD_FLUSH: 65,

@@ -8,8 +8,12 @@ import { writeDeduplicationId } from './will.js';
  * | op | body |
  * | --- | --- |
  * | SHARD_PUBLISH, SHARD_ANNOUNCE | tenant, Message, [u53 deduplication id] |
+ * | SHARD_PACKETS | see {@link writePackets} |
  * | SHARD_SHARED | tenant, text key of the shared group, u8 TAKE (contract/remote.ts), u32 source, Message |
  * | SHARD_FLUSH | u8 FLUSH; it may also come from an mqtt thread of another node |
+ *
+ * The reply to SHARD_PUBLISH and SHARD_PACKETS is optional. It is OK, or FULL followed by the u16 index in the frame of
+ * each message that a full queue has dropped.
  *
  * The readers in this file stop before the Message.
  */
@@ -71,27 +75,32 @@ export class OfferReader {
   }
 }
 
-/**
- * A burst of plain QoS 0 PUBLISH packets for one topic, at [passStart, passEnd) of `buffer` (mqtt/publish/burst.ts).
- */
+/** One or more plain PUBLISH packets for one topic, at [passStart, passEnd) of `buffer` (mqtt/publish/burst.ts). */
 export interface Packets {
+  qos: number;
+  publishedAtMs: number;
   buffer: Buffer;
   passStart: number;
   passEnd: number;
   passIsV5: boolean;
-  /** The offset of the first packet's payload. The topic ends there, or one byte earlier in MQTT 5. */
+  /** The offset of the first packet's payload. */
   payloadStart: number;
   topicBytes: Buffer;
   count: number;
   innerHeadBytes: number;
 }
 
+/** The offsets within SHARD_PACKETS have 16 bits. */
+export const PACKETS_BYTES_MAX = 0xffff;
+
 /**
- * Writes SHARD_PACKETS: tenant, u8 isV5, u16 count, u16 innerHeadBytes, u16 payload offset, u16 topic length, packets.
+ * Writes SHARD_PACKETS: tenant, u8 QoS, u8 isV5, u53 publishedAtMs, u16 count, u16 innerHeadBytes, u16 payload offset,
+ * u16 topic length, packets.
  */
 export function writePackets(writer: ByteWriter, tenant: string, packets: Packets): void {
   const { buffer, passStart, passEnd, passIsV5, payloadStart, topicBytes, count, innerHeadBytes } = packets;
-  writer.text(tenant).u8(passIsV5 ? 1 : 0);
+  writer.text(tenant).u8(packets.qos);
+  writer.u8(passIsV5 ? 1 : 0).u53(packets.publishedAtMs);
   writer.u16(count).u16(innerHeadBytes);
   writer.u16(payloadStart - passStart).u16(topicBytes.length);
   writer.raw(buffer, passStart, passEnd);
@@ -99,7 +108,9 @@ export function writePackets(writer: ByteWriter, tenant: string, packets: Packet
 
 /** Reads SHARD_PACKETS after the tenant and returns the topic's length. Offsets refer to the reader's bytes. */
 export function readPackets(reader: ByteReader, into: Omit<Packets, 'buffer' | 'topicBytes'>): number {
+  into.qos = reader.u8();
   into.passIsV5 = reader.u8() === 1;
+  into.publishedAtMs = reader.u53();
   into.count = reader.u16();
   into.innerHeadBytes = reader.u16();
   const payloadAt = reader.u16();

@@ -22,6 +22,7 @@ import {
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { ConnectionStats } from './connection-stats.js';
+import { Encoding } from './encoding.js';
 import type { Outbox, Writer } from './outbox.js';
 import { SHARED_BYTES_MIN } from './output-memory.js';
 import { Slab } from './slab.js';
@@ -93,24 +94,25 @@ export class Sender {
     const { outbox } = this;
     outbox.makeRoom();
     const key = (isV5 ? 1 : 0) | (qos << 1) | (retain << 3) | (dup << 4);
+    const encoding = (publication.encoding ??= new Encoding());
     if (
-      publication.memoKey !== key ||
-      (publication.memoPage !== outbox.memory.page && publication.memoPage !== 0) ||
-      publication.memoAlias !== alias ||
-      publication.memoExpiry !== expiry ||
-      !sameIds(publication.memoSubscriptions, subscriptions)
+      encoding.key !== key ||
+      (encoding.page !== outbox.memory.page && encoding.page !== 0) ||
+      encoding.alias !== alias ||
+      encoding.expirySeconds !== expiry ||
+      !sameIds(encoding.subscriptionIds, subscriptions)
     ) {
       const isPlain = publication.passIsV5 === isV5 && subscriptions === null && alias === 0;
       if (passes && qos > 0 && isPlain) rewrite(publication, qos, packetId, dup, retain);
       else this.encode(publication, isV5, qos, packetId, dup, retain, subscriptions, alias, expiry);
-      publication.memoKey = key;
-      publication.memoId = packetId;
-      publication.memoAlias = alias;
-      publication.memoExpiry = expiry;
-      publication.memoSubscriptions = subscriptions;
+      encoding.key = key;
+      encoding.packetId = packetId;
+      encoding.alias = alias;
+      encoding.expirySeconds = expiry;
+      encoding.subscriptionIds = subscriptions;
     }
-    const { memoStart, memoEnd, memoBytes } = publication;
-    if (memoBytes > receiver.packetBytesMax) {
+    const { start, end, packetBytes } = encoding;
+    if (packetBytes > receiver.packetBytesMax) {
       this.counters.values[DROPS + DROP.TOO_LARGE]! += 1;
       this.monitor?.droppedFor(receiver, publication, 'too_large');
       receiver.sentDropped++;
@@ -118,16 +120,11 @@ export class Sender {
     }
     // A new alias is valid from this packet on.
     if (alias < 0) receiver.aliases!.set(publicationTopic(publication), -alias);
-    outbox.append(
-      receiver,
-      publication.memoPage === 0 ? publication.buffer : outbox.memory.encoded,
-      memoStart,
-      memoEnd,
-    );
-    if (qos > 0 && packetId !== publication.memoId)
-      outbox.patchId(receiver, memoEnd - publication.memoIdAt, packetId);
-    if (memoEnd - memoStart < memoBytes) this.appendBody(publication, receiver, isV5);
-    this.count(receiver, qos, memoBytes, publication);
+    outbox.append(receiver, encoding.page === 0 ? publication.buffer : outbox.memory.encoded, start, end);
+    if (qos > 0 && packetId !== encoding.packetId)
+      outbox.patchId(receiver, end - encoding.packetIdAt, packetId);
+    if (end - start < packetBytes) this.appendBody(publication, receiver, isV5);
+    this.count(receiver, qos, packetBytes, publication);
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, retain);
     return true;
@@ -227,13 +224,12 @@ export class Sender {
     const isInline = bodyBytes < SHARED_BYTES_MIN;
     const at = this.outbox.reserve(isInline ? length : length - bodyBytes);
     const { encoded, page } = this.outbox.memory;
-    publication.memoPage = page;
-    publication.memoStart = at;
-    publication.memoEnd = isInline
-      ? writePublish(outgoing, encoded, at)
-      : writePublishHead(outgoing, encoded, at);
-    publication.memoIdAt = packetIdOffset(outgoing, encoded, at);
-    publication.memoBytes = length;
+    const encoding = publication.encoding!;
+    encoding.page = page;
+    encoding.start = at;
+    encoding.end = isInline ? writePublish(outgoing, encoded, at) : writePublishHead(outgoing, encoded, at);
+    encoding.packetIdAt = packetIdOffset(outgoing, encoded, at);
+    encoding.packetBytes = length;
     if (!isInline) outgoing.topic = outgoing.properties = outgoing.payload = NO_BYTES;
   }
 }
@@ -244,14 +240,15 @@ export class Sender {
  */
 function rewrite(publication: Publication, qos: number, packetId: number, dup: number, retain: number): void {
   const { buffer, passStart, passEnd, passIdAt } = publication;
+  const encoding = publication.encoding!;
   buffer[passStart] = (PUBLISH << 4) | (dup << 3) | (qos << 1) | retain;
   buffer[passIdAt] = packetId >> 8;
   buffer[passIdAt + 1] = packetId;
-  publication.memoPage = 0;
-  publication.memoIdAt = passIdAt;
-  publication.memoBytes = passEnd - passStart;
-  publication.memoStart = passStart;
-  publication.memoEnd = passEnd;
+  encoding.page = 0;
+  encoding.packetIdAt = passIdAt;
+  encoding.packetBytes = passEnd - passStart;
+  encoding.start = passStart;
+  encoding.end = passEnd;
   publication.passEnd = 0;
 }
 

@@ -386,8 +386,7 @@ class HostCall implements FrameCall {
       );
       for (const publication of publications)
         for (const [at, one] of statuses.splice(0, publication.count).entries()) {
-          if (one === STATUS.FULL && publication.count > 1)
-            (publication.queueFullIndexes ??= new Set()).add(at);
+          if (one === STATUS.FULL) publication.refuseForFullQueue(at);
           else if (one !== STATUS.OK) publication.refuse(failureOf(one));
         }
     }

@@ -1,13 +1,12 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { readPackets, readPublishTenant } from '../../contract/shard.js';
+import { PACKETS_BYTES_MAX, readPackets, readPublishTenant } from '../../contract/shard.js';
 import { readDeduplicationId } from '../../contract/will.js';
 import type { ReceiveMemory } from '../connection/receive-memory.js';
+import { isPlain } from '../publish/burst.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
-import { statusOf } from '../publish/store-calls.js';
-import { reportQueueFull } from '../routing/deliver.js';
 import type { Router } from '../routing/router.js';
 import type { Call } from './caller.js';
 
@@ -19,7 +18,18 @@ export function awaitsOtherShards({ qos, isRemote, passIsV5 }: Publication, publ
   return qos > 0 && (isRemote ? passIsV5 : publisher.supportsReasonCodes);
 }
 
-/** Awaits the replies to a SHARD_PUBLISH. One object serves all shards, and is called once for each. */
+/** Returns whether a message or a burst goes to other shards in the bytes in which it arrived. */
+export function crossesAsPackets(publication: Publication): boolean {
+  const { origin, deduplicationId, passStart, passEnd } = publication;
+  return (
+    isPlain(publication) &&
+    origin === null &&
+    deduplicationId === 0 &&
+    passEnd - passStart <= PACKETS_BYTES_MAX
+  );
+}
+
+/** Awaits the replies to a message or a burst. One object serves all shards, and is called once for each. */
 export class ForwardCall implements Call {
   private readonly publication: Publication;
   private readonly publisher: Source;
@@ -29,8 +39,8 @@ export class ForwardCall implements Call {
     this.publisher = publisher;
   }
 
-  onReply(status: Status): void {
-    if (status === STATUS.FULL) reportQueueFull(this.publication, this.publisher);
+  onReply(_status: Status, body: ByteReader): void {
+    while (body.remaining > 0) this.publication.refuseForFullQueue(body.u16());
     this.publisher.settle(this.publication);
   }
 
@@ -45,7 +55,7 @@ export class Forwarded {
   private readonly router: Router;
   private readonly memory: ReceiveMemory;
   private readonly message = new Message();
-  /** This object can be reused for every SHARD_PACKETS, because QoS 0 messages are never kept. */
+  /** This object can be reused for every SHARD_PACKETS, because a session that keeps a message copies it. */
   private readonly packets = new Publication();
 
   constructor(router: Router, memory: ReceiveMemory) {
@@ -62,25 +72,33 @@ export class Forwarded {
     const { topicBytes } = publication;
     publication.topic = router.topicOf(tenant, topicBytes, 0, topicBytes.length);
     router.deliverLocals(publication, publication.topic, null);
-    if (callId === 0) return;
-    router.caller.beginReply(callId, statusOf(publication));
-    router.caller.send(peer);
+    if (callId !== 0) this.reply(peer, callId, publication);
   }
 
   /** Handles SHARD_PACKETS. The packets are copied out of the ring and passed on unchanged. */
-  onPackets(reader: ByteReader): void {
+  onPackets(peer: number, callId: number, reader: ByteReader): void {
     const { router, memory, packets } = this;
     const tenant = router.tenant(readPublishTenant(reader));
     const { remaining } = reader;
     const at = memory.takePart(reader.bytes, reader.position, reader.end);
     packets.reset();
     const topicLength = readPackets(reader.over(memory.bytes, at, at + remaining), packets);
-    const topicEnd = packets.payloadStart - (packets.passIsV5 ? 1 : 0);
+    const topicEnd = packets.payloadStart - (packets.passIsV5 ? 1 : 0) - (packets.qos > 0 ? 2 : 0);
     const topic = router.topicOf(tenant, memory.bytes, topicEnd - topicLength, topicEnd);
     packets.buffer = memory.bytes;
     packets.payloadEnd = packets.passEnd;
+    packets.passIdAt = packets.qos > 0 ? topicEnd : 0;
     packets.topic = topic;
     packets.topicBytes = topic.topicBytes;
     router.deliverLocals(packets, topic, null);
+    if (callId !== 0) this.reply(peer, callId, packets);
+  }
+
+  private reply(peer: number, callId: number, { failure, queueFullIndexes }: Publication): void {
+    const { caller } = this.router;
+    const dropped = failure === 0 ? queueFullIndexes : [0];
+    const writer = caller.beginReply(callId, dropped === null ? STATUS.OK : STATUS.FULL);
+    if (dropped !== null) for (const index of dropped) writer.u16(index);
+    caller.send(peer);
   }
 }

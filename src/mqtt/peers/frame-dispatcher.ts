@@ -49,7 +49,7 @@ export class FrameDispatcher {
       case OP.SHARD_PUBLISH:
         return this.forwarded.onMessage(peer, callId, reader);
       case OP.SHARD_PACKETS:
-        return this.forwarded.onPackets(reader);
+        return this.forwarded.onPackets(peer, callId, reader);
       case OP.HOST_PUBLISH:
         if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.shard.endTurn();
         break;

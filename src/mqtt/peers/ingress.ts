@@ -1,16 +1,13 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { duplicate } from '../../base/word-copy.js';
-import { STATUS } from '../../contract/contract.js';
-import { writeTarget } from '../../contract/inbox-messages.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
 import type { Outbox } from '../connection/outbox.js';
 import { extendBurst } from '../publish/burst.js';
 import { Publication } from '../publish/publication.js';
 import { Publisher } from '../publish/publisher.js';
-import { statusOf } from '../publish/store-calls.js';
 import type { Router } from '../routing/router.js';
-import { burstCapacity } from '../session/publish-out.js';
 import type { Tenant, Topic } from '../tenant.js';
+import { FrameReply } from './frame-reply.js';
 import type { Remote } from './remote.js';
 
 /** The sources of one link are hashed onto this many queues. */
@@ -64,18 +61,7 @@ class SourceQueue extends Publisher {
   }
 
   protected acknowledge(publication: Publication): void {
-    const { replyPeer, replyIncarnation, replyCall, replyStatuses } = publication;
-    if (replyCall === 0 && replyStatuses === null) return;
-    // LIMIT says that no group member here took the message, so that the sender asks another node.
-    const isRefused = publication.take >= 0 && publication.failure === STATUS.LIMIT;
-    const status = isRefused ? STATUS.LIMIT : statusOf(publication);
-    if (replyCall === 0) return replyStatuses!.add(status, publication.count);
-    const { caller } = this.router;
-    if (caller.incarnationOf(replyPeer) !== replyIncarnation) return;
-    const writer = caller.beginReply(replyCall, status);
-    if (status === STATUS.NAMED) writeTarget(writer, publication.member!);
-    else if (replyStatuses !== null) replyStatuses.write(writer);
-    caller.send(replyPeer);
+    publication.reply?.onFinished(publication);
   }
 
   /** Updates the link's totals with this queue's pending messages. */
@@ -107,14 +93,9 @@ export class Ingress {
   private readonly links = new Map<number, IncomingLink>();
   private readonly held = new Set<IncomingLink>();
   private readonly view = new HostPublish();
-  /** The current frame's sender, call id, shared group and statuses. `copied` holds its bytes. */
-  private readonly from = {
-    peer: 0,
-    incarnation: 0,
-    callId: 0,
-    group: null as string | null,
-    statuses: null as FrameStatuses | null,
-  };
+  /** The current frame's reply and shared group, if it has them, and its bytes. */
+  private reply: FrameReply | null = null;
+  private group: string | null = null;
   private copied = NO_BYTES;
   /** The object that is refilled for each message, as long as no message has to wait. */
   private reusablePublication = new Publication();
@@ -135,16 +116,13 @@ export class Ingress {
 
   /** Handles a HOST_PUBLISH frame. Returns false if the frame, or a packet in it, is malformed. */
   onPublish(peer: number, callId: number, bytes: Buffer, start: number, end: number): boolean {
-    const { view, from } = this;
+    const { view } = this;
     if (!view.read(bytes, start, end)) return false;
     let link = this.links.get(peer);
     if (link === undefined) this.links.set(peer, (link = new IncomingLink(peer)));
     const tenant = this.tenantOf(link, bytes);
-    from.peer = peer;
-    from.incarnation = callId === 0 ? 0 : this.router.caller.incarnationOf(peer);
-    from.callId = callId;
-    from.group = view.take < 0 ? null : bytes.toString('utf8', view.groupStart, view.groupEnd);
-    from.statuses = null;
+    this.reply = callId === 0 ? null : new FrameReply(this.router.caller, peer, callId);
+    this.group = view.take < 0 ? null : bytes.toString('utf8', view.groupStart, view.groupEnd);
     const sourceQueue = (link.sourceQueues[view.source % SOURCE_QUEUES] ??= new SourceQueue(
       this,
       link,
@@ -182,21 +160,21 @@ export class Ingress {
       publication.origin = Buffer.from(bytes.subarray(originStart, propertiesStart));
     publication.passEnd = 0;
     publication.passIsV5 = true; // The version is unknown, so the publisher is assumed to take reason codes.
-    this.submit(sourceQueue, publication);
+    this.submit(sourceQueue, publication, true);
     return true;
   }
 
   /** Submits the packets of one publisher to one topic, which may be passed on in their received bytes. */
   private takePackets(sourceQueue: SourceQueue, tenant: Tenant, bytes: Buffer, end: number): boolean {
-    const { view, from } = this;
-    const needsStatusEach = (from.group !== null || view.isV5) && from.callId !== 0;
+    const { view, reply, group } = this;
+    const needsStatusEach = reply !== null && (group !== null || view.isV5);
     const shift = this.copy(bytes, view.packetStart, end) - view.packetStart;
     let topic: Topic | null = null;
     for (let start = view.packetStart; start < end; ) {
       let next = view.readPacket(bytes, start, end);
       if (next < 0) return false;
       topic ??= this.router.topicOf(tenant, bytes, view.topicStart, view.topicEnd);
-      if (next < end && needsStatusEach) from.statuses ??= new FrameStatuses();
+      if (next < end && needsStatusEach) reply.statuses ??= new FrameStatuses();
       const publication = this.fill(topic);
       publication.propertiesStart = publication.propertiesEnd = 0;
       publication.payloadStart = view.payloadStart + shift;
@@ -204,19 +182,11 @@ export class Ingress {
       publication.passStart = start + shift;
       publication.passIsV5 = view.isV5;
       publication.passIdAt = view.qos === 0 ? 0 : view.topicEnd + shift;
-      if (next < end && from.group === null && sourceQueue.dispatchesAtOnce(topic)) {
-        extendBurst(
-          publication,
-          end + shift,
-          view.qos === 0
-            ? PENDING_MAX
-            : burstCapacity(publication, this.router.subscribers.of(topic).subscriptions, end - start),
-        );
+      if (next < end && view.qos < 2 && group === null && sourceQueue.dispatchesAtOnce(topic)) {
+        extendBurst(publication, end + shift, PENDING_MAX);
         next = publication.passEnd - shift;
       }
-      // A queue finishes its messages in order, so the last one replies for the whole frame.
-      if (next < end) publication.replyCall = 0;
-      this.submit(sourceQueue, publication);
+      this.submit(sourceQueue, publication, next === end);
       start = next;
     }
     return true;
@@ -238,17 +208,14 @@ export class Ingress {
 
   /** Fills the reusable publication from `view`, except for the offsets of its bytes in `copied`. */
   private fill(topic: Topic): Publication {
-    const { view, from, copied, reusablePublication: publication } = this;
+    const { view, copied, reusablePublication: publication } = this;
     publication.reset();
     publication.isRemote = true;
     publication.take = view.take;
     publication.deduplicationId = view.deduplicationId;
     publication.source = view.source;
-    publication.onlyGroup = from.group;
-    publication.replyPeer = from.peer;
-    publication.replyIncarnation = from.incarnation;
-    publication.replyCall = from.callId;
-    publication.replyStatuses = from.statuses;
+    publication.onlyGroup = this.group;
+    publication.reply = this.reply;
     // These references rarely change, and comparing is cheaper than the garbage collector's write barrier.
     if (publication.topic !== topic) publication.topic = topic;
     if (publication.topicBytes !== topic.topicBytes) publication.topicBytes = topic.topicBytes;
@@ -261,7 +228,8 @@ export class Ingress {
     return publication;
   }
 
-  private submit(sourceQueue: SourceQueue, publication: Publication): void {
+  private submit(sourceQueue: SourceQueue, publication: Publication, isLast: boolean): void {
+    if (isLast && this.reply !== null) this.reply.last = publication;
     if (!sourceQueue.submit(publication)) return;
     this.reusablePublication = new Publication();
     publication.holdIn(this.outbox.received);

@@ -15,10 +15,7 @@ import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
 import { statusOf } from './store-calls.js';
 
-/**
- * Publishes on the broker's own behalf: wills, `$SYS` topics, and messages that a member of a shared group left behind.
- * If a message came with a request, the reply is sent when all awaited receivers have the message.
- */
+/** Publishes on the broker's own behalf: wills, `$SYS` topics, and messages that a member of a shared group left behind. */
 export class BrokerPublisher extends Publisher {
   readonly sourceKey = 0;
   readonly clientId: string = '';
@@ -37,9 +34,6 @@ export class BrokerPublisher extends Publisher {
     const { onlyGroup, qos, receivers, failure } = publication;
     if (onlyGroup !== null && qos > 0 && receivers === 0 && failure === 0)
       this.router.counters.values[DROPS + DROP.SESSION_GONE]! += 1;
-    if (publication.replyPeer < 0) return;
-    const { replyPeer, replyIncarnation, replyCall } = publication;
-    this.router.caller.reply(replyPeer, replyIncarnation, replyCall, statusOf(publication));
   }
 
   protected onPendingDecreased(): void {}

@@ -21,9 +21,9 @@ export const BURST_BYTES_MAX = 16 * 1024;
 const PLAIN_PUBLISH = 0x30;
 
 /**
- * Returns whether a topic's receivers can take bursts. At QoS 1 this node may have one subscriber at most, on this shard,
- * because the burst will carry its packet ids. A shared group chooses a member for each message, so it takes a burst
- * apart. It must be the only receiver, at QoS 0, and no offer may keep a message.
+ * Returns whether a topic's receivers can take bursts. A store takes only single messages. A shared group chooses a
+ * member for each message, so it takes a burst apart. It must be the only receiver, at QoS 0, and no offer may keep a
+ * message.
  */
 export function allowsBursts(
   { shards, hosts, spans, groups }: Receivers,
@@ -35,7 +35,7 @@ export function allowsBursts(
     const receivers = groups.length + subscribers.length + shards.length + hosts.length;
     return qos === 0 && receivers === 1 && !groups[0]!.isOnOtherShard;
   }
-  return qos === 0 || (subscribers.length <= 1 && shards.length === 0 && spans === null);
+  return qos === 0 || spans === null;
 }
 
 /** Returns whether a message can begin a burst: it has no RETAIN, DUP or properties, and can be passed on unchanged. */
@@ -127,6 +127,7 @@ export class BurstParts {
     part.topicBytes = burst.topicBytes;
     part.buffer = burst.buffer;
     part.qos = burst.qos;
+    part.publishedAtMs = burst.publishedAtMs;
     part.passIsV5 = this.packet.isV5 = burst.passIsV5;
     this.at = burst.passStart;
     this.end = burst.passEnd;
@@ -141,6 +142,7 @@ export class BurstParts {
     part.passStart = at;
     part.passEnd = part.payloadEnd = this.at = packet.readPacket(buffer, at, end);
     part.payloadStart = packet.payloadStart;
+    part.passIdAt = part.qos === 0 ? 0 : packet.topicEnd;
     part.packetId = part.qos === 0 ? 0 : (buffer[packet.topicEnd]! << 8) | buffer[packet.topicEnd + 1]!;
     return part;
   }

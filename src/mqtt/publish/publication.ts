@@ -3,10 +3,11 @@ import { compacted, copyAll } from '../../base/word-copy.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';
-import type { FrameStatuses } from '../../contract/remote.js';
 import { REASON } from '../codec/packet.js';
+import type { Encoding } from '../connection/encoding.js';
 import type { Loans, ReceiveMemory } from '../connection/receive-memory.js';
 import { Slab } from '../connection/slab.js';
+import type { FrameReply } from '../peers/frame-reply.js';
 import type { Topic } from '../tenant.js';
 import type { InsertCall } from './store-calls.js';
 
@@ -79,7 +80,7 @@ export class Publication {
   failure = 0;
   /** Names the tenant's quota that refused the message. Such a message waits for a store, so it is never refilled. */
   quotaReason: string | null = null;
-  /** In a burst, the indexes of the messages that a full queue on another node has dropped. */
+  /** In a burst, the indexes of the messages that a full queue has dropped. */
   queueFullIndexes: Set<number> | null = null;
   /** The loan on the receive memory, which ends when the message is finished. */
   loan: Loans | null = null;
@@ -117,26 +118,11 @@ export class Publication {
   source = 0;
   /** True if the message came from another node, and so goes only to this node's sessions. */
   isRemote = false;
-  /** The request to answer when the message is published. `replyPeer` is -1 if there is none. */
-  replyPeer = -1;
-  replyIncarnation = 0;
-  replyCall = 0;
-  /** Collects the statuses of the messages of one frame for its reply. Null if the reply has a single status. */
-  replyStatuses: FrameStatuses | null = null;
+  /** The reply that the other node awaits for the message's frame, if it awaits one. */
+  reply: FrameReply | null = null;
 
-  /** The last encoding of the message, which all receivers share that differ in the packet id at most. */
-  memoKey = -1;
-  memoId = 0;
-  memoAlias = 0;
-  memoExpiry = -1;
-  memoSubscriptions: readonly number[] | null = null;
-  /** The page of `OutputMemory` that holds the encoding, or 0 if it is the received packet in `buffer`. */
-  memoPage = 0;
-  memoStart = 0;
-  memoEnd = 0;
-  memoIdAt = 0;
-  /** The length of the packet. If the encoding is shorter, it lacks the forwarded properties and the payload. */
-  memoBytes = 0;
+  /** Null until the message is first encoded for a receiver. */
+  encoding: Encoding | null = null;
   /** The number of queue entries in the `QueueBudget` that hold this object. */
   queueCount = 0;
   /** A compact copy for queues, made once. */
@@ -182,12 +168,18 @@ export class Publication {
     this.properties = compacted(this.properties.subarray(this.propertiesStart, this.propertiesEnd));
     this.propertiesEnd -= this.propertiesStart;
     this.propertiesStart = 0;
-    this.memoKey = -1;
+    this.encoding?.clear();
   }
 
   /** Records a failure. A reason code such as "quota exceeded" never replaces an earlier failure, but a STATUS does. */
   refuse(status: number): void {
     if (this.failure === 0 || status < 0x80) this.failure = status;
+  }
+
+  /** Records that a full queue has dropped the message at `index` of a burst, or the only message. */
+  refuseForFullQueue(index: number): void {
+    if (this.count === 1) this.refuse(REASON.quotaExceeded);
+    else (this.queueFullIndexes ??= new Set()).add(index);
   }
 
   /** Records that a quota of the tenant has refused the message. */
@@ -204,14 +196,14 @@ export class Publication {
     this.receivers = 0;
     this.dispatched = false;
     this.failure = 0;
+    this.queueFullIndexes = null;
     this.markAttachment = 0;
     this.isBehind = false;
     this.deferredInsert = this.onlyStored = null;
     this.onlyGroup = this.origin = null;
     this.take = -1;
     this.isRemote = false;
-    this.memoKey = -1;
-    this.memoSubscriptions = null;
+    this.encoding?.clear();
     this.cachedCopy = null;
   }
 

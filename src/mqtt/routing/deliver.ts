@@ -2,7 +2,7 @@ import { REASON } from '../codec/packet.js';
 import type { BurstParts } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
-import { deliverOrQueue, deliverQos0, sendBurst } from '../session/publish-out.js';
+import { burstCapacity, deliverOrQueue, deliverQos0, sendBurst } from '../session/publish-out.js';
 import { merge, type Subscription } from '../tenant.js';
 
 /** Comparing all pairs of this many subscriptions is faster than a map. */
@@ -46,10 +46,8 @@ export function deliverBurst(
   publisher: Source | null,
   parts: BurstParts,
 ): void {
-  if (burst.qos > 0) {
-    if (localSubscribers.length > 0) sendBurst(localSubscribers[0]!.session, burst);
-    return;
-  }
+  if (localSubscribers.length === 0) return;
+  if (burst.qos > 0) return deliverQos1Burst(burst, localSubscribers, publisher, parts);
   let others: Subscription[] | null = null;
   for (let i = 0; i < localSubscribers.length; i++) {
     const subscription = localSubscribers[i]!;
@@ -63,6 +61,22 @@ export function deliverBurst(
   }
   if (others === null) return;
   for (let part = parts.first(burst); part !== null; part = parts.next()) deliver(part, others, publisher);
+}
+
+/** A QoS 1 burst carries the packet ids of its receiver, so only a shard's single subscriber can take it in one piece. */
+function deliverQos1Burst(
+  burst: Publication,
+  localSubscribers: readonly Subscription[],
+  publisher: Source | null,
+  parts: BurstParts,
+): void {
+  const { session } = localSubscribers[0]!;
+  const capacity = burstCapacity(burst, localSubscribers, burst.passEnd - burst.passStart);
+  if (capacity >= burst.count && session !== publisher) return sendBurst(session, burst);
+  for (let part = parts.first(burst), index = 0; part !== null; part = parts.next(), index++) {
+    deliver(part, localSubscribers, publisher);
+    if (part.failure !== 0) burst.refuseForFullQueue(index);
+  }
 }
 
 /**

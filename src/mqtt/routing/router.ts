@@ -21,10 +21,10 @@ import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Limits } from '../mqtt.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Egress } from '../peers/egress.js';
-import { awaitsOtherShards, ForwardCall } from '../peers/forwarded.js';
+import { awaitsOtherShards, crossesAsPackets, ForwardCall } from '../peers/forwarded.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import type { Links, StorePeers } from '../peers/thread-peers.js';
-import { BURST_BYTES_MAX, BurstParts, isPlain } from '../publish/burst.js';
+import { BurstParts } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { QueueGates } from '../publish/queue-gates.js';
@@ -227,8 +227,9 @@ export class Router {
       return;
     }
     if (this.taps !== null && !publication.isRemote) this.taps.apply(publication, publisher);
-    this.deliverLocals(publication, topic, publisher);
+    // The other shards come first, because a local subscriber may take the received packet for itself.
     if (shards.length > 0) this.forward(publication, topic, publisher);
+    this.deliverLocals(publication, topic, publisher);
     if (publication.isRemote) {
       publication.dispatched = true;
       return;
@@ -272,22 +273,16 @@ export class Router {
     const { caller } = this;
     const { tenant } = topic;
     const { shards } = topic.receivers;
-    const { qos, passStart, passEnd, deduplicationId } = publication;
     const call = awaitsOtherShards(publication, publisher) ? new ForwardCall(publication, publisher) : null;
     if (call !== null) publication.waits += shards.length;
-    if (
-      qos === 0 &&
-      isPlain(publication) &&
-      publication.origin === null &&
-      passEnd - passStart <= BURST_BYTES_MAX
-    )
-      writePackets(caller.begin(OP.SHARD_PACKETS, null), tenant.name, publication);
+    if (crossesAsPackets(publication))
+      writePackets(caller.begin(OP.SHARD_PACKETS, call), tenant.name, publication);
     else
       writePublish(
         caller.begin(OP.SHARD_PUBLISH, call),
         tenant.name,
         publication.toMessage(this.message),
-        deduplicationId,
+        publication.deduplicationId,
       );
     for (let i = 0; i < shards.length; i++) {
       if (i > 0) caller.repeat(call);

@@ -16,7 +16,6 @@ import { isUtf8Payload } from '../publish/publish-checks.js';
 import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
 import type { Topic } from '../tenant.js';
 import { InflightIn } from './inflight-in.js';
-import { burstCapacity } from './publish-out.js';
 import type { Session } from './session.js';
 
 /**
@@ -150,10 +149,6 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
     limits.inflightInboundMax - (inbound?.open ?? 0),
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
-  if (view.qos > 0 && subscribers.length > 0) {
-    if (subscribers[0]!.session === session) return;
-    capacity = Math.min(capacity, burstCapacity(publication, subscribers, view.burstLimit - packetStart) - 1);
-  }
   takeBurst(publication, view, capacity, counters);
   if (throttle !== null) throttle.received(publication.count - 1, view.packetEnd - packetEnd);
   if (inbound !== null) inbound.open += publication.count - 1;

@@ -64,14 +64,14 @@ export function deliverOrQueue(
 
 /**
  * Returns how many QoS 1 messages may form a burst that begins with `first`, within `inputBytes`. The topic must have a
- * single subscriber on this node, whose packet ids the burst will carry.
+ * single subscriber on this shard, whose packet ids the burst will carry.
  */
 export function burstCapacity(
   first: Publication,
   subscribers: readonly Subscription[],
   inputBytes: number,
 ): number {
-  if (first.qos !== 1 || subscribers.length !== 1 || first.topic!.receivers.shards.length > 0) return 0;
+  if (first.qos !== 1 || subscribers.length !== 1) return 0;
   const { session, qos, ids } = subscribers[0]!;
   const bytes = Math.min(inputBytes, BURST_BYTES_MAX);
   const isPlain = qos > 0 && ids === null && session.inboxConsumer === null && session.queuedCount === 0;

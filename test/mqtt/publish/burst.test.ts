@@ -12,9 +12,10 @@ import { B, openPair, setReceivers } from '../two-nodes.js';
 
 /**
  * All but `crew/a` have subscribers on node b. On a, `far/a` has none, `job/a` and `crew/a` a shared group, and `one/N`
- * and `own` a single one.
+ * and `own` a single one. The single subscriber of `other/N` is on the other thread.
  */
-const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'crew/a', 'x', 'own', 'one/0', 'one/1', 'one/2', 'one/3'];
+const SINGLES = [0, 1, 2, 3].flatMap(at => [`one/${at}`, `other/${at}`]);
+const TOPICS = ['all/a', 'all/b', 'far/a', 'job/a', 'crew/a', 'x', 'own', ...SINGLES];
 const KINDS = [
   { version: 4 },
   { version: 5 },
@@ -35,7 +36,7 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}) {
         client.subscribe(broker === a ? ['all/+', 'x'] : '#', { qos: 1 });
         if (kind.version === 5) client.subscribe('all/b', { id: 7 });
         if (broker === a && shard === 0) client.subscribe(['$share/g/job/a', '$share/g/crew/a']);
-        if (broker === a && shard === 0) client.subscribe(`one/${at}`, { qos: 1 });
+        if (broker === a) client.subscribe(`${shard === 0 ? 'one' : 'other'}/${at}`, { qos: 1 });
         clients.push(client);
       }
   const { router } = a.shards[0]!;
@@ -92,6 +93,7 @@ const tight = fc.constantFrom(
   { inflightInboundMax: 4 },
   { pendingPublishMax: 3 },
   { inflightOutboundMax: 2 },
+  { inflightOutboundMax: 2, queueMessagesMax: 1 },
 );
 
 it('clients and counters cannot tell a burst from single packets', { tags: 'long' }, () => {
@@ -157,7 +159,7 @@ it.each([0, 1] as const)(
 );
 
 it.each([4, 5] as const)(
-  'QoS 1 for one local subscriber is routed once for its window, in MQTT level %i',
+  'QoS 1 for one local subscriber is routed once, although it exceeds the window, in MQTT level %i',
   version => {
     const broker = new Broker({ limits: { inflightOutboundMax: 4 } });
     const [publisher, subscriber] = [broker.connect({ version }), broker.connect({ version })];
@@ -166,7 +168,7 @@ it.each([4, 5] as const)(
     const dispatch = vi.spyOn(broker.shards[0]!.router, 'dispatch');
     publisher.peer.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3, 4])));
     broker.pump();
-    expect(dispatch).toHaveBeenCalledTimes(2);
+    expect(dispatch).toHaveBeenCalledOnce();
     expect(publisher.peer.packets.map(({ messageId }) => messageId)).toEqual([1, 2, 3, 4]);
     expect(subscriber.messages().map(({ messageId, payload }) => [messageId, payload.length])).toEqual([
       [1, 5],
@@ -174,6 +176,47 @@ it.each([4, 5] as const)(
       [3, 130],
       [4, 3],
     ]);
+  },
+);
+
+it.each([
+  { version: 4, frames: [1, 0] },
+  { version: 5, frames: [1, 1] },
+] as const)('QoS 1 crosses to another thread in one frame, in MQTT level $version', ({ version, frames }) => {
+  const broker = new Broker({ shards: 2 });
+  const [publisher, subscriber] = [broker.connect({ version }), broker.connect({ version, shard: 1 })];
+  subscriber.subscribe('one', { qos: 1 });
+  publisher.publish('one', 'known', { qos: 1 });
+  subscriber.messages();
+  const port = broker.mesh.mesh(1).port(2)!;
+  const { framesOut, framesIn } = port;
+  const write = vi.spyOn(broker.shards[1]!.sender, 'send');
+  publisher.peer.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3])));
+  broker.pump();
+  expect([port.framesOut - framesOut, port.framesIn - framesIn]).toEqual(frames);
+  expect(write).not.toHaveBeenCalled();
+  expect(publisher.peer.packets.map(({ messageId }) => messageId)).toEqual([1, 2, 3]);
+  expect(subscriber.messages().map(({ messageId, payload }) => [messageId, payload.length])).toEqual([
+    [2, 1],
+    [3, 130],
+    [4, 3],
+  ]);
+});
+
+it.each([{ shards: [0] }, { shards: [1] }, { shards: [1, 1] }, { shards: [0, 1, 2] }])(
+  'QoS 1 fills window and queue of subscribers on the threads $shards, and the rest gets 0x97',
+  ({ shards }) => {
+    const broker = new Broker({ shards: 3, limits: { inflightOutboundMax: 3, queueMessagesMax: 2 } });
+    const publisher = broker.connect();
+    const subscribers = shards.map(shard => broker.connect({ shard }));
+    for (const subscriber of subscribers) subscriber.subscribe('one', { qos: 1 });
+    publisher.publish('one', 'known', { qos: 1 });
+    publisher.peer.send(Buffer.concat(packetsOf(5, 'one', 1, [1, 130, 3, 4, 6, 7])));
+    broker.pump();
+    expect(publisher.peer.packets.map(({ reasonCode }) => reasonCode ?? 0)).toEqual([0, 0, 0, 0, 0x97, 0x97]);
+    expect(broker.drops(DROP.QUEUE_FULL)).toBe(2 * shards.length);
+    for (const subscriber of subscribers)
+      expect(subscriber.receive().map(({ length }) => length)).toEqual([5, 1, 130, 3, 4]);
   },
 );
 

@@ -105,6 +105,7 @@ export const DROP = {
   DELAY_UNSUPPORTED: 14,
   SUPERSEDED: 15,
   LINK_LOST: 16,
+  PUBLISHER_WAITING: 17,
 } as const;
 export type Drop = (typeof DROP)[keyof typeof DROP];
 

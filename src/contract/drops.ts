@@ -22,6 +22,8 @@ export const DROP_TEXTS = {
   delayed_limit: 'the tenant has reached limits.delayedMessagesMax or limits.delayedBytesMax',
   delay_unsupported: 'delayed messages need all nodes that store sessions to be upgraded from 0.3.0',
   store_unavailable: 'the store did not take the message: it has no quorum, its disk is full, or it restarts',
+  publisher_waiting:
+    'earlier messages of the client wait, and it has left or sent too much behind them (limits.pendingPublishBytesMax)',
   plugin_refused: 'the plugin refuses the message',
   plugin_failed: 'the plugin has failed on the message',
   link_congested: 'the link to another node is congested, so the subscribers there miss the message',

@@ -67,7 +67,8 @@
  * disconnected. When another shard dies, its members and routes are removed and open offers move on.
  *
  * **Bounds.** Reading from a client pauses while it has `pendingPublishMax` messages pending, a ring is full, 64
- * control packets are in progress, or it does not read the replies to its own packets. A connection buffers
+ * control packets are in progress, or it does not read the replies to its own packets. During a long pause,
+ * connection/read-ahead.ts hears its acknowledgements, pings and close. A connection buffers
  * `connectionBufferBytesMax` of output. Above that, QoS 0 messages are dropped and counted, and QoS 1 and 2 messages
  * wait in a queue, within the node's budget (session/queue-budget.ts) or, without one, the limits of one session.
  * Retained messages are fetched page by page as the receiver takes them. `topicCacheEntriesMax` and

@@ -5,6 +5,7 @@ import {
   OUTCOME,
   type Outcome,
   QUEUE_FRAME,
+  QUEUE_ID_PREFIX,
   type QueueName,
 } from '../contract/queues.js';
 import { mayReceive } from '../mqtt/auth/read-acl.js';
@@ -58,7 +59,7 @@ export class Members implements QueueMembers {
   private jobsSent: number;
   private statusDueMs = 0;
 
-  constructor(shard: Shard, env: Env, report: Members['report']) {
+  constructor(shard: Shard, env: Pick<Env, 'random'>, report: Members['report']) {
     this.shard = shard;
     this.report = report;
     this.random = env.random;
@@ -116,6 +117,13 @@ export class Members implements QueueMembers {
       this.byId.set(id, member);
     }
     this.reportStatus(member);
+    session.router.gates.onJoined(session);
+  }
+
+  isMember(session: Session, clientId: string): boolean {
+    for (const { queue } of this.workers.get(session)?.members.values() ?? [])
+      if (clientId === QUEUE_ID_PREFIX + queue.name) return true;
+    return false;
   }
 
   private addWorker(session: Session): Worker {

@@ -34,6 +34,7 @@ const DROP_LABELS: Readonly<Record<string, string>> = {
   delay_invalid: 'Invalid $delayed topic (delay_invalid)',
   superseded: 'The client has a newer connection (superseded)',
   delay_unsupported: 'Delay needs the upgrade to finish (delay_unsupported)',
+  publisher_waiting: 'Sent behind a waiting message (publisher_waiting)',
   link_lost: 'Link to a node lost (link_lost)',
   link_congested: 'Link to a node congested (link_congested)',
 };

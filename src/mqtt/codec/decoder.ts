@@ -148,6 +148,24 @@ export class Decoder {
     if (!sink.stopped) this.publish?.release();
   }
 
+  /** Gives up the input that has not been decoded. It begins with a packet, and is valid until the next decoding. */
+  takeInput(): Buffer[] {
+    const input = this.held ?? [];
+    if (this.partial !== null) input.unshift(this.partial.subarray(0, this.partialBytes));
+    this.partial = this.held = null;
+    this.partialBytes = this.partialTotal = this.heldBytes = 0;
+    return input;
+  }
+
+  /** Decodes one whole packet other than a PUBLISH, although the sink is stopped. */
+  decodeOutOfTurn(buffer: Buffer, start: number, end: number, sink: PacketSink): void {
+    if (this.readHeader(buffer, start, end, sink) === 0) return;
+    this.packetBytes = end - start;
+    const type = buffer[start]! >> 4;
+    if (type >= PUBACK && type <= PUBCOMP) this.decodeAck(type, buffer, end, sink);
+    else this.decodeOther(buffer[start]!, buffer, end, sink);
+  }
+
   /** Decodes nothing more and lets go of what was kept: the connection is being closed. */
   close(): void {
     this.ended = true;
@@ -261,7 +279,7 @@ export class Decoder {
    * Reads the fixed header at `at`. Returns where its packet ends, which may be past `end`; 0 if the header is not
    * complete or was refused.
    */
-  private readHeader(buffer: Buffer, at: number, end: number, sink: PacketSink): number {
+  readHeader(buffer: Buffer, at: number, end: number, sink: PacketSink): number {
     const { version } = this;
     const headerByte = buffer[at]!;
     if (version === 0 || HEADER_ACCEPTED[headerByte] === 0) {

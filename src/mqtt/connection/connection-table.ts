@@ -2,7 +2,6 @@ import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
 import { renewedMap } from '../../base/renewed-map.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { closeIfExpired, recheck } from '../auth/recheck.js';
-import { REASON } from '../codec/packet.js';
 import type { WillPolicy } from '../session/disconnect.js';
 import type { Shard } from '../shard.js';
 import { Connection } from './connection.js';
@@ -14,6 +13,8 @@ export const TICKS_PER_ROUND = 10;
 const SWEEP_SLICE = 32;
 /** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
 const SLOW_CONNECT_MS = 500;
+/** A paused connection reads ahead once its socket has not been read for this long. */
+const LONG_PAUSE_MS = 500;
 
 /**
  * The open connections of one shard, with the operations that visit all of them.
@@ -129,15 +130,10 @@ export class ConnectionTable {
       // The wait for a password check does not count against the client.
       if (isQueued) connection.lastReceivedMs = nowMs;
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
-    } else if (connection.isPaused) {
-      connection.lastReceivedMs = nowMs; // Silence means nothing while reading is paused.
-    } else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax) {
-      connection.fail(
-        REASON.keepAliveTimeout,
-        'MQTT-3.1.2-22',
-        'no packet arrived within one and a half times the keep-alive',
-      );
-    }
+    } else if (connection.readAhead !== null || (connection.isPaused && silentMs > LONG_PAUSE_MS))
+      connection.checkPause(session, nowMs);
+    else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax)
+      connection.onKeepAliveTimeout();
   }
 
   /** Returns the bytes of output that the kernel had not taken, summed over the connections at their last checks. */

@@ -49,11 +49,12 @@ import type { Backlog } from './backlog.js';
 import type { ClientName } from './client-log.js';
 import { ConnectionStats } from './connection-stats.js';
 import type { Extent } from './extent.js';
+import { ReadAhead } from './read-ahead.js';
 import type { ReceiveMemory } from './receive-memory.js';
 import type { Receiver } from './sender.js';
 import type { CloseCause, Gatherer, Peer, PeerHandler } from './transport.js';
 
-/** The reasons for which reading from a client is paused. Reading resumes when no bit is set. */
+/** The reasons for which a client's packets are not handled. After a long pause, `ReadAhead` hears the client. */
 const PAUSE = {
   PUBLISHING: 1,
   RING: 2,
@@ -117,6 +118,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** True if a sender waits for this connection's output to drain. */
   starved = false;
   stopped = false;
+  /** Takes the input from a long pause on, until the client has caught up. */
+  readAhead: ReadAhead | null = null;
   private readonly decoder: Decoder;
   private pauseReasons = 0;
   private controls = 0;
@@ -150,7 +153,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** The bytes of input that have been handled. While reading is paused, more may have been received. */
   get decodedBytes(): number {
-    return this.receivedBytes - this.decoder.bufferedBytes;
+    return this.receivedBytes - this.decoder.bufferedBytes - (this.readAhead?.bytes ?? 0);
   }
 
   get missingBytes(): number {
@@ -172,10 +175,12 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     else if (this.stopped) this.peer.pause(); // `watchForClose` has resumed the socket.
     this.receivedBytes += end - start;
     const { inputPacer, counters } = this.shard;
-    const publishedBefore = counters.values[BYTES_RECEIVED + PUBLISH]!;
-    this.decoder.receive(bytes, this, start, end);
-    inputPacer?.afterRead(this, end - start, counters.values[BYTES_RECEIVED + PUBLISH]! - publishedBefore);
-    if (this.decoder.holds) this.memory.keep();
+    if (this.readAhead === null) {
+      const publishedBefore = counters.values[BYTES_RECEIVED + PUBLISH]!;
+      this.decoder.receive(bytes, this, start, end);
+      inputPacer?.afterRead(this, end - start, counters.values[BYTES_RECEIVED + PUBLISH]! - publishedBefore);
+      if (this.decoder.holds) this.memory.keep();
+    } else this.readAhead.receive(bytes, start, end);
     this.afterInput();
     if (isShort) reads?.end(nowMs);
     else if (this.shard.outbox.isDue) reads?.flush();
@@ -192,6 +197,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (this.waitingBytes >= BUFFERS_MAX * this.policy.limits.connectionBufferBytesMax) {
       this.starved = true;
       this.pause(PAUSE.OUTPUT);
+      this.readAhead?.stopReading();
     }
     shard.endTurn();
   }
@@ -276,7 +282,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (this.pauseReasons === 0) {
       this.shard.counters.values[READ_PAUSES]! += reason === PAUSE.CONNECTING ? 0 : 1;
       this.stopped = true;
-      this.peer.pause();
+      if (this.readAhead === null) this.peer.pause();
     }
     this.pauseReasons |= reason;
   }
@@ -286,11 +292,24 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.pauseReasons &= ~reason;
     if (this.pauseReasons !== 0 || this.peer === null) return;
     this.stopped = false;
-    this.peer.resume();
-    // During a flush, the output of a packet that is put together now would outlast this turn's memory.
-    if (this.decoder.holds) this.memory.keep();
-    this.decoder.resume(this);
+    if (this.readAhead === null) {
+      this.peer.resume();
+      // During a flush, the output of a packet that is put together now would outlast this turn's memory.
+      if (this.decoder.holds) this.memory.keep();
+      this.decoder.resume(this);
+    } else this.readAhead.advance();
     this.afterInput();
+  }
+
+  /** Hears a client whose socket has not been read for a while. Call it about once a second. */
+  checkPause(session: Session, nowMs: number): void {
+    // The pacer's turns never stop, and reading ahead would take the memory that it protects.
+    if ((this.pauseReasons & PAUSE.MEMORY) === 0) {
+      this.readAhead ??= new ReadAhead(session, this.decoder);
+      this.readAhead.check(nowMs);
+      this.afterInput();
+    }
+    this.lastReceivedMs = nowMs;
   }
 
   /** Pauses reading because the client has too many messages pending. */
@@ -349,6 +368,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** True if reading is paused for a reason other than the client's own failure to read its output. */
   get isPaused(): boolean {
     return (this.pauseReasons & ~PAUSE.OUTPUT) !== 0;
+  }
+
+  /** True if reading is paused because the client does not read its output. */
+  get ignoresOutput(): boolean {
+    return (this.pauseReasons & PAUSE.OUTPUT) !== 0;
   }
 
   resumeAfterBackpressure(): void {
@@ -556,16 +580,22 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.close();
   }
 
+  onKeepAliveTimeout(): void {
+    const why = 'no packet arrived within one and a half times the keep-alive';
+    this.fail(REASON.keepAliveTimeout, 'MQTT-3.1.2-22', why);
+  }
+
   /** Ignores all further events of the socket, because the shard has failed. */
   halt(): void {
     this.shard.outbox.discard(this);
-    this.peer = null;
+    this.peer = this.readAhead = null;
     this.stopped = true;
   }
 
   onClose(cause: CloseCause | undefined): void {
     this.shard.outbox.discard(this);
     if (this.peer === null) return;
+    if (this.readAhead !== null) return this.readAhead.onClose(cause);
     this.shard.disconnects.closed(this, cause);
     this.shard.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
     this.onClosed('keep-will');
@@ -576,6 +606,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.peer = null;
     this.stopped = true;
     this.decoder.close();
+    this.readAhead?.discard();
     this.shard.monitor?.closed(this);
     const { session, connect } = this;
     if (session !== null) this.shard.clientLog.lifecycle(this, 'a client is disconnected');

@@ -39,6 +39,8 @@ export interface Source {
   readonly isMove?: boolean;
   /** True for a connected client, which can wait for a full sink or queue (queue-gates.ts). */
   readonly canWait?: boolean;
+  /** Returns true if the source takes the jobs of the queue with that client id, and so never waits for it. */
+  drains?(clientId: string): boolean;
   /** True if its messages leave another queue, and so count against `quotas.queuedBytesMax` already. */
   readonly isExemptFromQuota?: boolean;
 }
@@ -133,7 +135,11 @@ export abstract class Publisher implements Source {
     const { gates } = this.router;
     if (!gates.isAnyClosed || publication.qos === 0 || publication.isWill || publication.onlyStored !== null)
       return undefined;
-    return gates.closedFor(publication.topic!);
+    return gates.closedFor(publication.topic!, this);
+  }
+
+  drains(_clientId: string): boolean {
+    return false;
   }
 
   /** Returns true if the next message waits at the gate. Otherwise it passes, unless this call has failed it. */

@@ -21,6 +21,7 @@ export class Gate {
   }
 
   withhold(publication: Publication, publisher: Source): void {
+    if (publisher.drains?.(this.clientId)) return;
     publication.waits++;
     if (this.withheld.get(publisher)?.push(publication) === undefined)
       this.withheld.set(publisher, [publication]);
@@ -31,6 +32,11 @@ export class Gate {
     this.withheld.delete(publisher);
     for (const publication of publications) publisher.settle(publication);
   }
+
+  release(publisher: Publisher): void {
+    this.settle(publisher);
+    if (this.held.delete(publisher)) publisher.advance();
+  }
 }
 
 /**
@@ -39,7 +45,8 @@ export class Gate {
  * Such a queue stores the messages that are under way when it becomes full, and its reply closes the thread's gate. Later
  * QoS 1 and 2 messages to its topics stay in their `Publisher`, before any receiver has them. So nothing is repeated or
  * reordered, and `limits.pendingPublishBytesMax` bounds each client's memory. The thread asks the store in each tick
- * whether the gate may open. Other topics, other clients and the store never wait.
+ * whether the gate may open. Other topics, other clients and the store never wait. Neither do the queue's own members,
+ * because they may finish a job only when its follow-up job is acknowledged.
  */
 export class QueueGates {
   private readonly router: Router;
@@ -64,13 +71,13 @@ export class QueueGates {
     return gate;
   }
 
-  /** Returns a closed gate in the way of a topic's messages, if there is one. */
-  closedFor(topic: Topic): Gate | undefined {
+  /** Returns a closed gate in the way of a publisher's messages to a topic, if there is one. */
+  closedFor(topic: Topic, publisher: Source): Gate | undefined {
     const { taps } = this.router;
     if (taps === null) return undefined;
     for (const { tenant, clientId, waitsWhenFull } of taps.of(topic)) {
       const gate = waitsWhenFull ? this.find(tenant, clientId) : undefined;
-      if (gate !== undefined) return gate;
+      if (gate !== undefined && publisher.drains?.(clientId) !== true) return gate;
     }
     return undefined;
   }
@@ -80,12 +87,24 @@ export class QueueGates {
     return undefined;
   }
 
+  /** Returns true if a publisher waits at any gate. */
+  holds(publisher: Publisher): boolean {
+    return this.closed.some(({ held, withheld }) => held.has(publisher) || withheld.has(publisher));
+  }
+
+  /** Acknowledges the messages of a publisher that full queues have stored. */
+  settle(publisher: Publisher): void {
+    for (const gate of this.closed) gate.settle(publisher);
+  }
+
+  /** Lets a publisher pass the gates of the queues that it has begun to drain. */
+  onJoined(publisher: Publisher): void {
+    for (const gate of this.closed) if (publisher.drains(gate.clientId)) gate.release(publisher);
+  }
+
   /** Ends the waiting of a client whose connection has ended, so that its will and its next connection can follow. */
   onEnded(publisher: Publisher): void {
-    for (const gate of this.closed) {
-      gate.settle(publisher);
-      if (gate.held.delete(publisher)) publisher.advance();
-    }
+    for (const gate of this.closed) gate.release(publisher);
   }
 
   tick(): void {

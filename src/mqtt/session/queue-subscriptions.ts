@@ -17,6 +17,8 @@ export interface QueueMembers {
   onSubscribed(subscription: Subscription): void;
   onUnsubscribed(subscription: Subscription): void;
   onEnded(session: Session): void;
+  /** Returns true if the session takes jobs from the queue whose own session has that client id. */
+  isMember(session: Session, clientId: string): boolean;
   /** Returns false if the packet id does not belong to a job. */
   onPuback(session: Session, packetId: number, reasonCode: number): boolean;
 }

@@ -182,6 +182,10 @@ export class Session extends Publisher {
     return !this.ended;
   }
 
+  override drains(clientId: string): boolean {
+    return this.shard.queueMembers?.isMember(this, clientId) === true;
+  }
+
   /** The waiting messages of an ended connection were not acknowledged, so their client sends them again. */
   protected override waitsAt(gate: Gate): boolean {
     if (this.canWait) gate.held.add(this);

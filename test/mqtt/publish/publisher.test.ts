@@ -112,7 +112,10 @@ describe('reading from a publisher', () => {
     for (let i = 1; i <= 4; i++) publisher.sendPublish('kept', 'x', { qos: 1, id: i });
     broker.pump();
     expect(publisher.peer.paused).toBe(true);
-    broker.advance(10_000);
+    for (let round = 0; round < 5; round++) {
+      publisher.send({ cmd: 'pingreq' });
+      broker.advance(2000);
+    }
     expect(publisher.closed).toBe(false);
     broker.release(broker.storePeer);
     broker.pump();

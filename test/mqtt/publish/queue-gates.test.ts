@@ -2,13 +2,15 @@
 
 import { afterEach, expect, it, vi } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
-import { ownLimits } from '../../../src/base/queue-limits.js';
 import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
 import { ROOM_VERSION } from '../../../src/kv/replicated/records.js';
 import { publish } from '../../../src/mqtt/operator/operator-publisher.js';
 import { setTaps } from '../../../src/mqtt/routing/taps.js';
+import { Members } from '../../../src/queue/members.js';
+import { randomFor } from '../../seed.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
+import { openWaitingOwner } from './full-queue.js';
 
 const OWNER = { tenant: 'default', clientId: '$bridge/hook' };
 let broker: Broker;
@@ -17,16 +19,7 @@ afterEach(() => broker.close());
 /** Returns a sink that holds two messages of the topic `t`. */
 function open(given = new Broker()): TestClient {
   broker = given;
-  const sink = broker.socket();
-  Object.assign(sink.peer, { bridge: { ...OWNER, ...ownLimits({ queueMessagesMax: 2, whenFull: 'wait' }) } });
-  sink.sendConnect({ clientId: OWNER.clientId, expiry: 600 });
-  broker.pump();
-  sink.take('connack');
-  sink.subscribe('t', { qos: 1 });
-  setTaps(broker.shards[0].router, 'test', [
-    { ...OWNER, filters: ['t'], storesQos0: true, waitsWhenFull: true },
-  ]);
-  return sink;
+  return openWaitingOwner(broker, OWNER.clientId);
 }
 
 function send(client: TestClient, payloads: string, qos: 0 | 1 | 2 = 1): void {
@@ -107,7 +100,7 @@ it('a sink that is removed holds nobody', () => {
   sink.cut();
   broker.advance(300);
   expectAnswers(device, 2);
-  setTaps(broker.shards[0].router, 'test', []);
+  setTaps(broker.shards[0].router, OWNER.clientId, []);
   broker.advance(100);
   expectAnswers(device, 2);
 });
@@ -137,4 +130,28 @@ it('a publisher is disconnected during an upgrade, and waits after it', () => {
   send(after, 'c');
   expectAnswers(after, 0);
   expect(drain(sink)).toBe('abc');
+});
+
+/** Opens the queue `crew`, fills it, and leaves its jobs where they are. */
+function openFullQueue(): void {
+  broker = new Broker();
+  const [shard] = broker.shards;
+  shard.queues = new Map([['default', new Map([['crew', 't']])]]);
+  shard.queueMembers = new Members(shard, { random: randomFor('members') }, () => undefined);
+  openWaitingOwner(broker, '$bridge/queue/crew', 'crew');
+  send(broker.connect(), 'abc');
+}
+
+it.each([
+  [4, 1, true],
+  [5, 1, false],
+  [5, 2, true],
+] as const)('a worker of version %i does not wait for its own queue at QoS %i', (version, qos, clean) => {
+  openFullQueue();
+  const [worker, other] = [broker.connect({ version, clean }), broker.connect({ version })];
+  worker.subscribe('$queue/crew', { qos: 1 });
+  other.subscribe('$share/other/elsewhere', { qos: 1 });
+  for (const client of [worker, other]) send(client, 'def', qos);
+  expectAnswers(worker, 3, qos === 1 ? 'puback' : 'pubrec');
+  expectAnswers(other, 0);
 });

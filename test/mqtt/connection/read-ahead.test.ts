@@ -1,0 +1,223 @@
+/** A client whose connection is paused is still heard, whatever the reason for the pause. */
+
+import fc from 'fast-check';
+import { generate } from 'mqtt-packet';
+import { afterEach, describe, expect, it } from 'vitest';
+import { DROP } from '../../../src/base/metrics.js';
+import type { Connection } from '../../../src/mqtt/connection/connection.js';
+import { permitAll } from '../../../src/plugin/plugin.js';
+import { cases } from '../../seed.js';
+import type { AnyPacket, Version } from '../fake-peer.js';
+import { Broker, type BrokerOptions } from '../harness.js';
+import { openWaitingOwner } from '../publish/full-queue.js';
+import type { TestClient } from '../test-client.js';
+
+const LIMITS = { pendingPublishMax: 4, pendingPublishBytesMax: 16 * 1024 };
+const KEPT_BYTES_MAX = 64 * 1024;
+const WILL = { topic: 'state', payload: Buffer.from('will') };
+const LARGE = 'x'.repeat(10_000);
+
+/** A reason for a pause. `begin` pauses the client, and returns the function that ends the pause. */
+interface Pause {
+  readonly options?: BrokerOptions;
+  begin(client: TestClient): () => void;
+}
+
+let broker: Broker;
+let allow: () => void;
+afterEach(() => broker.close());
+
+function holding(peerOf: () => number, send: (client: TestClient) => void, count: number): Pause {
+  return {
+    begin(client) {
+      broker.hold(peerOf());
+      for (let n = 0; n < count; n++) send(client);
+      return () => broker.release(peerOf());
+    },
+  };
+}
+
+const PAUSES = {
+  'a full queue': {
+    begin(client) {
+      const sink = openWaitingOwner(broker, '$bridge/hook');
+      for (let n = 0; n < 7; n++) {
+        client.sendPublish('t', 'job', { qos: 1 });
+        broker.pump();
+      }
+      return () => void sink.receive();
+    },
+  },
+  'a rate': {
+    options: { limits: { clientBytesPerSecondMax: 100_000 } },
+    begin(client) {
+      client.sendPublish('t', Buffer.alloc(1_000_000));
+      return () => broker.advance(2000);
+    },
+  },
+  'an authorizer': {
+    options: {
+      authorizer: {
+        ...permitAll,
+        decide: (_identity, _action, topic) =>
+          topic !== 'slow' || new Promise(resolve => (allow = () => resolve(true))),
+      },
+    },
+    begin(client) {
+      client.sendPublish('slow', 'x');
+      return () => allow();
+    },
+  },
+  'a store': holding(
+    () => broker.storePeer,
+    client => client.sendPublish('t', 'x', { qos: 1, retain: true }),
+    5,
+  ),
+  subscriptions: holding(
+    () => broker.matchPeer,
+    client => client.sendSubscribe(`filter/${client.id()}`),
+    64,
+  ),
+} satisfies Record<string, Pause>;
+
+function open({ options, begin }: Pause, version: Version = 4, keepalive = 2) {
+  broker = new Broker({ ...options, limits: { ...LIMITS, ...options?.limits } });
+  const watcher = broker.connect();
+  watcher.subscribe(['state', 'reading']);
+  const device = broker.connect({ version, keepalive, will: WILL, properties: { receiveMaximum: 1 } });
+  device.subscribe('command', { qos: 1 });
+  // The receivers of these topics are then known.
+  device.publish('reading', 'first');
+  watcher.publish('command', 'first');
+  for (const client of [device, watcher]) expect(client.payloads()).toEqual(['first']);
+  const connection = device.peer.handler as Connection;
+  const end = begin(device);
+  broker.pump();
+  expect(connection.isPaused).toBe(true);
+  return { watcher, device, connection, end };
+}
+
+function pings(device: TestClient, seconds: number): number {
+  for (let n = 0; n < seconds; n++) {
+    device.send({ cmd: 'pingreq' });
+    broker.advance(1000);
+  }
+  return device.peer.packets.filter(({ cmd }) => cmd === 'pingresp').length;
+}
+
+async function finish(end: () => void): Promise<void> {
+  for (let round = 0; round < 8; round++) {
+    end();
+    await broker.settle();
+    broker.advance(300);
+  }
+}
+
+describe.each(Object.entries(PAUSES))('a client that waits for %s', (_name, pause) => {
+  it('is heard, and its messages arrive in order or are counted', async () => {
+    const inputs = fc.record({
+      version: fc.constantFrom<Version>(3, 4, 5),
+      sizes: fc.array(fc.constantFrom(0, 200, 20_000, 90_000), { maxLength: 12 }),
+      readBytes: fc.constantFrom(1_001, 65_536),
+      ending: fc.constantFrom('stays', 'closes', 'disconnects', 'falls silent'),
+    });
+    const isHeard = fc.asyncProperty(inputs, async ({ version, sizes, readBytes, ending }) => {
+      const { watcher, device, connection, end } = open(pause, version);
+      for (const command of ['a', 'b']) watcher.sendPublish('command', command, { qos: 1 });
+      broker.pump();
+      const packets: AnyPacket[] = sizes.map((size, n) => ({
+        cmd: 'publish',
+        topic: 'reading',
+        payload: `${n}`.padEnd(size),
+      }));
+      for (const { messageId } of device.messages()) packets.push({ cmd: 'puback', messageId });
+      const bytes = Buffer.concat(packets.map(packet => generate(packet, { protocolVersion: version })));
+      for (let at = 0; at < bytes.length; at += readBytes)
+        device.peer.send(bytes.subarray(at, at + readBytes));
+      expect(pings(device, 4)).toBe(4);
+      // An MQTT 5 client gets the second command when it has acknowledged the first.
+      expect(device.payloads()).toEqual(version === 5 ? ['b'] : []);
+      expect(connection.session!.inflightOut.countUnconfirmed()).toBe(version === 5 ? 1 : 0);
+      expect(connection.readAhead!.bytes).toBeLessThanOrEqual(KEPT_BYTES_MAX);
+      if (ending === 'disconnects') device.disconnect();
+      if (ending === 'closes' || ending === 'disconnects') device.cut();
+      if (ending === 'stays') device.send({ cmd: 'pingreq' });
+      else broker.advance(ending === 'falls silent' ? 4000 : 1000);
+      expect(connection.session === null).toBe(ending !== 'stays');
+      connection.silenceMsMax = 0;
+      await finish(end);
+      const arrived = watcher.payloads();
+      const readings = arrived.filter(payload => payload !== 'will').map(Number);
+      expect(arrived.length - readings.length).toBe(Number(ending === 'closes' || ending === 'falls silent'));
+      expect(readings).toEqual([...new Set(readings)].sort((a, b) => a - b));
+      expect(readings.length + broker.drops(DROP.PUBLISHER_WAITING)).toBe(sizes.length);
+      if (ending === 'stays' && bytes.length < KEPT_BYTES_MAX / 2) expect(readings.length).toBe(sizes.length);
+      expect(connection.readAhead).toBeNull();
+      broker.close();
+    });
+    await fc.assert(isHeard, { numRuns: cases(10) });
+  });
+});
+
+it('QoS 1 beyond the bound stays in the kernel, and nothing is lost if the queue drains in time', async () => {
+  const { watcher, device, connection, end } = open(PAUSES['a full queue'], 4, 60);
+  for (let n = 0; n < 20; n++) device.sendPublish('reading', LARGE, { qos: 1 });
+  broker.advance(10_000);
+  expect(connection.readAhead!.bytes).toBeLessThan(KEPT_BYTES_MAX + 2 * LARGE.length);
+  expect(device.peer.unreadBytes).toBeGreaterThan(0);
+  await finish(end);
+  expect([watcher.messages().length, device.peer.packets.length, device.closed]).toEqual([20, 27, false]);
+});
+
+it('a client beyond the bound is disconnected after its keep-alive, and only its stored messages are acknowledged', () => {
+  const { watcher, device } = open(PAUSES['a full queue'], 5);
+  for (let n = 0; n < 20; n++) device.sendPublish('reading', LARGE, { qos: 1 });
+  broker.advance(5000);
+  device.take('disconnect', { reasonCode: 0x97 });
+  expect(device.peer.packets.length).toBe(broker.store.inbox.memory.messages);
+  expect(watcher.payloads()).toEqual(['will']);
+});
+
+it('a message that sets a topic alias is not dropped', async () => {
+  const { watcher, device, end } = open(PAUSES['a full queue'], 5, 60);
+  broker.advance(3000);
+  for (let n = 0; n < 3; n++) device.sendPublish('elsewhere', LARGE);
+  device.sendPublish('reading', LARGE, { properties: { topicAlias: 1 } });
+  device.sendPublish('', 'dropped', { properties: { topicAlias: 1 } });
+  await finish(end);
+  device.publish('', 'last', { properties: { topicAlias: 1 } });
+  expect([watcher.payloads(), broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([[LARGE, 'last'], 1]);
+});
+
+it.each([
+  [true, []],
+  [false, ['will']],
+])('a rate loses nothing of a client that has left (DISCONNECT: %s)', (disconnects, will) => {
+  const readings = [...'abcdefghij'];
+  const { watcher, device } = open(
+    {
+      options: { limits: { clientMessagesPerSecondMax: 1 } },
+      begin(client) {
+        const encode = (payload: string) => generate({ cmd: 'publish', topic: 'reading', payload });
+        client.peer.send(Buffer.concat(readings.map(encode)));
+        return () => undefined;
+      },
+    },
+    4,
+    disconnects ? 4 : 60,
+  );
+  expect(pings(device, 2)).toBe(2);
+  if (disconnects) device.disconnect();
+  device.cut();
+  broker.advance(12_000);
+  expect(watcher.payloads()).toEqual([...readings, ...will]);
+});
+
+it('a malformed packet ends the connection of a waiting client', () => {
+  const { device } = open(PAUSES['a full queue'], 5);
+  device.sendPublish('reading', 'x');
+  device.peer.send(Buffer.from([0, 0]));
+  broker.advance(2000);
+  device.take('disconnect', { reasonCode: 0x81 });
+  expect(broker.drops(DROP.PUBLISHER_WAITING)).toBe(1);
+});

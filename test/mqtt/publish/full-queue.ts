@@ -1,0 +1,19 @@
+import { ownLimits } from '../../../src/base/queue-limits.js';
+import { setTaps } from '../../../src/mqtt/routing/taps.js';
+import type { Broker } from '../harness.js';
+import type { TestClient } from '../test-client.js';
+
+/** Returns the session of a sink or a queue with `whenFull: wait`, which holds two messages of the topic `t`. */
+export function openWaitingOwner(broker: Broker, clientId: string, group?: string): TestClient {
+  const name = { tenant: 'default', clientId };
+  const owner = broker.socket();
+  Object.assign(owner.peer, { bridge: { ...name, ...ownLimits({ queueMessagesMax: 2, whenFull: 'wait' }) } });
+  owner.sendConnect({ clientId, expiry: 600 });
+  broker.pump();
+  owner.take('connack');
+  owner.subscribe('t', { qos: 1 });
+  setTaps(broker.shards[0].router, clientId, [
+    { ...name, filters: ['t'], storesQos0: true, waitsWhenFull: true, group },
+  ]);
+  return owner;
+}

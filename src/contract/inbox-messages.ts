@@ -18,7 +18,7 @@ import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
 /**
  * Writes an INBOX_INSERT up to its addressees. `source` is the publisher's attachment, or 0 if no packet id is to be
  * marked as received. `publisher` is the client id to which No Local applies, or ''. `isForAll` delivers the message to
- * all sessions whose ordinary subscriptions match.
+ * all sessions whose ordinary subscriptions match. `noRoom` has the flags of NO_ROOM.
  */
 export function writeInsert(
   writer: ByteWriter,
@@ -28,9 +28,10 @@ export function writeInsert(
   publisher: string,
   isForAll: boolean,
   message: Message,
+  noRoom = 0,
 ): void {
   writer.text(tenant).u53(source).u16(packetId).text(publisher);
-  writeMessage(writer.u8(isForAll ? 1 : 0), message);
+  writeMessage(writer.u8(isForAll ? 1 : 0), message, noRoom);
 }
 
 /** A receiver of a message in addition to the ordinary subscribers. */

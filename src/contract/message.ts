@@ -32,10 +32,21 @@ const FLAG_RETAIN = 4;
 const FLAG_EXPIRY = 8;
 const FLAG_ORIGIN = 16;
 
-export function writeMessage(writer: ByteWriter, message: Message): void {
+/**
+ * The flags with which an INBOX_INSERT says that its tenant's quota has no room for some queues to grow
+ * (tenants/queue-quota.ts). They mean nothing in any other Message, and ranges below version 10 ignore them.
+ */
+export const NO_ROOM = {
+  /** It concerns the queues of connected clients. */
+  CONNECTED: 32,
+  /** It concerns the queues of absent clients, and the broker's own. */
+  OTHERS: 64,
+} as const;
+
+export function writeMessage(writer: ByteWriter, message: Message, noRoom = 0): void {
   const expires = message.expirySeconds >= 0;
   const { origin, properties } = message;
-  const flags = message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0);
+  const flags = message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0) | noRoom;
   writer.u8(origin === null ? flags : flags | FLAG_ORIGIN);
   writer.u53(message.publishedAtMs);
   if (expires) writer.u32(message.expirySeconds);
@@ -69,6 +80,8 @@ export function readMessage(reader: ByteReader, into: Message): Message {
 
 /** The fields of a Message, and the offsets of its parts. They are read in place, without allocating views. */
 export class MessageHead {
+  /** The flags of NO_ROOM. */
+  noRoom = 0;
   qos = 0;
   retain = false;
   publishedAtMs = 0;
@@ -83,6 +96,7 @@ export class MessageHead {
   /** Reads the fields and leaves the reader after the whole Message. */
   read(reader: ByteReader): void {
     const flags = reader.u8();
+    this.noRoom = flags & (NO_ROOM.CONNECTED | NO_ROOM.OTHERS);
     this.qos = flags & 3;
     this.retain = (flags & FLAG_RETAIN) !== 0;
     this.publishedAtMs = reader.u53();

@@ -4,6 +4,7 @@ import {
   AMOUNT,
   areSameFigures,
   FIGURE,
+  FIGURES_LENGTH,
   type Figures,
   NO_FIGURES,
   trimFigures,
@@ -44,18 +45,20 @@ function measure({ raft }: StoreRanges): Map<string, number[]> {
   const byTenant = new Map<string, number[]>();
   const figuresOf = (tenant: string) => {
     let figures = byTenant.get(tenant);
-    if (figures === undefined) byTenant.set(tenant, (figures = Array(FIGURE.QUEUED_MESSAGES + 1).fill(0)));
+    if (figures === undefined) byTenant.set(tenant, (figures = Array(FIGURES_LENGTH).fill(0)));
     return figures;
   };
   for (const { isLeader, state } of raft.replicas) {
     const coprocessor = isLeader ? state?.coprocessor : undefined;
     if (coprocessor instanceof InboxCoprocessor)
-      for (const [tenant, { sessions, subscriptions, messages, bytes }] of coprocessor.tally.byTenant) {
+      for (const [tenant, tally] of coprocessor.tally.byTenant) {
         const figures = figuresOf(tenant);
-        figures[AMOUNT.PERSISTENT_SESSIONS]! += sessions;
-        figures[AMOUNT.SUBSCRIPTIONS]! += subscriptions;
-        figures[AMOUNT.QUEUED_BYTES]! += bytes;
-        figures[FIGURE.QUEUED_MESSAGES]! += messages;
+        figures[AMOUNT.PERSISTENT_SESSIONS]! += tally.sessions;
+        figures[AMOUNT.SUBSCRIPTIONS]! += tally.subscriptions;
+        figures[AMOUNT.QUEUED_BYTES]! += tally.bytes;
+        figures[FIGURE.QUEUED_MESSAGES]! += tally.messages;
+        figures[FIGURE.GROWN_CONNECTED]! += tally.grownConnectedBytes;
+        figures[FIGURE.GROWN_OTHERS]! += tally.grownOtherBytes;
       }
     else if (coprocessor instanceof RetainCoprocessor)
       for (const [tenant, { messages, bytes }] of coprocessor.tenants.byTenant) {

@@ -5,6 +5,7 @@
  * | --- | --- |
  * | tenants.ts | the resources, and the figures in which threads and nodes report their usage |
  * | settings.ts | the limits, features and quotas that a tenant can have, and their validation |
+ * | queue-quota.ts | what counts against the quota of queued bytes, and the room that it leaves for backlogs |
  * | shared-rate.ts | token buckets, and one thread's share of a rate |
  * | recent-admissions.ts | covers the time until a store reports what a thread has admitted |
  * | exchange.ts | the main thread's sums, and the reports between threads and nodes |
@@ -74,9 +75,12 @@ export const FIGURE = {
   ACTIVE: 18,
   THROTTLED: 23,
   UNTHROTTLED_USAGE: 28,
+  /** The queued bytes by which the queues of connected clients, and all other queues, have grown beyond their limits. */
+  GROWN_CONNECTED: 33,
+  GROWN_OTHERS: 34,
 } as const;
 
-export const FIGURES_LENGTH = 33;
+export const FIGURES_LENGTH = 35;
 
 /** The usage of one tenant by one source, or a sum of sources. Zeros at the end are left out. */
 export type Figures = readonly number[];

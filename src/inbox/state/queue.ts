@@ -4,12 +4,14 @@ import { admissionOf } from '../../base/queue-limits.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, type QueueLimits } from '../../contract/inbox.js';
 import { type InsertReader, readReleased, readSeq, readSeqCount } from '../../contract/inbox-messages.js';
+import { NO_ROOM } from '../../contract/message.js';
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import {
   BACKLOG_VERSION,
   BODIES_VERSION,
+  POLICY_VERSION,
   RETURNS_VERSION,
   ROOM_VERSION,
 } from '../../kv/replicated/records.js';
@@ -18,7 +20,7 @@ import { returnableTo } from './group-messages.js';
 import { type Client, DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
-import type { Session } from './session.js';
+import { NOT_GROWN, type Session } from './session.js';
 import type { Sessions } from './sessions.js';
 
 export interface InboxLimits extends QueueLimits {
@@ -175,6 +177,7 @@ export class Queue {
       this.listener.filling(session);
     if (admissionOf(limits, session.queueMessages, session.queueBytes, bytes) !== 'fits')
       return this.enqueueBeyond(limits, session, entry, writer);
+    if (session.grownFromBytes !== NOT_GROWN) this.sessions.markGrowth(session, NOT_GROWN);
     this.store(session, entry, bytes, writer);
     return INSERT_RESULT.QUEUED;
   }
@@ -195,12 +198,15 @@ export class Queue {
       // The result stands for one drop, but a large message may displace several.
       if (result === INSERT_RESULT.DROPPED_OLDEST) this.listener.dropped(session, DROP.QUEUE_FULL, 1);
       if (allowanceBytes !== undefined) this.sessions.backlogged.add(session);
-      if (admission === 'allowed' || this.grow(session, entry, SIZE_PER_ROOM)) break;
+      if ((admission === 'allowed' && this.hasQuota(session)) || this.grow(session, entry, SIZE_PER_ROOM)) {
+        this.markGrowth(session, limits);
+        break;
+      }
       // Nobody waits for a QoS 0 message.
       if (limits.waitsWhenFull && this.request?.message.qos !== 0)
         return this.overflow(limits, session, entry, writer);
       session.dropped++;
-      if (admission === 'over-budget') return INSERT_RESULT.OVER_BUDGET;
+      if (allowanceBytes !== undefined) return INSERT_RESULT.OVER_BUDGET;
       if (admission === 'refused' || !this.dropOldest(session, writer)) return INSERT_RESULT.DROPPED_NEWEST;
       result = INSERT_RESULT.DROPPED_OLDEST;
     }
@@ -208,9 +214,24 @@ export class Queue {
     return result;
   }
 
+  /** Returns false if the tenant's quota has no room for the session's queue to grow. */
+  private hasQuota(session: Session): boolean {
+    const noRoom = this.request?.message.noRoom ?? 0;
+    if (noRoom === 0 || this.meta.version < POLICY_VERSION) return true;
+    return (noRoom & (session.isAttached && !session.isOwn ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS)) === 0;
+  }
+
+  /** Records where a queue begins to grow. For one that has grown at an earlier range version, that is an estimate. */
+  private markGrowth(session: Session, { queueMessagesMax, queueBytesMax }: QueueLimits): void {
+    if (session.grownFromBytes !== NOT_GROWN || this.meta.version < POLICY_VERSION) return;
+    const share = Math.min(1, queueMessagesMax / Math.max(1, session.queueMessages));
+    this.sessions.markGrowth(session, Math.min(queueBytesMax, Math.floor(session.queueBytes * share)));
+  }
+
   /** Charges an entry to the room on the disk, or returns false if the session may not grow by it. */
   private grow(session: Session, entry: Uint8Array, sizePerRoom: number): boolean {
     if ((this.request?.message.publishedAtMs ?? 0) >= growsUntilMs(session, this.limits)) return false;
+    if (!this.hasQuota(session)) return false;
     if (!this.meta.room.take(session, this.isCharged ? entry.length : entryBytes(entry), sizePerRoom))
       return false;
     this.isCharged = true;
@@ -242,6 +263,9 @@ export class Queue {
 
   /** Stores an imported entry in a session's queue under the given sequence number. */
   put(session: Session, seq: number, entry: Uint8Array, writer: KvWriter): void {
+    const limits = session.queueLimits ?? this.limits;
+    if (admissionOf(limits, session.queueMessages, session.queueBytes, entryBytes(entry)) !== 'fits')
+      this.markGrowth(session, limits);
     this.writeKey(session, seq, entry, writer);
     this.sessions.countQueued(session, 1, entryBytes(entry));
     if (isReference(entry)) this.sessions.journal.bodies.count(copyOf(entry), 1);

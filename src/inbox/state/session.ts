@@ -1,4 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
 import { recipientOf } from '../../contract/inbox-push.js';
 import type { Tail } from './tail.js';
@@ -44,6 +45,8 @@ export class Session {
   sentSeq = 0;
   queueMessages = 0;
   queueBytes = 0;
+  /** The bytes that the queue held when it began to grow beyond its limits, or NOT_GROWN. From range version 10 on. */
+  grownFromBytes = NOT_GROWN;
   /** The limits of the session's tenant, bridge or queue, in place of those of the node. */
   queueLimits: QueueLimits | undefined;
   /** True if the session's connection has reported that its client has stopped reading. */
@@ -78,6 +81,16 @@ export class Session {
 
   get isAttached(): boolean {
     return this.attachment !== 0;
+  }
+
+  /** True for the session of a bridge, a sink or a queue. */
+  get isOwn(): boolean {
+    return this.clientId.startsWith(BRIDGE_ID_PREFIX);
+  }
+
+  /** Returns the bytes by which the queue has grown beyond its limits. */
+  get grownBytes(): number {
+    return this.grownFromBytes === NOT_GROWN ? 0 : Math.max(0, this.queueBytes - this.grownFromBytes);
   }
 
   /** Returns the time at which the session expires, or -1 if it is attached or never expires. */
@@ -117,6 +130,7 @@ export class Session {
     if ((flags & IS_IMPORTED) !== 0) this.source = reader.u53();
     this.queueLimits = (flags & HAS_QUEUE_LIMITS) === 0 ? undefined : readQueueLimits(reader);
     this.connectedMs = (flags & HAS_CONNECTED_MS) === 0 ? 0 : reader.u53();
+    this.grownFromBytes = reader.remaining === 0 ? NOT_GROWN : reader.u53();
     return this;
   }
 
@@ -139,10 +153,12 @@ export class Session {
     if (this.source !== 0) writer.u53(this.source);
     if (this.queueLimits !== undefined) writeQueueLimits(writer, this.queueLimits);
     if (this.connectedMs !== 0) writer.u53(this.connectedMs);
+    if (this.grownFromBytes !== NOT_GROWN) writer.u53(this.grownFromBytes);
   }
 }
 
 export const NEVER_EXPIRES = 0xffff_ffff;
+export const NOT_GROWN = -1;
 const IS_NEW = 1;
 const HAS_WILL = 2;
 const WILL_DEFERRED = 4;

@@ -14,7 +14,7 @@ import { GroupMessages } from './group-messages.js';
 import type { QueueJournal } from './journal.js';
 import { type Client, DATA, InboxKeys, KIND, nameOf, type SessionAddress } from './keys.js';
 import type { RangeMeta } from './range-meta.js';
-import { Session } from './session.js';
+import { NOT_GROWN, Session } from './session.js';
 import { type EntryVisitor, SessionLoader } from './session-loader.js';
 import { Subscribers } from './subscribers.js';
 import { Tallies } from './tallies.js';
@@ -92,12 +92,19 @@ export class Sessions {
   addAttached(session: Session): void {
     assert(session.isAttached && !session.hasEnded, 'an attached session has a number and has not ended');
     this.attached.set(session.attachment, session);
-    this.tallies.of(session).attached++;
+    this.countAttached(session, 1);
     this.groupMessages.track(session);
   }
 
   removeAttached(session: Session): void {
-    if (this.attached.delete(session.attachment)) this.tallies.of(session).attached--;
+    if (this.attached.delete(session.attachment)) this.countAttached(session, -1);
+  }
+
+  private countAttached(session: Session, sign: 1 | -1): void {
+    const tally = this.tallies.of(session);
+    tally.attached += sign;
+    tally.addGrown(session, -1, sign < 0);
+    tally.addGrown(session, 1, sign > 0);
   }
 
   load(tenant: string, clientId: string, reader: KvReader): Session | undefined {
@@ -168,6 +175,7 @@ export class Sessions {
     tally.sessions += sign;
     tally.messages += sign * queueMessages;
     tally.bytes += sign * queueBytes;
+    tally.addGrown(session, sign, false);
     const tenantState = this.tenantStateOf(tenant);
     tenantState.count += sign;
     assert(tenantState.count >= 0, 'a session is counted before it is dropped');
@@ -183,14 +191,26 @@ export class Sessions {
 
   /** Adds to the number and size of a session's queued messages. The amounts may be negative. */
   countQueued(session: Session, messages: number, bytes: number): void {
+    const tally = this.tallies.of(session);
+    const hasGrown = session.grownFromBytes !== NOT_GROWN;
+    if (hasGrown) tally.addGrown(session, -1);
     session.queueMessages += messages;
     session.queueBytes += bytes;
+    if (hasGrown) tally.addGrown(session, 1);
     assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'the totals of a queue are never negative');
     this.messages += messages;
-    const tally = this.tallies.of(session);
     tally.messages += messages;
     tally.bytes += bytes;
     if (!session.isResized) this.tenantStateOf(session.tenant).queueLengths.noteResized(session);
+  }
+
+  /** Sets `Session.grownFromBytes`. */
+  markGrowth(session: Session, fromBytes: number): void {
+    const tally = this.tallies.of(session);
+    tally.addGrown(session, -1);
+    session.grownFromBytes = fromBytes;
+    tally.addGrown(session, 1);
+    this.touch(session);
   }
 
   /** Prepares a direct change to the keys of a session's queue. */

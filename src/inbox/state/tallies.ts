@@ -15,6 +15,17 @@ export class Tally {
   subscriptions = 0;
   messages = 0;
   bytes = 0;
+  /** The parts of `bytes` by which the queues of connected clients, and all other queues, have grown. */
+  grownConnectedBytes = 0;
+  grownOtherBytes = 0;
+
+  /** Adds a session's grown bytes, or subtracts them. */
+  addGrown(session: Session, sign: 1 | -1, isAttached = session.isAttached): void {
+    const { grownBytes } = session;
+    if (grownBytes === 0) return;
+    if (isAttached && !session.isOwn) this.grownConnectedBytes += sign * grownBytes;
+    else this.grownOtherBytes += sign * grownBytes;
+  }
 
   add(other: Tally): this {
     this.sessions += other.sessions;
@@ -22,6 +33,8 @@ export class Tally {
     this.subscriptions += other.subscriptions;
     this.messages += other.messages;
     this.bytes += other.bytes;
+    this.grownConnectedBytes += other.grownConnectedBytes;
+    this.grownOtherBytes += other.grownOtherBytes;
     return this;
   }
 }
@@ -161,6 +174,7 @@ export class Tallies {
     if (session.isAttached) tally.attached++;
     tally.messages += session.queueMessages;
     tally.bytes += session.queueBytes;
+    tally.addGrown(session, 1);
     const filters = copyOf(this.keys.data(session).u8(DATA.FILTER).view());
     reader.scan(filters, prefixEnd(filters), () => ++tally.subscriptions > 0);
   }

@@ -224,11 +224,20 @@ export class InsertCall extends AckCall {
     return this.publisher.clientId;
   }
 
+  /** True if the message already counts against the quota, as one does that a member has returned to its group. */
+  private get isCounted(): boolean {
+    return isReturnedId(this.publication.deduplicationId) || this.publisher.isExemptFromQuota === true;
+  }
+
+  /** Returns the flags of NO_ROOM. */
+  get noRoom(): number {
+    const noRoom = this.tenant.account?.noRoom ?? 0;
+    return noRoom === 0 || this.isCounted ? 0 : noRoom;
+  }
+
   send(): void {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
-    // A message that a member has returned to its group already counts against the quota.
-    const isCounted = isReturnedId(this.publication.deduplicationId) || this.publisher.isExemptFromQuota;
-    if (hasReceivers && !isCounted && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false)
+    if (hasReceivers && !this.isCounted && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
     this.router.sendInsert(this.publication, this);
   }

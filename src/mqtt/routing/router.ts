@@ -357,6 +357,7 @@ export class Router {
       sourceName,
       spans !== null,
       publication.toMessage(this.message),
+      call.noRoom,
     );
     const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
     if (!call.waits || hasSpans || targets.length > 0)

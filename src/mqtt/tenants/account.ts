@@ -1,7 +1,9 @@
+import { countedBytesOf, noRoomOf } from '../../tenants/queue-quota.js';
 import { RecentAdmissions } from '../../tenants/recent-admissions.js';
 import { NO_SETTINGS, quotaKey, type Settings } from '../../tenants/settings.js';
 import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
 import {
+  AMOUNT,
   AMOUNTS,
   areSameFigures,
   FIGURE,
@@ -88,21 +90,27 @@ export class TenantAccount {
 
   // -- Amounts -----------------------------------------------------------------------------------------------
 
-  /** Returns the amount that the stores and the other threads have reported. */
+  /** Returns the amount that the stores and the other threads have reported, as far as it counts against its quota. */
   ofOthers(amount: number): number {
-    return this.others[amount] ?? 0;
+    return amount === AMOUNT.QUEUED_BYTES ? countedBytesOf(this.others) : (this.others[amount] ?? 0);
+  }
+
+  /** Returns the queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_ROOM. */
+  get noRoom(): number {
+    return noRoomOf(this.others, this.policy.quotas.queuedBytesMax);
   }
 
   /** Returns whether the tenant may have one more of an amount. */
-  hasRoomFor(amount: number, reported = this.ofOthers(amount)): boolean {
+  hasRoomFor(amount: number, given?: number): boolean {
     const quota = this.policy.quotas[AMOUNT_QUOTAS[amount]!];
     if (quota === undefined) return true;
+    const reported = given ?? this.ofOthers(amount);
     const elsewhere = this.recent?.get(amount)?.estimate(reported, this.owner.nowMs()) ?? reported;
     return this.own[amount]! + elsewhere < quota;
   }
 
   /** Like `hasRoomFor`, and counts a refusal. */
-  admits(amount: number, reported = this.ofOthers(amount)): boolean {
+  admits(amount: number, reported?: number): boolean {
     if (this.hasRoomFor(amount, reported)) return true;
     this.countRefusal();
     return false;

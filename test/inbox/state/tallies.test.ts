@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { OP } from '../../../src/contract/contract.js';
+import { Tally } from '../../../src/inbox/state/tallies.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { attach, attachRequest, detach, insert, insertRequest, subscribe, to } from '../inbox-calls.js';
@@ -23,14 +24,15 @@ describe('the tally of a range', () => {
     store.pass(200);
     attach(store, { clientId: 'zoe', cleanStart: true, expirySeconds: 0 });
     const bytes = whole.bytes / 3;
+    const none = { ...new Tally() };
     expect(totalsOf(store)).toEqual([
-      { sessions: 1, attached: 1, subscriptions: 2, messages: 1, bytes },
-      { sessions: 2, attached: 1, subscriptions: 2, messages: 1, bytes },
+      { ...none, sessions: 1, attached: 1, subscriptions: 2, messages: 1, bytes },
+      { ...none, sessions: 2, attached: 1, subscriptions: 2, messages: 1, bytes },
     ]);
     expect(talliesOf(store).map(({ byTenant }) => [...byTenant.keys()])).toEqual([[TENANT], [TENANT, 'b']]);
     store.merge(SERVICE.SESSIONS);
     store.pass(1000);
-    const merged = [{ sessions: 3, attached: 2, subscriptions: 4, messages: 2, bytes: 2 * bytes }];
+    const merged = [{ ...none, sessions: 3, attached: 2, subscriptions: 4, messages: 2, bytes: 2 * bytes }];
     expect(totalsOf(store)).toEqual(merged);
     expect(totalsOf(store.restarted())).toMatchObject([{ sessions: 3, subscriptions: 4, messages: 2 }]);
   });

@@ -41,7 +41,10 @@ export const NO_ROOM = {
   CONNECTED: 32,
   /** It concerns the queues of absent clients, and the broker's own. */
   OTHERS: 64,
+  /** It concerns dead letters. */
+  LETTERS: 128,
 } as const;
+export const NO_ROOM_AT_ALL = NO_ROOM.CONNECTED | NO_ROOM.OTHERS | NO_ROOM.LETTERS;
 
 export function writeMessage(writer: ByteWriter, message: Message, noRoom = 0): void {
   const expires = message.expirySeconds >= 0;
@@ -96,7 +99,7 @@ export class MessageHead {
   /** Reads the fields and leaves the reader after the whole Message. */
   read(reader: ByteReader): void {
     const flags = reader.u8();
-    this.noRoom = flags & (NO_ROOM.CONNECTED | NO_ROOM.OTHERS);
+    this.noRoom = flags & NO_ROOM_AT_ALL;
     this.qos = flags & 3;
     this.retain = (flags & FLAG_RETAIN) !== 0;
     this.publishedAtMs = reader.u53();

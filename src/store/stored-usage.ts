@@ -59,6 +59,7 @@ function measure({ raft }: StoreRanges): Map<string, number[]> {
         figures[FIGURE.QUEUED_MESSAGES]! += tally.messages;
         figures[FIGURE.GROWN_CONNECTED]! += tally.grownConnectedBytes;
         figures[FIGURE.GROWN_OTHERS]! += tally.grownOtherBytes;
+        figures[FIGURE.LETTER_BYTES]! += tally.letterBytes;
       }
     else if (coprocessor instanceof RetainCoprocessor)
       for (const [tenant, { messages, bytes }] of coprocessor.tenants.byTenant) {

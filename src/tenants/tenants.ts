@@ -78,9 +78,11 @@ export const FIGURE = {
   /** The queued bytes by which the queues of connected clients, and all other queues, have grown beyond their limits. */
   GROWN_CONNECTED: 33,
   GROWN_OTHERS: 34,
+  /** The queued bytes that are dead letters. */
+  LETTER_BYTES: 35,
 } as const;
 
-export const FIGURES_LENGTH = 35;
+export const FIGURES_LENGTH = 36;
 
 /** The usage of one tenant by one source, or a sum of sources. Zeros at the end are left out. */
 export type Figures = readonly number[];

@@ -1,7 +1,10 @@
 /** Backlogs and dead letters in a tenant with `quotas.queuedBytesMax`. */
 import { afterEach, beforeEach, expect, it } from 'vitest';
+import { DEAD_LETTERS_ID_PREFIX } from '../../src/contract/dead-letters.js';
+import { append, editQueue } from '../../src/mqtt/operator/stored-queues.js';
 import { countedBytesOf } from '../../src/tenants/queue-quota.js';
 import { usageOf } from '../../src/tenants/tenants.js';
+import { message } from '../kv/store-harness.js';
 import { Broker } from '../mqtt/harness.js';
 
 const QUOTA = 100_000;
@@ -97,4 +100,32 @@ it('a restart remembers the growth, and the room returns when the backlog has be
   broker.advance(1000);
   expect([countedBytesOf(figures()), heldShare()]).toEqual([0, 0]);
   expect(accepted('a', 80)).toBe(count);
+});
+
+async function settled<T>(promise: Promise<T>): Promise<T> {
+  for (let round = 0; round < 4; round++) await broker.settle();
+  return promise;
+}
+
+/** Gives a source letters of 5 % of the quota each, within a quarter of it. Returns the result of the last one. */
+async function giveUp(source: string, count: number) {
+  const [shard] = broker.shards;
+  const session = { tenant: 'default', clientId: DEAD_LETTERS_ID_PREFIX + source };
+  const limits = { queueMessagesMax: 1000, queueBytesMax: QUOTA / 4, queueDropPolicy: 'oldest' } as const;
+  await settled(editQueue(shard, { ...session, expirySeconds: 1000, limits }));
+  const results = [];
+  while (results.length < count) {
+    results.push(await settled(append(shard, session, message('job', 'x'.repeat(4950)), [])));
+    broker.advance(300);
+  }
+  return results.at(-1);
+}
+
+it('the dead letters of many sources stay near the quota, and refuse no message', async () => {
+  const results = [];
+  for (const source of 'abcdefg') results.push(await giveUp(source, 5));
+  expect([results[0], results.at(-1)]).toEqual(['queued', 'displaced']);
+  expect(heldShare()).toBeCloseTo(1.15, 1);
+  subscriber('backend');
+  expect(accepted('backend', 20)).toBe(20);
 });

@@ -23,7 +23,7 @@ export interface DeadLettersOptions {
 
 const REASON_LENGTH_MAX = 500;
 const RETRY_MS = 1_000;
-/** Dead letters count as queued bytes, so those of one source may take only this share of their tenant's quota. */
+/** The letters of one source may take this share of their tenant's quota. tenants/queue-quota.ts bounds their sum. */
 const QUOTA_SHARE = 0.25;
 
 /** Keeps and publishes the messages that a sink or a queue has given up. */

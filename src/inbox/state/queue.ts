@@ -168,8 +168,10 @@ export class Queue {
 
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
   enqueue(session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
-    const limits = session.queueLimits ?? this.limits;
     const bytes = entryBytes(entry);
+    const limits = session.holdsLetters
+      ? this.limitsOfLetters(session, bytes)
+      : (session.queueLimits ?? this.limits);
     if (
       session.queueMessages * 2 >= limits.queueMessagesMax ||
       session.queueBytes * 2 >= limits.queueBytesMax
@@ -180,6 +182,13 @@ export class Queue {
     if (session.grownFromBytes !== NOT_GROWN) this.sessions.markGrowth(session, NOT_GROWN);
     this.store(session, entry, bytes, writer);
     return INSERT_RESULT.QUEUED;
+  }
+
+  /** While their tenant has no room for more dead letters, a source keeps the space that it has, or one letter. */
+  private limitsOfLetters(session: Session, bytes: number): QueueLimits {
+    const limits = session.queueLimits ?? this.limits;
+    if (this.hasQuota(session)) return limits;
+    return { ...limits, queueBytesMax: Math.min(limits.queueBytesMax, Math.max(session.queueBytes, bytes)) };
   }
 
   /** Like `enqueue`, for a queue that has reached its limits. */
@@ -218,6 +227,7 @@ export class Queue {
   private hasQuota(session: Session): boolean {
     const noRoom = this.request?.message.noRoom ?? 0;
     if (noRoom === 0 || this.meta.version < POLICY_VERSION) return true;
+    if (session.holdsLetters) return (noRoom & NO_ROOM.LETTERS) === 0;
     return (noRoom & (session.isAttached && !session.isOwn ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS)) === 0;
   }
 

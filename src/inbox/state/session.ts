@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
 import { recipientOf } from '../../contract/inbox-push.js';
 import type { Tail } from './tail.js';
@@ -8,6 +9,8 @@ import type { Tail } from './tail.js';
 export class Session {
   readonly tenant: string;
   readonly clientId: string;
+  /** True if the queue holds the dead letters of a sink or a queue. */
+  readonly holdsLetters: boolean;
   /** Distinguishes this session from the client's earlier sessions. The keys of its data contain the number. */
   instance = 0;
   /**
@@ -72,6 +75,7 @@ export class Session {
   constructor(tenant: string, clientId: string) {
     this.tenant = tenant;
     this.clientId = clientId;
+    this.holdsLetters = clientId.startsWith(DEAD_LETTERS_ID_PREFIX);
   }
 
   /** Names the session's client in its pushes. */

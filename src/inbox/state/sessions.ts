@@ -103,8 +103,8 @@ export class Sessions {
   private countAttached(session: Session, sign: 1 | -1): void {
     const tally = this.tallies.of(session);
     tally.attached += sign;
-    tally.addGrown(session, -1, sign < 0);
-    tally.addGrown(session, 1, sign > 0);
+    tally.addUncounted(session, -1, sign < 0);
+    tally.addUncounted(session, 1, sign > 0);
   }
 
   load(tenant: string, clientId: string, reader: KvReader): Session | undefined {
@@ -175,7 +175,7 @@ export class Sessions {
     tally.sessions += sign;
     tally.messages += sign * queueMessages;
     tally.bytes += sign * queueBytes;
-    tally.addGrown(session, sign, false);
+    tally.addUncounted(session, sign, false);
     const tenantState = this.tenantStateOf(tenant);
     tenantState.count += sign;
     assert(tenantState.count >= 0, 'a session is counted before it is dropped');
@@ -192,11 +192,11 @@ export class Sessions {
   /** Adds to the number and size of a session's queued messages. The amounts may be negative. */
   countQueued(session: Session, messages: number, bytes: number): void {
     const tally = this.tallies.of(session);
-    const hasGrown = session.grownFromBytes !== NOT_GROWN;
-    if (hasGrown) tally.addGrown(session, -1);
+    const hasUncounted = session.grownFromBytes !== NOT_GROWN || session.holdsLetters;
+    if (hasUncounted) tally.addUncounted(session, -1);
     session.queueMessages += messages;
     session.queueBytes += bytes;
-    if (hasGrown) tally.addGrown(session, 1);
+    if (hasUncounted) tally.addUncounted(session, 1);
     assert(session.queueMessages >= 0 && session.queueBytes >= 0, 'the totals of a queue are never negative');
     this.messages += messages;
     tally.messages += messages;
@@ -207,9 +207,9 @@ export class Sessions {
   /** Sets `Session.grownFromBytes`. */
   markGrowth(session: Session, fromBytes: number): void {
     const tally = this.tallies.of(session);
-    tally.addGrown(session, -1);
+    tally.addUncounted(session, -1);
     session.grownFromBytes = fromBytes;
-    tally.addGrown(session, 1);
+    tally.addUncounted(session, 1);
     this.touch(session);
   }
 

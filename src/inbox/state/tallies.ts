@@ -18,13 +18,15 @@ export class Tally {
   /** The parts of `bytes` by which the queues of connected clients, and all other queues, have grown. */
   grownConnectedBytes = 0;
   grownOtherBytes = 0;
+  /** The part of `bytes` that is dead letters. */
+  letterBytes = 0;
 
-  /** Adds a session's grown bytes, or subtracts them. */
-  addGrown(session: Session, sign: 1 | -1, isAttached = session.isAttached): void {
-    const { grownBytes } = session;
-    if (grownBytes === 0) return;
-    if (isAttached && !session.isOwn) this.grownConnectedBytes += sign * grownBytes;
-    else this.grownOtherBytes += sign * grownBytes;
+  /** Adds the bytes of a session that do not count against its tenant's quota, or subtracts them. */
+  addUncounted(session: Session, sign: 1 | -1, isAttached = session.isAttached): void {
+    if (session.holdsLetters) this.letterBytes += sign * session.queueBytes;
+    else if (session.grownBytes === 0) return;
+    else if (isAttached && !session.isOwn) this.grownConnectedBytes += sign * session.grownBytes;
+    else this.grownOtherBytes += sign * session.grownBytes;
   }
 
   add(other: Tally): this {
@@ -35,6 +37,7 @@ export class Tally {
     this.bytes += other.bytes;
     this.grownConnectedBytes += other.grownConnectedBytes;
     this.grownOtherBytes += other.grownOtherBytes;
+    this.letterBytes += other.letterBytes;
     return this;
   }
 }
@@ -174,7 +177,7 @@ export class Tallies {
     if (session.isAttached) tally.attached++;
     tally.messages += session.queueMessages;
     tally.bytes += session.queueBytes;
-    tally.addGrown(session, 1);
+    tally.addUncounted(session, 1);
     const filters = copyOf(this.keys.data(session).u8(DATA.FILTER).view());
     reader.scan(filters, prefixEnd(filters), () => ++tally.subscriptions > 0);
   }

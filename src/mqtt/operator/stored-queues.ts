@@ -21,7 +21,7 @@ import {
   writeInsert,
   writeSeqs,
 } from '../../contract/inbox-messages.js';
-import type { Message } from '../../contract/message.js';
+import { type Message, NO_ROOM } from '../../contract/message.js';
 import { writeSubscriptions } from '../../contract/subscription.js';
 import { Publication } from '../publish/publication.js';
 import type { Shard } from '../shard.js';
@@ -36,7 +36,7 @@ export async function appendEntries(shard: Shard, request: RequestOf<'appendEntr
   return Promise.all(request.entries.map(one => append(shard, request, messageIn(one), one.ids)));
 }
 
-/** The message only changes its queue, so the tenant's quota does not apply. */
+/** The message only changes its queue, so the tenant's quota bounds it only as a dead letter. */
 export async function append(
   shard: Shard,
   client: ClientKey,
@@ -44,8 +44,9 @@ export async function append(
   ids: readonly number[],
 ): Promise<Appended> {
   const { tenant, clientId } = client;
+  const noRoom = (shard.router.tenant(tenant).account?.noRoom ?? 0) & NO_ROOM.LETTERS;
   const write = (frame: ByteWriter) => {
-    writeInsert(frame, tenant, 0, 0, '', false, message);
+    writeInsert(frame, tenant, 0, 0, '', false, message, noRoom);
     writeAddressees(frame, [addressee({ clientId, qos: 1, ids })]);
   };
   const result = await call(shard, shard.router.storeOf(tenant), OP.INBOX_INSERT, write, readAppended);

@@ -252,14 +252,17 @@ export class StoreDriver implements Closable, StoreHandler {
   }
 
   private later(waitMs: number, work: () => void): NodeJS.Timeout {
-    return setTimeout(() => {
-      try {
-        work();
-      } catch (error) {
-        this.close();
-        this.options.failed(error);
-      }
-    }, waitMs);
+    return setTimeout(
+      () => {
+        try {
+          work();
+        } catch (error) {
+          this.close();
+          this.options.failed(error);
+        }
+      },
+      Math.max(0, waitMs),
+    );
   }
 
   private scheduleManager(waitMs: number): void {

@@ -17,6 +17,7 @@ import { BatchReader, writePull } from '../src/contract/inbox-push.js';
 import { Message } from '../src/contract/message.js';
 import { writeSubscriptions } from '../src/contract/subscription.js';
 import { LmdbEngine } from '../src/kv/io/lmdb-engine.js';
+import { NO_RINGS } from '../src/kv/propose/write-barrier.js';
 import { StoreRanges } from '../src/store/store.js';
 import { hashKeys } from '../src/topic/hash.js';
 import { describeMachine, machineLine } from './machine.js';
@@ -74,7 +75,7 @@ class LoadedStore {
       matchPeer: undefined,
       send: (_, bytes, start, end) => this.receive(this.reader.over(bytes, start, end)),
       congested: () => false,
-      rings: { polls: 0, more: false, pollsMax: 0 },
+      rings: NO_RINGS,
       sendFrame: () => undefined,
       writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
       flush: () => undefined,

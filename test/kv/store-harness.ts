@@ -6,6 +6,7 @@ import type { InboxLimits } from '../../src/inbox/state/queue.js';
 import type { SnapshotEngine } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { contains } from '../../src/kv/kv.js';
+import { NO_RINGS } from '../../src/kv/propose/write-barrier.js';
 import { keyOf, keyWords } from '../../src/ops/storage/ranges.js';
 import type { RetainLimits } from '../../src/retain/retain.js';
 import { StoreRanges, type StoreRangesOptions } from '../../src/store/store.js';
@@ -84,7 +85,7 @@ export class StoreHarness {
       matchPeer: MATCH_PEER,
       send: (peer, bytes, start, end) => this.keep(peer, bytes, start, end),
       congested: peer => this.congestedPeers.has(peer),
-      rings: { polls: 0, more: false, pollsMax: 0 },
+      rings: { ...NO_RINGS },
       ...(options.network ?? ALONE),
       tuning: {
         chunkSessions: options.chunkSessions,

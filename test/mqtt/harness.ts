@@ -32,6 +32,7 @@ import type { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js'
 import type { Features, Limits } from '../../src/mqtt/mqtt.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
+import { markRings } from '../../src/node/threads/store-mesh.js';
 import type { GuardedIntercept } from '../../src/plugin/guard.js';
 import {
   type Authenticator,
@@ -156,7 +157,6 @@ export class Broker {
   private readonly dead = new Set<number>();
   /** Frames to threads that stand still. */
   private readonly held = new Map<number, { readonly from: number; readonly bytes: Buffer }[]>();
-  private storePolls = 0;
   private readonly storeCounters = new CounterBlock();
   /** Requests that the store got, by their ops. */
   readonly asked = new Map<number, number>();
@@ -295,7 +295,6 @@ export class Broker {
   private openStore(): StoreRanges {
     const { retainedMessagesMax: messagesMax, retainedBytesMax: bytesMax } = this.limits;
     const mesh = this.mesh.mesh(this.storePeer);
-    const polls = () => this.storePolls;
     const u32 = () => (this.storeRandom = (Math.imul(this.storeRandom, 1_664_525) + 1_013_904_223) >>> 0);
     const store = new StoreRanges({
       engine: this.engine,
@@ -312,15 +311,7 @@ export class Broker {
       matchPeer: this.matchPeer,
       send: this.sendOf(this.storePeer),
       congested: to => mesh.port(to)?.congested ?? false,
-      rings: {
-        get polls() {
-          return polls();
-        },
-        get more() {
-          return mesh.more;
-        },
-        pollsMax: Number.POSITIVE_INFINITY,
-      },
+      rings: { mark: () => markRings(mesh) },
       sendFrame: () => undefined,
       writeBarrierWire: NO_NODES,
       flush: () => undefined,
@@ -387,7 +378,6 @@ export class Broker {
     }
     if (peer === this.matchPeer) this.routesService.endTurn();
     else {
-      this.storePolls++;
       this.store.turn();
       if (this.store.pending) this.mesh.schedule(peer);
     }

@@ -209,12 +209,13 @@ describe('No Local', () => {
 it('a lookup finds a retained message that another thread had sent but the store had not yet read', () => {
   const store = new StoreHarness();
   const { rings } = store.ranges.writeBarrier;
-  Object.assign(rings, { more: true, pollsMax: 100 });
+  let isRead = false;
+  rings.mark = () => () => isRead;
   const callId = store.ask(1, OP.RETAIN_LOOKUP, lookRequest(['t']));
   store.turn();
   store.turn();
   store.ask(2, OP.RETAIN_SET, setRequest('t', 'x'));
-  Object.assign(rings, { more: false, polls: rings.polls + 1 });
+  isRead = true;
   store.settle();
   expect(readPages(store.reply(callId)!)[0]!.topics).toEqual(['t']);
 });

@@ -1,4 +1,5 @@
 /** Simulates nodes with one real store each and a main thread that only relays, without threads, disks or real time. */
+
 import { expect, vi } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import type { Env } from '../../src/base/env.js';
@@ -12,6 +13,7 @@ import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { SERVICE, TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { decodeMapAnswer, encodeGet, encodePut, type MapAnswer } from '../../src/kv/map/map-codec.js';
+import { NO_RINGS } from '../../src/kv/propose/write-barrier.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { StoreDriver } from '../../src/store/io/driver.js';
 import { KvThread } from '../../src/store/relay/store-side.js';
@@ -67,7 +69,6 @@ export class ThreadNode {
   isDeaf = false;
   /** The number of turns that the store has requested on its own. */
   wanted = 0;
-  private readonly rings = { polls: 0, more: false, pollsMax: 1 };
   private callId = 0;
   private sinceTickMs = 0;
 
@@ -100,7 +101,7 @@ export class ThreadNode {
       engine,
       env,
       isLone,
-      rings: this.rings,
+      rings: NO_RINGS,
       mqttPeers: [MAIN],
       matchPeer: MAIN,
       hashKeys: hashKeys(1),
@@ -139,7 +140,6 @@ export class ThreadNode {
 
   private endTurn(): void {
     this.ranges.turn();
-    this.rings.polls++;
     this.kv.turned();
     if (this.ranges.pending) this.mesh.schedule(STORE);
   }

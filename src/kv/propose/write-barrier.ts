@@ -10,14 +10,10 @@ export interface WriteBarrierWire {
   answer(peer: number, round: number, marks: Marks): void;
 }
 
-/** Describes the store thread's progress in polling the rings from the other threads of its node. */
+/** The rings from the other threads of the store's node. */
 export interface Rings {
-  /** The number of polls so far, including a poll in progress. */
-  readonly polls: number;
-  /** True if the last poll left frames unread. */
-  readonly more: boolean;
-  /** The number of polls after which every frame that was in a ring before them has been read. */
-  readonly pollsMax: number;
+  /** Returns a function that tells whether all frames which are in the rings now have been read. */
+  mark(): () => boolean;
 }
 
 /** The writes that a store has accepted and not yet applied. */
@@ -49,8 +45,10 @@ interface Round {
 interface BarrierRequest {
   readonly peer: number;
   readonly round: number;
-  /** The number of ring polls at the time when the barrier request arrived. */
-  readonly since: number;
+  /** Returns whether the frames that were in the rings when the request arrived have been read. */
+  readonly isRead: () => boolean;
+  /** The time at which the sender has ended its round without an answer. */
+  readonly dueMs: number;
 }
 
 /** Round numbers travel as u32, and start again after this one. The higher ones belong to the store proxy. */
@@ -92,9 +90,9 @@ export class WriteBarrier {
     this.nowMs = nowMs;
   }
 
-  /** True if a barrier request waits for the rings to be polled again. */
+  /** True if a barrier request waits only for a call of `polled`. */
   get isWaiting(): boolean {
-    return this.requests.length > 0;
+    return this.requests.some(({ isRead }) => isRead());
   }
 
   /** Calls `run` once all writes that any node has accepted so far can be read locally. */
@@ -117,18 +115,16 @@ export class WriteBarrier {
   }
 
   asked(peer: number, round: number): void {
-    this.requests.push({ peer, round, since: this.rings.polls });
+    this.requests.push({ peer, round, isRead: this.rings.mark(), dueMs: this.nowMs() + WAIT_MS });
   }
 
   /** Answers the barrier requests for which the rings are now drained. Call it after each poll. */
   polled(): void {
     if (this.requests.length === 0) return;
-    const { polls, more, pollsMax } = this.rings;
     const { requests } = this;
     this.requests = [];
     for (const request of requests) {
-      const times = polls - request.since;
-      if (times >= pollsMax || (times > 0 && !more)) this.store.whenDone(() => this.isDone(request), WAIT_MS);
+      if (request.isRead()) this.store.whenDone(() => this.isDone(request), WAIT_MS);
       else this.requests.push(request);
     }
   }
@@ -163,8 +159,9 @@ export class WriteBarrier {
     this.end();
   }
 
-  /** Ends a round that has timed out. Call it several times a second. */
+  /** Ends the round and the requests that have timed out. Call it several times a second. */
   tick(): void {
+    if (this.requests.length > 0) this.requests = this.requests.filter(({ dueMs }) => this.nowMs() < dueMs);
     if (this.round !== undefined && this.nowMs() >= this.round.dueMs) this.end();
   }
 
@@ -177,3 +174,6 @@ export class WriteBarrier {
 }
 
 const NO_MARKS: Marks = new Map();
+
+/** The rings of a store that handles all its input before each turn. */
+export const NO_RINGS: Rings = { mark: () => () => true };

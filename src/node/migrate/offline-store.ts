@@ -22,6 +22,7 @@ import {
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { DataDir } from '../../kv/io/data-dir.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
+import { NO_RINGS } from '../../kv/propose/write-barrier.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { StoreRanges } from '../../store/store.js';
 import { hashKeys } from '../../topic/hash.js';
@@ -91,7 +92,7 @@ export class OfflineStore {
         matchPeer: MATCH_PEER,
         send: this.onFrame,
         congested: () => false,
-        rings: { polls: 0, more: false, pollsMax: 0 },
+        rings: NO_RINGS,
         sendFrame: () => undefined,
         writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
         flush: () => undefined,

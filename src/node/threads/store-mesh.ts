@@ -1,19 +1,13 @@
 import type { Rings } from '../../kv/propose/write-barrier.js';
 import { AsyncBell } from '../../rings/io/async-bell.js';
 import { Mesh } from '../../rings/mesh.js';
-import {
-  type MeshPart,
-  type PeerFrameHandler,
-  POLL_BYTES_MAX,
-  POLL_FRAMES_MAX,
-  RING_BYTES,
-} from '../../rings/rings.js';
+import type { MeshPart, PeerFrameHandler } from '../../rings/rings.js';
 
 /** A mesh that reads frames only while the store keeps up with them. */
 export class StoreMesh extends Mesh implements Rings {
-  polls = 0;
   private readonly isBehind: () => boolean;
-  private readonly siblings: readonly number[];
+  /** The result of `isBehind` at the last poll or sleep. */
+  private isPaused = false;
 
   /**
    * `pollFramesMax` limits one poll. `isHeld` returns whether a remote store is behind, so that this thread must wait.
@@ -29,26 +23,34 @@ export class StoreMesh extends Mesh implements Rings {
   ) {
     super(part, new AsyncBell(part), onFrame, {
       pollFramesMax,
-      isHeld: peer => (isHeld() || this.port(peer)?.congested === true) && !siblings.includes(peer),
+      isHeld: peer =>
+        (this.isPaused || isHeld() || this.port(peer)?.congested === true) && !siblings.includes(peer),
     });
     this.isBehind = isBehind;
-    this.siblings = siblings;
-  }
-
-  /** The number of polls that empty all rings, since each poll reads only a limited amount. */
-  get pollsMax(): number {
-    return 1 + this.shardCount * Math.ceil(RING_BYTES / POLL_BYTES_MAX);
   }
 
   override poll(): number {
-    if (!this.isBehind()) {
-      this.polls++;
-      return super.poll();
-    }
-    this.wake();
-    this.more = true;
-    let frames = 0;
-    for (const peer of this.siblings) frames += this.port(peer)?.drain(POLL_FRAMES_MAX, POLL_BYTES_MAX) ?? 0;
-    return frames;
+    this.isPaused = this.isBehind();
+    return super.poll();
   }
+
+  /** A store that is behind sleeps beside its unread frames. The commit or tick that lets it catch up ends in a turn. */
+  override sleep(): boolean {
+    this.isPaused = this.isBehind();
+    return super.sleep();
+  }
+
+  mark(): () => boolean {
+    return markRings(this);
+  }
+}
+
+/** Implements `Rings.mark` for a mesh. The frames of a thread that has died are not waited for. */
+export function markRings(mesh: Mesh): () => boolean {
+  const marks = Array.from({ length: mesh.shardCount }, (_, peer) => mesh.port(peer)).flatMap(port =>
+    port === undefined ? [] : [{ port, end: port.position + port.incomingBytes }],
+  );
+  // Positions wrap at 2^32.
+  return () =>
+    marks.every(({ port, end }) => ((port.position - end) | 0) >= 0 || mesh.port(port.peer) !== port);
 }

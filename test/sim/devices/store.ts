@@ -5,6 +5,7 @@ import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
+import { NO_RINGS } from '../../../src/kv/propose/write-barrier.js';
 import { readFrameHead } from '../../../src/kv/replicated/frames.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreWire } from '../../../src/store/peer-links.js';
@@ -45,7 +46,6 @@ export class StoreThread {
   readonly #at: WholeNode;
   readonly #thread: Thread;
   readonly #gossip: Gossip;
-  readonly #rings = { polls: 0, more: false, pollsMax: 1 };
 
   constructor(at: WholeNode) {
     const thread = at.threads[PEER.STORE]!;
@@ -58,7 +58,6 @@ export class StoreThread {
     this.manager = this.#openManager();
     const { ranges } = this;
     thread.endTurn = () => {
-      this.#rings.polls++;
       ranges.turn();
       this.#flush();
       if (ranges.pending) thread.schedule();
@@ -105,7 +104,7 @@ export class StoreThread {
     return new StoreRanges({
       engine: this.disk,
       env,
-      rings: this.#rings,
+      rings: NO_RINGS,
       isLone: false,
       tuning: { commitDelayMs: 0 },
       nowMs: env.clock.wallMs,

@@ -7,6 +7,7 @@ import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
 import type { WriteBarrierWire } from '../../../src/kv/propose/write-barrier.js';
+import { NO_RINGS } from '../../../src/kv/propose/write-barrier.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import type { Replica } from '../../../src/kv/replicated/replica.js';
 import { StoreRanges } from '../../../src/store/store.js';
@@ -52,7 +53,6 @@ export class StoreNode implements Process {
   /** Rings between the threads. */
   #toStore: [from: number, frame: Buffer][] = [];
   #toFront: [to: number, frame: Buffer][] = [];
-  readonly #rings = { polls: 0, more: false, pollsMax: 1 };
   #peers = new Set<number>();
   #isReplaced = false;
   readonly #journalLimits: Partial<JournalLimits>;
@@ -110,7 +110,7 @@ export class StoreNode implements Process {
     this.ranges = new StoreRanges({
       engine: this.disk,
       env,
-      rings: this.#rings,
+      rings: NO_RINGS,
       isLone: false,
       tuning: {
         ...world.settings.tuning,
@@ -299,7 +299,6 @@ export class StoreNode implements Process {
 
   #turns(): void {
     do {
-      this.#rings.polls++;
       const frames = this.#toStore;
       this.#toStore = [];
       for (const [from, frame] of frames) this.ranges.handle(from, frame, 0, frame.length);

@@ -51,6 +51,9 @@ const COMMANDS = ['test/{cli,embed}/*.test.ts'];
 /** `npm test` runs only these suites of test/e2e, which need one broker and one cluster of three. */
 const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 
+/** CI runs this suite with the Node.js of the container image. */
+const WITH_MANY_THREADS = ['test/e2e/protocol-threads.test.ts'];
+
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 
@@ -128,7 +131,12 @@ export default defineConfig({
       project('io', 2, { include: WITH_IO, exclude: [...ISOLATED, ...WITH_MOCKS], ...SHARED }),
       project('isolated', 2, { include: ISOLATED }),
       { ...project('mocks', 2, { include: WITH_MOCKS }), plugins: [] },
-      project('process', 2, { include: inFolder('e2e'), exclude: ON_SHARED_BROKERS, ...WITH_BROKERS }),
+      project('process', 2, {
+        include: inFolder('e2e'),
+        exclude: [...ON_SHARED_BROKERS, ...WITH_MANY_THREADS],
+        ...WITH_BROKERS,
+      }),
+      project('threads', 2, { include: WITH_MANY_THREADS, ...WITH_BROKERS }),
       project('commands', 2, { include: COMMANDS }),
       project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ownClusters(2) }),
       // At production timing a cluster tolerates busy neighbours, so other files can use the time in which it waits.

@@ -17,12 +17,15 @@ import { cutAllClients, sleep } from './client/client.js';
 import type { Target, Transport } from './client/wire.js';
 import { DEADLINE_MS, eventually } from './deadline.js';
 import { mosquittoConfig } from './peer-mosquitto.js';
+import { CHOSEN_SHAPE, keysOfShape, type Shape, spreadTestSessions } from './shapes.js';
 
 export type Settings = Readonly<Record<string, string | number | boolean>>;
 
 export interface BrokerOptions {
   /** Configuration keys as for `--set`. */
   readonly set?: Settings;
+  /** The host whose threads the broker gets, unless `set` has a number of threads; by default that of `SHOALMQ_CORES`. */
+  readonly shape?: Shape | undefined;
   /** Listeners to open; TCP only by default. */
   readonly transports?: readonly Transport[];
   /** Limit of open files for the process. */
@@ -153,12 +156,28 @@ export class Broker implements Target {
       for (const transport of transports) this.ports[transport] = await freePort();
       this.metricsPort = await freePort();
       try {
-        return await this.launch();
+        await this.launch();
+        return await this.spreadSessions();
       } catch (error) {
         // Another program may have taken a port since it was chosen.
         if (attempt === START_ATTEMPTS || !String(error).includes('SHOAL_LISTEN_IN_USE')) throw error;
       }
     }
+  }
+
+  private get shape(): Shape | undefined {
+    const { set = {}, shape = CHOSEN_SHAPE } = this.options;
+    return 'threads.mqtt' in set || 'threads.apply' in set ? undefined : shape;
+  }
+
+  /** The sessions of a cluster are spread by `useCluster`, and a node in memory has only one store. */
+  private async spreadSessions(): Promise<void> {
+    const settings = this.settings();
+    const hasStores = settings['storage.kind'] !== 'memory' && settings['services.inbox.enabled'] !== false;
+    if (this.shape === undefined || this.shape.stores === 1 || !hasStores) return;
+    if (PEER !== 'shoalmq' || 'cluster.seeds' in settings) return;
+    await spreadTestSessions(String(settings['node.dataDir']), this.shape.stores);
+    this.atStart = resourcesOf(this.process!.pid!);
   }
 
   /** Returns the configuration keys that the next start gets. */
@@ -169,6 +188,7 @@ export class Broker implements Target {
       'log.format': 'json',
       // Brokers of several suites run at once.
       'threads.pin': 'off',
+      ...(this.shape === undefined ? {} : { ...keysOfShape(this.shape), 'admin.port': 0 }),
     };
     for (const transport of ['tcp', 'tls', 'ws', 'wss'] as const) {
       const port = this.ports[transport];

@@ -13,6 +13,7 @@ import { Broker, freePort, runCli, type Settings } from './broker.js';
 import { cutAllClients } from './client/client.js';
 import type { Transport } from './client/wire.js';
 import { eventually } from './deadline.js';
+import { keysOfShape, type Shape, spreadTestSessions, usualShape } from './shapes.js';
 
 /** The environment of nodes that keep the timings of production, whatever the tier's time scale is. */
 export const PRODUCTION_TIMING = { SHOALMQ_TIME_SCALE: '1' };
@@ -57,9 +58,9 @@ export class ClusterHost implements AdminTarget {
         'cluster.seeds': seeds,
         'admin.port': 0,
         'rpc.port': 0,
-        'threads.mqtt': 1,
         ...set,
       },
+      shape: usualShape(2),
       env,
       transports,
     });
@@ -192,16 +193,24 @@ export async function startAll(hosts: readonly ClusterHost[]): Promise<void> {
 }
 
 /**
- * Starts `count` nodes, a, b, c …, for the tests of the surrounding block, and waits until all ranges have three voters.
+ * Starts nodes named a, b, c …, for the tests of the surrounding block, and waits until all ranges have three voters.
+ * A list of shapes gives the threads of each node.
  * With `SHOALMQ_DEPLOYMENT=independent` these nodes only serve clients, and three further nodes store for them.
  */
 export function useCluster(
   set: Settings = {},
   env: Environment = {},
-  count = 3,
+  nodes: number | readonly Shape[] = 3,
   transports?: readonly Transport[],
 ): readonly ClusterHost[] {
   const isIndependent = process.env.SHOALMQ_DEPLOYMENT === 'independent';
+  const sets =
+    typeof nodes === 'number'
+      ? Array(nodes).fill(set)
+      : nodes.map(shape => ({ ...keysOfShape(shape), ...set }));
+  const storesMax = Math.max(
+    ...(typeof nodes === 'number' ? [usualShape(2)] : nodes).map(shape => shape.stores),
+  );
   const hosts: ClusterHost[] = [];
   const stores: ClusterHost[] = [];
   const all = () => [...stores, ...hosts];
@@ -209,12 +218,12 @@ export function useCluster(
   beforeAll(async () => {
     for (const name of isIndependent ? ['x', 'y', 'z'] : [])
       stores.push(await ClusterHost.make(name, stores[0], { ...set, ...BACKEND }, env));
-    for (const name of 'abcdefghi'.slice(0, count))
+    for (const [at, own] of sets.entries())
       hosts.push(
         await ClusterHost.make(
-          name,
+          'abcdefghi'[at]!,
           all()[0],
-          isIndependent ? { ...set, ...FRONTEND } : set,
+          isIndependent ? { ...own, ...FRONTEND } : own,
           env,
           transports,
         ),
@@ -222,6 +231,10 @@ export function useCluster(
     await startAll(all());
     await expectWhole(hosts);
     await expectReplicated(hosts);
+    if (storesMax > 1) {
+      await spreadTestSessions(all()[0]!.dataDir, storesMax);
+      await expectReplicated(hosts);
+    }
     await expectSessionDictionary(hosts);
   });
   stopAfterAll(all);

@@ -7,13 +7,14 @@ import { stringify } from 'yaml';
 import { ApiClient } from './api-client.js';
 import { Broker, type Settings } from './broker.js';
 import { cutAllClients } from './client/client.js';
+import { usualShape } from './shapes.js';
 
 export class FileBroker extends Broker {
   readonly folder = mkdtempSync(join(tmpdir(), 'shoalmq-file-'));
   readonly api = new ApiClient(this);
 
   constructor(set: Settings = {}) {
-    super({ set: { 'threads.mqtt': 1, ...set } });
+    super({ set, shape: usualShape(2) });
     onTestFinished(async ({ task }) => {
       cutAllClients();
       const exit = await this.stop();

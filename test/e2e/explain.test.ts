@@ -3,12 +3,13 @@ import { it } from 'vitest';
 import { useComparison } from '../model/explain/explain.js';
 import { cases } from '../seed.js';
 import { Broker, useBrokers } from './broker.js';
+import { usualShape } from './shapes.js';
 
 const { settings, expectAgreement } = await useComparison('a few', 'filter');
 const brokers = useBrokers();
 
 it('Explain agrees with the broker', async () => {
-  brokers.push(new Broker({ set: settings }));
+  brokers.push(new Broker({ set: settings, shape: usualShape(4) }));
   await brokers[0]!.start();
   await expectAgreement(brokers, cases(16));
 });

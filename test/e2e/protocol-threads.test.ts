@@ -1,19 +1,19 @@
-/** Runs the protocol suites in which clients of different threads meet, on one broker with three mqtt threads. */
+/** Runs the protocol suites on one broker with the threads of eight cores. */
 import { describeSuites, useBroker } from './broker.js';
 import { TRANSPORTS } from './client/wire.js';
 import { conformanceSuite } from './protocol/conformance-suite.js';
-import { threadDependentSuites } from './protocol/thread-dependent.js';
+import { protocolSuites } from './protocol/suites.js';
 import { willSuite } from './protocol/will-suite.js';
+import { usualShape } from './shapes.js';
 
 // The conformance suite goes beyond both limits.
 const set = {
-  'threads.mqtt': 3,
   'limits.packetBytesMax': 1_000_000,
   'limits.connectionBufferBytesMax': 65_536,
 };
 
-describeSuites(useBroker({ transports: TRANSPORTS, set }), {
+describeSuites(useBroker({ transports: TRANSPORTS, set, shape: usualShape(8) }), {
   conformance: conformanceSuite,
   will: willSuite,
-  ...threadDependentSuites(3),
+  ...protocolSuites('several'),
 });

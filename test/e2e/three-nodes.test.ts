@@ -1,4 +1,4 @@
-/** Three nodes behave as one broker. No test here causes a fault, so all share one cluster. */
+/** Three unequal nodes behave as one broker. No test here causes a fault, so all share one cluster. */
 import { describe, expect, it } from 'vitest';
 import { clusterOf, expectPrograms } from '../model/model.js';
 import { cases } from '../seed.js';
@@ -9,6 +9,7 @@ import { PRODUCTION_TIMING, useCluster } from './cluster-host.js';
 import { eventually } from './deadline.js';
 import { Operator } from './operator.js';
 import { raceRetained } from './retained-race.js';
+import { shapeOf } from './shapes.js';
 
 const SUBACK_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(120));
 const RETAINED_TRIALS = Number(process.env.SHOALMQ_TRIALS ?? cases(15));
@@ -17,7 +18,7 @@ const CHURN_FILTERS = 50;
 const TAKEN_OVER = 0x8e;
 
 // Shorter timings would speed up nothing here, and would let a busy machine cause elections.
-const hosts = useCluster({ 'sys.intervalSeconds': 1 }, PRODUCTION_TIMING);
+const hosts = useCluster({ 'sys.intervalSeconds': 1 }, PRODUCTION_TIMING, [2, 4, 8].map(shapeOf));
 
 function client(at: number, options: ConnectOptions = {}): Promise<TestClient> {
   return connect(hosts[at % hosts.length]!.broker, { version: 5, ...options });

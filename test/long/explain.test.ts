@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { useCluster } from '../e2e/cluster-host.js';
+import { drawShape, drawShapes } from '../e2e/shapes.js';
 import { useComparison } from '../model/explain/explain.js';
 import { cases } from '../seed.js';
 
@@ -10,7 +11,7 @@ describe('on one node', async () => {
   const brokers = useBrokers();
 
   it('Explain agrees with the broker, and seldom says maybe', async () => {
-    brokers.push(new Broker({ set: settings }));
+    brokers.push(new Broker({ set: settings, shape: drawShape('explain') }));
     await brokers[0]!.start();
     const count = cases(50);
     const answers = Object.entries(await expectAgreement(brokers, count));
@@ -25,7 +26,7 @@ describe('on one node', async () => {
 
 describe('on three nodes', async () => {
   const { settings, expectAgreement } = await useComparison('three', 'refuse');
-  const hosts = useCluster(settings);
+  const hosts = useCluster(settings, {}, drawShapes('explain'));
 
   it('Explain agrees with the broker', () =>
     expectAgreement(

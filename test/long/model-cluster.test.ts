@@ -1,10 +1,11 @@
-/** Generated programs run against three nodes with two mqtt threads each, and pause single nodes. */
+/** Generated programs run against three nodes with drawn numbers of threads, and pause single nodes. */
 import { it } from 'vitest';
 import { useCluster } from '../e2e/cluster-host.js';
+import { drawShapes, usualShape } from '../e2e/shapes.js';
 import { clusterOf, expectCases, expectPrograms } from '../model/model.js';
 import { cases } from '../seed.js';
 
-const hosts = useCluster({ 'threads.mqtt': 2 });
+const hosts = useCluster({}, {}, [usualShape(4), ...drawShapes('model', 2)]);
 const cluster = () => clusterOf(hosts, { mayPause: true });
 
 it('three nodes pass the programs that have found faults', () => expectCases(cluster(), cases(1)));

@@ -2,6 +2,7 @@
 import { describe, it } from 'vitest';
 import { useBroker } from '../e2e/broker.js';
 import { useCluster } from '../e2e/cluster-host.js';
+import { drawShape, drawShapes } from '../e2e/shapes.js';
 import { expectRightsPrograms, rightsSettings } from '../model/rights/rights.js';
 import { cases } from '../seed.js';
 
@@ -9,14 +10,14 @@ describe.for(['refuse', 'filter'])('with widerSubscriptions %s', mode => {
   const takesWider = mode === 'filter';
 
   describe('one node', () => {
-    const broker = useBroker({ set: rightsSettings(takesWider) });
+    const broker = useBroker({ set: rightsSettings(takesWider), shape: drawShape(`rights ${mode}`) });
 
     it('follows changes of rules, users and bans', () =>
       expectRightsPrograms({ nodes: [broker], takesWider }, `one ${mode}`, cases(15)));
   });
 
   describe('three nodes', () => {
-    const hosts = useCluster(rightsSettings(takesWider));
+    const hosts = useCluster(rightsSettings(takesWider), {}, drawShapes(`rights ${mode}`));
 
     it('follow changes of rules, users and bans', () =>
       expectRightsPrograms(

@@ -1,4 +1,5 @@
 /** A node in a network namespace: its process, the membership events in its log, and its administration port. */
+
 import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
@@ -9,6 +10,7 @@ import type { MembersReport } from '../../../src/ops/members/report.js';
 import type { Settings } from '../../e2e/broker.js';
 import type { AdminTarget } from '../../e2e/cluster-host.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
+import { keysOfShape, usualShape } from '../../e2e/shapes.js';
 import { withSourceFrames } from '../../source-frames.js';
 import type { Network, Place } from './network.js';
 
@@ -68,8 +70,7 @@ export class NetnsNode implements AdminTarget {
       'admin.host': place.ip,
       'admin.port': ADMIN_PORT,
       // The nodes run as few threads as possible, because up to seven of them share the machine.
-      'threads.mqtt': 1,
-      'threads.apply': 1,
+      ...keysOfShape(usualShape(2)),
       'threads.pin': 'off',
       'listeners.ws.enabled': false,
       'metrics.enabled': false,

@@ -38,7 +38,6 @@ export async function useComparison(
     return [bridge, { ...own, ...generateBridge(randomFor(`explain ${name} ${bridge}`)) }];
   });
   const settings = {
-    'threads.mqtt': 2,
     'admin.port': 0,
     'auth.plugin': resolve('test/model/explain/plugin.mjs'),
     'auth.rights': '[{kind: rules}]',

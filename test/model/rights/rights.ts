@@ -15,7 +15,6 @@ const SHRINK_MS = 60_000;
 export function rightsSettings(takesWider: boolean): Settings {
   const plugin = { kind: 'plugin', module: resolve('test/model/rights/plugin.mjs') };
   return {
-    'threads.mqtt': 1,
     'admin.port': 0,
     'auth.login': JSON.stringify([{ kind: 'users' }]),
     'auth.rights': JSON.stringify([{ kind: 'rules' }, plugin]),

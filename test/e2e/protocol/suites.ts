@@ -1,0 +1,45 @@
+import { describe, it } from 'vitest';
+import { brokerOf, expectPrograms } from '../../model/model.js';
+import { cases } from '../../seed.js';
+import type { Broker } from '../broker.js';
+import { rotate } from '../rotation.js';
+import { apiSuite } from './api-suite.js';
+import { connectSuite } from './connect-suite.js';
+import { expirySuite } from './expiry-suite.js';
+import { malformedSuite } from './malformed-suite.js';
+import { orderingSuite } from './ordering-suite.js';
+import { publishSuite } from './publish-suite.js';
+import { realClientsSuite } from './real-clients-suite.js';
+import { restartSuite } from './restart-suite.js';
+import { retainedSuite } from './retained-suite.js';
+import { sessionSuite } from './session-suite.js';
+import { sharedSubscriptionSuite } from './shared-subscription-suite.js';
+import { subscribeSuite } from './subscribe-suite.js';
+import { takeoverSuite } from './takeover-suite.js';
+import { tlsSuite } from './tls-suite.js';
+import { webSocketSuite } from './websocket-suite.js';
+
+/** Returns the suites that run both with one mqtt thread and with several. CI runs each slow one in only one way. */
+export function protocolSuites(threads: 'one' | 'several'): Record<string, (broker: Broker) => void> {
+  const tierOf = (name: string) => new Map(rotate(name, ['one', 'several'])).get(threads)!;
+  const restarts = new Map(rotate('restart', ['stop one', 'stop several', 'kill one', 'kill several']));
+  return {
+    connect: connectSuite,
+    publish: publishSuite,
+    subscribe: subscribeSuite,
+    retained: retainedSuite,
+    malformed: malformedSuite,
+    TLS: tlsSuite,
+    WebSocket: webSocketSuite,
+    API: apiSuite,
+    'real clients': realClientsSuite,
+    takeover: takeoverSuite,
+    ordering: broker => describe('of long streams', tierOf('ordering'), () => orderingSuite(broker)),
+    session: sessionSuite,
+    'shared subscriptions': sharedSubscriptionSuite,
+    'generated programs': broker =>
+      it('behave like the model', () => expectPrograms(brokerOf(broker), `shared ${threads}`, cases(4))),
+    expiry: broker => describe.concurrent('in real time', tierOf('expiry'), () => expirySuite(broker)),
+    restart: broker => restartSuite(broker, test => restarts.get(`${test} ${threads}`)!),
+  };
+}

@@ -1,5 +1,5 @@
 import { workerData } from 'piscina';
-import type { HashTask } from '../src/node/threads/hash-pool.js';
+import type { HashTask } from '../src/node/threads/helper-threads.js';
 import { isPasswordOfSync } from '../src/plugin/io/password-hash.js';
 import { unpinThread } from '../src/rings/io/pin.js';
 

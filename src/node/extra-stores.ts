@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../config/config.js';
 import { memoryBytesOf } from '../config/memory.js';
 import { modulesOf } from './modules.js';
+import { openFilesMax } from './process/file-limit.js';
 import { extraStoresIn, storeFolder } from './store-folders.js';
 import { cpuShare } from './threads/cpus.js';
 import { planThreads, type ThreadPlan } from './threads/plan.js';
@@ -30,7 +31,7 @@ export function planWithStores({ threads, storage, node }: Config, stores: reado
   const maySpread = stores[0]!.services.inbox.enabled && storage.kind === 'disk';
   const plan = planThreads(
     threads,
-    cpuShare(memoryBytesOf(node.memoryBytesMax)),
+    { ...cpuShare(), memoryBytesMax: memoryBytesOf(node.memoryBytesMax), filesMax: openFilesMax() },
     modules,
     stores.length,
     maySpread,

@@ -9,6 +9,7 @@ import { openSharedPort, openSharedSocket, type SharedPort } from '../mqtt/io/sh
 import { connectionsThatFit } from './process/file-limit.js';
 import { messageBytesFor, type SharedListener, webSocketsOf } from './threads/listeners.js';
 import { LISTEN } from './threads/mqtt-messages.js';
+import type { ThreadPlan } from './threads/plan.js';
 
 /** A busy thread accepts one connection in a turn, and one more for each of these duplicates of a listener's descriptor. */
 const BATCH_FDS_MAX = 15;
@@ -42,9 +43,9 @@ export class NodeListeners implements Closable {
   }
 
   /** Divides the descriptors that are free now between listeners and connections. Call it before the mqtt threads start. */
-  planDescriptors(mqttThreads: number): void {
+  planDescriptors({ mqtt: mqttThreads, mqttFiles }: ThreadPlan): void {
     this.mqttThreads = mqttThreads;
-    this.freeDescriptors = connectionsThatFit(mqttThreads);
+    this.freeDescriptors = connectionsThatFit(mqttFiles);
     const fitting = Math.floor((this.freeDescriptors * BATCH_FDS_SHARE) / mqttThreads);
     this.batchFds = isMainThread ? Math.min(BATCH_FDS_MAX, fitting) : 0;
   }

@@ -52,13 +52,13 @@ import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
-import { memoryLimitOf } from '../config/memory.js';
+import { memoryBytesOf, memoryLimitOf } from '../config/memory.js';
 import type { ReloadReport } from '../config/reload.js';
 import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
 import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { openAuth } from '../plugin/io/auth.js';
-import { createMesh, type MeshMemory } from '../rings/mesh.js';
+import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import type { AdminListener } from './admin-port.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
@@ -80,7 +80,7 @@ import { ThreadInputs } from './threads/inputs.js';
 import type { OpenListener } from './threads/listeners.js';
 import { REFUSING } from './threads/mqtt-messages.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
-import type { ThreadPlan } from './threads/plan.js';
+import { logPlan, type ThreadPlan } from './threads/plan.js';
 import {
   errorOf,
   type OpenPool,
@@ -116,6 +116,8 @@ export interface RunningNode {
 const CLOCK = { wallMs: () => Date.now(), monotonicMs };
 const RANDOM = { u32: () => randomInt(2 ** 32) };
 const MAIN = 0;
+/** The rings take at most this share of a memory limit. In time, even a trickle of frames touches all pages of a ring. */
+const RINGS_SHARE = 1 / 8;
 const SAMPLE_MS = 1000;
 const RESTARTS_MAX = 5;
 const RESTART_WINDOW_MS = 60_000;
@@ -198,9 +200,11 @@ class Node {
     const stored =
       isClustered(config) || stores.length + extra.length > 1 ? undefined : storedClientsMemory();
     this.stored = stored;
-    this.memory = createMesh(1 + mqtt + match + apply);
+    const threads = 1 + mqtt + match + apply;
+    const ringBytes = ringBytesFor(threads, memoryBytesOf(config.node.memoryBytesMax) * RINGS_SHARE);
+    this.memory = createMesh(threads, ringBytes);
     const limit = memoryLimitOf(config.node.memoryBytesMax);
-    this.memoryWatch = limit && memoryWatchInput(limit, 1 + mqtt + match + apply);
+    this.memoryWatch = limit && memoryWatchInput(limit, threads, threads * (threads - 1) * ringBytes);
     this.inputs = new ThreadInputs({
       config: this.config,
       stores,
@@ -263,6 +267,7 @@ class Node {
         { scale: TIME_SCALE },
         'SHOALMQ_TIME_SCALE changes the timings of this node, and is meant for tests; unset it, because unequal values in a cluster make the leases of leaders unsafe',
       );
+    logPlan(this.plan, log);
     this.watchdog.start();
     this.time = scope.own(new PersistentClock(await this.openData(), log));
     this.time.writes = () => total(control.threads.blocks, KV_ENTRIES);
@@ -290,7 +295,7 @@ class Node {
       control.groups.all[0]!.setStatus({ ...STANDALONE_STATUS, isSettled: true });
     await cluster?.start();
     const admin = config.admin.enabled === true ? await this.openAdmin() : undefined;
-    this.listeners.planDescriptors(this.plan.mqtt);
+    this.listeners.planDescriptors(this.plan);
     this.limitConnections();
     // Listeners open only after the match thread has learned the subscriptions of other nodes.
     const known = cluster && this.plan.mqtt > 0 ? this.threadsOf('match')[0]!.next('open') : undefined;

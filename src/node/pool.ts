@@ -5,7 +5,7 @@ import type { Role, TaskPool } from './threads/threads.js';
  * The size of V8's young generation (three semi-spaces) for each role, in MiB. It grows to this size under load and
  * never shrinks, so it adds to the memory per connection of a small broker.
  */
-const YOUNG_GENERATION_MB: Record<Role, number> = { mqtt: 24, match: 6, apply: 12 };
+const YOUNG_GENERATION_MB: Record<Role | 'sink', number> = { mqtt: 24, match: 6, apply: 12, sink: 12 };
 
 /** Creates the pool of one role: exactly `count` threads, each of which runs one task until the node stops. */
 export function openPool(role: Role, count: number): TaskPool {
@@ -23,7 +23,7 @@ export function openPool(role: Role, count: number): TaskPool {
 /** A hash thread ends after this long without work, and gives its memory back. */
 const HASH_IDLE_MS = 5000;
 
-/** Creates the pool of threads/hash-pool.ts. `isPinned` says that the calling thread is bound to one CPU. */
+/** Creates the pool of threads/helper-threads.ts. `isPinned` says that the calling thread is bound to one CPU. */
 export function openHashPool(threadsMax: number, isPinned: boolean): Piscina {
   return new Piscina({
     filename: new URL('../../workers/hash.js', import.meta.url).href,
@@ -47,5 +47,6 @@ export function openSinkPool(isPinned: boolean): Piscina {
     atomics: 'disabled',
     recordTiming: false,
     workerData: { isPinned },
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB.sink },
   });
 }

@@ -282,10 +282,11 @@ export class MeshMemory {
 }
 
 /** Returns the capacity of each ring in a mesh of `shardCount` threads: 1 MiB up to 23 threads, and 128 KiB for 64. */
-function ringBytesFor(shardCount: number): number {
+export function ringBytesFor(shardCount: number, bytesMax = MESH_BYTES_MAX): number {
   const rings = shardCount * (shardCount - 1);
   let bytes = RING_BYTES;
-  while (bytes > RING_BYTES_MIN && rings * (bytes + RING_HEADER_BYTES) > MESH_BYTES_MAX) bytes /= 2;
+  while (bytes > RING_BYTES_MIN && rings * (bytes + RING_HEADER_BYTES) > Math.min(bytesMax, MESH_BYTES_MAX))
+    bytes /= 2;
   return bytes;
 }
 

@@ -9,7 +9,7 @@
  *
  * A client above the limit is told why: it may send its CONNECT, gets 0x97 (quota exceeded; in MQTT 3 return code 3,
  * server unavailable), and is closed [MQTT-3.1.4-2], 3.2.2.2. Such a connection briefly costs as much as any other, so
- * a thread has at most `refusalsMax` of them. Further ones are closed without being read.
+ * the node has at most `refusalsMax` of them. Further ones are closed without being read.
  *
  * **CONNECT rate.** One shared timestamp says when the next CONNECT would be due at an even rate. Each CONNECT advances
  * it, and is admitted while it lies less than a second ahead. A second's worth of CONNECTs may therefore arrive at
@@ -20,13 +20,14 @@
 import type { SharedUsage } from '../session/queue-budget.js';
 import { type ConnectionSlots, SLOT, type Slot } from './transport.js';
 
-/** The most connections per thread that are kept open only to be told that the broker is full. */
-const REFUSALS_MAX = 64;
+/** The most connections of a node that are kept open only to be told that the broker is full. */
+export const REFUSALS_MAX = 64;
 /** Each thread's counter has a cache line to itself. */
 const LINE_BYTES = 64;
 const LINE_WORDS = LINE_BYTES / 4;
-/** The index of the queued KiB within a thread's line. */
+/** The indexes of the queued KiB and of the refusals within a thread's line. */
 const QUEUED_WORD = 1;
+const REFUSALS_WORD = 2;
 const NANOSECONDS = 1_000_000_000;
 /** Bounds the compare-and-swap loop. An attempt fails only if another thread has admitted a CONNECT meanwhile. */
 const RATE_ATTEMPTS_MAX = 1000;
@@ -44,8 +45,8 @@ export function admissionMemory(threads: number): SharedArrayBuffer {
 /** Releases the connection slots and the queued bytes of a thread that has ended. */
 export function releaseThreadSlots(memory: SharedArrayBuffer, thread: number): void {
   const words = new Int32Array(memory);
-  Atomics.store(words, (1 + thread) * LINE_WORDS, 0);
-  Atomics.store(words, (1 + thread) * LINE_WORDS + QUEUED_WORD, 0);
+  for (const word of [0, QUEUED_WORD, REFUSALS_WORD])
+    Atomics.store(words, (1 + thread) * LINE_WORDS + word, 0);
 }
 
 /** One thread's view of the shared memory. */
@@ -59,7 +60,6 @@ export class Admission implements ConnectionSlots, SharedUsage {
   private readonly own: number;
   private readonly due: BigInt64Array;
   private intervalNs = 0n;
-  private refusals = 0;
 
   /** `nowNs` is a monotonic clock in nanoseconds that all threads share. */
   constructor(
@@ -106,20 +106,25 @@ export class Admission implements ConnectionSlots, SharedUsage {
 
   /** Returns a slot in which a client is told that it is refused, if one is free. */
   takeRefusal(): Slot {
-    if (this.refusals >= this.refusalsMax) return SLOT.NONE;
-    this.refusals++;
+    if (this.sum(REFUSALS_WORD) >= this.refusalsMax) return SLOT.NONE;
+    Atomics.add(this.words, this.own + REFUSALS_WORD, 1);
     return SLOT.REFUSAL;
   }
 
   release(slot: Slot): void {
     if (slot === SLOT.ADMITTED) Atomics.sub(this.words, this.own, 1);
-    else if (slot === SLOT.REFUSAL) this.refusals--;
+    else if (slot === SLOT.REFUSAL) Atomics.sub(this.words, this.own + REFUSALS_WORD, 1);
   }
 
   /** Returns the number of slots in use on the whole node. */
   get taken(): number {
+    return this.sum(0);
+  }
+
+  private sum(word: number): number {
     let sum = 0;
-    for (let at = LINE_WORDS; at < this.words.length; at += LINE_WORDS) sum += Atomics.load(this.words, at);
+    for (let at = LINE_WORDS + word; at < this.words.length; at += LINE_WORDS)
+      sum += Atomics.load(this.words, at);
     return sum;
   }
 

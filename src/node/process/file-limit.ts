@@ -3,12 +3,8 @@ import { performance } from 'node:perf_hooks';
 import type { Log } from '../../base/env.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
+import { REFUSALS_MAX } from '../../mqtt/connection/admission.js';
 
-/**
- * The descriptors that an mqtt thread needs besides connections: for its listeners, its event loop and the sockets of
- * clients that it is refusing (`REFUSALS_MAX` in `mqtt/connection/admission.ts`).
- */
-const PER_MQTT_THREAD = 32 + 64;
 /** The descriptors reserved for the metrics server, `$SYS`, reloaded files and plugins. */
 const RESERVE = 128;
 const CHECK_MS = 1000;
@@ -16,20 +12,24 @@ const LOG_MS = 60_000;
 export const DESCRIPTORS_REMEDY =
   'raise the limit of open files (ulimit -n; LimitNOFILE= of a systemd unit; --ulimit nofile= of a container)';
 
-/**
- * Returns how many connections fit under the process's limit of open files: at least 1, or Infinity if the limit is
- * unknown. Call it after everything below the mqtt threads is open. Node.js has already raised the soft limit to the
- * hard limit.
- */
-export function connectionsThatFit(mqttThreads: number): number {
+/** Returns the limit of open files, or Infinity if it is unknown. Node.js has already raised it to the hard limit. */
+export function openFilesMax(): number {
   try {
     const limit = /^Max open files +(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1];
-    if (limit === undefined) return Number.POSITIVE_INFINITY;
-    const open = readdirSync('/proc/self/fd').length;
-    return Math.max(1, Number(limit) - open - RESERVE - mqttThreads * PER_MQTT_THREAD);
+    return limit === undefined ? Number.POSITIVE_INFINITY : Number(limit);
   } catch {
     return Number.POSITIVE_INFINITY;
   }
+}
+
+/**
+ * Returns how many connections fit under the limit of open files: at least 1, or Infinity if the limit is unknown. Call
+ * it after everything below the mqtt threads is open. `mqttFiles` is the need of those threads.
+ */
+export function connectionsThatFit(mqttFiles: number): number {
+  const limit = openFilesMax();
+  if (!Number.isFinite(limit)) return limit;
+  return Math.max(1, limit - readdirSync('/proc/self/fd').length - RESERVE - REFUSALS_MAX - mqttFiles);
 }
 
 /**

@@ -41,10 +41,12 @@ const THREAD_BYTES = 8 * KIB * KIB;
 const TLS_BYTES = 24 * KIB;
 /** A thread keeps about this many buffers for reuse. They count as state, because no measure would free them. */
 const POOLED_BYTES = 8 * KIB * KIB;
-/** Once the first share of the limit is resident, a thread collects whenever it has grown by the second. */
+/** Once the first share of the limit is resident, the threads collect whenever they have grown by the second, in equal parts. */
 const COLLECTING_SHARE = 1 / 2;
-const GARBAGE_SHARE = 1 / 32;
-/** Under pressure it also collects this often, because buffers die without any growth, but for at most this share of its time. */
+const GARBAGE_SHARE = 1 / 8;
+/** A node with all modules has at least this many threads. */
+const THREADS_MIN = 4;
+/** Under pressure a thread also collects this often, because buffers die without any growth, but for at most this share of its time. */
 const COLLECT_MS = 500;
 const COLLECT_TIME_SHARE = 1 / 20;
 /** In each second, buffers of this share of the limit stop counting as recent growth. */
@@ -64,11 +66,15 @@ export interface MemoryWatchInput {
   readonly words: Int32Array;
   /** An embedded broker runs workers in its main thread, whose heap must count once. */
   readonly mainThreadId: number;
+  /** The size of all rings, which no heap reports. */
+  readonly meshBytes: number;
+  readonly garbageBytesMax: number;
 }
 
-export function memoryWatchInput(limit: MemoryLimit, threads: number): MemoryWatchInput {
+export function memoryWatchInput(limit: MemoryLimit, threads: number, meshBytes: number): MemoryWatchInput {
   const words = new Int32Array(new SharedArrayBuffer(4 * (1 + THREAD_WORDS * threads)));
-  return { limit, words, mainThreadId: threadId };
+  const garbageBytesMax = (limit.bytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, threads);
+  return { limit, words, mainThreadId: threadId, meshBytes, garbageBytesMax };
 }
 
 export class MemoryWatch implements MemoryGauge, Closable {
@@ -78,6 +84,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private readonly input: MemoryWatchInput;
   private readonly peer: number;
   private readonly counters: CounterBlock;
+  private readonly helpers: { readonly memoryBytes: number };
   private readonly ownsHeap: boolean;
   private readonly ticker: Closable;
   private timer: NodeJS.Timeout;
@@ -93,11 +100,12 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private collectAtMs = 0;
   private refuseAtMs = Number.POSITIVE_INFINITY;
 
-  /** `peer` is the mesh index of the calling thread, and `counters` are its own. */
-  constructor(input: MemoryWatchInput, peer: number, counters: CounterBlock) {
+  /** `peer` is the mesh index of the calling thread, `counters` are its own, and `helpers` are the threads that it starts. */
+  constructor(input: MemoryWatchInput, peer: number, counters: CounterBlock, helpers = { memoryBytes: 0 }) {
     this.input = input;
     this.peer = peer;
     this.counters = counters;
+    this.helpers = helpers;
     this.ownsHeap = peer === 0 || threadId !== input.mainThreadId;
     this.freeBytes = input.limit.bytes;
     this.ticker = everyTick(IDLE_MS, this.tick);
@@ -135,13 +143,14 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.settledBytes = Math.min(bufferBytes, this.settledBytes + settlingBytes);
     this.measuredMs = nowMs;
     const grownBytes = bufferBytes - this.settledBytes;
-    return { residentBytes: anonymousBytes(), stateBytes: this.sum(STATE), bufferBytes, grownBytes };
+    const stateBytes = this.sum(STATE) + this.input.meshBytes;
+    return { residentBytes: anonymousBytes(), stateBytes, bufferBytes, grownBytes };
   }
 
   private publishUsage(): void {
     const { values } = this.counters;
     const secure = values[CONNECTIONS + TRANSPORT_INDEX.tls]! + values[CONNECTIONS + TRANSPORT_INDEX.wss]!;
-    let stateBytes = secure * TLS_BYTES;
+    let stateBytes = secure * TLS_BYTES + this.helpers.memoryBytes;
     if (this.ownsHeap) {
       const heap = getHeapStatistics();
       stateBytes += THREAD_BYTES + heap.total_physical_size;
@@ -167,7 +176,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
   }
 
   private collectIfDue(nowMs: number): void {
-    const hasGrown = this.ownBytes - this.survivingBytes >= this.input.limit.bytes * GARBAGE_SHARE;
+    const hasGrown = this.ownBytes - this.survivingBytes >= this.input.garbageBytesMax;
     if (!hasGrown && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
     collectGarbage();
     this.collectAtMs = nowMs + Math.max(COLLECT_MS, (monotonicMs() - nowMs) / COLLECT_TIME_SHARE);

@@ -1,32 +1,38 @@
+import { randomInt } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 
 /** The CPUs that this process may use. */
 export interface CpuShare {
-  /** The numbers of the allowed CPUs. In a container they often do not start at 0. */
+  /** The numbers of the allowed CPUs. They are in the order in which threads get them. */
   readonly numbers: readonly number[];
   /**
    * How many CPUs may be busy all the time. A quota (`docker run --cpus`, `limits.cpu`) can make it less than their
    * number.
    */
   readonly quota: number;
-  /** The memory limit of the node, if it has one. */
-  readonly memoryBytesMax?: number;
+  /** True under a quota of any size, which suggests that other containers use the same CPUs. */
+  readonly isThrottled?: boolean;
 }
 
-export function cpuShare(memoryBytesMax = Number.POSITIVE_INFINITY): CpuShare {
-  const numbers = allowedCpus();
-  const quota = Math.min(numbers.length, cgroupQuota('/', readText));
-  return { numbers, quota, memoryBytesMax };
-}
-
-/** Returns the CPUs of the affinity mask, but no more than `availableParallelism()`. */
-function allowedCpus(): number[] {
-  const list = /^Cpus_allowed_list:\s*(\S+)$/m.exec(readText('/proc/self/status') ?? '')?.[1];
-  if (list !== undefined) return parseCpuList(list).slice(0, availableParallelism());
+/** `read` returns a file's text or undefined. From Node.js 22 on, `parallelism` is lowered by a quota. */
+export function cpuShare(read = readText, parallelism = availableParallelism()): CpuShare {
+  const list = /^Cpus_allowed_list:\s*(\S+)$/m.exec(read('/proc/self/status') ?? '')?.[1];
   // Systems other than Linux have no such list, and no pinning either.
-  return Array.from({ length: availableParallelism() }, (_, cpu) => cpu);
+  const allowed =
+    list === undefined ? Array.from({ length: parallelism }, (_, cpu) => cpu) : parseCpuList(list);
+  const quota = cgroupQuota('/', read);
+  // The list also names CPUs that are offline, and those that could be added to the machine.
+  const online = new Set(parseCpuList(read('/sys/devices/system/cpu/online')?.trim() ?? allowed.join()));
+  const numbers = allowed.filter(cpu => online.has(cpu));
+  // Nodes that share a host begin at different CPUs, so that their busiest threads seldom meet.
+  const first = randomInt(Math.max(1, numbers.length));
+  return {
+    numbers: [...numbers.slice(first), ...numbers.slice(0, first)],
+    quota: Math.min(parallelism, quota),
+    isThrottled: Number.isFinite(quota),
+  };
 }
 
 /** Parses a CPU list in the kernel's format, such as `0-3,8,10-11`. */

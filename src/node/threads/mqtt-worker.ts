@@ -35,7 +35,7 @@ import { startVitals } from '../metrics/vitals.js';
 import { createLog, setLogLevel } from '../process/log.js';
 import { MemoryWatch, type MemoryWatchInput } from '../process/memory-watch.js';
 import { ClaimBatches } from './claim-batches.js';
-import { HashPool } from './hash-pool.js';
+import { HelperThreads } from './helper-threads.js';
 import {
   type LinksControl,
   type LinksInput,
@@ -133,18 +133,23 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
     random: { u32: () => randomBytes(4).readUInt32LE(0) },
     log,
   };
-  const hashing = new HashPool(input.hashThreads, input.cpu >= 0);
-  const configured = await openAuth(authSettingsOf(input.config), env, hashing.check);
+  const helpers = new HelperThreads(input.hashThreads, input.cpu >= 0);
+  const configured = await openAuth(authSettingsOf(input.config), env, helpers.check);
   const auth = embedder?.hooks(configured) ?? configured;
   const port = input.remote === undefined ? undefined : await listenForLinks(input.config);
-  const worker = new MqttWorker(input, env, auth, port, embedder);
+  const worker = new MqttWorker(input, env, auth, helpers, port, embedder);
   try {
     await worker.stopped;
   } finally {
     await worker.close();
     await port?.close();
-    await hashing.close();
+    await helpers.close();
   }
+}
+
+function admissionOf({ admission, config, links }: MqttWorkerInput): Admission {
+  const limits = { ...config.limits, connectionsMax: admission.connectionsMax };
+  return new Admission(admission.memory, links.shard, limits, process.hrtime.bigint);
 }
 
 class MqttWorker implements ThreadContext {
@@ -180,6 +185,7 @@ class MqttWorker implements ThreadContext {
     input: MqttWorkerInput,
     env: Env,
     auth: Auth,
+    helpers: HelperThreads,
     linkPort: LinkPort | undefined,
     embedder: Embedder | undefined,
   ) {
@@ -189,7 +195,7 @@ class MqttWorker implements ThreadContext {
     this.config = config;
     this.auth = auth;
     this.origin = input.origin;
-    this.openSinkPool = async () => (await import('../pool.js')).openSinkPool(input.cpu >= 0);
+    this.openSinkPool = helpers.openSinkPool;
     this.main = new MainThread(input.port, env.log, error => this.fail(error));
     this.counters = new CounterBlock(input.metrics);
     this.stopped = new Promise((resolve, reject) => {
@@ -199,10 +205,7 @@ class MqttWorker implements ThreadContext {
         reject(error);
       };
     });
-    const { connectRatePerSecondMax } = config.limits;
-    const { memory, connectionsMax } = input.admission;
-    const admitted = { connectionsMax, connectRatePerSecondMax };
-    this.admission = new Admission(memory, links.shard, admitted, process.hrtime.bigint);
+    this.admission = admissionOf(input);
     this.watch = new ListenerWatch(this.admission, input.admission, env.log);
     this.mesh = new Mesh(input.part, new AsyncBell(input.part), (peer, bytes, start, end) =>
       this.shard.onFrame(peer, bytes, start, end),
@@ -237,7 +240,7 @@ class MqttWorker implements ThreadContext {
     this.loop = new TurnLoop(this.mesh, this.flushTurn);
     this.timer = everyTick(TICK_MS, this.tick);
     this.vitals = startVitals(this.counters);
-    this.memoryWatch = this.watchMemory(input);
+    this.memoryWatch = this.watchMemory(input, helpers);
     this.features = THREAD_FEATURES.flatMap(start => start(this) ?? []);
     this.serve(input.state);
     // After any uncaught exception the sockets must be closed before the thread ends. A program that embeds the broker
@@ -269,8 +272,11 @@ class MqttWorker implements ThreadContext {
     return this.listeners.ticketSecrets;
   }
 
-  private watchMemory({ memoryWatch, part }: MqttWorkerInput): MemoryWatch | undefined {
-    const watch = memoryWatch && new MemoryWatch(memoryWatch, part.self, this.counters);
+  private watchMemory(
+    { memoryWatch, part }: MqttWorkerInput,
+    helpers: HelperThreads,
+  ): MemoryWatch | undefined {
+    const watch = memoryWatch && new MemoryWatch(memoryWatch, part.self, this.counters, helpers);
     if (watch !== undefined) this.shard.limitMemory(watch);
     return watch;
   }

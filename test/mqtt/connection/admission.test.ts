@@ -25,7 +25,7 @@ describe('slots', () => {
           const admitted = held.flat().filter(slot => slot === SLOT.ADMITTED).length;
           if (takes) {
             const slot = each[thread]!.take();
-            const refusals = held[thread]!.filter(other => other === SLOT.REFUSAL).length;
+            const refusals = held.flat().filter(other => other === SLOT.REFUSAL).length;
             expect(slot).toBe(admitted < most ? SLOT.ADMITTED : refusals < 2 ? SLOT.REFUSAL : SLOT.NONE);
             if (slot !== SLOT.NONE) held[thread]!.push(slot);
           } else if (held[thread]!.length > 0) each[thread]!.release(held[thread]!.shift()!);

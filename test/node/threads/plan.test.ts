@@ -1,9 +1,11 @@
 import { availableParallelism } from 'node:os';
+import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { NO_LOG } from '../../../src/base/env.js';
 import { defaultConfig } from '../../../src/config/config.js';
 import { MODULE } from '../../../src/contract/hosts.js';
 import { cgroupQuota, cpuShare, parseCpuList } from '../../../src/node/threads/cpus.js';
-import { planThreads } from '../../../src/node/threads/plan.js';
+import { logPlan, type NodeShare, planThreads, THREAD_COST } from '../../../src/node/threads/plan.js';
 
 const ALL = MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN;
 
@@ -17,6 +19,17 @@ const plan = (cpus: number, threads: object = {}, first = 0, quota = cpus) =>
 /** CPUs of main, the mqtt, the match and the apply threads. */
 const cpus = (found: ReturnType<typeof plan>) =>
   Array.from({ length: 1 + found.mqtt + found.match + found.apply }, (_, peer) => found.cpuOf(peer));
+
+/** Reads the files of a host that has eight CPUs, and could have 128. */
+function hostOf8(more: Record<string, string> = {}) {
+  const files: Record<string, string> = {
+    '/proc/self/status': 'Cpus_allowed_list:\t0-127\n',
+    '/sys/devices/system/cpu/online': '0-7\n',
+    '/proc/self/cgroup': '0::/\n',
+    ...more,
+  };
+  return (path: string) => files[path];
+}
 
 describe('the number of threads', () => {
   it.each([
@@ -61,7 +74,8 @@ describe('the number of threads', () => {
   it.each([
     ['a request of one CPU', { cpus: 1 }, undefined, 1],
     ['a request of eight CPUs', { cpus: 8 }, undefined, 6],
-    ['a memory limit of 512 MiB', {}, 2 ** 29, 4],
+    ['a memory limit of 512 MiB', {}, 2 ** 29, 2],
+    ['a memory limit that is too small for the request', { cpus: 8 }, 2 ** 29, 2],
   ])('goes by %s on a machine that has 64, and binds none then', (_, threads, memoryBytesMax, mqtt) => {
     const share = { numbers: [...Array(64).keys()], quota: 64, ...(memoryBytesMax && { memoryBytesMax }) };
     const found = planThreads({ ...defaultConfig().threads, ...threads }, share);
@@ -74,11 +88,94 @@ describe('the number of threads', () => {
   });
 });
 
+describe('the limits of memory and open files', () => {
+  const MIB = 2 ** 20;
+  const within = (cores: number, limits: Partial<NodeShare>, threads: object = {}) =>
+    planThreads({ ...defaultConfig().threads, ...threads }, { numbers: [], quota: cores, ...limits }, ALL);
+
+  it.each([
+    [16, { memoryBytesMax: 256 * MIB }, 1, 1, 'memory'],
+    [16, { memoryBytesMax: 512 * MIB }, 2, 1, 'memory'],
+    [16, { memoryBytesMax: 1024 * MIB }, 6, 2, 'memory'],
+    [16, { memoryBytesMax: 2048 * MIB }, 11, 4, undefined],
+    [16, { filesMax: 1024 }, 11, 4, undefined],
+    [64, { filesMax: 1024 }, 15, 5, 'files'],
+    [64, { filesMax: 4096 }, 55, 8, undefined],
+  ])('give %i cores with %j the threads %i+%i', (cores, limits, mqtt, apply, shortOf) => {
+    expect(within(cores, limits)).toMatchObject({ mqtt, apply, shortOf, isExcessive: false });
+  });
+
+  it('hold all threads, with those for hashes and sinks, and leave room for clients (property)', () => {
+    const between = (min: number, max: number) => fc.integer({ min, max });
+    fc.assert(
+      fc.property(between(1, 256), between(384, 32_768), between(256, 8192), (cores, mib, filesMax) => {
+        const { mqtt, match, apply, hash, mqttFiles } = within(cores, {
+          memoryBytesMax: mib * MIB,
+          filesMax,
+        });
+        const { main, matchOrStore, sink, ...each } = THREAD_COST;
+        const mqttBytes = mqtt * (each.mqtt.memory + hash * each.hash.memory + sink.memory);
+        expect(main.memory + (match + apply) * matchOrStore.memory + mqttBytes).toBeLessThanOrEqual(
+          0.75 * mib * MIB,
+        );
+        expect(mqttFiles).toBeLessThan(filesMax / 2);
+      }),
+    );
+  });
+
+  it.each([
+    [{}, { memoryBytesMax: 512 * MIB }, ['info: the memory limit bounds the number of threads']],
+    [
+      { mqtt: 11 },
+      { memoryBytesMax: 512 * MIB },
+      ['warn: the threads leave too little of the memory limit to the clients'],
+    ],
+    [
+      { mqtt: 55 },
+      { filesMax: 1024 },
+      ['warn: the threads leave too little of the limit of open files to the clients'],
+    ],
+    [{}, { memoryBytesMax: 2048 * MIB, filesMax: 1024 }, []],
+  ])('are named in the log when the threads %j do not fit into %j', (threads, limits, expected) => {
+    const lines: string[] = [];
+    const write = (level: string) => (_: object, text: string) =>
+      void lines.push(`${level}: ${text.split(':')[0]}`);
+    const found = within(16, limits, threads);
+    logPlan(found, { ...NO_LOG, info: write('info'), warn: write('warn') });
+    expect(lines).toEqual(expected);
+    expect(found).toMatchObject(threads);
+  });
+});
+
 describe('CPUs', () => {
   it('are given by themselves where every thread but main can have its own', () => {
     expect(cpus(plan(4))).toEqual([-1, 0, 1, 2, 3]);
     expect(cpus(plan(6, {}, 8))).toEqual([-1, 8, 9, 10, 11, 12, 13]);
-    expect(cpus(plan(16, { mqtt: 4 }))).toEqual([-1, 0, 1, 2, 3, 4, 5, 6, 7, 8]);
+  });
+
+  it.each([{ mqtt: 4 }, { cpus: 8 }, { cpus: 8, mqtt: 13 }])(
+    'are not given to a node that takes a part of its host with %j',
+    threads => {
+      expect(new Set(cpus(plan(16, threads)))).toEqual(new Set([-1]));
+    },
+  );
+
+  it.each([
+    ['half of the CPUs, to which Node.js 24 lowers its parallelism', 4, 4],
+    ['half of the CPUs on Node.js 20', 4, 8],
+    ['all CPUs', 8, 8],
+  ])('are not given under a quota of %s', (_, quota, parallelism) => {
+    const share = cpuShare(hostOf8({ '/sys/fs/cgroup/cpu.max': `${quota}00000 100000\n` }), parallelism);
+    const found = planThreads(defaultConfig().threads, share, ALL);
+    expect(cpus(found)).toEqual(Array(1 + quota).fill(-1));
+  });
+
+  it('are all given once by each node of a host, in differing orders', () => {
+    const orders = Array.from({ length: 40 }, () =>
+      cpus(planThreads(defaultConfig().threads, cpuShare(hostOf8(), 8), ALL)).slice(1),
+    );
+    for (const order of orders) expect(order.toSorted()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
+    expect(new Set(orders.map(String)).size).toBeGreaterThan(1);
   });
 
   it('are not given by themselves where there are few, or more threads than CPUs', () => {
@@ -100,7 +197,8 @@ describe('the CPUs that there are', () => {
 
   it('are those that this process may use', () => {
     const { numbers, quota } = cpuShare();
-    expect(numbers.length).toBe(availableParallelism());
+    expect(numbers.length).toBeGreaterThanOrEqual(availableParallelism());
+    expect(Math.ceil(quota)).toBeLessThanOrEqual(availableParallelism());
     expect(quota).toBeGreaterThan(0);
     expect(quota).toBeLessThanOrEqual(numbers.length);
   });

@@ -1,6 +1,8 @@
 import type { Piscina } from 'piscina';
 import type { Closable } from '../../base/scope.js';
+import type { SinkPool } from '../../bridge/io/sink-thread.js';
 import type { PasswordCheck } from '../../plugin/io/password-hash.js';
+import { THREAD_COST } from './plan.js';
 
 export interface HashTask {
   readonly hash: string;
@@ -8,13 +10,17 @@ export interface HashTask {
 }
 
 /**
- * The threads on which one mqtt thread checks passwords. They start at the first check and end when they are idle. The
- * checks stay off libuv's four threads, which would limit them to four cores and make DNS and file access wait.
+ * The threads that one mqtt thread starts: those on which it checks passwords, and the one in which its sinks write.
+ *
+ * Hash threads start at the first check and end when they are idle. The checks stay off libuv's four threads, which would
+ * limit them to four cores and make DNS and file access wait.
  */
-export class HashPool implements Closable {
+export class HelperThreads implements Closable {
   private readonly threadsMax: number;
   private readonly isPinned: boolean;
   private pool: Promise<Piscina<HashTask, boolean>> | undefined;
+  private hashPool: Piscina | undefined;
+  private sinkPool: SinkPool | undefined;
   private isClosed = false;
 
   constructor(threadsMax: number, isPinned: boolean) {
@@ -22,11 +28,21 @@ export class HashPool implements Closable {
     this.isPinned = isPinned;
   }
 
+  /** An estimate of the memory of the threads that run now. */
+  get memoryBytes(): number {
+    const [hash, sink] = [this.hashPool?.threads.length ?? 0, this.sinkPool?.threads.length ?? 0];
+    return hash * THREAD_COST.hash.memory + sink * THREAD_COST.sink.memory;
+  }
+
+  /** The caller destroys the pool, and does so before it opens another one. */
+  readonly openSinkPool = async (): Promise<SinkPool> =>
+    (this.sinkPool = (await import('../pool.js')).openSinkPool(this.isPinned));
+
   /** A check that the stop of the node interrupts fails like a wrong password. */
   readonly check: PasswordCheck = async (hash, password) => {
     if (this.isClosed) return false;
-    this.pool ??= import('../pool.js').then(({ openHashPool }) =>
-      openHashPool(this.threadsMax, this.isPinned),
+    this.pool ??= import('../pool.js').then(
+      ({ openHashPool }) => (this.hashPool = openHashPool(this.threadsMax, this.isPinned)),
     );
     try {
       // The copy has a buffer of its own, because the whole buffer of a view would be cloned.

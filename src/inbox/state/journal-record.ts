@@ -1,5 +1,6 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import { viewOf, WordCopy } from '../../base/word-copy.js';
 import { messageOffset } from '../../contract/queue-entry.js';
 import { Tail } from './tail.js';
 
@@ -48,7 +49,11 @@ export class JournalRecord {
   private value: Uint8Array | undefined;
   /** The values lie in slabs of their own, because a slice of Node's shared pool would retain unrelated buffers. */
   private slab = NO_BYTES;
+  private slabWords = viewOf(NO_BYTES);
   private slabUsed = 0;
+  /** The value that ends at `slabUsed`. */
+  private newest: Uint8Array | undefined;
+  private readonly copier = new WordCopy();
   private copiedBytes = 0;
 
   /** The disk space of the record, or the memory of its values if that is larger. */
@@ -81,9 +86,12 @@ export class JournalRecord {
   }
 
   private setValue(value: Uint8Array): void {
-    const messageAt = messageOffset(value);
-    if (this.value === undefined) this.lines.u8(LINE.MESSAGE).blob(value, messageAt);
-    this.lines.u8(LINE.TARGET).blob(value, 0, messageAt);
+    // A writer needs a view of each new source, so the slab is the cheaper one.
+    const bytes = value === this.newest ? this.slab : value;
+    const start = value === this.newest ? this.slabUsed - value.length : 0;
+    const messageAt = start + messageOffset(value);
+    if (this.value === undefined) this.lines.u8(LINE.MESSAGE).blob(bytes, messageAt, start + value.length);
+    this.lines.u8(LINE.TARGET).blob(bytes, start, messageAt);
     this.value = value;
   }
 
@@ -107,22 +115,21 @@ export class JournalRecord {
     this.lines.u8(LINE.CLOSE).u32(id);
   }
 
-  /** Joins the parts of a value in memory that is never reused. */
-  newValue(target: Uint8Array, message: Uint8Array): Uint8Array {
-    const value = this.allocate(target.length + message.length);
-    value.set(target);
-    value.set(message, target.length);
-    return value;
-  }
-
-  private allocate(length: number): Uint8Array {
-    if (length > VALUE_BYTES_MAX) return Buffer.allocUnsafeSlow(length);
+  /** Joins `target` and the Message at [start, end) of `bytes`, in memory that is never reused. */
+  newValue(target: Uint8Array, bytes: Uint8Array, start = 0, end = bytes.length): Uint8Array {
+    const length = target.length + end - start;
+    if (length > VALUE_BYTES_MAX) return Buffer.concat([target, bytes.subarray(start, end)]);
     if (this.slabUsed + length > this.slab.length) {
       this.slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
+      this.slabWords = viewOf(this.slab);
       this.slabUsed = 0;
     }
+    const { slab, slabWords, slabUsed: at, copier } = this;
+    copier.copy(target, 0, target.length, slab, slabWords, at);
+    copier.copy(bytes, start, end, slab, slabWords, at + target.length);
+    this.slabUsed += length;
     this.copiedBytes += length;
-    return this.slab.subarray(this.slabUsed, (this.slabUsed += length));
+    return (this.newest = slab.subarray(at, at + length));
   }
 
   /** Passes the lines of a stored record to `visitor`, and returns its size as `bytes` counts it. */

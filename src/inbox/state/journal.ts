@@ -14,7 +14,7 @@ export interface JournalLimits {
   /** A checkpoint starts when the records or the tails reach these sizes. At twice either, queues write through. */
   readonly recordsBytes: number;
   readonly tailsBytes: number;
-  /** A tail of this size is written to its keys, because that must fit into one turn. */
+  /** A tail of this size is written to its keys, because that must fit into one turn. `Tail.hasRoom` has an exception. */
   readonly tailBytesMax: number;
   /** One turn of a checkpoint writes about this much. */
   readonly stepBytes: number;
@@ -36,8 +36,6 @@ export function journalLimitsFor(memoryBytes: number): Partial<JournalLimits> {
   return { recordsBytes: share * JOURNAL_LIMITS.recordsBytes, tailsBytes: share * JOURNAL_LIMITS.tailsBytes };
 }
 
-/** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
-const TAIL_SEQS_MAX = 8192;
 /** Further receipts get keys, because a tail searches its receipts one by one. */
 const TAIL_RECEIPTS_MAX = 1024;
 /** The deletion of a record counts as this much of a step. */
@@ -150,9 +148,9 @@ export class QueueJournal implements StoreJournal {
     this.record.endMessage();
   }
 
-  /** Joins the parts of an entry in memory that the journal may keep. */
-  newEntry(target: Uint8Array, message: Uint8Array = NO_BYTES): Uint8Array {
-    return this.record.newValue(target, message);
+  /** Joins the parts of an entry in memory that the journal may keep. The Message lies at [start, end) of `bytes`. */
+  newEntry(target: Uint8Array, bytes: Uint8Array = NO_BYTES, start = 0, end = bytes.length): Uint8Array {
+    return this.record.newValue(target, bytes, start, end);
   }
 
   /**
@@ -229,7 +227,7 @@ export class QueueJournal implements StoreJournal {
     const tail = this.tailOf(owner) ?? this.open(owner);
     if (tail === undefined) return undefined;
     if (owner.tail === undefined) tail.cacheIn(owner);
-    return tail.bytes < this.limits.tailBytesMax && tail.appended.length < TAIL_SEQS_MAX ? tail : undefined;
+    return tail.hasRoom(this.limits.tailBytesMax) ? tail : undefined;
   }
 
   private open(owner: QueueOwner): Tail | undefined {

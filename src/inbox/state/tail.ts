@@ -23,6 +23,10 @@ export type QueueVisitor = (seq: number, value: Uint8Array) => boolean;
 const TAIL_BYTES = 512;
 const ENTRY_BYTES = 96;
 const SLICED_SHARE = 32;
+/** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
+const SEQS_MAX = 8192;
+/** The limits of a tail are so many times higher while its client reads, and its whole queue stays below them. */
+const READ_FACTOR = 4;
 
 /** The changes to a session's queue that are in the journal (journal.ts) and not yet in the queue's keys. */
 export class Tail implements SessionAddress, QueueCounters {
@@ -75,6 +79,17 @@ export class Tail implements SessionAddress, QueueCounters {
   /** The sequence number of `appended[0]`. */
   get firstSeq(): number {
     return this.nextSeq - this.appended.length;
+  }
+
+  /**
+   * Returns false if the tail must be written to its keys before it changes again. A client that reads is likely to
+   * acknowledge a moderate backlog before the next checkpoint, so those messages need no keys at all.
+   */
+  hasRoom(bytesMax: number): boolean {
+    const isRead = this.removed !== undefined || this.firstSeq > this.storedBelow;
+    const isModerate = this.queueBytes + this.queueMessages * this.keyBytes < READ_FACTOR * bytesMax;
+    const factor = isRead && isModerate ? READ_FACTOR : 1;
+    return this.bytes < factor * bytesMax && this.appended.length < factor * SEQS_MAX;
   }
 
   /** Appends a message, and returns the growth of `bytes`. */

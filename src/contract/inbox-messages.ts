@@ -1,4 +1,4 @@
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter, u32At } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';
 import type { Status } from './contract.js';
@@ -33,6 +33,18 @@ export function writeInsert(
   writer.text(tenant).u53(source).u16(packetId).text(publisher);
   writeMessage(writer.u8(isForAll ? 1 : 0), message, noRoom);
 }
+
+/**
+ * A burst stands for several QoS 1 messages that differ only in their payloads. It is one Message with this QoS, whose
+ * payload has the layout u8 n, n × blob payload. Gateways treat it as one message, so it is stored, refused or repeated
+ * as a whole. A range matches it once, and then queues each message by itself. It has no addressees, packet id or
+ * deduplication id.
+ */
+export const BURST_QOS = 3;
+/** The most messages in a burst. Together with the size of a chunk, this bounds the work of one command. */
+export const BURST_MESSAGES_MAX = 32;
+/** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take bursts. */
+export const TAKES_BURSTS = 1;
 
 /** A receiver of a message in addition to the ordinary subscribers. */
 export interface Addressee extends Target {
@@ -97,6 +109,10 @@ export class InsertReader {
   /** The offsets at which the Message begins and ends. */
   messageAt = 0;
   messageEnd = 0;
+  /** The number of messages, which is above 1 for a burst. */
+  count = 1;
+  /** Spans the Message that is to be queued: the only one, or the one to which `nextPart` has moved. */
+  readonly part = new ByteReader();
   addressees: readonly Addressee[] = NONE;
   /** The deduplication id (contract/will.ts), or 0 if the message has none. */
   deduplicationId = 0;
@@ -107,6 +123,8 @@ export class InsertReader {
   private reader!: ByteReader;
   private tenantAt = 0;
   private publisherAt = 0;
+  /** The offset of a burst's next payload. */
+  private payloadAt = 0;
 
   /** Reads a request up to the end of its Message. */
   over(reader: ByteReader): this {
@@ -121,7 +139,23 @@ export class InsertReader {
     this.messageAt = reader.position;
     this.message.read(reader);
     this.messageEnd = reader.position;
+    this.part.over(reader.bytes, this.messageAt, this.messageEnd);
+    this.count = 1;
+    if (this.message.qos !== BURST_QOS) return this;
+    this.message.qos = 1;
+    this.count = reader.bytes[this.message.payloadStart]!;
+    this.payloadAt = this.message.payloadStart + 1;
     return this;
+  }
+
+  /** Moves `part` to the first or next message of a burst. Its bytes are valid until the next call on any reader. */
+  nextPart(): void {
+    const { bytes, messageAt, payloadAt } = this;
+    this.payloadAt += LENGTH_BYTES + u32At(bytes, payloadAt);
+    PART.reset().u8((bytes[messageAt]! & ~BURST_QOS) | 1);
+    PART.raw(bytes, messageAt + 1, this.message.payloadStart - LENGTH_BYTES);
+    PART.raw(bytes, payloadAt, this.payloadAt);
+    this.part.over(PART.bytes, 0, PART.length);
   }
 
   get bytes(): Uint8Array {
@@ -177,6 +211,8 @@ export class InsertReader {
 }
 
 const EMPTY_COUNTS_BYTES = 8;
+const LENGTH_BYTES = 4;
+const PART = new ByteWriter(256);
 
 /** A reply names at most this many sessions that dropped a message. */
 const NAMED_MAX = 16;
@@ -190,6 +226,8 @@ function isNamed(clientId: string, named: number): boolean {
 /** Writes the reply to INBOX_INSERT. */
 export class InsertOutcome {
   private writer!: ByteWriter;
+  private statusAt = 0;
+  /** The offset of the current message's `Inserted`. */
   private at = 0;
   private receivers = 0;
   private dropped = 0;
@@ -197,10 +235,30 @@ export class InsertOutcome {
 
   begin(writer: ByteWriter): this {
     this.writer = writer;
-    this.at = writer.length;
-    writer.u8(0).u32(0).u32(0).u8(0);
-    this.receivers = this.dropped = this.named = 0;
+    this.statusAt = writer.length;
+    writer.u8(0);
+    this.beginMessage();
     return this;
+  }
+
+  /** Continues with the next message of a burst. */
+  next(): void {
+    this.endMessage();
+    this.beginMessage();
+  }
+
+  private beginMessage(): void {
+    this.at = this.writer.length;
+    this.writer.u32(0).u32(0).u8(0);
+    this.receivers = this.dropped = this.named = 0;
+  }
+
+  private endMessage(): void {
+    const { bytes } = this.writer;
+    bytes.writeUInt32LE(this.receivers, this.at);
+    if (this.dropped === 0) return;
+    bytes.writeUInt32LE(this.dropped, this.at + 4);
+    bytes[this.at + 8] = this.named;
   }
 
   /** Counts the result for one session. */
@@ -219,15 +277,12 @@ export class InsertOutcome {
   }
 
   end(status: Status): void {
-    const { bytes } = this.writer;
-    bytes[this.at] = status;
-    bytes.writeUInt32LE(this.receivers, this.at + 1);
-    bytes.writeUInt32LE(this.dropped, this.at + 5);
-    bytes[this.at + 9] = this.named;
+    this.writer.bytes[this.statusAt] = status;
+    this.endMessage();
   }
 }
 
-/** The fields that follow the status in the reply to INBOX_INSERT. */
+/** The result for one message in the reply to INBOX_INSERT. */
 export interface Inserted {
   /** The number of sessions that queued the message. */
   readonly receivers: number;
@@ -242,6 +297,11 @@ export function writeInserted(writer: ByteWriter, { receivers, dropped, named }:
   for (const one of named) if (isNamed(one.clientId, kept.length)) kept.push(one);
   writer.u32(receivers).u32(dropped).u8(kept.length);
   for (const { clientId, result } of kept) writer.text(clientId).u8(result);
+}
+
+/** Returns true if a reply goes on with an `Inserted`, rather than with its end or TAKES_BURSTS. */
+export function hasInserted(reader: ByteReader): boolean {
+  return reader.remaining > 1;
 }
 
 export function readInserted(reader: ByteReader): Inserted {

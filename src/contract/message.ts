@@ -91,6 +91,8 @@ export class MessageHead {
   expirySeconds = -1;
   topicStart = 0;
   topicEnd = 0;
+  /** The origin ends where the properties begin, and is usually empty. */
+  originStart = 0;
   propertiesStart = 0;
   propertiesEnd = 0;
   payloadStart = 0;
@@ -106,7 +108,7 @@ export class MessageHead {
     this.expirySeconds = flags & FLAG_EXPIRY ? reader.u32() : -1;
     this.topicStart = reader.skip(reader.u16());
     this.topicEnd = reader.position;
-    this.propertiesStart = reader.skip(reader.u32());
+    this.originStart = this.propertiesStart = reader.skip(reader.u32());
     this.propertiesEnd = reader.position;
     if (flags & FLAG_ORIGIN) this.propertiesStart = originEnd(reader.bytes, this.propertiesStart);
     this.payloadStart = reader.skip(reader.u32());

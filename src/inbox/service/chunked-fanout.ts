@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { duplicate } from '../../base/word-copy.js';
 import { STATUS, type Status } from '../../contract/contract.js';
-import { InsertReader } from '../../contract/inbox-messages.js';
+import { BURST_MESSAGES_MAX, type InsertReader } from '../../contract/inbox-messages.js';
 import type { Span } from '../../contract/spans.js';
 import { type Boundary, intersection, overlap } from '../../kv/kv.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
@@ -27,6 +27,8 @@ interface FanoutJob {
   readonly isMarked: boolean;
   /** It is equal for the messages that may take their steps together, and '' for one that must go alone. */
   readonly burst: string;
+  /** The number of messages in the request. */
+  readonly count: number;
   readonly total: InsertTotal;
   /** The number of sections that have not ended. */
   open: number;
@@ -101,7 +103,7 @@ const CHUNK_SESSIONS_MAX = 8000;
 /** A range below version 9 stores a copy for each session. The copies of one chunk take about this much. */
 const COPIED_BYTES_MAX = 8 * 1024 * 1024;
 /** A step takes up to so many messages of a burst, which then share a commit and a write to each socket. */
-const STEP_MESSAGES_MAX = 32;
+const STEP_MESSAGES_MAX = BURST_MESSAGES_MAX;
 const STEP_BYTES_MAX = 256 * 1024;
 /** New requests are refused while the waiting jobs exceed this size, as they are when the proposal queue is full. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
@@ -141,8 +143,6 @@ export class ChunkedFanout {
   /** The number of turns that must end before the next chunk is proposed. */
   private pauseTurns = 0;
   private lastNumber = 0;
-  private readonly insert = new InsertReader();
-  private readonly reader = new ByteReader();
 
   constructor(options: ChunkedFanoutOptions) {
     this.options = options;
@@ -160,15 +160,13 @@ export class ChunkedFanout {
   // -- Taking messages -----------------------------------------------------------------------------------------
 
   /**
-   * Takes over an INBOX_INSERT, copying `body`. Returns false if the caller should propose it as one command: no
+   * Takes over an INBOX_INSERT that `insert` has read, copying `body`. Returns false if the caller should propose it as one command: no
    * message on its topic is waiting, and it has few receivers.
    */
-  take(peer: number, callId: number, body: ByteReader): boolean {
-    const { insert, reader, options } = this;
+  take(peer: number, callId: number, body: ByteReader, insert: InsertReader): boolean {
+    const { options } = this;
     const chunkSessions = options.chunkSessions ?? this.chunkSessionsFor(body.remaining);
-    const { tenant, isForAll, packetId } = insert
-      .over(reader.over(body.bytes, body.position, body.end))
-      .readRest();
+    const { tenant, isForAll, packetId } = insert;
     const spans = insert.spans.subscribers;
     // These cheap checks spare most messages a second match against the subscriptions.
     const mayBeWide =
@@ -190,6 +188,7 @@ export class ChunkedFanout {
     const burst = options.hasBodies() ? burstOf(insert) : '';
     const state = {
       burst,
+      count: insert.count,
       total: new InsertTotal(),
       open: shares.length,
       status: STATUS.OK,
@@ -414,10 +413,13 @@ function joinBurst(sections: Fifo<Section>): FanoutJob[] {
   const { job, from, to, bounds, chunksDone } = sections.at(0)!;
   const jobs = [job];
   let bytes = job.body.length;
-  while (job.burst !== '' && jobs.length < STEP_MESSAGES_MAX && bytes < STEP_BYTES_MAX) {
+  let messages = job.count;
+  while (job.burst !== '' && bytes < STEP_BYTES_MAX) {
     const next = sections.at(jobs.length);
     if (next?.job.burst !== job.burst || next.job.peer !== job.peer || next.from !== from || next.to !== to)
       break;
+    messages += next.job.count;
+    if (messages > STEP_MESSAGES_MAX) break;
     if (next.chunksDone !== chunksDone || (next.bounds ??= bounds) !== bounds) break;
     jobs.push(next.job);
     bytes += next.job.body.length;

@@ -1,5 +1,4 @@
-import { ByteReader } from '../../base/bytes.js';
-import { InsertReader } from '../../contract/inbox-messages.js';
+import type { InsertReader } from '../../contract/inbox-messages.js';
 import type { Span } from '../../contract/spans.js';
 import { type ClusterView, MEMBER, serviceOf, storesOf } from '../../kv/balance/cluster-view.js';
 import { SERVICE } from '../../kv/keys.js';
@@ -35,12 +34,11 @@ export class FullRanges {
     return this.boundaries.some(boundary => contains(boundary, key));
   }
 
-  /** Returns true if a full range may have to store the message of an INBOX_INSERT. `body` keeps its position. */
-  refuses(body: ByteReader): boolean {
+  /** Returns true if a full range may have to store the message of an INBOX_INSERT. */
+  refuses(insert: InsertReader): boolean {
     const { boundaries } = this;
     if (boundaries.length === 0) return false;
-    const reader = new ByteReader(body.bytes, body.position, body.end);
-    const { tenant, isForAll, addressees, spans: named } = new InsertReader().over(reader).readRest();
+    const { tenant, isForAll, addressees, spans: named } = insert;
     const { subscribers, groups } = named;
     const isFullIn = (spans: readonly Span[] = []) =>
       (spans.length > 0 ? spans : [KEYS.ofTenant(tenant)]).some(span =>

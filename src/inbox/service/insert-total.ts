@@ -1,32 +1,42 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
 import type { InsertResult } from '../../contract/inbox.js';
-import { type Inserted, readInserted, writeInserted } from '../../contract/inbox-messages.js';
+import { hasInserted, type Inserted, readInserted, writeInserted } from '../../contract/inbox-messages.js';
 
 const REPLY = new ByteWriter(256);
 
-/** Sums the results of the parts or chunks of one message. */
-export class InsertTotal implements Inserted {
+class Sum implements Inserted {
   receivers = 0;
   dropped = 0;
   readonly named: Inserted['named'][number][] = [];
+}
+
+/** Sums the results of the parts or chunks of one request, for each of its messages. */
+export class InsertTotal {
+  private readonly sums = [new Sum()];
 
   /** Adds the output of a successful command, which `output` holds from behind its status. */
   add(output: ByteReader): void {
-    const { receivers, dropped, named } = readInserted(output);
-    this.receivers += receivers;
-    this.dropped += dropped;
-    this.named.push(...named);
+    for (let at = 0; hasInserted(output); at++) {
+      const { receivers, dropped, named } = readInserted(output);
+      const sum = (this.sums[at] ??= new Sum());
+      sum.receivers += receivers;
+      sum.dropped += dropped;
+      sum.named.push(...named);
+    }
   }
 
+  /** Counts an addressee that does not get the request's only message. */
   addDropped(clientId: string, result: InsertResult): void {
-    this.dropped++;
-    this.named.push({ clientId, result });
+    const sum = this.sums[0]!;
+    sum.dropped++;
+    sum.named.push({ clientId, result });
   }
 
   /** Returns the reply to INBOX_INSERT, which is valid until the next call. */
   reply(): Uint8Array {
-    writeInserted(REPLY.reset().u8(STATUS.OK), this);
+    REPLY.reset().u8(STATUS.OK);
+    for (const sum of this.sums) writeInserted(REPLY, sum);
     return REPLY.view();
   }
 }

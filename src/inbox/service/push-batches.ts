@@ -28,6 +28,8 @@ const NONE: readonly number[] = [];
 class Batch {
   readonly writer = new BatchWriter();
   targets: PushTarget[] = [];
+  private entries: Uint8Array[] = [];
+  /** The index of each entry. It stays empty while the frame has a single connection. */
   private readonly indexes = new Map<Uint8Array, number>();
   /** The entry that was used last, and its index. */
   last: Uint8Array | undefined;
@@ -35,11 +37,14 @@ class Batch {
 
   /** Makes an entry the last one, and adds it unless the frame has the same object. Returns the added bytes. */
   use(entry: Uint8Array): number {
-    const known = this.indexes.get(entry);
+    const { entries, indexes } = this;
+    if (this.targets.length > 1)
+      for (let at = indexes.size; at < entries.length; at++) indexes.set(entries[at]!, at);
+    const known = indexes.get(entry);
     this.last = entry;
     this.lastIndex = known ?? this.writer.entry(entry);
     if (known !== undefined) return 0;
-    this.indexes.set(entry, this.lastIndex);
+    entries.push(entry);
     return entry.length;
   }
 
@@ -57,7 +62,8 @@ class Batch {
   reset(): void {
     for (const target of this.targets) target.deliveries = undefined;
     this.targets = [];
-    this.indexes.clear();
+    this.entries = [];
+    if (this.indexes.size > 0) this.indexes.clear();
     this.last = undefined;
     this.writer.reset();
   }

@@ -3,6 +3,7 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
+import { InsertReader, TAKES_BURSTS } from '../../contract/inbox-messages.js';
 import { PullReader } from '../../contract/inbox-push.js';
 import { readSubscriptions } from '../../contract/subscription.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
@@ -11,7 +12,7 @@ import { copyOf } from '../../kv/keys.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { BODIES_VERSION, DELAYED_VERSION } from '../../kv/replicated/records.js';
+import { BODIES_VERSION, BURSTS_VERSION, DELAYED_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../state/commands.js';
@@ -64,6 +65,8 @@ export class InboxRequests implements RangeProposerOwner {
   private readonly options: InboxServiceOptions;
   private readonly out: FrameBatch;
   private readonly pull = new PullReader();
+  private readonly insert = new InsertReader();
+  private readonly insertBody = new ByteReader();
   /** The delayed refusals of INSERT requests for tenants that have moved out. */
   private readonly refused = new BoundedWait<DelayedRefusal>(
     ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
@@ -86,7 +89,7 @@ export class InboxRequests implements RangeProposerOwner {
       boundariesIn: span => this.proposer.boundariesIn(span),
       sessions: () => this.parts.sessions(),
       refuseLater: (peer, callId) => this.refuseLater(peer, callId),
-      reply: (peer, callId, body) => this.replyWith(peer, callId, body),
+      reply: (peer, callId, body) => this.replyToInsert(peer, callId, body),
     });
   }
 
@@ -122,21 +125,40 @@ export class InboxRequests implements RangeProposerOwner {
     if (op === OP.INBOX_PULL) return this.attachments.grant(peer, this.pull.over(body));
     if (op === OP.INBOX_READ) return this.messageReads.handle(peer, callId, body.raw(body.remaining));
     if (op === OP.INBOX_HAS_ROOM) return this.askHasRoom(peer, callId, body);
+    if (op === OP.INBOX_INSERT) return this.handleInsert(peer, callId, body);
     const kind = COMMAND_OF[op]!;
-    if (kind === INBOX_COMMAND.INSERT && this.fullRanges.refuses(body))
-      return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
     if (kind === INBOX_COMMAND.DELAYED_DELETE && this.proposer.directory.version < DELAYED_VERSION)
       return this.reply(peer, callId, STATUS.UNAVAILABLE);
     // Under overload, refuse only requests. Commands that record facts, such as ACKED and DETACH, must still be
     // proposed.
-    const isFull = this.proposer.isFull || (this.fanout.isFull && kind === INBOX_COMMAND.INSERT);
-    if (isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
+    if (this.proposer.isFull && CANCELLABLE.has(kind)) return this.refuse(peer, callId, kind, body, true);
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.attach(peer, callId, body);
     if (this.isOfLost(kind, body)) return this.reply(peer, callId, STATUS.GONE);
-    if (kind === INBOX_COMMAND.INSERT && this.fanout.take(peer, callId, body)) return;
-    const command = this.proposer.begin(peer, callId).u8(kind);
-    command.raw(body.bytes, body.position, body.end);
-    this.proposer.end(op === OP.INBOX_ACKED);
+    this.propose(peer, callId, kind, body);
+  }
+
+  private handleInsert(peer: number, callId: number, body: ByteReader): void {
+    const { proposer, fanout } = this;
+    const insert = this.insert.over(this.insertBody.over(body.bytes, body.position, body.end)).readRest();
+    const { count } = insert;
+    if (this.fullRanges.refuses(insert))
+      return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
+    // The thread may have had TAKES_BURSTS from ranges that have since been replaced.
+    if (count > 1 && proposer.directory.version !== 0 && !this.takesBursts)
+      return this.reply(peer, callId, STATUS.UNAVAILABLE);
+    if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);
+    if (fanout.take(peer, callId, body, insert)) return;
+    this.propose(peer, callId, INBOX_COMMAND.INSERT, body);
+    if (count > 1) this.parts.store.pacer.add(0, count - 1);
+  }
+
+  private get takesBursts(): boolean {
+    return this.proposer.directory.version >= BURSTS_VERSION;
+  }
+
+  private propose(peer: number, callId: number, kind: CommandKind, body: ByteReader): void {
+    this.proposer.begin(peer, callId).u8(kind).raw(body.bytes, body.position, body.end);
+    this.proposer.end(kind === INBOX_COMMAND.ACKED);
   }
 
   private askHasRoom(peer: number, callId: number, body: ByteReader): void {
@@ -189,7 +211,20 @@ export class InboxRequests implements RangeProposerOwner {
     if (kind === INBOX_COMMAND.INSERT && bytes[position] === STATUS.NO_QUORUM) this.refuseLater(peer, callId);
     else if (kind === INBOX_COMMAND.SUBSCRIBE && bytes[position] === STATUS.OK)
       this.subscribed(peer, callId, command, copyOf(bytes, position, end));
+    else if (kind === INBOX_COMMAND.INSERT) this.replyToInsert(peer, callId, bytes, position, end);
     else this.out.reply(peer, callId, bytes, position, end);
+  }
+
+  private replyToInsert(
+    peer: number,
+    callId: number,
+    bytes: Uint8Array,
+    start = 0,
+    end = bytes.length,
+  ): void {
+    const reply = this.out.begin(peer, OP.REPLY, callId).raw(bytes, start, end);
+    if (bytes[start] === STATUS.OK && this.takesBursts) reply.u8(TAKES_BURSTS);
+    this.out.end();
   }
 
   /** Replies to a SUBSCRIBE that has been applied, once all nodes send its messages. */

@@ -31,9 +31,9 @@ export class EntryBuilder {
     this.journal = journal;
   }
 
-  /** Starts on the request's message, which goes to that many sessions. */
+  /** Starts on the request's current message, which goes to that many sessions. */
   begin(receivers: number): void {
-    const bytes = this.request.messageEnd - this.request.messageAt;
+    const bytes = this.request.part.remaining;
     this.isBody =
       bytes >= BODY_BYTES_MIN &&
       bytes * (receivers - 1) >= SAVED_BYTES_MIN &&
@@ -64,8 +64,9 @@ export class EntryBuilder {
   ): Uint8Array {
     const { request, journal } = this;
     const head = writeTargetPart(this.head.reset(), qos, retain, ids, isShared, group);
-    const message = request.bytes.subarray(request.messageAt, request.messageEnd);
-    if (!this.isBody) return journal.newEntry(head.view(), message);
+    const { bytes, position, end } = request.part;
+    if (!this.isBody) return journal.newEntry(head.view(), bytes, position, end);
+    const message = bytes.subarray(position, end);
     const isFirst = this.reference === undefined;
     this.reference ??= referenceTo(request.tenant, message);
     const entry = journal.newEntry(writeReference(head, this.reference).view());

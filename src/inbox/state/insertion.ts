@@ -24,7 +24,7 @@ import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
 import { type Chunk, clientsIn, EVERYBODY, keysOfChunk } from './subscriber-chunks.js';
-import type { Subscribers } from './subscribers.js';
+import type { MatchedSession, Subscribers } from './subscribers.js';
 
 /** Puts a message into the queue of every matching session that has not received it before (delivered-set.ts). */
 export class Insertion {
@@ -200,10 +200,19 @@ export class Insertion {
     const { request } = this;
     const hasCopies = !this.meta.replay;
     const matched = this.sessions.subscribersOf(tenant)?.match(request, chunk, hasCopies, clientFilter);
-    if (matched === undefined) return;
+    if (matched === undefined || matched.length === 0) return;
     // A chunk may be small, but its message has many receivers.
-    this.entries.begin(chunk.from === '' && chunk.to === '' ? matched.length : Number.POSITIVE_INFINITY);
-    this.queue.beginMessage(request);
+    const receivers = chunk.from === '' && chunk.to === '' ? matched.length : Number.POSITIVE_INFINITY;
+    for (let at = 0; at < request.count; at++) {
+      if (at > 0) this.outcome.next();
+      if (request.count > 1) request.nextPart();
+      this.entries.begin(receivers);
+      this.toMatched(tenant, matched, writer);
+    }
+  }
+
+  private toMatched(tenant: string, matched: readonly MatchedSession[], writer: KvWriter): void {
+    this.queue.beginMessage(this.request);
     for (const wanted of matched) {
       if (wanted.session?.isCached !== true)
         wanted.session = this.sessions.load(tenant, wanted.clientId, writer);

@@ -61,6 +61,12 @@ export class Subscribers {
   /** The cached matches of each topic whose message is between its first and its last chunk. */
   private matchCache: Map<string, SubscriberChunks> | undefined;
   private recent: RecentMatches<readonly MatchedSession[]> | undefined;
+  /** The last result for a single subscription. Many publishers often send to one backend. */
+  private readonly last: { text: string; variant: number; sessions: readonly MatchedSession[] } = {
+    text: '',
+    variant: 0,
+    sessions: NONE,
+  };
 
   constructor(keys: HashKeys) {
     this.trie = new TopicTrie(keys);
@@ -181,22 +187,27 @@ export class Subscribers {
     const isOneFilter = isWhole && this.trie.matchBytes(insert.bytes, topicStart, topicEnd, matched) === 1;
     if (isMeant !== undefined) matched = matched.filter(text => isMeant(clientOf(text)));
     if (matched.length === 0) return NONE;
-    if (matched.length === 1) {
-      const session = matchedSessionOf(matched[0]!, qos, isRetained, insert);
-      return session === undefined ? NONE : [session];
-    }
-    const mayBeRecent = isWhole && matched.length >= RECENT_MATCH_MIN;
     const variant = qos | (isRetained ? 4 : 0) | (hasCopies ? 8 : 0);
+    if (matched.length === 1) return this.matchOne(matched[0]!, variant, insert);
+    const mayBeRecent = isWhole && matched.length >= RECENT_MATCH_MIN;
     const known = mayBeRecent ? this.recent?.get(matched, variant) : undefined;
     if (known !== undefined) return known;
     // A client has one subscription to a filter, so a single filter leaves nothing to merge.
     const sessions = isOneFilter
       ? matched.map(text => matchedSessionOf(text, qos, isRetained, insert)).filter(one => one !== undefined)
       : merged(matched, insert, hasCopies);
-    // With No Local, the result also depends on the publisher.
-    if (mayBeRecent && !matched.some(text => (text.charCodeAt(0) & OPTION.NO_LOCAL) !== 0))
+    if (mayBeRecent && !matched.some(isNoLocal))
       (this.recent ??= new RecentMatches()).set(matched, variant, sessions, 2 * this.trie.sizeValues);
     return sessions;
+  }
+
+  private matchOne(text: string, variant: number, insert: InsertReader): readonly MatchedSession[] {
+    const { last } = this;
+    if (text === last.text && variant === last.variant && !isNoLocal(text)) return last.sessions;
+    const session = matchedSessionOf(text, insert.message.qos, insert.message.retain, insert);
+    last.text = text;
+    last.variant = variant;
+    return (last.sessions = session === undefined ? NONE : [session]);
   }
 
   private matchChunk(topic: string, chunk: Chunk): string[] {
@@ -277,6 +288,11 @@ function textOf(clientId: string, { options, subscriptionId }: Subscription): st
   const ownCopy = (options & OPTION.OWN_COPY) === 0 ? 0 : OWN_COPY_BIT;
   const first = String.fromCharCode(OPTIONS_AT | ownCopy | (options & 15));
   return `${first}${subscriptionId === 0 ? '' : subscriptionId.toString(36)}\0${clientId}`;
+}
+
+/** With No Local, the result of a match also depends on the publisher, and so cannot be reused. */
+function isNoLocal(text: string): boolean {
+  return (text.charCodeAt(0) & OPTION.NO_LOCAL) !== 0;
 }
 
 function clientOf(text: string): string {

@@ -70,9 +70,9 @@ export class CommitPacer {
     return this.hasNews || (this.isPausing ? this.clock.monotonicMs() >= this.dueMs : this.periodicLeft > 0);
   }
 
-  /** Counts a request that waits in one of the store's own proposal queues. */
-  add(bytes: number): void {
-    this.requests++;
+  /** Counts requests that wait in one of the store's own proposal queues. */
+  add(bytes: number, requests = 1): void {
+    this.requests += requests;
     this.bytes += bytes;
     this.hasNews = true;
   }

@@ -51,7 +51,8 @@ export const RECORDS_VERSION = 2;
  *   9  a queue entry may refer to a message that is stored once (inbox/state/bodies.ts),
  *      a queue may grow within a share of the disk, or make its publishers wait (inbox/state/backlog-room.ts), and
  *      a replica pushes a message once for all connections of another gateway (inbox/service/pull-server.ts)
- *  10  a session records where its queue began to grow, and growth heeds the tenant's quota (inbox/state/queue.ts)
+ *  10  a session records where its queue began to grow, and growth heeds the tenant's quota (inbox/state/queue.ts), and
+ *      one command may insert a burst of messages (contract/inbox-messages.ts)
  */
 export const RANGE_VERSION = 10;
 export const BACKLOG_VERSION = 8;
@@ -64,5 +65,6 @@ export const FOREIGN_HASHES_VERSION = 9;
 export const FENCE_VERSION = 9;
 export const ROOM_VERSION = 9;
 export const POLICY_VERSION = 10;
+export const BURSTS_VERSION = 10;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

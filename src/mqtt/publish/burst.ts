@@ -114,6 +114,15 @@ export function renumber(
   return id;
 }
 
+/** Returns the message at `index` of a burst, or the only message. */
+export function partOf(burst: Publication, index: number): Publication {
+  if (burst.count === 1) return burst;
+  const parts = new BurstParts();
+  let part = parts.first(burst);
+  for (let at = 0; at < index; at++) part = parts.next();
+  return part!;
+}
+
 /** Iterates over the messages of a burst, reusing one `Publication` for all of them. */
 export class BurstParts {
   private readonly part = new Publication();

@@ -1,8 +1,8 @@
-import { NO_BYTES } from '../../base/bytes.js';
+import { type ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { compacted, copyAll } from '../../base/word-copy.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
-import type { Message, MessageHead } from '../../contract/message.js';
+import { type Message, MessageHead } from '../../contract/message.js';
 import { REASON } from '../codec/packet.js';
 import type { Encoding } from '../connection/encoding.js';
 import type { Loans, ReceiveMemory } from '../connection/receive-memory.js';
@@ -13,6 +13,7 @@ import type { InsertCall } from './store-calls.js';
 
 /** Small copies share slabs, because a buffer of their own took 1 µs each (2-core AMD EPYC, Node.js 20.20). */
 const COPY_SLAB = new Slab(2048);
+const HEAD = new MessageHead();
 
 /** The approximate memory of the objects around a queued message. */
 const OBJECT_BYTES = 256;
@@ -293,15 +294,25 @@ export class Publication {
     return publication;
   }
 
-  /** Creates a publication from a message that `head` has read in `bytes`, which must never change. */
-  static within(bytes: Buffer, head: MessageHead): Publication {
+  /** Reads a Message from a frame, and copies it in one piece. */
+  static read(reader: ByteReader): Publication {
+    const start = reader.position;
+    HEAD.read(reader);
+    const at = COPY_SLAB.copy(reader.bytes, start, reader.position);
+    return Publication.within(COPY_SLAB.buffer, HEAD, at - start);
+  }
+
+  /** Creates a publication from a message in `bytes`, which must never change. It lies `shift` behind the offsets of `head`. */
+  static within(bytes: Buffer, head: MessageHead, shift = 0): Publication {
     const publication = new Publication();
     publication.buffer = publication.properties = bytes;
-    publication.topicBytes = bytes.subarray(head.topicStart, head.topicEnd);
-    publication.propertiesStart = head.propertiesStart;
-    publication.propertiesEnd = head.propertiesEnd;
-    publication.payloadStart = head.payloadStart;
-    publication.payloadEnd = head.payloadEnd;
+    publication.topicBytes = bytes.subarray(head.topicStart + shift, head.topicEnd + shift);
+    publication.propertiesStart = head.propertiesStart + shift;
+    publication.propertiesEnd = head.propertiesEnd + shift;
+    publication.payloadStart = head.payloadStart + shift;
+    publication.payloadEnd = head.payloadEnd + shift;
+    if (head.originStart < head.propertiesStart)
+      publication.origin = bytes.subarray(head.originStart + shift, publication.propertiesStart);
     publication.copyAttributes(head);
     return publication;
   }

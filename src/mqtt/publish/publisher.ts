@@ -306,7 +306,7 @@ export abstract class Publisher implements Source {
       if (!isHeld || publication.qos === 0 || publication.isWill) continue;
       publication.failure = STATUS.UNAVAILABLE;
       if (at >= this.next) publication.topic = null;
-      count++;
+      count += publication.count;
     }
     return count;
   }

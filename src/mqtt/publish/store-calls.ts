@@ -4,7 +4,7 @@ import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { countLimitDrop, DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
-import { addressee, type Inserted, readInserted } from '../../contract/inbox-messages.js';
+import { addressee, hasInserted, type Inserted, readInserted } from '../../contract/inbox-messages.js';
 import { readExceededQuota } from '../../contract/retain.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import { isReturnedId } from '../../contract/will.js';
@@ -15,6 +15,7 @@ import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
 import type { InboxTarget, Tenant } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
+import { partOf } from './burst.js';
 import type { Publication } from './publication.js';
 import type { Source } from './publisher.js';
 
@@ -83,7 +84,7 @@ export abstract class AckCall implements Call {
 
   protected countRefusal(status: Status): void {
     const { router, publisher, publication } = this;
-    countRefusal(router.counters, status);
+    for (let left = publication.count; left > 0; left--) countRefusal(router.counters, status);
     router.monitor?.droppedFrom(
       publisher,
       publication,
@@ -237,7 +238,7 @@ export class InsertCall extends AckCall {
 
   send(): void {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
-    if (hasReceivers && !this.isCounted && this.tenant.account?.admits(AMOUNT.QUEUED_BYTES) === false)
+    if (hasReceivers && !this.isCounted && this.tenant.account?.hasRoomFor(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
     this.router.sendInsert(this.publication, this);
   }
@@ -248,7 +249,10 @@ export class InsertCall extends AckCall {
     this.releasePendingShared();
     this.targets = NO_TARGETS;
     this.spans = null;
-    countLimitDrop(router.counters, 'queue_quota');
+    for (let left = publication.count; left > 0; left--) {
+      this.tenant.account!.countRefusal();
+      countLimitDrop(router.counters, 'queue_quota');
+    }
     router.monitor?.droppedFrom(publisher, publication, 'queue_quota');
     publication.refuseForQuota(quotaReached('queuedBytes'));
   }
@@ -270,21 +274,27 @@ export class InsertCall extends AckCall {
   }
 
   override onReply(status: Status, body: ByteReader): void {
+    if (status !== STATUS.OK) this.router.inserts.onReply(this.tenant, false);
     if (this.endsConnection(status)) return this.fail(lossOf(status));
     if (status !== STATUS.NO_QUORUM || this.publisher.supportsReasonCodes) this.releasePendingShared();
-    if (status === STATUS.OK) {
-      const { receivers, dropped, named } = readInserted(body);
-      this.publication.receivers += receivers;
-      if (dropped > 0) this.onDropped(dropped, named);
-    }
+    if (status === STATUS.OK) this.onInserted(body);
     super.onReply(status, body);
   }
 
+  private onInserted(body: ByteReader): void {
+    for (let index = 0; hasInserted(body); index++) {
+      const { receivers, dropped, named } = readInserted(body);
+      this.publication.receivers += receivers;
+      if (dropped > 0) this.onDropped(dropped, named, index);
+    }
+    this.router.inserts.onReply(this.tenant, body.remaining > 0);
+  }
+
   /**
-   * Counts the sessions that dropped this message or an older one. Only a drop of this message is reported to the
-   * publisher.
+   * Counts the sessions that dropped the message at `index` of the publication, or an older one. Only a drop of that
+   * message is reported to the publisher.
    */
-  protected onDropped(dropped: number, named: Inserted['named']): void {
+  protected onDropped(dropped: number, named: Inserted['named'], index: number): void {
     const { router, publication } = this;
     const { values } = router.counters;
     let gone = 0;
@@ -296,7 +306,7 @@ export class InsertCall extends AckCall {
         overflowed++;
         continue;
       }
-      router.monitor?.droppedForStored(clientId, publication, dropReasonOf(result));
+      router.monitor?.droppedForStored(clientId, partOf(publication, index), dropReasonOf(result));
       if (result === INSERT_RESULT.GONE) {
         gone++;
         continue;
@@ -305,7 +315,7 @@ export class InsertCall extends AckCall {
       const isLeftover = router.leftovers?.has(`${this.tenant.name}\0${clientId}`) === true;
       const refuses = result !== INSERT_RESULT.DROPPED_OLDEST && !isLeftover;
       router.dropLog?.queueFull(this.tenant.name, clientId, bound, refuses);
-      if (refuses && publication.failure === 0) publication.refuse(REASON.quotaExceeded);
+      if (refuses) publication.refuseForFullQueue(index);
     }
     values[DROPS + DROP.SESSION_GONE]! += gone;
     values[DROPS + DROP.QUEUE_FULL]! += dropped - gone - overflowed;

@@ -9,12 +9,10 @@ import {
   SHARD_HOPS,
 } from '../../base/metrics.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { WAITS } from '../../contract/inbox.js';
-import { writeAddressees, writeInsert } from '../../contract/inbox-messages.js';
 import { Message } from '../../contract/message.js';
 import { SET_BY, writeRetain } from '../../contract/retain.js';
 import { writePackets, writePublish } from '../../contract/shard.js';
-import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
+import type { EncodedSpans } from '../../contract/spans.js';
 import { LevelHashes } from '../../topic/fingerprint.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
@@ -25,6 +23,7 @@ import { awaitsOtherShards, crossesAsPackets, ForwardCall } from '../peers/forwa
 import { STORE_LOSS } from '../peers/store-loss.js';
 import type { Links, StorePeers } from '../peers/thread-peers.js';
 import { BurstParts } from '../publish/burst.js';
+import { Inserts } from '../publish/inserts.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { QueueGates } from '../publish/queue-gates.js';
@@ -48,6 +47,7 @@ import type { Taps } from './taps.js';
 export class Router {
   readonly links: Links;
   readonly caller: Caller;
+  readonly inserts: Inserts;
   readonly counters: CounterBlock;
   private readonly qos0RetainCall: Qos0RetainCall;
   private gateway: number;
@@ -98,6 +98,7 @@ export class Router {
     this.places = links.places;
     this.gateway = links.gateway ?? links.store;
     this.caller = caller;
+    this.inserts = new Inserts(caller);
     this.counters = counters;
     this.qos0RetainCall = new Qos0RetainCall(counters);
     this.keys = keys;
@@ -345,27 +346,8 @@ export class Router {
   }
 
   sendInsert(publication: Publication, call: InsertCall): void {
-    const { mark, source: attachment, spans, targets, sourceName } = call;
-    const writer = this.caller.begin(OP.INBOX_INSERT, call);
-    const packetId = mark === 0 ? 0 : publication.packetId;
-    const { name, store } = publication.topic!.tenant;
-    writeInsert(
-      writer,
-      name,
-      attachment,
-      packetId,
-      sourceName,
-      spans !== null,
-      publication.toMessage(this.message),
-      call.noRoom,
-    );
-    const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
-    if (!call.waits || hasSpans || targets.length > 0)
-      writeAddressees(writer, targets, publication.deduplicationId, hasSpans);
-    if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
-    if (call.waits) writer.u8(WAITS);
     this.storeCalls++;
-    this.caller.send(store);
+    this.inserts.send(publication, call);
   }
 
   private setRetained(publication: Publication, publisher: Source): void {

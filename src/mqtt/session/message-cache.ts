@@ -1,5 +1,4 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { Message, readMessage } from '../../contract/message.js';
 import { bodyBytes, bodyId, bodyLifetime, REFERENCE_BYTES } from '../../contract/queue-entry.js';
 import { Publication } from '../publish/publication.js';
 
@@ -52,7 +51,6 @@ export class MessageCache {
     if (message.evicted?.deref() === undefined) message.evicted = null;
     this.forgetIfUnused(message);
   });
-  private readonly message = new Message();
 
   constructor(thread: { readonly mayReadAhead: boolean }) {
     this.thread = thread;
@@ -61,7 +59,7 @@ export class MessageCache {
   /** Reads a pushed Message. It counts only after `settle`. */
   readWhole(reader: ByteReader): StoredMessage {
     const start = reader.position;
-    const publication = Publication.of(readMessage(reader, this.message));
+    const publication = Publication.read(reader);
     const message = new StoredMessage('', reader.position - start, publication.publishedAtMs);
     message.publication = publication;
     return message;
@@ -82,7 +80,7 @@ export class MessageCache {
 
   /** Reads the content of a message from the store's reply. It counts only after `settle`. */
   fill(message: StoredMessage, reader: ByteReader): void {
-    message.publication = Publication.of(readMessage(reader, this.message));
+    message.publication = Publication.read(reader);
   }
 
   /** Returns the content of a message, or null if it must be read from the store. */

@@ -1,0 +1,66 @@
+import { ByteWriter } from '../../base/bytes.js';
+import { OP } from '../../contract/contract.js';
+import { WAITS } from '../../contract/inbox.js';
+import {
+  BURST_MESSAGES_MAX,
+  BURST_QOS,
+  writeAddressees,
+  writeInsert,
+} from '../../contract/inbox-messages.js';
+import { Message } from '../../contract/message.js';
+import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
+import type { Caller } from '../peers/caller.js';
+import type { Tenant } from '../tenant.js';
+import { BurstParts } from './burst.js';
+import type { Publication } from './publication.js';
+import type { InsertCall } from './store-calls.js';
+
+/** Sends the INBOX_INSERT requests of a thread. A burst is one request, if its store takes bursts. */
+export class Inserts {
+  private readonly caller: Caller;
+  /** For each store thread, whether its last reply has ended with TAKES_BURSTS. */
+  private readonly takesBursts: (boolean | undefined)[] = [];
+  private readonly message = new Message();
+  private readonly parts = new BurstParts();
+  private readonly payloads = new ByteWriter(1024);
+
+  constructor(caller: Caller) {
+    this.caller = caller;
+  }
+
+  /** Returns the most messages that one request of the tenant may carry. */
+  messagesMax({ store }: Tenant): number {
+    return this.takesBursts[store] === true ? BURST_MESSAGES_MAX : 1;
+  }
+
+  onReply({ store }: Tenant, takesBursts: boolean): void {
+    this.takesBursts[store] = takesBursts;
+  }
+
+  send(publication: Publication, call: InsertCall): void {
+    const { mark, source: attachment, spans, targets, sourceName, noRoom, waits } = call;
+    const writer = this.caller.begin(OP.INBOX_INSERT, call);
+    const packetId = mark === 0 ? 0 : publication.packetId;
+    const { name, store } = publication.topic!.tenant;
+    const message = this.messageOf(publication);
+    writeInsert(writer, name, attachment, packetId, sourceName, spans !== null, message, noRoom);
+    const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
+    if (!waits || hasSpans || targets.length > 0)
+      writeAddressees(writer, targets, publication.deduplicationId, hasSpans);
+    if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
+    if (waits) writer.u8(WAITS);
+    this.caller.send(store);
+  }
+
+  private messageOf(publication: Publication): Message {
+    const { parts, payloads } = this;
+    const message = publication.toMessage(this.message);
+    if (publication.count === 1) return message;
+    payloads.reset().u8(publication.count);
+    for (let part = parts.first(publication); part !== null; part = parts.next())
+      payloads.blob(part.buffer, part.payloadStart, part.payloadEnd);
+    message.qos = BURST_QOS;
+    message.payload = payloads.view();
+    return message;
+  }
+}

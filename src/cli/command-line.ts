@@ -8,6 +8,7 @@ import {
   configReader,
   ignoredValues,
   overriddenDataDir,
+  queueCaps,
   withoutSecrets,
 } from '../config/config.js';
 import { contradictions } from '../config/contradictions.js';
@@ -73,11 +74,12 @@ function withSuggestion(complaint: string, write: (text: string) => void): void 
   write(meant === undefined ? shown : `${shown.replace(/\.?\n$/, '')}; did you mean ${meant}?\n`);
 }
 
-function warningsOf({ config: file }: ConfigOptions, config: Config): string[] {
+function warningsOf({ config: file, set }: ConfigOptions, config: Config): string[] {
   return [
     ...ignoredValues(file),
     ...overriddenDataDir({ file, env: process.env }, config),
     ...contradictions(config),
+    ...queueCaps({ file, set, env: process.env }, config),
   ];
 }
 

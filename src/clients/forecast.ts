@@ -1,5 +1,6 @@
 /** The parts of an explanation that threads exchange, and the forms of its answer. */
 import type { QueueLimits } from '../base/queue-limits.js';
+import type { QueueBound } from '../base/queue-policy.js';
 import type { DropReason } from '../contract/drops.js';
 import type { ExplainReason, Forecast, Subscription } from './clients.js';
 
@@ -13,11 +14,15 @@ export interface Probe {
   readonly queue?: StoredQueue | undefined;
 }
 
-/** The queue of a stored session, with the other arguments of `admissionOf`. */
+/** The queue of a stored session, with its bounds. */
 export interface StoredQueue {
   readonly messages: number;
   readonly bytes: number;
   readonly limits: QueueLimits;
+  /** It leaves out the tenant's quota. A node of release 0.5.0 or older gives neither this nor `hasOwnLimits`. */
+  readonly bound?: QueueBound | undefined;
+  readonly hasOwnLimits?: boolean | undefined;
+  /** The size that it may reach within the budget for connected sessions, if it has a part in that. */
   readonly allowanceBytes?: number | undefined;
   /** The size of the largest entry that it may take beyond those bounds, if it may grow with the disk. */
   readonly growthBytes?: number | undefined;

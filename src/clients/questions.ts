@@ -146,6 +146,8 @@ export interface Inspection {
   readonly obstacle?: Forecast | undefined;
   /** The copies of a probe that those subscriptions would make. */
   readonly copies?: readonly CopyForecast[] | undefined;
+  /** A sentence on the present bound of the client's queue. */
+  readonly queueBound?: string | undefined;
   /** The fate of a probe if the client is a sink that is not durable. */
   readonly tapped?: Forecast | undefined;
 }

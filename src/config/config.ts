@@ -3,16 +3,21 @@ import { resolve } from 'node:path';
 import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
-import { QUEUE_LIMITS } from '../base/queue-limits.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
 import { linkFaults } from './auth-links.js';
 import { bridgeFaults } from './bridges.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
-import { LIMITS } from './limits.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
 import { memoryBytesOf } from './memory.js';
+import {
+  capWarnings,
+  type GivenSettings,
+  ownCapWarnings,
+  type QueueHost,
+  resolveQueueSettings,
+} from './queue-settings.js';
 import { queueFaults } from './queues.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { configSchema } from './schema.js';
@@ -122,16 +127,20 @@ export function configReader(input: ConfigInput): () => Config {
   };
 }
 
-/** `text` is the content of `input.file`. */
+/** Returns the given values, of which the last one for a key wins. `text` is the content of `input.file`. */
+function readGiven(input: ConfigInput, text: string, faults: string[]): Given[] {
+  return [
+    ...(input.file === undefined ? [] : readYaml(input.file, text, faults)),
+    ...readEnvironment(input.env, faults),
+    ...readAssignments(input.set, faults),
+    ...readValues(input.values ?? {}),
+  ];
+}
+
 function parseConfig(input: ConfigInput, text: string): Config {
   const faults: string[] = [];
-  const given: Given[] = [];
-  if (input.file !== undefined) given.push(...readYaml(input.file, text, faults));
-  given.push(...readEnvironment(input.env, faults), ...readAssignments(input.set, faults));
-  given.push(...readValues(input.values ?? {}));
-
   const effective = new Map<string, { value: unknown; source: string }>();
-  for (const entry of given) {
+  for (const entry of readGiven(input, text, faults)) {
     const leaf = leafOf(entry.key);
     if (!leaf) {
       faults.push(unknownKeyText(entry.key, entry.source));
@@ -245,27 +254,33 @@ export function nest(effective: ReadonlyMap<string, { value: unknown }>): Record
   return root;
 }
 
-const BUDGET_BYTES = LIMITS.connectedQueuesBytesMax.initial;
-
-/** Returns the default budget, lowered to a quarter of the node's memory. A packet of the largest size always fits. */
-function defaultQueueBudget({ node, limits: { queueBytesMax } }: Config): number {
-  const affordable = Math.floor(memoryBytesOf(node.memoryBytesMax) / 4);
-  return Math.max(Math.min(BUDGET_BYTES, affordable), 2 * queueBytesMax);
+function queueHostOf({ node, storage, limits }: Config): QueueHost {
+  return {
+    hasDisk: storage.kind === 'disk',
+    memoryBytes: memoryBytesOf(node.memoryBytesMax),
+    entryBytesMax: queueBytesFor(limits.packetBytesMax),
+  };
 }
 
-/** Adapts the defaults for queues, so that none of them lifts a limit that the operator has set. */
-function deriveQueueLimits(config: Config, isSet: (key: keyof Config['limits']) => boolean): void {
-  const { limits, storage } = config;
-  const hasQueueLimits = QUEUE_LIMITS.some(isSet);
-  const mayGrow = !hasQueueLimits && storage.kind === 'disk';
-  if (!isSet('queueBytesMax'))
-    limits.queueBytesMax = Math.max(limits.queueBytesMax, queueBytesFor(limits.packetBytesMax));
-  const defaultBudget = defaultQueueBudget(config);
-  if (!isSet('connectedQueuesBytesMax')) limits.connectedQueuesBytesMax = hasQueueLimits ? 0 : defaultBudget;
-  if (!isSet('backlogAwaySecondsMax') && !mayGrow) limits.backlogAwaySecondsMax = 0;
-  if (!isSet('backlogWhileConnected'))
-    limits.backlogWhileConnected =
-      mayGrow && limits.connectedQueuesBytesMax >= Math.min(defaultBudget, BUDGET_BYTES);
+function givenLimitsOf({ limits }: Config, isSet: (key: string) => boolean): GivenSettings {
+  return Object.fromEntries(Object.entries(limits).filter(([key]) => isSet(`limits.${key}`)));
+}
+
+/** Returns a warning for each setting that ends the growth of queues. */
+export function queueCaps(input: ConfigInput, config: Config): string[] {
+  const keys = new Set(
+    readGiven(input, input.file === undefined ? '' : readConfigFile(input.file), []).map(({ key }) => key),
+  );
+  const warnings = capWarnings(
+    givenLimitsOf(config, key => keys.has(key)),
+    queueHostOf(config),
+  );
+  if (config.storage.kind !== 'disk') return warnings;
+  for (const [name, { queueMessagesMax, queueBytesMax }] of Object.entries(config.bridges))
+    warnings.push(...ownCapWarnings(`bridges.${name}`, queueMessagesMax, queueBytesMax));
+  for (const [name, { messagesMax, bytesMax }] of Object.entries(config.queues))
+    warnings.push(...ownCapWarnings(`queues.${name}`, messagesMax, bytesMax));
+  return warnings;
 }
 
 /** Checks the rules that involve several keys. */
@@ -277,7 +292,8 @@ function crossCheck(config: Config, sourceOf: (key: string) => string, faults: s
     if (source === 'the default') limits.connectBytesMax = limits.packetBytesMax;
     else faults.push(`limits.connectBytesMax (from ${source}) is above limits.packetBytesMax`);
   }
-  deriveQueueLimits(config, key => sourceOf(`limits.${key}`) !== 'the default');
+  const given = givenLimitsOf(config, key => sourceOf(key) !== 'the default');
+  Object.assign(limits, resolveQueueSettings(given, queueHostOf(config)));
   if (!features.mqtt31 && !features.mqtt311 && !features.mqtt5) {
     faults.push(
       'features.mqtt31, features.mqtt311 and features.mqtt5 are all false, allowed is at least one true',

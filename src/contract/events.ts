@@ -63,5 +63,7 @@ export interface FillingQueue {
   readonly leftMs: number;
   /** The bound that will end its growth: its limits, its part of the disk, or the length of its client's absence. */
   readonly bound: 'limits' | 'disk' | 'absence';
+  /** The change that would help, as in {@link FullQueue}. */
+  readonly remedy: string;
   readonly waitsWhenFull: boolean;
 }

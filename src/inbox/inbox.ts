@@ -16,7 +16,7 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { BACKLOG_VERSION, ROOM_VERSION } from '../kv/replicated/records.js';
+import { BACKLOG_VERSION, POLICY_VERSION, ROOM_VERSION } from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
 import { BodyPins } from './state/body-pins.js';
 import { INBOX_COMMAND } from './state/commands.js';
@@ -83,8 +83,9 @@ import { RangeTally } from './state/tallies.js';
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
  * | service/key-space-reports.ts | telling match threads whose range sets they need |
  * | service/session-reader.ts, service/delayed-reader.ts | an operator's questions about sessions and delayed messages |
- * | service/proposal-limits.ts, service/backlog-budget.ts | the queue limits in each proposal, and how far connected sessions may exceed them |
+ * | service/proposal-limits.ts, state/growth.ts | the settings of queues in each proposal, and growth beyond their limits |
  * | state/backlog-room.ts, service/room-grants.ts | the share of the disk into which backlogs may grow |
+ * | service/backlog-usage.ts | what the queues of all stores of a node take |
  * | service/backlogs.ts, service/fill-forecast.ts | how far a queue is from its bound, and when it will get there |
  * | service/gauges.ts | the metrics of stored sessions |
  * | service/sweeper.ts | background work: expiry, wills and deletion |
@@ -106,9 +107,8 @@ import { RangeTally } from './state/tallies.js';
  * - All ranges of a store share one in-memory state, so a split or merge rebuilds nothing. Each range ignores the
  *   clients outside its boundary.
  *
- * Limits: queueMessagesMax and queueBytesMax apply per session, with queueDropPolicy. An attached session without
- * limits of its own may exceed them within the `Allowance` of the log entry, and a backlog within the range's
- * `BacklogRoom`. An ended session is deleted in steps.
+ * Limits: base/queue-policy.ts bounds each queue, within the `BacklogRoom` of its range. An ended session is deleted in
+ * steps.
  *
  * A message for many sessions is written once to the journal. From 256 bytes on it also
  * stays single after a checkpoint; a smaller one is then stored once per session, because it costs little more than its
@@ -184,7 +184,7 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.RELEASED:
         return queue.released(input, writer, output);
       case INBOX_COMMAND.LIMITS:
-        return queue.setLimits(input);
+        return queue.growth.setLimits(input);
       case INBOX_COMMAND.ROOM:
         return this.meta.room.applyGrant(input);
       case INBOX_COMMAND.ATTACH:
@@ -367,6 +367,7 @@ export class InboxCoprocessor implements Coprocessor {
   split(split: RangeSplit, writer: KvWriter): void {
     this.publishers.split(split, writer);
     this.pins.split(split.child, writer);
+    if (this.meta.version >= POLICY_VERSION) this.meta.room.split(split.child, writer);
   }
 
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {

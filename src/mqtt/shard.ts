@@ -174,8 +174,8 @@ export class Shard {
       this.router.fence = new Fence(this);
       this.router.cacheLease.watch(() => this.monotonicMs());
     }
-    const policyOf = (tenant: string) => this.tenants.policyOf(tenant);
-    this.router.dropLog = new DropLog(this.log, policyOf, () => this.monotonicMs());
+    const accountOf = (tenant: string) => this.tenants.accountOf(tenant);
+    this.router.dropLog = new DropLog(this.log, accountOf, () => this.monotonicMs());
     this.queueBudget = new QueueBudget(limits, counters, options.sharedUsage);
     this.frames = new FrameDispatcher(this, this.ingress);
     this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());

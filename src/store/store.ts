@@ -1,6 +1,7 @@
 import { ByteReader } from '../base/bytes.js';
 import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
+import type { QueueSettings } from '../base/queue-policy.js';
 import { isInboxRequest, OP, type Op, type Status } from '../contract/contract.js';
 import { BACKEND_STATE } from '../contract/store-proxy.js';
 import type { StoredClients } from '../contract/stored-clients.js';
@@ -9,7 +10,6 @@ import { InboxCoprocessor } from '../inbox/inbox.js';
 import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
 import { SessionReader, type SessionReaderOptions } from '../inbox/service/session-reader.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
-import type { InboxLimits } from '../inbox/state/queue.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
 import { convertAlone } from '../kv/balance/conversion.js';
 import { Attempts } from '../kv/client/attempts.js';
@@ -82,7 +82,7 @@ export interface StoreRangesOptions {
   readonly env: Env;
   /** Returns the time that this node's threads use for timestamps, in milliseconds. */
   readonly nowMs: () => number;
-  readonly limits: { readonly inbox: InboxLimits; readonly retain: RetainLimits };
+  readonly limits: { readonly inbox: QueueSettings; readonly retain: RetainLimits };
   readonly hashKeys: HashKeys;
   readonly onSessionEnded?: InboxServiceOptions['onSessionEnded'];
   /** The shared filter of the clients that have stored state. It is omitted in a cluster. */
@@ -109,6 +109,7 @@ export interface StoreRangesOptions {
   readonly clusterView?: () => ClusterView | undefined;
   readonly isDiskFull?: () => boolean;
   readonly freeDiskBytes?: InboxServiceOptions['freeDiskBytes'];
+  readonly sharedUsage?: InboxServiceOptions['sharedUsage'];
   readonly onFillingQueues?: InboxServiceOptions['onFillingQueues'];
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;

@@ -3,13 +3,15 @@
  * queues have grown beyond their limits must not count against the quota: they would make it refuse the messages of all
  * other queues. They have bounds of their own instead.
  */
-import { NO_ROOM, NO_ROOM_AT_ALL } from '../contract/message.js';
+import { NO_ROOM } from '../contract/message.js';
 import { AMOUNT, FIGURE, type Figures } from './tenants.js';
 
 /** The bytes that do not count are at most this multiple of the quota. */
 const UNCOUNTED_SHARE = 2;
 /** The queues of absent clients and the broker's own may together grow by this share of the quota. */
 const OTHERS_SHARE = 1 / 2;
+/** The dead letters of one sink or queue may take this share of the quota. */
+const SOURCE_SHARE = 1 / 4;
 
 function uncountedBytesOf(figures: Figures): number {
   const grownBytes = (figures[FIGURE.GROWN_CONNECTED] ?? 0) + (figures[FIGURE.GROWN_OTHERS] ?? 0);
@@ -21,17 +23,30 @@ export function countedBytesOf(figures: Figures): number {
   return (figures[AMOUNT.QUEUED_BYTES] ?? 0) - uncountedBytesOf(figures);
 }
 
-/** Returns the flags of NO_ROOM. Connected clients may use the unused quota, whatever the others hold beyond it. */
+/** Returns the bytes by which the queues that a flag of NO_ROOM names may still grow. */
+export function roomBytesOf(figures: Figures, quota: number | undefined, flag: number): number {
+  if (quota === undefined) return Number.POSITIVE_INFINITY;
+  const leftBytes = quota * UNCOUNTED_SHARE - uncountedBytesOf(figures);
+  // Connected clients may use the unused quota, whatever the others hold beyond it.
+  if (flag === NO_ROOM.CONNECTED)
+    return Math.min(leftBytes, quota - countedBytesOf(figures) - (figures[FIGURE.GROWN_CONNECTED] ?? 0));
+  const othersBytes = figures[FIGURE.GROWN_OTHERS] ?? 0;
+  if (flag === NO_ROOM.LETTERS)
+    return Math.min(leftBytes, quota - othersBytes - (figures[FIGURE.LETTER_BYTES] ?? 0));
+  return Math.min(quota - (figures[AMOUNT.QUEUED_BYTES] ?? 0), quota * OTHERS_SHARE - othersBytes);
+}
+
+const FLAGS = Object.values(NO_ROOM);
+
+/** Returns the flags of NO_ROOM. */
 export function noRoomOf(figures: Figures, quota: number | undefined): number {
   if (quota === undefined) return 0;
-  if (uncountedBytesOf(figures) >= quota * UNCOUNTED_SHARE) return NO_ROOM_AT_ALL;
-  const othersBytes = figures[FIGURE.GROWN_OTHERS] ?? 0;
-  const stopsConnected = countedBytesOf(figures) + (figures[FIGURE.GROWN_CONNECTED] ?? 0) >= quota;
-  const stopsOthers = (figures[AMOUNT.QUEUED_BYTES] ?? 0) >= quota || othersBytes >= quota * OTHERS_SHARE;
-  const stopsLetters = othersBytes + (figures[FIGURE.LETTER_BYTES] ?? 0) >= quota;
-  return (
-    (stopsConnected ? NO_ROOM.CONNECTED : 0) |
-    (stopsOthers ? NO_ROOM.OTHERS : 0) |
-    (stopsLetters ? NO_ROOM.LETTERS : 0)
-  );
+  let flags = 0;
+  for (const flag of FLAGS) if (roomBytesOf(figures, quota, flag) <= 0) flags |= flag;
+  return flags;
+}
+
+/** Returns the bytes of dead letters that one sink or queue may keep. */
+export function letterBytesMaxOf(deadLetterBytesMax: number, quota = Number.POSITIVE_INFINITY): number {
+  return Math.min(deadLetterBytesMax, Math.ceil(quota * SOURCE_SHARE));
 }

@@ -2,6 +2,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../src/base/metrics.js';
 import { OP } from '../../src/contract/contract.js';
+import { roomOf } from '../../src/inbox/service/room-grants.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { ROOM_VERSION } from '../../src/kv/replicated/records.js';
 import { message } from '../kv/store-harness.js';
@@ -176,6 +177,14 @@ describe('on three replicas', () => {
     cluster.gossip();
     cluster.pass(2000);
     expect(publish(20)).toEqual([14, 14, 14]);
+  });
+
+  it('a backlog loses nothing while the new half of a split range waits for its first grant', () => {
+    const { cluster } = open();
+    cluster.connect('zoe', 'z', 0);
+    cluster.split('m');
+    const rooms = cluster.stores.slice(0, 3).map((_, at) => roomOf(cluster.replicaOf(at, 'zoe')!).leftBytes);
+    expect(Math.min(...rooms)).toBeGreaterThan(90_000);
   });
 
   it('nothing grows beside release 0.4.0', () => {

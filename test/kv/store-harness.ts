@@ -1,8 +1,8 @@
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import type { QueueSettings } from '../../src/base/queue-policy.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { Message, readMessage } from '../../src/contract/message.js';
 import type { JournalLimits } from '../../src/inbox/state/journal.js';
-import type { InboxLimits } from '../../src/inbox/state/queue.js';
 import type { SnapshotEngine } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { contains } from '../../src/kv/kv.js';
@@ -23,7 +23,7 @@ export interface Sent {
 
 export interface HarnessOptions {
   readonly engine?: SnapshotEngine & { flush?(): void };
-  readonly inbox?: Partial<InboxLimits>;
+  readonly inbox?: Partial<QueueSettings>;
   readonly retain?: Partial<RetainLimits>;
   readonly chunkSessions?: number;
   readonly journalLimits?: Partial<JournalLimits>;
@@ -38,7 +38,7 @@ export const MQTT_PEERS = [1, 2];
 export const MATCH_PEER = 3;
 
 export const TICK_MS = 100;
-const INBOX_LIMITS: InboxLimits = {
+const INBOX_LIMITS: QueueSettings = {
   queueMessagesMax: 1000,
   queueBytesMax: 1 << 20,
   queueDropPolicy: 'newest',

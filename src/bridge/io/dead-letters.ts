@@ -7,6 +7,7 @@ import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../cont
 import { Message } from '../../contract/message.js';
 import { append, countFull, editQueue } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
+import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
 import { LetterWriter } from '../letter-writer.js';
 import { isStoredNumber, type Numbered, recordIdOf } from '../sink-record.js';
 import { LetterPublisher } from './letter-publisher.js';
@@ -23,8 +24,6 @@ export interface DeadLettersOptions {
 
 const REASON_LENGTH_MAX = 500;
 const RETRY_MS = 1_000;
-/** The letters of one source may take this share of their tenant's quota. tenants/queue-quota.ts bounds their sum. */
-const QUOTA_SHARE = 0.25;
 
 /** Keeps and publishes the messages that a sink or a queue has given up. */
 export class DeadLetters {
@@ -58,8 +57,8 @@ export class DeadLetters {
 
   private get bytesMax(): number {
     const { shard, tenant } = this.options;
-    const quota = shard.tenants.policyOf(tenant).quotas.queuedBytesMax ?? Number.POSITIVE_INFINITY;
-    return Math.min(shard.limits.deadLetterBytesMax, Math.ceil(quota * QUOTA_SHARE));
+    const { queuedBytesMax } = shard.tenants.policyOf(tenant).quotas;
+    return letterBytesMaxOf(shard.limits.deadLetterBytesMax, queuedBytesMax);
   }
 
   /** Calls `done`, possibly at once, when the letter is both kept and published. */

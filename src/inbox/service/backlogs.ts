@@ -1,16 +1,18 @@
 import { ByteReader } from '../../base/bytes.js';
 import { admissionOf } from '../../base/queue-limits.js';
-import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { boundOf } from '../../base/queue-policy.js';
+import type { StoredQueue } from '../../clients/forecast.js';
 import { STATUS } from '../../contract/contract.js';
 import type { FillingQueue } from '../../contract/events.js';
+import { remedyFor } from '../../contract/queue-remedies.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { onlyKey } from '../../kv/kv.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import type { Replica } from '../../kv/replicated/replica.js';
-import { growthBytesOf } from '../state/backlog-room.js';
+import { growthBytesOf, WHOLE_BUDGET } from '../state/backlog-room.js';
+import { awayMsOf, budgetPartOf, policyOf } from '../state/growth.js';
 import { type Client, nameOf } from '../state/keys.js';
-import { allowanceBytesOf, growsUntilMs } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 import { FillForecast, type FillSample } from './fill-forecast.js';
@@ -35,10 +37,6 @@ export interface BacklogsContext {
 const WATCHED_MAX = 1024;
 const REPORTED_MAX = 3;
 
-function isOwn({ clientId }: Client): boolean {
-  return clientId.startsWith(BRIDGE_ID_PREFIX);
-}
-
 /** Tells how far queues are from their bounds: for Explain, for publishers that wait, and for the alarm `backlogs`. */
 export class Backlogs {
   private readonly context: BacklogsContext;
@@ -52,11 +50,24 @@ export class Backlogs {
     context.reads.serve(READ.HAS_ROOM, read => this.serveHasRoom(read));
   }
 
-  /** Returns the size of the largest entry that a queue may take beyond its limits, or undefined if it may not grow. */
-  growthBytesOf(session: Session): number | undefined {
+  /** Describes a session's queue with the bounds that this store's next proposal would give it. */
+  describe(session: Session): Omit<StoredQueue, 'isUnavailable'> {
     const { limits, replicaOf, nowMs } = this.context;
-    const replica = nowMs() < growsUntilMs(session, limits.queues) ? replicaOf(session) : undefined;
-    return replica && growthBytesOf(session, roomOf(replica).leftBytes);
+    const policy = policyOf(session, limits.settings);
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull = false } = policy.limits;
+    const bound = boundOf(policy, awayMsOf(session, nowMs()));
+    const replica = replicaOf(session);
+    const room = replica && roomOf(replica);
+    const shares = room?.grant.shares ?? WHOLE_BUDGET;
+    return {
+      messages: session.queueMessages,
+      bytes: session.queueBytes,
+      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull },
+      bound,
+      hasOwnLimits: session.queueLimits !== undefined,
+      allowanceBytes: policy.budgetBytes > 0 ? budgetPartOf(session, policy.budgetBytes, shares) : undefined,
+      growthBytes: room && bound === 'disk' ? growthBytesOf(session, room.leftBytes) : undefined,
+    };
   }
 
   /** Answers INBOX_HAS_ROOM from the session's range, local or remote. */
@@ -82,7 +93,7 @@ export class Backlogs {
     return (
       queueLimits?.waitsWhenFull === true &&
       admissionOf(queueLimits, queueMessages, queueBytes, 1) !== 'fits' &&
-      (this.growthBytesOf(session) ?? 0) <= 0
+      (this.describe(session).growthBytes ?? 0) <= 0
     );
   }
 
@@ -90,7 +101,7 @@ export class Backlogs {
   note(session: Session): void {
     const isLargest = session.queueBytes > this.largestBytes;
     if (isLargest) this.largestBytes = session.queueBytes;
-    if (this.noted.size < WATCHED_MAX || isLargest || (session.queueLimits !== undefined && isOwn(session)))
+    if (this.noted.size < WATCHED_MAX || isLargest || (session.queueLimits !== undefined && session.isOwn))
       this.noted.add(session);
   }
 
@@ -105,7 +116,7 @@ export class Backlogs {
       const { tenant, clientId, queueMessages: messages } = session;
       const replica = context.replicaOf(session);
       // An own session without a connection is a leftover or holds dead letters, and has findings of its own.
-      if (replica === undefined || (isOwn(session) && !session.isAttached)) continue;
+      if (replica === undefined || (session.isOwn && !session.isAttached)) continue;
       const sample = this.sampleOf(session, replica);
       const forecast = before.get(nameOf(tenant, clientId))?.forecast ?? new FillForecast(sample);
       forecast.add(sample);
@@ -115,12 +126,26 @@ export class Backlogs {
       const isReported =
         warning !== undefined && (waitsWhenFull || (warning.leftMs > 0 && !forecast.hasDropped));
       if (isReported && replica.isLeader)
-        filling.push({ tenant, clientId, messages, waitsWhenFull, ...warning });
+        filling.push({
+          tenant,
+          clientId,
+          messages,
+          waitsWhenFull,
+          ...warning,
+          remedy: this.remedyFor(session, warning.bound),
+        });
       if (isReported || !forecast.isIdle)
         this.watched.set(nameOf(tenant, clientId), { client: { tenant, clientId }, forecast });
     }
     filling.sort((one, other) => one.leftMs - other.leftMs);
     if (filling.length > 0) context.onFillingQueues?.(filling.slice(0, REPORTED_MAX));
+  }
+
+  /** A queue that will stop at its limits may have a part of the budget, or be past the time in which it could grow. */
+  private remedyFor(session: Session, bound: FillingQueue['bound']): string {
+    const node = this.context.limits.settings;
+    const queue = { clientId: session.clientId, hasOwnLimits: session.queueLimits !== undefined, node };
+    return remedyFor(bound === 'limits' ? boundOf(policyOf(session, node), Number.MAX_VALUE) : bound, queue);
   }
 
   private takeCandidates(): Session[] {
@@ -130,22 +155,23 @@ export class Backlogs {
     this.largestBytes = 0;
     const found = clients.flatMap(({ tenant, clientId }) => sessions().load(tenant, clientId, engine) ?? []);
     return [...new Set(found)]
-      .sort((one, other) => Number(isOwn(other)) - Number(isOwn(one)) || other.queueBytes - one.queueBytes)
+      .sort((one, other) => Number(other.isOwn) - Number(one.isOwn) || other.queueBytes - one.queueBytes)
       .slice(0, WATCHED_MAX);
   }
 
   private sampleOf(session: Session, replica: Replica): FillSample {
     const { limits, grants, nowMs, monotonicMs } = this.context;
-    const { queueMessages, queueBytes, queueLimits = limits.queues } = session;
+    const { queueMessages, queueBytes } = session;
+    const { limits: queueLimits, budgetBytes, growthSeconds } = policyOf(session, limits.settings);
     return {
       atMs: monotonicMs(),
       messages: queueMessages,
       dropped: session.dropped,
       leftMessages: queueLimits.queueMessagesMax - queueMessages,
       leftBytes: queueLimits.queueBytesMax - queueBytes,
-      leftAllowanceBytes: (allowanceBytesOf(session, limits.allowance) ?? 0) - queueBytes,
+      leftBudgetBytes: budgetPartOf(session, budgetBytes, roomOf(replica).grant.shares) - queueBytes,
       leftDiskBytes: this.holdsPublishers(session) ? 0 : growthBytesOf(session, grants.roomFor(replica)),
-      leftGrowthMs: growsUntilMs(session, limits.queues) - nowMs(),
+      leftGrowthMs: growthSeconds * 1000 - awayMsOf(session, nowMs()),
     };
   }
 }

@@ -7,7 +7,7 @@ export interface FillSample {
   readonly dropped: number;
   readonly leftMessages: number;
   readonly leftBytes: number;
-  readonly leftAllowanceBytes: number;
+  readonly leftBudgetBytes: number;
   readonly leftDiskBytes: number;
   /** The time for which the queue may still grow into the room on the disk. */
   readonly leftGrowthMs: number;
@@ -51,10 +51,7 @@ export class FillForecast {
     const windowMs = last.atMs - first.atMs;
     const lasts = (key: keyof FillSample) =>
       last[key] <= 0 ? 0 : (last[key] * Math.max(1, windowMs)) / Math.max(0, first[key] - last[key]);
-    const limitsMs = Math.max(
-      Math.min(lasts('leftMessages'), lasts('leftBytes')),
-      lasts('leftAllowanceBytes'),
-    );
+    const limitsMs = Math.max(Math.min(lasts('leftMessages'), lasts('leftBytes')), lasts('leftBudgetBytes'));
     const diskMs = lasts('leftDiskBytes');
     const leftMs = Math.max(limitsMs, Math.min(diskMs, last.leftGrowthMs));
     const bound = last.leftGrowthMs <= limitsMs ? 'limits' : diskMs < last.leftGrowthMs ? 'disk' : 'absence';

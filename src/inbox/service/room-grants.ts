@@ -1,19 +1,30 @@
 import { ByteWriter } from '../../base/bytes.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import { ROOM_VERSION } from '../../kv/replicated/records.js';
+import { POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { type BacklogRoom, diskBytesOf, type RoomGrant, writeGrant } from '../state/backlog-room.js';
+import {
+  type BacklogRoom,
+  diskBytesOf,
+  type RoomGrant,
+  WHOLE_BUDGET,
+  writeGrant,
+} from '../state/backlog-room.js';
 import { INBOX_COMMAND } from '../state/commands.js';
 import type { Sessions } from '../state/sessions.js';
 import { Tally } from '../state/tallies.js';
+import { BudgetMeter, exchangeUsage, type SharedUsageSlot, sharesOf } from './backlog-usage.js';
+import type { ProposalLimits } from './proposal-limits.js';
 
 export interface RoomGrantsContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   readonly memory: Sessions;
+  readonly limits: ProposalLimits;
   /** Returns the free space of the store's disk. Without a disk, backlogs have no room. */
   readonly freeDiskBytes?: (() => number) | undefined;
+  /** It is omitted unless the node has further stores for the same sessions. */
+  readonly sharedUsage?: SharedUsageSlot | undefined;
   readonly clusterView?: () => ClusterView | undefined;
   store(): number;
 }
@@ -30,14 +41,20 @@ export function roomOf({ state }: Replica): BacklogRoom {
 }
 
 /**
- * Measures the room that this store has for backlogs, and grants room to the ranges that it leads. Queues may take half
- * of the space that would be free without them. The other half remains for snapshots, logs and all other data.
+ * Measures the room that this node has for backlogs, and grants room to the ranges that this store leads. Queues may
+ * take half of the space that would be free without them. The other half remains for snapshots, logs and all other data.
  */
 export class RoomGrants {
   /** The room that the store tells the others. It is undefined until it has been measured. */
   publishedBytes: number | undefined;
   private readonly context: RoomGrantsContext;
+  private readonly meter = new BudgetMeter();
   private ownBytes = 0;
+  /** The bytes of queues on this store's disk, when its ranges were last counted. */
+  private diskBytes: number | undefined;
+  /** The number of the node's replicas, which share its room. */
+  private ranges = 1;
+  private shares = WHOLE_BUDGET;
   private seenChargedBytes = 0;
   /** The grants whose successors were proposed within this second. */
   private readonly replaced = new Map<Replica, RoomGrant>();
@@ -59,14 +76,16 @@ export class RoomGrants {
 
   /** Follows growing backlogs, and serves new ranges. Call it ten times a second. */
   tick(): void {
+    const { proposer, memory } = this.context;
     let chargedBytes = 0;
     let isAnyNew = false;
-    for (const replica of this.context.proposer.directory.replicas) {
+    for (const replica of proposer.directory.replicas) {
       const room = roomOf(replica);
       chargedBytes += room.chargedBytes;
       isAnyNew ||= room.chargedBytes + room.grant.roomBytes === 0 && this.mayGrant(replica);
     }
-    if (chargedBytes !== this.seenChargedBytes || (isAnyNew && this.publishedBytes !== 0)) this.update();
+    const isGrowing = chargedBytes !== this.seenChargedBytes || memory.backlogged.size > 0;
+    if (isGrowing || (isAnyNew && this.publishedBytes !== 0)) this.update();
     this.seenChargedBytes = chargedBytes;
   }
 
@@ -78,18 +97,31 @@ export class RoomGrants {
   private update(): void {
     const { proposer, memory } = this.context;
     // The totals are wrong while a range is being counted.
-    if (!memory.tallies.hasWork) this.measure();
-    if (this.publishedBytes === undefined) return;
+    if (!memory.tallies.hasWork) this.diskBytes = this.measureQueues();
+    if (this.diskBytes === undefined) return;
+    this.measureNode(this.diskBytes);
     for (const replica of proposer.directory.replicas) if (this.mayGrant(replica)) this.grant(replica);
   }
 
-  private measure(): void {
-    const { proposer, memory, freeDiskBytes } = this.context;
+  private measureQueues(): number {
+    const { proposer, memory } = this.context;
     const held = new Tally();
     for (const { state } of proposer.directory.replicas)
       held.add((state!.coprocessor as InboxCoprocessor).tally.total);
-    const usedBytes = diskBytesOf(held.messages, Math.max(0, held.bytes - memory.journal.bodies.savedBytes));
-    this.ownBytes = Math.max(0, Math.floor(((freeDiskBytes?.() ?? 0) - usedBytes) / 2));
+    return diskBytesOf(held.messages, Math.max(0, held.bytes - memory.journal.bodies.savedBytes));
+  }
+
+  private measureNode(diskBytes: number): void {
+    const { proposer, memory, limits, freeDiskBytes, sharedUsage } = this.context;
+    const own = {
+      ...this.meter.measure(memory.backlogged),
+      diskBytes,
+      ranges: proposer.directory.replicas.length,
+    };
+    const usage = sharedUsage === undefined ? own : exchangeUsage(own, sharedUsage);
+    this.ranges = usage.ranges;
+    this.shares = sharesOf(usage, limits.settings.connectedQueuesBytesMax ?? 0);
+    this.ownBytes = Math.max(0, Math.floor(((freeDiskBytes?.() ?? 0) - usage.diskBytes) / 2));
     if (this.publishedBytes === undefined || isOff(this.ownBytes, this.publishedBytes))
       this.publishedBytes = this.ownBytes;
   }
@@ -100,15 +132,18 @@ export class RoomGrants {
   }
 
   private grant(replica: Replica): void {
-    const { proposer } = this.context;
     const { grant, chargedBytes, spentBytes, leftBytes } = roomOf(replica);
     const roomBytes = this.roomFor(replica);
-    const creditBytes = Math.ceil(roomBytes / proposer.directory.replicas.length);
+    const creditBytes = Math.ceil(roomBytes / this.ranges);
+    const shares = replica.descriptor!.version >= POLICY_VERSION ? this.shares : WHOLE_BUDGET;
     const isCreditOff = spentBytes * 4 > grant.creditBytes || grant.creditBytes > 1.5 * creditBytes;
-    if ((!isCreditOff && !isOff(roomBytes, leftBytes)) || this.replaced.get(replica) === grant) return;
+    const areSharesOff =
+      isOff(shares.readers, grant.shares.readers) || shares.stopsStalled !== grant.shares.stopsStalled;
+    const isDue = isCreditOff || areSharesOff || isOff(roomBytes, leftBytes);
+    if (!isDue || this.replaced.get(replica) === grant) return;
     this.replaced.set(replica, grant);
     const command = new ByteWriter(64).u8(INBOX_COMMAND.ROOM).u53(replica.rangeId);
-    writeGrant(command, { baseBytes: chargedBytes, roomBytes, creditBytes });
-    proposer.submitIn(replica.heldBoundary!, command.view());
+    writeGrant(command, { baseBytes: chargedBytes, roomBytes, creditBytes, shares });
+    this.context.proposer.submitIn(replica.heldBoundary!, command.view());
   }
 }

@@ -2,6 +2,7 @@ import { ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import { type CounterBlock, DROP, DROPS, type Drop } from '../../base/metrics.js';
+import type { QueueSettings } from '../../base/queue-policy.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
@@ -23,7 +24,6 @@ import { INBOX_COMMAND } from '../state/commands.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { Client } from '../state/keys.js';
 import type { SessionEnd } from '../state/lifecycle.js';
-import { allowanceBytesOf, type InboxLimits } from '../state/queue.js';
 import type { Session } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
 import { Attachments } from './attachments.js';
@@ -48,7 +48,7 @@ import { ThreadCalls } from './thread-calls.js';
 
 export interface InboxServiceOptions
   extends RangeFiltersOptions,
-    Pick<RoomGrantsContext, 'freeDiskBytes'>,
+    Pick<RoomGrantsContext, 'freeDiskBytes' | 'sharedUsage'>,
     Pick<BacklogsContext, 'onFillingQueues'> {
   /** True for the only store of a node without a cluster. */
   readonly isOnlyStore: boolean;
@@ -57,7 +57,7 @@ export interface InboxServiceOptions
   readonly journal: QueueJournal;
   /** Returns the id of the local store, which is known once the store is open. */
   readonly store: () => number;
-  readonly limits: InboxLimits;
+  readonly limits: QueueSettings;
   readonly hashKeys: HashKeys;
   readonly log: Log;
   /** Called on one replica when a session ends. */
@@ -161,18 +161,8 @@ export class InboxService implements ApplyListener {
     const { directory } = this.proposer;
     const key = this.memory.keys.client(session.tenant, session.clientId);
     const range = directory.find(key);
-    const {
-      queueMessagesMax,
-      queueBytesMax,
-      queueDropPolicy,
-      waitsWhenFull = false,
-    } = session.queueLimits ?? this.limits.queues;
     return {
-      messages: session.queueMessages,
-      bytes: session.queueBytes,
-      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull },
-      growthBytes: this.backlogs.growthBytesOf(session),
-      allowanceBytes: allowanceBytesOf(session, this.limits.allowance),
+      ...this.backlogs.describe(session),
       isUnavailable:
         isDiskFull || this.requests.fullRanges.isFullAt(key) || !range || directory.leaderOf(range) === 0,
     };
@@ -198,7 +188,7 @@ export class InboxService implements ApplyListener {
     this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
     this.memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
     const replicaOf = (client: Client) => this.sweeper.replicaOf(client);
-    const grants = new RoomGrants({ ...options, proposer, memory: this.memory });
+    const grants = new RoomGrants({ ...options, proposer, memory: this.memory, limits: this.limits });
     this.roomGrants = grants;
     this.backlogs = new Backlogs({ ...options, reads, limits: this.limits, grants, sessions, replicaOf });
     this.requests.open({
@@ -385,11 +375,6 @@ export class InboxService implements ApplyListener {
     this.attachments.tick();
     this.pullServer.tick();
     this.roomGrants.tick();
-    this.limits.update(
-      this.memory.backlogged,
-      this.proposer.directory.isAllLocal,
-      this.options.monotonicMs(),
-    );
     if (!this.proposer.isBehind) this.dueMessages.tick();
   }
 

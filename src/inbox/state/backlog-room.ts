@@ -29,6 +29,16 @@ export function growthBytesOf(
   return roomBytes - diskBytesOf(queueMessages, queueBytes) / sizePerRoom - OVERHEAD_BYTES;
 }
 
+/** Says how the connected sessions of the leader's node share `limits.connectedQueuesBytesMax`. */
+export interface BudgetShares {
+  /** A session whose client reads may hold the budget divided by this number. */
+  readonly readers: number;
+  /** True if the sessions whose clients have stopped reading get no more of the budget. */
+  readonly stopsStalled: boolean;
+}
+
+export const WHOLE_BUDGET: BudgetShares = { readers: 1, stopsStalled: false };
+
 export interface RoomGrant {
   /** The range's `chargedBytes` when the leader measured, so that the messages under way count against the grant. */
   readonly baseBytes: number;
@@ -36,16 +46,34 @@ export interface RoomGrant {
   readonly roomBytes: number;
   /** The part of that room which this range may use before its next grant, because other ranges use it too. */
   readonly creditBytes: number;
+  /** It is WHOLE_BUDGET below range version 10. That value is not written. */
+  readonly shares: BudgetShares;
 }
 
-const NO_GRANT: RoomGrant = { baseBytes: 0, roomBytes: 0, creditBytes: 0 };
+const NO_GRANT: RoomGrant = { baseBytes: 0, roomBytes: 0, creditBytes: 0, shares: WHOLE_BUDGET };
 
-export function writeGrant(writer: ByteWriter, { baseBytes, roomBytes, creditBytes }: RoomGrant): ByteWriter {
-  return writer.u53(baseBytes).u53(roomBytes).u53(creditBytes);
+export function writeGrant(
+  writer: ByteWriter,
+  { baseBytes, roomBytes, creditBytes, shares }: RoomGrant,
+): ByteWriter {
+  writer.u53(baseBytes).u53(roomBytes).u53(creditBytes);
+  return shares.readers > 1 || shares.stopsStalled
+    ? writer.u32(shares.readers).u8(Number(shares.stopsStalled))
+    : writer;
 }
 
 function readGrant(reader: ByteReader): RoomGrant {
-  return { baseBytes: reader.u53(), roomBytes: reader.u53(), creditBytes: reader.u53() };
+  return {
+    baseBytes: reader.u53(),
+    roomBytes: reader.u53(),
+    creditBytes: reader.u53(),
+    shares:
+      reader.remaining === 0 ? WHOLE_BUDGET : { readers: reader.u32(), stopsStalled: reader.u8() === 1 },
+  };
+}
+
+function keyOf(rangeId: number): Uint8Array {
+  return localKey(new ByteWriter(16), SERVICE.SESSIONS, rangeId, KIND_ROOM).copy();
 }
 
 /**
@@ -66,7 +94,7 @@ export class BacklogRoom {
 
   constructor(rangeId: number) {
     this.rangeId = rangeId;
-    this.key = localKey(new ByteWriter(16), SERVICE.SESSIONS, rangeId, KIND_ROOM).copy();
+    this.key = keyOf(rangeId);
   }
 
   get spentBytes(): number {
@@ -91,6 +119,13 @@ export class BacklogRoom {
     if (input.u53() !== this.rangeId) return;
     this.grant = readGrant(input);
     this.isDirty = true;
+  }
+
+  /** Gives a new range half of the unspent credit, so that its backlogs lose nothing before its first grant. */
+  split(child: number, writer: KvWriter): void {
+    const creditBytes = Math.max(0, Math.floor((this.grant.creditBytes - this.spentBytes) / 2));
+    const grant = { ...this.grant, baseBytes: 0, roomBytes: Math.max(0, this.leftBytes), creditBytes };
+    writer.put(keyOf(child), writeGrant(this.value.reset().u53(0), grant).view());
   }
 
   finish(writer: KvWriter): void {

@@ -30,7 +30,7 @@ export const INBOX_COMMAND = {
   DETACH_STORE: 13,
   /**
    * Sets the proposing node's queue limits for the commands that follow in the same log entry. Layout: u53 messages, u53
-   * bytes, u8 drops the oldest, optional Allowance (two u53), which ranges below version 8 ignore, and from
+   * bytes, u8 drops the oldest, from version 8 on u53 budget, u53 its part for stalled clients, and from
    * version 9 on u32 backlogAwaySecondsMax, u8 backlogWhileConnected.
    */
   LIMITS: 14,
@@ -106,7 +106,7 @@ export const INBOX_COMMAND = {
   /** Removes some of the range's pins. */
   UNPIN: 35,
 
-  /** Grants room to backlogs (backlog-room.ts), from range version 9 on. Layout: u53 range, RoomGrant (three u53). */
+  /** Grants room to backlogs (backlog-room.ts), from range version 9 on. Layout: u53 range, RoomGrant. */
   ROOM: 45,
 } as const;
 export type CommandKind = (typeof INBOX_COMMAND)[keyof typeof INBOX_COMMAND];

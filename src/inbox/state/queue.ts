@@ -1,61 +1,22 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { DROP, type Drop } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
+import type { QueuePolicy } from '../../base/queue-policy.js';
 import { STATUS } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, type QueueLimits } from '../../contract/inbox.js';
 import { type InsertReader, readReleased, readSeq, readSeqCount } from '../../contract/inbox-messages.js';
-import { NO_ROOM } from '../../contract/message.js';
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
-import {
-  BACKLOG_VERSION,
-  BODIES_VERSION,
-  POLICY_VERSION,
-  RETURNS_VERSION,
-  ROOM_VERSION,
-} from '../../kv/replicated/records.js';
+import { BODIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { SIZE_PER_ROOM } from './backlog-room.js';
 import { returnableTo } from './group-messages.js';
+import { Growth, policyOf } from './growth.js';
 import { type Client, DATA, OWED_FROM } from './keys.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import { NOT_GROWN, type Session } from './session.js';
 import type { Sessions } from './sessions.js';
-
-export interface InboxLimits extends QueueLimits {
-  /** Without it, the queue limits hold for attached sessions too. */
-  readonly connectedQueuesBytesMax?: number;
-  /** Without these two, only the broker's own sessions grow into the room on the disk (backlog-room.ts). */
-  readonly backlogAwaySecondsMax?: number;
-  readonly backlogWhileConnected?: boolean;
-}
-
-/** The bytes up to which the queue of an attached session may grow beyond the node's queue limits. */
-export interface Allowance {
-  /** It is 0 if the node has no budget for connected sessions. */
-  readonly readingBytes: number;
-  readonly stalledBytes: number;
-}
-
-const NO_ALLOWANCE: Allowance = { readingBytes: 0, stalledBytes: 0 };
-
-/** Returns undefined if the queue limits hold for the session. */
-export function allowanceBytesOf(session: Session, allowance: Allowance): number | undefined {
-  if (allowance.readingBytes === 0 || !session.isAttached || session.queueLimits !== undefined)
-    return undefined;
-  return session.isStalled ? allowance.stalledBytes : allowance.readingBytes;
-}
-
-/** Returns the time until which a session's queue may grow into the room on the disk, or 0 if it may not. */
-export function growsUntilMs(session: Session, limits: InboxLimits): number {
-  const { backlogAwaySecondsMax = 0, backlogWhileConnected, queueDropPolicy } = limits;
-  if (session.queueLimits !== undefined) return session.queueLimits.mayGrow ? Number.POSITIVE_INFINITY : 0;
-  // At its bound, such a queue would drop its whole backlog down to the limits.
-  if (queueDropPolicy === 'oldest') return 0;
-  if (session.isAttached) return backlogWhileConnected ? Number.POSITIVE_INFINITY : 0;
-  return backlogAwaySecondsMax === 0 ? 0 : session.detachedAtMs + backlogAwaySecondsMax * 1000;
-}
 
 /** A queue whose publishers wait takes this much beyond its limit of bytes, for the messages that are under way. */
 const OVERFLOW_BYTES_MAX = 64 * 1024 * 1024;
@@ -75,13 +36,9 @@ export interface QueueListener {
 
 /** Maintains the message queues of sessions and their QoS 2 state. */
 export class Queue {
-  /** The queue limits of the node that proposed the current log entry. */
-  private limits: InboxLimits = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
-  private allowance = NO_ALLOWANCE;
+  readonly growth: Growth;
   /** The request whose message is being queued, or undefined during an import. */
   private request: InsertReader | undefined;
-  /** True once the room has been charged for that message, so that its body counts only once. */
-  private isCharged = false;
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
@@ -92,31 +49,13 @@ export class Queue {
     this.publishers = publishers;
     this.sessions = sessions;
     this.listener = listener;
-  }
-
-  /** Applies LIMITS. */
-  setLimits(input: ByteReader): void {
-    const queueMessagesMax = input.u53();
-    const queueBytesMax = input.u53();
-    const queueDropPolicy = input.u8() === 0 ? 'newest' : 'oldest';
-    const hasAllowance = input.remaining > 0 && this.meta.version >= BACKLOG_VERSION;
-    this.allowance = hasAllowance ? { readingBytes: input.u53(), stalledBytes: input.u53() } : NO_ALLOWANCE;
-    const hasGrowth = input.remaining > 0 && this.meta.version >= ROOM_VERSION;
-    const backlogAwaySecondsMax = hasGrowth ? input.u32() : 0;
-    const backlogWhileConnected = hasGrowth && input.u8() === 1;
-    this.limits = {
-      queueMessagesMax,
-      queueBytesMax,
-      queueDropPolicy,
-      backlogAwaySecondsMax,
-      backlogWhileConnected,
-    };
+    this.growth = new Growth(sessions, meta);
   }
 
   /** Call it before a message is appended to the queues of its receivers. */
   beginMessage(request: InsertReader | undefined): void {
     this.request = request;
-    this.isCharged = false;
+    this.growth.beginMessage(request?.message);
   }
 
   /**
@@ -169,9 +108,7 @@ export class Queue {
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
   enqueue(session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
     const bytes = entryBytes(entry);
-    const limits = session.holdsLetters
-      ? this.limitsOfLetters(session, bytes)
-      : (session.queueLimits ?? this.limits);
+    const limits = this.growth.limitsOf(session, bytes);
     if (
       session.queueMessages * 2 >= limits.queueMessagesMax ||
       session.queueBytes * 2 >= limits.queueBytesMax
@@ -184,13 +121,6 @@ export class Queue {
     return INSERT_RESULT.QUEUED;
   }
 
-  /** While their tenant has no room for more dead letters, a source keeps the space that it has, or one letter. */
-  private limitsOfLetters(session: Session, bytes: number): QueueLimits {
-    const limits = session.queueLimits ?? this.limits;
-    if (this.hasQuota(session)) return limits;
-    return { ...limits, queueBytesMax: Math.min(limits.queueBytesMax, Math.max(session.queueBytes, bytes)) };
-  }
-
   /** Like `enqueue`, for a queue that has reached its limits. */
   private enqueueBeyond(
     limits: QueueLimits,
@@ -198,62 +128,42 @@ export class Queue {
     entry: Uint8Array,
     writer: KvWriter,
   ): InsertResult {
-    const allowanceBytes = allowanceBytesOf(session, this.allowance);
+    const policy = policyOf(session, this.growth.settings);
     const bytes = entryBytes(entry);
-    let result: InsertResult = INSERT_RESULT.QUEUED;
-    for (;;) {
-      const admission = admissionOf(limits, session.queueMessages, session.queueBytes, bytes, allowanceBytes);
+    const bound = this.growth.grow(session, policy, entry);
+    if (bound === undefined) {
+      this.store(session, entry, bytes, writer);
+      return INSERT_RESULT.QUEUED;
+    }
+    // Nobody waits for a QoS 0 message.
+    if (limits.waitsWhenFull && this.request?.message.qos !== 0)
+      return this.overflow(policy, session, entry, writer);
+    if (policy.displaces) return this.displace(limits, session, entry, writer);
+    session.dropped++;
+    return policy.budgetBytes > 0 ? INSERT_RESULT.OVER_BUDGET : INSERT_RESULT.DROPPED_NEWEST;
+  }
+
+  /** Drops the oldest messages of a full queue until the entry fits. */
+  private displace(limits: QueueLimits, session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
+    const bytes = entryBytes(entry);
+    for (let count = 0; ; count++) {
+      const admission = admissionOf(limits, session.queueMessages, session.queueBytes, bytes);
       if (admission === 'fits') break;
       // The result stands for one drop, but a large message may displace several.
-      if (result === INSERT_RESULT.DROPPED_OLDEST) this.listener.dropped(session, DROP.QUEUE_FULL, 1);
-      if (allowanceBytes !== undefined) this.sessions.backlogged.add(session);
-      if ((admission === 'allowed' && this.hasQuota(session)) || this.grow(session, entry, SIZE_PER_ROOM)) {
-        this.markGrowth(session, limits);
-        break;
-      }
-      // Nobody waits for a QoS 0 message.
-      if (limits.waitsWhenFull && this.request?.message.qos !== 0)
-        return this.overflow(limits, session, entry, writer);
+      if (count > 0) this.listener.dropped(session, DROP.QUEUE_FULL, 1);
       session.dropped++;
-      if (allowanceBytes !== undefined) return INSERT_RESULT.OVER_BUDGET;
       if (admission === 'refused' || !this.dropOldest(session, writer)) return INSERT_RESULT.DROPPED_NEWEST;
-      result = INSERT_RESULT.DROPPED_OLDEST;
     }
     this.store(session, entry, bytes, writer);
-    return result;
-  }
-
-  /** Returns false if the tenant's quota has no room for the session's queue to grow. */
-  private hasQuota(session: Session): boolean {
-    const noRoom = this.request?.message.noRoom ?? 0;
-    if (noRoom === 0 || this.meta.version < POLICY_VERSION) return true;
-    if (session.holdsLetters) return (noRoom & NO_ROOM.LETTERS) === 0;
-    return (noRoom & (session.isAttached && !session.isOwn ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS)) === 0;
-  }
-
-  /** Records where a queue begins to grow. For one that has grown at an earlier range version, that is an estimate. */
-  private markGrowth(session: Session, { queueMessagesMax, queueBytesMax }: QueueLimits): void {
-    if (session.grownFromBytes !== NOT_GROWN || this.meta.version < POLICY_VERSION) return;
-    const share = Math.min(1, queueMessagesMax / Math.max(1, session.queueMessages));
-    this.sessions.markGrowth(session, Math.min(queueBytesMax, Math.floor(session.queueBytes * share)));
-  }
-
-  /** Charges an entry to the room on the disk, or returns false if the session may not grow by it. */
-  private grow(session: Session, entry: Uint8Array, sizePerRoom: number): boolean {
-    if ((this.request?.message.publishedAtMs ?? 0) >= growsUntilMs(session, this.limits)) return false;
-    if (!this.hasQuota(session)) return false;
-    if (!this.meta.room.take(session, this.isCharged ? entry.length : entryBytes(entry), sizePerRoom))
-      return false;
-    this.isCharged = true;
-    return true;
+    return INSERT_RESULT.DROPPED_OLDEST;
   }
 
   /** Stores a message in a full queue, and lets its thread hold back further ones (mqtt/publish/queue-gates.ts). */
-  private overflow(limits: QueueLimits, session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
+  private overflow(policy: QueuePolicy, session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
     // The repeat of a message that is marked as received would be ignored.
     const isLastChance = session.isAttached && (this.request?.packetId ?? 0) !== 0;
-    const fits = session.queueBytes < limits.queueBytesMax + OVERFLOW_BYTES_MAX;
-    if (!fits && !isLastChance && !this.grow(session, entry, 2 * SIZE_PER_ROOM)) {
+    const fits = session.queueBytes < policy.limits.queueBytesMax + OVERFLOW_BYTES_MAX;
+    if (!fits && !isLastChance && this.growth.grow(session, policy, entry, 2 * SIZE_PER_ROOM) !== undefined) {
       session.dropped++;
       return INSERT_RESULT.OVER_BUDGET;
     }
@@ -273,9 +183,9 @@ export class Queue {
 
   /** Stores an imported entry in a session's queue under the given sequence number. */
   put(session: Session, seq: number, entry: Uint8Array, writer: KvWriter): void {
-    const limits = session.queueLimits ?? this.limits;
+    const limits = session.queueLimits ?? this.growth.settings;
     if (admissionOf(limits, session.queueMessages, session.queueBytes, entryBytes(entry)) !== 'fits')
-      this.markGrowth(session, limits);
+      this.growth.mark(session, limits);
     this.writeKey(session, seq, entry, writer);
     this.sessions.countQueued(session, 1, entryBytes(entry));
     if (isReference(entry)) this.sessions.journal.bodies.count(copyOf(entry), 1);

@@ -170,7 +170,8 @@ export class ConnectionReader {
     const identity = session?.identity ?? last?.identity;
     const login = identity && { identity, access: session?.connection.access ?? last!.access! };
     const refused = session?.connection.refusedFilter ?? undefined;
-    const forecaster = probe && new Forecaster(shard, key.tenant, probe, { session, login });
+    const forecaster =
+      probe && new Forecaster(shard, key.tenant, probe, { clientId: key.clientId, session, login });
     const tapped = forecaster?.tapped(key.clientId);
     return {
       seenAtMs: session === undefined && tapped === undefined ? (last?.atMs ?? 0) : Number.MAX_SAFE_INTEGER,
@@ -178,6 +179,7 @@ export class ConnectionReader {
       refused: refused && this.explainRefused(login!.access, identity!, refused.filter, refused.reasonCode),
       obstacle: forecaster?.obstacle(),
       copies: forecaster?.copies(),
+      queueBound: forecaster?.queueForecast()?.describe(),
       tapped,
     };
   }

@@ -4,21 +4,11 @@
  */
 
 import { duration } from '../../base/duration.js';
-import { admissionOf } from '../../base/queue-limits.js';
 import type { Forecast } from '../../clients/clients.js';
-import {
-  type CopyForecast,
-  dropped,
-  later,
-  maybe,
-  type Probe,
-  refused,
-  type StoredQueue,
-} from '../../clients/forecast.js';
+import { type CopyForecast, dropped, later, maybe, type Probe, refused } from '../../clients/forecast.js';
 import { counted, quote } from '../../clients/words.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import { queueEntryBytes } from '../../contract/queue-entry.js';
-import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
@@ -35,9 +25,11 @@ import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import type { TenantAccount } from '../tenants/account.js';
 import type { Policy } from '../tenants/policy.js';
+import { QueueForecast } from './queue-forecast.js';
 
 /** A client as one thread knows it. `login` is that of its last connection if it has none now. */
 export interface Recipient {
+  readonly clientId: string;
   readonly session: Session | undefined;
   readonly login: { readonly identity: Identity; readonly access: ListenerAccess } | undefined;
 }
@@ -267,57 +259,22 @@ export class Forecaster {
         'Run "shoalmq cluster doctor".',
       );
     const bytes = queueEntryBytes(copy.ids, copy.shared?.filter ?? '', this.topicBytes, payloadBytes);
-    return this.inQueue(queue, bytes, rivals);
+    return this.queueForecast()!.take(bytes, rivals);
   }
 
   /** Returns undefined if the queue of a clean session would simply take the copy. */
   private inMemory({ connection, sendQueue }: Session, rivals: number): Forecast | undefined {
-    const { limits } = connection.policy;
     const bytes = costOf(this.topicBytes.length + this.probe.payloadBytes);
-    const held = { messages: sendQueue?.count ?? 0, bytes: sendQueue?.bytes ?? 0 };
-    if (limits.connectedQueuesBytesMax === 0) return this.inQueue({ ...held, limits }, bytes, rivals);
-    return this.shard.queueBudget.wouldAdmit(sendQueue, bytes) ? undefined : overBudget(held);
+    const queue = this.queueForecast()!;
+    if (connection.policy.limits.connectedQueuesBytesMax === 0) return queue.take(bytes, rivals);
+    return this.shard.queueBudget.wouldAdmit(sendQueue, bytes) ? undefined : queue.refusal();
   }
 
-  private inQueue(
-    queue: Omit<StoredQueue, 'isUnavailable'>,
-    bytes: number,
-    rivals: number,
-  ): Forecast | undefined {
-    const { messages, limits, allowanceBytes, growthBytes } = queue;
-    if (bytes * (rivals + 1) <= (growthBytes ?? 0)) return undefined;
-    const behind = (others: number) =>
-      admissionOf(limits, messages + others, queue.bytes + others * bytes, bytes, allowanceBytes);
-    const admission = behind(0);
-    if (admission === 'over-budget' && growthBytes === undefined) return overBudget(queue);
-    const full = `its queue is full with ${counted(messages, 'message')} of ${queue.bytes} bytes`;
-    const remedy = this.remedyForFull(queue);
-    if (admission === 'refused' && limits.waitsWhenFull)
-      return later(
-        'queue-full',
-        `${full}, so a publisher would wait at QoS 1 or 2, and lose its message at QoS 0`,
-        remedy,
-      );
-    if (admission === 'refused' || admission === 'over-budget') return dropped('queue_full', full, remedy);
-    if (rivals > 0 && !['fits', 'allowed'].includes(behind(rivals)))
-      return maybe('queue-full', "its queue has no room for all of this message's copies", remedy);
-    return admission === 'displaces'
-      ? later('queue-full', `${full}, so the oldest would be dropped`, remedy)
-      : undefined;
-  }
-
-  private remedyForFull({ messages, limits, growthBytes }: Omit<StoredQueue, 'isUnavailable'>): string {
-    const { session } = this.recipient;
-    const { policy } = this.account;
-    const key = messages < limits.queueMessagesMax ? 'queueBytesMax' : 'queueMessagesMax';
-    const enlarge = (keys: string) => (growthBytes === undefined ? `raise ${keys}` : 'enlarge the disk');
-    if (session?.clientId.startsWith(QUEUE_ID_PREFIX))
-      return `Start more workers, or ${enlarge("the queue's messagesMax and bytesMax")}.`;
-    if (session?.connection.remote.bridge !== undefined)
-      return `Restore the bridge's connection, or ${enlarge(`its ${key}`)}.`;
-    if (session !== undefined) return `Make the client acknowledge faster, or ${enlarge(`limits.${key}`)}.`;
-    const isAwayTooLong = policy.limits.backlogAwaySecondsMax > 0 && policy.queueLimits === undefined;
-    return `Let the client connect, or ${enlarge(`limits.${isAwayTooLong ? 'backlogAwaySecondsMax' : key}`)}.`;
+  /** Returns undefined if neither a store nor this thread knows the client's queue. */
+  queueForecast(): QueueForecast | undefined {
+    const { clientId, session } = this.recipient;
+    if (session?.inboxConsumer === null) return new QueueForecast(this.account, clientId, session);
+    return this.probe.queue && new QueueForecast(this.account, clientId, session, this.probe.queue);
   }
 
   private tooLarge(copy: Copy): Forecast | undefined {
@@ -360,12 +317,4 @@ export class Forecaster {
       READ_FASTER,
     );
   }
-}
-
-function overBudget({ messages, bytes }: Pick<StoredQueue, 'messages' | 'bytes'>): Forecast {
-  return dropped(
-    'queue_full',
-    `its queue holds ${counted(messages, 'message')} of ${bytes} bytes, and the node's budget for connected sessions has no more room for it`,
-    'Make the client acknowledge faster, or raise limits.connectedQueuesBytesMax.',
-  );
 }

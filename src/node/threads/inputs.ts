@@ -2,6 +2,7 @@ import type { TimeOrigin } from '../../base/io/steady-clock.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { forGroup, type HostList } from '../../contract/hosts.js';
+import { backlogUsageMemory } from '../../inbox/service/backlog-usage.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../rings/mesh.js';
 import { configOfExtraStore, type ExtraStore, type Gateways } from '../extra-stores.js';
@@ -38,9 +39,11 @@ export interface ThreadStartState {
 /** Builds the start-up input of each worker thread, and sends the threads later changes of the host list. */
 export class ThreadInputs {
   private readonly options: ThreadInputsOptions;
+  private readonly backlogUsage: SharedArrayBuffer;
 
   constructor(options: ThreadInputsOptions) {
     this.options = options;
+    this.backlogUsage = backlogUsageMemory(options.stores.length + options.extra.length);
   }
 
   private peersOf(role: Role): number[] {
@@ -65,6 +68,7 @@ export class ThreadInputs {
     const storePeers = this.peersOf('apply').slice(0, stores.length);
     const extra = role === 'apply' ? this.options.extra[index - stores.length] : undefined;
     const own = extra ? configOfExtraStore(stores[0]!, extra) : role === 'apply' ? stores[index] : undefined;
+    const siblings = role === 'apply' ? this.siblingsOf(peer) : undefined;
     return {
       ...common,
       config: own ?? config,
@@ -75,7 +79,8 @@ export class ThreadInputs {
       matchPeer: this.peersOf('match')[0] ?? 0,
       storePeers,
       extra,
-      siblings: role === 'apply' ? this.siblingsOf(peer) : undefined,
+      siblings,
+      sharedUsage: siblings && { memory: this.backlogUsage, index },
       stores: stores.length + this.options.extra.length,
     };
   }

@@ -4,6 +4,7 @@ import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
 import type { AnswerEnvelope, Envelope } from '../../control/worker.js';
+import type { SharedUsageSlot } from '../../inbox/service/backlog-usage.js';
 import { pinThread } from '../../rings/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../rings/rings.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
@@ -39,6 +40,8 @@ export interface StoreWorkerInput {
   readonly extra?: ExtraStore | undefined;
   /** The mesh indexes of the other stores of this thread's group, by their numbers. Omitted if there are none. */
   readonly siblings?: ReadonlyMap<number, number> | undefined;
+  /** The place in which this store tells those others what its queues take. */
+  readonly sharedUsage?: SharedUsageSlot | undefined;
   /** The number of stores that share the node's memory. The default is 1. */
   readonly stores?: number;
   /** The memory from `storedClientsMemory`. Omitted in a cluster. */

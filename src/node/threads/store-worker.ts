@@ -258,6 +258,7 @@ class StoreWorker {
       clusterView: () => this.statuses?.view(),
       isDiskFull: () => this.diskGuard?.isFull === true,
       freeDiskBytes: () => this.diskGuard?.spareBytes ?? 0,
+      sharedUsage: input.sharedUsage,
       onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,

@@ -129,6 +129,7 @@ async function explainDelivery(
   const inspection = await inspect(context, { tenant, clientId, probe });
   if (inspection?.copies === undefined || (client.connected && client.connection === undefined))
     return NODE_MISSING;
+  if (inspection.queueBound !== undefined) facts.push(inspection.queueBound);
   // No subscription is matched with the topic of a delayed message.
   if (inspection.obstacle?.reason.startsWith('delay')) return inspection.obstacle;
   if (matching.length > 0) facts.push(`The topic matches its subscription to ${named(matching)}.`);

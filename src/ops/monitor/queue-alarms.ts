@@ -54,32 +54,23 @@ function describe({ tenant, clientId, messages, leftMs, waitsWhenFull }: Filling
   return `${holding}, and will ${waitsWhenFull ? 'make its publishers wait' : 'begin to lose messages'} in about ${duration(leftMs)}.`;
 }
 
-function remedyOf({ clientId, bound }: FillingQueue): string {
-  const { cure, keys } = wordsFor(clientId);
-  const relief = {
-    limits: `raise ${keys}`,
-    disk: 'enlarge the disk',
-    absence: 'raise limits.backlogAwaySecondsMax',
-  };
-  return `${cure}, or ${relief[bound]}.`;
+function remedyOf({ clientId, remedy }: FillingQueue): string {
+  return `${wordsFor(clientId).cure}, or ${remedy}.`;
 }
 
-function wordsFor(clientId: string): Record<'title' | 'cure' | 'keys', string> {
+function wordsFor(clientId: string): Record<'title' | 'cure', string> {
   if (clientId.startsWith(QUEUE_ID_PREFIX))
     return {
       title: `queue ${clientId.slice(QUEUE_ID_PREFIX.length)}`,
       cure: 'Start more workers',
-      keys: "the queue's messagesMax and bytesMax",
     };
   if (clientId.startsWith(BRIDGE_ID_PREFIX))
     return {
       title: `bridge ${clientId.slice(BRIDGE_ID_PREFIX.length)}`,
       cure: 'Repair or speed up the target',
-      keys: "the bridge's queueMessagesMax and queueBytesMax",
     };
   return {
     title: `session ${quote(clientId)}`,
     cure: 'Let the client connect and read',
-    keys: 'the limits of its queue',
   };
 }

@@ -1,7 +1,7 @@
 import type { Env } from '../../../src/base/env.js';
+import type { QueueSettings } from '../../../src/base/queue-policy.js';
 import type { Marks } from '../../../src/contract/stores.js';
 import type { JournalLimits } from '../../../src/inbox/state/journal.js';
-import type { InboxLimits } from '../../../src/inbox/state/queue.js';
 import { isEstablished } from '../../../src/kv/balance/bootstrap.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { TENANT_SERVICES } from '../../../src/kv/keys.js';
@@ -39,7 +39,7 @@ export class StoreNode implements Process {
   readonly world: SessionWorld;
   readonly node: SimNode;
   readonly random: SeededRandom;
-  readonly limits: InboxLimits;
+  readonly limits: QueueSettings;
   /** The range version of the release that the node runs from its next start on. */
   version = RANGE_VERSION;
   name: string;

@@ -1,0 +1,77 @@
+/** Resolves the keys that concern the length of queues, and says which of them end their growth. */
+import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT, QUEUE_LIMITS } from '../base/queue-limits.js';
+import { type QueueSettings, queuePolicyOf } from '../base/queue-policy.js';
+import { LIMITS } from './limits.js';
+
+type Resolved = Required<Omit<QueueSettings, 'mayGrow' | 'waitsWhenFull'>>;
+/** The keys of `limits` that the operator has set. */
+export type GivenSettings = Partial<Resolved>;
+
+export interface QueueHost {
+  readonly hasDisk: boolean;
+  /** It is infinite without a limit. */
+  readonly memoryBytes: number;
+  /** The size of the largest entry, which the defaults must hold. */
+  readonly entryBytesMax: number;
+}
+
+const BUDGET_BYTES = LIMITS.connectedQueuesBytesMax.initial;
+
+/** Chooses the defaults so that none of them lifts a limit that the operator has set. */
+export function resolveQueueSettings(given: GivenSettings, host: QueueHost): Resolved {
+  const hasQueueLimits = QUEUE_LIMITS.some(key => given[key] !== undefined);
+  const mayGrow = !hasQueueLimits && host.hasDisk;
+  const queueBytesMax = given.queueBytesMax ?? Math.max(LIMITS.queueBytesMax.initial, host.entryBytesMax);
+  const defaultBudget = Math.max(Math.min(BUDGET_BYTES, Math.floor(host.memoryBytes / 4)), 2 * queueBytesMax);
+  const budget = given.connectedQueuesBytesMax ?? (hasQueueLimits ? 0 : defaultBudget);
+  return {
+    queueMessagesMax: given.queueMessagesMax ?? LIMITS.queueMessagesMax.initial,
+    queueBytesMax,
+    queueDropPolicy: given.queueDropPolicy ?? LIMITS.queueDropPolicy.initial,
+    connectedQueuesBytesMax: budget,
+    backlogAwaySecondsMax:
+      given.backlogAwaySecondsMax ?? (mayGrow ? LIMITS.backlogAwaySecondsMax.initial : 0),
+    backlogWhileConnected:
+      given.backlogWhileConnected ?? (mayGrow && budget >= Math.min(defaultBudget, BUDGET_BYTES)),
+  };
+}
+
+/** Returns a warning if a cap has taken something from queues, unless the operator has set the key that restores it. */
+export function capWarnings(given: GivenSettings, host: QueueHost): string[] {
+  const [settings, defaults] = [resolveQueueSettings(given, host), resolveQueueSettings({}, host)];
+  const losses = [
+    ['connectedQueuesBytesMax', 'connected', 'budgetBytes', 'connected sessions share no budget'],
+    ['backlogWhileConnected', 'connected', 'growthSeconds', 'connected sessions do not grow on the disk'],
+    ['backlogAwaySecondsMax', 'away', 'growthSeconds', 'absent sessions do not grow on the disk'],
+  ] as const;
+  const lost = losses.filter(
+    ([key, kind, field]) =>
+      given[key] === undefined &&
+      queuePolicyOf(settings, kind)[field] === 0 &&
+      queuePolicyOf(defaults, kind)[field] > 0,
+  );
+  if (lost.length === 0) return [];
+  const caps = QUEUE_LIMITS.filter(key => given[key] !== undefined).map(key => `limits.${key}`);
+  const cause =
+    caps.length === 0
+      ? `limits.connectedQueuesBytesMax (${settings.connectedQueuesBytesMax}) is below its default, which`
+      : `setting ${caps.join(' and ')}`;
+  const keys = lost.map(([key]) => `limits.${key}`).join(', ');
+  const effects = lost.map(([, , , effect]) => effect).join(', ');
+  return [`${cause} ends the growth of queues: ${effects}; set ${keys} to choose that yourself`];
+}
+
+/** Returns a warning if a bridge or a queue has a limit that looks like a raise, but ends its growth. */
+export function ownCapWarnings(
+  key: string,
+  messagesMax: number | undefined,
+  bytesMax: number | undefined,
+): string[] {
+  const isLowered =
+    (messagesMax ?? OWN_MESSAGES_DEFAULT) < OWN_MESSAGES_DEFAULT ||
+    (bytesMax ?? OWN_BYTES_DEFAULT) < OWN_BYTES_DEFAULT;
+  if (isLowered || (messagesMax ?? bytesMax) === undefined) return [];
+  return [
+    `setting a limit of ${key} ends the growth of its queue: it holds at most ${messagesMax ?? OWN_MESSAGES_DEFAULT} messages and ${bytesMax ?? OWN_BYTES_DEFAULT} bytes; without either limit it grows while the disk has room`,
+  ];
+}

@@ -1,0 +1,39 @@
+/** Names the settings behind the bound of a queue, and the change that lifts it, for the log, the alarms and Explain. */
+import type { QueueBound, QueueSettings } from '../base/queue-policy.js';
+import { BRIDGE_ID_PREFIX } from './bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from './dead-letters.js';
+import { QUEUE_ID_PREFIX } from './queues.js';
+
+export interface BoundedQueue {
+  readonly clientId: string;
+  /** True if the queue has the limits of its tenant, bridge or job queue. */
+  readonly hasOwnLimits: boolean;
+  readonly node: QueueSettings;
+}
+
+export function limitKeysOf({ clientId, hasOwnLimits }: BoundedQueue): string {
+  if (clientId.startsWith(DEAD_LETTERS_ID_PREFIX)) return 'limits.deadLetterBytesMax';
+  if (clientId.startsWith(QUEUE_ID_PREFIX)) return "the queue's messagesMax and bytesMax";
+  if (clientId.startsWith(BRIDGE_ID_PREFIX)) return "the bridge's queueMessagesMax and queueBytesMax";
+  const keys = 'limits.queueMessagesMax and limits.queueBytesMax';
+  return hasOwnLimits ? `${keys} in the settings of its tenant` : keys;
+}
+
+const REMEDIES = {
+  budget: 'raise limits.connectedQueuesBytesMax',
+  disk: 'enlarge the disk',
+  absence: 'raise limits.backlogAwaySecondsMax',
+  quota: "raise the tenant's quotas.queuedBytesMax",
+};
+
+/** Returns a clause. It avoids the first setting of a limit, which would end the growth of other queues. */
+export function remedyFor(bound: QueueBound, queue: BoundedQueue): string {
+  if (bound !== 'limits') return REMEDIES[bound];
+  const { clientId, hasOwnLimits, node } = queue;
+  const raise = `raise ${limitKeysOf(queue)}`;
+  if (clientId.startsWith(BRIDGE_ID_PREFIX)) return raise;
+  if (hasOwnLimits) return `${raise} (an absent client must then connect once)`;
+  if (!node.connectedQueuesBytesMax) return raise;
+  if (node.backlogWhileConnected && node.queueDropPolicy === 'newest') return REMEDIES.absence;
+  return `${raise}, and set limits.connectedQueuesBytesMax so that connected sessions keep their budget`;
+}

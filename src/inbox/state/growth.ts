@@ -1,0 +1,129 @@
+import type { ByteReader } from '../../base/bytes.js';
+import type { QueueLimits } from '../../base/queue-limits.js';
+import {
+  boundOf,
+  type QueueBound,
+  type QueuePolicy,
+  type QueueSettings,
+  queuePolicyOf,
+} from '../../base/queue-policy.js';
+import { type MessageHead, NO_ROOM } from '../../contract/message.js';
+import { entryBytes } from '../../contract/queue-entry.js';
+import { BACKLOG_VERSION, POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
+import { type BudgetShares, SIZE_PER_ROOM } from './backlog-room.js';
+import type { RangeMeta } from './range-meta.js';
+import { NOT_GROWN, type Session } from './session.js';
+import type { Sessions } from './sessions.js';
+
+/** Sessions whose clients have stopped reading may grow until this share of the budget is used. */
+export const STALLED_SHARE = 1 / 2;
+
+export function policyOf(session: Session, node: QueueSettings): QueuePolicy {
+  return queuePolicyOf(node, session.isAttached ? 'connected' : 'away', session.queueLimits);
+}
+
+export function awayMsOf(session: Session, nowMs: number): number {
+  return session.isAttached ? 0 : Math.max(0, nowMs - session.detachedAtMs);
+}
+
+/** Returns the size that a connected session's queue may reach within the budget, whatever room the disk has. */
+export function budgetPartOf(
+  { isStalled }: Session,
+  budgetBytes: number,
+  { readers, stopsStalled }: BudgetShares,
+  stalledBytes = Math.floor(budgetBytes * STALLED_SHARE),
+): number {
+  if (isStalled) return stopsStalled ? 0 : stalledBytes;
+  return Math.ceil(budgetBytes / readers);
+}
+
+/** Decides whether a queue of one range may take a message beyond its limits (base/queue-policy.ts). */
+export class Growth {
+  /** The settings of the node that proposed the current log entry. */
+  settings: QueueSettings = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
+  /** The gateways of releases 0.4.0 and 0.5.0 varied this number, and the budget, from one log entry to the next. */
+  private stalledBytes = 0;
+  /** The message that is being queued, or undefined during an import. */
+  private message: MessageHead | undefined;
+  /** True once the room has been charged for that message, so that its body counts only once. */
+  private isCharged = false;
+  private readonly sessions: Sessions;
+  private readonly meta: RangeMeta;
+
+  constructor(sessions: Sessions, meta: RangeMeta) {
+    this.sessions = sessions;
+    this.meta = meta;
+  }
+
+  /** Applies LIMITS. */
+  setLimits(input: ByteReader): void {
+    const queueMessagesMax = input.u53();
+    const queueBytesMax = input.u53();
+    const queueDropPolicy = input.u8() === 0 ? 'newest' : 'oldest';
+    const hasBudget = input.remaining > 0 && this.meta.version >= BACKLOG_VERSION;
+    const connectedQueuesBytesMax = hasBudget ? input.u53() : 0;
+    this.stalledBytes = hasBudget ? input.u53() : 0;
+    const hasGrowth = input.remaining > 0 && this.meta.version >= ROOM_VERSION;
+    this.settings = {
+      queueMessagesMax,
+      queueBytesMax,
+      queueDropPolicy,
+      connectedQueuesBytesMax,
+      backlogAwaySecondsMax: hasGrowth ? input.u32() : 0,
+      backlogWhileConnected: hasGrowth && input.u8() === 1,
+    };
+  }
+
+  beginMessage(message: MessageHead | undefined): void {
+    this.message = message;
+    this.isCharged = false;
+  }
+
+  /** While their tenant has no room for more dead letters, a source keeps the space that it has, or one letter. */
+  limitsOf(session: Session, bytes: number): QueueLimits {
+    const limits = session.queueLimits ?? this.settings;
+    if (!session.holdsLetters || this.hasQuota(session)) return limits;
+    return { ...limits, queueBytesMax: Math.min(limits.queueBytesMax, Math.max(session.queueBytes, bytes)) };
+  }
+
+  /** Lets a queue that has reached its limits grow by an entry, or returns the bound that prevents it. */
+  grow(
+    session: Session,
+    policy: QueuePolicy,
+    entry: Uint8Array,
+    sizePerRoom = SIZE_PER_ROOM,
+  ): QueueBound | undefined {
+    const { room } = this.meta;
+    const bound = boundOf(policy, awayMsOf(session, this.message?.publishedAtMs ?? 0));
+    if (bound === 'limits' || bound === 'absence') return bound;
+    if (!this.hasQuota(session)) return 'quota';
+    const bytes = entryBytes(entry);
+    const { budgetBytes } = policy;
+    if (budgetBytes > 0) this.sessions.backlogged.add(session);
+    if (
+      session.queueBytes + bytes >
+      budgetPartOf(session, budgetBytes, room.grant.shares, budgetBytes && this.stalledBytes)
+    ) {
+      if (bound !== 'disk' || !room.take(session, this.isCharged ? entry.length : bytes, sizePerRoom))
+        return bound;
+      this.isCharged = true;
+    }
+    this.mark(session, policy.limits);
+    return undefined;
+  }
+
+  /** Records where a queue begins to grow. For one that has grown at an earlier range version, that is an estimate. */
+  mark(session: Session, { queueMessagesMax, queueBytesMax }: QueueLimits): void {
+    if (session.grownFromBytes !== NOT_GROWN || this.meta.version < POLICY_VERSION) return;
+    const share = Math.min(1, queueMessagesMax / Math.max(1, session.queueMessages));
+    this.sessions.markGrowth(session, Math.min(queueBytesMax, Math.floor(session.queueBytes * share)));
+  }
+
+  /** Returns false if the tenant's quota has no room for the session's queue to grow. */
+  private hasQuota(session: Session): boolean {
+    const noRoom = this.message?.noRoom ?? 0;
+    if (noRoom === 0 || this.meta.version < POLICY_VERSION) return true;
+    if (session.holdsLetters) return (noRoom & NO_ROOM.LETTERS) === 0;
+    return (noRoom & (session.isAttached && !session.isOwn ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS)) === 0;
+  }
+}

@@ -1,0 +1,135 @@
+/** Tells Explain how long the queue of a session may get now, and whether it would take a message. */
+import { duration } from '../../base/duration.js';
+import { admissionOf } from '../../base/queue-limits.js';
+import { boundOf, type QueueBound, queuePolicyOf } from '../../base/queue-policy.js';
+import type { Forecast } from '../../clients/clients.js';
+import { dropped, later, maybe, type StoredQueue } from '../../clients/forecast.js';
+import { counted } from '../../clients/words.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { NO_ROOM } from '../../contract/message.js';
+import { type BoundedQueue, limitKeysOf, remedyFor } from '../../contract/queue-remedies.js';
+import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
+import { roomBytesOf } from '../../tenants/queue-quota.js';
+import type { Session } from '../session/session.js';
+import type { TenantAccount } from '../tenants/account.js';
+
+type Held = Omit<StoredQueue, 'isUnavailable'>;
+
+export class QueueForecast {
+  private readonly held: Held;
+  private readonly queue: BoundedQueue;
+  private readonly session: Session | undefined;
+  private readonly bound: QueueBound;
+  /** The size of the largest entry that the queue may take beyond its limits, apart from its tenant's quota. */
+  private readonly growthBytes: number;
+  /** The room that the quota has for that growth. */
+  private readonly quotaBytes: number;
+
+  /** `stored` is undefined for a clean session. */
+  constructor(account: TenantAccount, clientId: string, session: Session | undefined, stored?: StoredQueue) {
+    const { limits, queueLimits, quotas } = account.policy;
+    const held = stored ?? heldInMemory(session!);
+    const { allowanceBytes, growthBytes } = held;
+    this.held = held;
+    this.session = session;
+    this.queue = { clientId, hasOwnLimits: held.hasOwnLimits ?? queueLimits !== undefined, node: limits };
+    this.growthBytes = Math.max(0, growthBytes ?? 0, (allowanceBytes ?? 0) - held.bytes);
+    const isConnected = session !== undefined && !clientId.startsWith(BRIDGE_ID_PREFIX);
+    const quota = stored && quotas.queuedBytesMax;
+    this.quotaBytes = roomBytesOf(account.others, quota, isConnected ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS);
+    const bound =
+      held.bound ?? (growthBytes !== undefined ? 'disk' : allowanceBytes === undefined ? 'limits' : 'budget');
+    const isByQuota = (bound === 'disk' || bound === 'budget') && this.quotaBytes <= this.growthBytes;
+    this.bound = isByQuota ? 'quota' : bound;
+  }
+
+  /** Returns a sentence that names the queue's present bound and the setting that makes it. */
+  describe(): string {
+    const { held, queue } = this;
+    const { queueMessagesMax, queueBytesMax } = held.limits;
+    const limits = `${counted(queueMessagesMax, 'message')} or ${queueBytesMax} bytes (${limitKeysOf(queue)})`;
+    const grownBytes = held.bytes + Math.floor(Math.max(0, Math.min(this.growthBytes, this.quotaBytes)));
+    const grows = `Its queue always holds ${limits}, and may now grow to about ${grownBytes} bytes`;
+    switch (this.bound) {
+      case 'limits':
+        return `Its queue may hold ${limits}.`;
+      case 'absence':
+        return `Its queue has stopped growing beyond ${limits}, because the client has been away for longer than limits.backlogAwaySecondsMax.`;
+      case 'quota':
+        return `${grows}, for which the tenant's quotas.queuedBytesMax has room.`;
+      case 'disk':
+        return `${grows} on the disk${this.growthCondition()}.`;
+      case 'budget':
+        return this.session?.inboxConsumer === null
+          ? `Its queue shares ${held.allowanceBytes} bytes of memory with the node's other clean sessions (limits.connectedQueuesBytesMax).`
+          : `${grows}, which is its part of limits.connectedQueuesBytesMax.`;
+    }
+  }
+
+  private growthCondition(): string {
+    const { hasOwnLimits, node } = this.queue;
+    if (hasOwnLimits) return '';
+    if (this.session !== undefined) return ' (limits.backlogWhileConnected)';
+    return `, until the client has been away for ${duration((node.backlogAwaySecondsMax ?? 0) * 1000)} (limits.backlogAwaySecondsMax)`;
+  }
+
+  /** Returns undefined if the queue would simply take a copy of `bytes` behind `rivals` others of the same message. */
+  take(bytes: number, rivals: number): Forecast | undefined {
+    const { messages, limits, allowanceBytes } = this.held;
+    const behind = (others: number) => {
+      if (this.quotaBytes > 0 && bytes * (others + 1) <= this.growthBytes) return 'fits';
+      const admission = admissionOf(limits, messages + others, this.held.bytes + others * bytes, bytes);
+      return admission === 'displaces' && allowanceBytes !== undefined ? 'refused' : admission;
+    };
+    const admission = behind(0);
+    if (admission === 'refused' && !limits.waitsWhenFull) return this.refusal();
+    if (admission === 'refused')
+      return later(
+        'queue-full',
+        `${this.full}, so a publisher would wait at QoS 1 or 2, and lose its message at QoS 0`,
+        this.remedy,
+      );
+    if (rivals > 0 && behind(rivals) !== 'fits')
+      return maybe('queue-full', "its queue has no room for all of this message's copies", this.remedy);
+    return admission === 'displaces'
+      ? later('queue-full', `${this.full}, so the oldest would be dropped`, this.remedy)
+      : undefined;
+  }
+
+  refusal(): Forecast {
+    const { messages, bytes } = this.held;
+    const cause =
+      this.bound === 'budget'
+        ? `its queue holds ${counted(messages, 'message')} of ${bytes} bytes, and the node's budget for connected sessions has no more room for it`
+        : this.full;
+    return dropped('queue_full', cause, this.remedy);
+  }
+
+  private get full(): string {
+    return `its queue is full with ${counted(this.held.messages, 'message')} of ${this.held.bytes} bytes`;
+  }
+
+  private get remedy(): string {
+    return `${this.cure}, or ${remedyFor(this.bound, this.queue)}.`;
+  }
+
+  private get cure(): string {
+    const { session } = this;
+    if (session === undefined) return 'Let the client connect';
+    if (session.clientId.startsWith(QUEUE_ID_PREFIX)) return 'Start more workers';
+    return session.connection.remote.bridge === undefined
+      ? 'Make the client acknowledge faster'
+      : "Restore the bridge's connection";
+  }
+}
+
+function heldInMemory({ connection, sendQueue }: Session): Held {
+  const policy = queuePolicyOf(connection.policy.limits, 'clean', connection.policy.queueLimits);
+  return {
+    messages: sendQueue?.count ?? 0,
+    bytes: sendQueue?.bytes ?? 0,
+    limits: policy.limits,
+    bound: boundOf(policy, 0),
+    allowanceBytes: policy.budgetBytes || undefined,
+  };
+}

@@ -44,7 +44,7 @@ export async function append(
   ids: readonly number[],
 ): Promise<Appended> {
   const { tenant, clientId } = client;
-  const noRoom = (shard.router.tenant(tenant).account?.noRoom ?? 0) & NO_ROOM.LETTERS;
+  const noRoom = shard.tenants.accountOf(tenant).noRoom & NO_ROOM.LETTERS;
   const write = (frame: ByteWriter) => {
     writeInsert(frame, tenant, 0, 0, '', false, message, noRoom);
     writeAddressees(frame, [addressee({ clientId, qos: 1, ids })]);

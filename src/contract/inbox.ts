@@ -15,7 +15,8 @@
  *   request: tenant, client id, u8 cleanStart, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
- *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending)
+ *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending), [u53 lastQueuedSeq]
+ * - lastQueuedSeq names the last message that the PULL will bring, or is 0. Release 0.5.0 neither writes nor reads it.
  * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
  *   attaches an existing session, which ends at DETACH. If no session exists, the reply has attachment 0 and nothing is
@@ -213,8 +214,12 @@ export interface Attached {
   readonly hasQueueLimits?: boolean;
 }
 
+export interface AttachReply extends Attached {
+  readonly lastQueuedSeq: number;
+}
+
 /** The reply to an ATTACH that neither found nor created a session. */
-export const NOT_ATTACHED: Attached = {
+export const NOT_ATTACHED: AttachReply = {
   attachment: 0,
   sessionPresent: false,
   nextSeq: 1,
@@ -222,6 +227,7 @@ export const NOT_ATTACHED: Attached = {
   subscriptions: [],
   received: [],
   owed: [],
+  lastQueuedSeq: 0,
 };
 
 export function writeAttached(writer: ByteWriter, attached: Attached): void {
@@ -247,6 +253,14 @@ export function readAttached(reader: ByteReader): Attached {
   for (let left = reader.u32(); left > 0; left--) owed.push(reader.u53());
   const attached = { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, owed };
   return presence === 2 ? { ...attached, hasQueueLimits: true } : attached;
+}
+
+/** A store that does not name its last queued message is taken to have those that were never sent. */
+export function readAttachReply(reader: ByteReader): AttachReply {
+  const attached = readAttached(reader);
+  const lastSeq = attached.nextSeq - 1;
+  const lastUnsentSeq = lastSeq > attached.sentSeq ? lastSeq : 0;
+  return Object.assign(attached, { lastQueuedSeq: reader.remaining > 0 ? reader.u53() : lastUnsentSeq });
 }
 
 export type { QueueLimits };

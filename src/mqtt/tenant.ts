@@ -191,6 +191,8 @@ export class Tenant {
   retainedLookups: RetainedLookups | null = null;
   /** Null until a persistent session has found a retained message. */
   retainedInserts: RetainedInserts | null = null;
+  /** The monotonic time at which a store has last refused a lookup or a session for lack of a majority, or 0. */
+  noQuorumMs = 0;
   /** True if the last search for idle tenants found the tenant unused, and no topic was looked up since. */
   isIdle = false;
   /** True once the router has forgotten this object. */

@@ -188,10 +188,11 @@ export class Claims {
     const start = output.position;
     const { attachment, sessionPresent, subscriptions } =
       output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
-    const reply = output.bytes.subarray(start, attachment === 0 ? output.end : output.position);
-    const mustWait = subscriptions.length > 0;
-    if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
-    if (attachment === 0) return;
+    if (attachment === 0) {
+      if (peer !== NO_CALLER) context.reply(peer, callId, output.bytes.subarray(start, output.end));
+      return;
+    }
+    const fields = output.bytes.subarray(start, output.position);
     const connection = {
       tenant,
       clientId,
@@ -200,10 +201,13 @@ export class Claims {
       instance: output.u53(),
       lastAttachment: output.u53(),
     };
+    const reply = Buffer.concat([fields, output.raw(output.remaining)]);
+    const mustWait = subscriptions.length > 0;
+    if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
     context.attachments.add(peer, connection);
     // The caller is gone. This ATTACH discarded any will of an existing session, so keep the new will in its place.
     if (peer === NO_CALLER) context.detachOrphan(connection, sessionPresent ? WILL.KEEP : WILL.DISCARD);
-    else if (mustWait) this.resume(peer, callId, connection, subscriptions, Buffer.from(reply));
+    else if (mustWait) this.resume(peer, callId, connection, subscriptions, reply);
   }
 
   /** Replies once a session's subscriptions are in effect. The client relies on them, even if it missed a SUBACK. */

@@ -13,8 +13,9 @@ import {
   WILL,
   writeAttached,
 } from '../../contract/inbox.js';
-import { Message, readMessage } from '../../contract/message.js';
+import { Message, readMessage, remainingSeconds } from '../../contract/message.js';
 import { PHASE, readPlacement } from '../../contract/placement.js';
+import { lifetimeOf } from '../../contract/queue-entry.js';
 import { readDeduplicationId } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
@@ -29,6 +30,8 @@ import type { Sessions } from './sessions.js';
 
 /** One command deletes at most this many sessions of a tenant that has moved out. */
 const CLEARED_MAX = 16;
+/** An ATTACH looks for expired messages in a queue of at most this length. */
+const SCANNED_MAX = 256;
 /**
  * Clients have this long to reconnect after an orderly stop, and again after a single node restarts, before their wills
  * fire.
@@ -37,7 +40,7 @@ export const STOP_GRACE_MS = 60_000;
 
 /** The first byte of the output of an ATTACH command. */
 export const ATTACH = {
-  /** The reply follows, and then the session's u53 instance and u53 lastAttachment if it was attached. */
+  /** The reply follows, and then the session's u53 instance, lastAttachment and lastQueuedSeq if it was attached. */
   DONE: 0,
   /**
    * An earlier session of the client has an unpublished will. The ATTACH must be repeated once the will is published.
@@ -96,7 +99,7 @@ export class SessionLifecycle {
     let session = this.sessions.load(tenant, clientId, writer);
     if (session?.isAttached && isSame(session, owner)) {
       // The same ATTACH was proposed again because its first output was lost.
-      this.answer(output.u8(ATTACH.DONE), session, !session.isNew, writer);
+      this.answer(output.u8(ATTACH.DONE), session, !session.isNew, nowMs, writer);
       return;
     }
     if (session !== undefined && isSuperseded(session, seen, nowMs)) {
@@ -127,7 +130,7 @@ export class SessionLifecycle {
     if (this.meta.version >= FENCE_VERSION) session.connectedMs = nowMs;
     this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
-    this.answer(output, session, isPresent, writer);
+    this.answer(output, session, isPresent, nowMs, writer);
   }
 
   /** Takes a session from a connection that has not detached. */
@@ -148,7 +151,13 @@ export class SessionLifecycle {
     writer.put(this.willKey(KIND.WILL, session), this.sessions.value.view());
   }
 
-  private answer(output: ByteWriter, session: Session, isPresent: boolean, reader: KvReader): void {
+  private answer(
+    output: ByteWriter,
+    session: Session,
+    isPresent: boolean,
+    nowMs: number,
+    reader: KvReader,
+  ): void {
     const { attachment, nextSeq, sentSeq } = session;
     const receipts = isPresent ? this.receiptsOf(session, reader) : [];
     const received = receipts.filter(receipt => receipt < OWED_FROM);
@@ -165,7 +174,22 @@ export class SessionLifecycle {
       hasQueueLimits: session.queueLimits !== undefined,
     };
     writeAttached(output.u8(STATUS.OK), attached);
-    output.u53(session.instance).u53(session.lastAttachment);
+    output
+      .u53(session.instance)
+      .u53(session.lastAttachment)
+      .u53(this.lastQueuedSeq(session, nowMs, reader));
+  }
+
+  /** Returns the last message that the dispatcher would push, or 0. The end of a long queue is assumed to be one. */
+  private lastQueuedSeq(session: Session, nowMs: number, reader: KvReader): number {
+    if (session.queueMessages === 0) return 0;
+    if (session.queueMessages > SCANNED_MAX) return session.nextSeq - 1;
+    let last = 0;
+    this.sessions.journal.scan(session, 0, reader, (seq, entry) => {
+      if (seq <= session.sentSeq || remainingSeconds(lifetimeOf(entry), nowMs) !== 0) last = seq;
+      return true;
+    });
+    return last;
   }
 
   /** Returns a session's receipts in ascending order, without the partial marks. */

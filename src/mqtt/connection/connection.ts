@@ -38,6 +38,7 @@ import type { PublishView } from '../codec/publish-view.js';
 import type { Publication } from '../publish/publication.js';
 import { Connect } from '../session/connect.js';
 import { endSession, onDisconnect, type WillPolicy } from '../session/disconnect.js';
+import { answerInOrder } from '../session/output-order.js';
 import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
 import { receiveAck, resumeSending } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
@@ -226,6 +227,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (this.session === null)
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
     this.shard.monitor?.ping(this);
+    if (this.session.outputOrder === null) this.sendPingresp();
+    else answerInOrder(this.session, () => this.sendPingresp());
+  }
+
+  private sendPingresp(): void {
     this.countSent(PINGRESP, PINGRESP_BYTES.length);
     this.shard.outbox.append(this, PINGRESP_BYTES, 0, PINGRESP_BYTES.length);
   }

@@ -19,17 +19,18 @@ export function deliver(
     let subscription = localSubscribers[i]!;
     const session = subscription.session;
     if ((session as unknown) === publisher) {
-      if (retain) session.retainedFeed?.noteOwn(publication);
+      if (retain) session.retainedFeed?.seen.noteOwn(publication);
       if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
       if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
     } else if (qos > 0 && session.handover?.take(publication, subscription)) continue;
     const effective = qos < subscription.qos ? qos : subscription.qos;
-    if (retain && (effective === 0 || session.inboxConsumer === null))
-      session.retainedFeed?.noteLive(publication, subscription.ids);
-    if (effective === 0) deliverQos0(session, publication, subscription);
-    else if (session.inboxConsumer === null && !deliverOrQueue(session, publication, subscription, effective))
-      reportQueueFull(publication, publisher);
     // A persistent session gets QoS 1 and 2 from its inbox.
+    if (effective > 0 && session.inboxConsumer !== null) continue;
+    if (retain) session.retainedFeed?.seen.note(publication, subscription.ids);
+    if (session.outputOrder?.held.take(publication, subscription, effective)) continue;
+    if (effective === 0) deliverQos0(session, publication, subscription);
+    else if (!deliverOrQueue(session, publication, subscription, effective))
+      reportQueueFull(publication, publisher);
   }
 }
 
@@ -56,7 +57,7 @@ export function deliverBurst(
     const hasCopies =
       (i > 0 && localSubscribers[i - 1]!.session === session) ||
       (i + 1 < localSubscribers.length && localSubscribers[i + 1]!.session === session);
-    if (hasCopies || session === publisher || !session.writeBurst(burst, ids))
+    if (hasCopies || session === publisher || session.outputOrder !== null || !session.writeBurst(burst, ids))
       (others ??= []).push(subscription);
   }
   if (others === null) return;

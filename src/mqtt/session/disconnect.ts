@@ -34,6 +34,8 @@ export function onDisconnect(session: Session, packet: DisconnectPacket): void {
       'MQTT-3.1.2-23',
       'DISCONNECT cannot set a session expiry if CONNECT set none',
     );
+  session.outputOrder?.release();
+  if (session.ended) return;
   if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, sessionExpirySecondsMax);
   shard.counters.values[DISCONNECTS]! += 1;
   connection.sentDisconnect = true;
@@ -95,6 +97,7 @@ function removeSession(session: Session): void {
   shard.counters.values[DROPS + DROP.SESSION_GONE]! += unconfirmed - redeliveries.length;
   shard.groupMoves.move(session, redeliveries);
   shard.router.gates.onEnded(session);
+  session.outputOrder?.release();
   inboxConsumer?.flushFinished();
   if (session.pendingCount > 0 && !session.supportsReasonCodes) inboxConsumer?.reportEnd();
 }

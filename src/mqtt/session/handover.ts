@@ -167,7 +167,8 @@ export class Handover {
 
   private send({ publication, subscription, counterpart }: Held): void {
     if (counterpart !== undefined && !this.balance.admitsLive(publication, counterpart.ids)) return;
-    if (publication.retain) this.session.retainedFeed?.noteLive(publication, subscription.ids);
+    if (publication.retain) this.session.retainedFeed?.seen.note(publication, subscription.ids);
+    if (this.session.outputOrder?.held.take(publication, subscription, 0)) return;
     deliverQos0(this.session, publication, subscription);
   }
 }

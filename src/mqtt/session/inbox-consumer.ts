@@ -1,3 +1,4 @@
+import { Fifo } from '../../base/fifo.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
 import { writeReleased, writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
@@ -14,6 +15,7 @@ import type { Publication } from '../publish/publication.js';
 import type { CopyBalance } from './copy-balance.js';
 import { AWAITING, InflightOut } from './inflight-out.js';
 import type { MessageCache } from './message-cache.js';
+import { Resuming } from './output-order.js';
 import { onStrayAck } from './publish-out.js';
 import type { Session } from './session.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
@@ -60,6 +62,11 @@ export class InboxConsumer {
   private readonly cache: MessageCache;
   private waiting: StoredDelivery[] = [];
   private head = 0;
+  /** The live messages that retained ones may pass (held-messages.ts). */
+  private overtaken: Fifo<StoredDelivery> | null = null;
+  /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
+  resumedSeq = 0;
+  private pushedSeq = 0;
   /** The size of the waiting deliveries in units of credit. */
   private waitingCredit = 0;
   /** True while the consumer waits for the content of a message (message-reader.ts). */
@@ -106,6 +113,11 @@ export class InboxConsumer {
     return this.inflight.count < this.limit && this.head === this.waiting.length;
   }
 
+  /** True once the messages up to `resumedSeq` have been sent. */
+  get hasResumed(): boolean {
+    return (this.nextToSend?.seq ?? this.pushedSeq + 1) > this.resumedSeq;
+  }
+
   /** True if an in-flight slot is free even after counting the shared-group messages on their way into the inbox. */
   get hasCapacityForShared(): boolean {
     if (this.pendingNamed > 0 && this.session.shard.monotonicMs() > this.namedUntilMs) this.pendingNamed = 0;
@@ -134,9 +146,9 @@ export class InboxConsumer {
     caller.send(this.store);
   }
 
-  /** Returns whether the messages up to a mark have been sent. */
+  /** Returns whether the messages up to a mark have been sent or held. */
   hasReached({ lastSeq, dueMs }: QueueMark): boolean {
-    if (this.sentSeq >= lastSeq) return true;
+    if (Math.max(this.sentSeq, this.session.outputOrder?.held.lastSeq ?? 0) >= lastSeq) return true;
     return this.nextToSend === undefined && this.session.shard.monotonicMs() >= dueMs;
   }
 
@@ -148,6 +160,7 @@ export class InboxConsumer {
     }
     // A PULL from 0 would continue where the last push ended. The lowest possible sequence number is 1.
     this.pull(1);
+    if (this.resumedSeq > 0) this.session.onControl(new Resuming(this.session));
   }
 
   /** Renews the credit when half of it is used, unless too many messages wait. */
@@ -173,6 +186,7 @@ export class InboxConsumer {
     if (this.pendingNamed > 0) this.pendingNamed--;
     this.cache.hold(entry.message);
     this.waitingCredit += entry.credit;
+    this.pushedSeq = seq;
     this.waiting.push(new StoredDelivery(seq, entry));
   }
 
@@ -189,6 +203,7 @@ export class InboxConsumer {
   private resume(): void {
     if (this.left !== null && this.left.filters.length > 0) this.returnLeft();
     this.pump();
+    this.session.outputOrder?.advance();
   }
 
   private read(deliveries: readonly StoredDelivery[], from: number, countMax: number): void {
@@ -211,6 +226,7 @@ export class InboxConsumer {
   /** Gives up the unsent messages of a connection that has ended. They stay in the inbox. */
   releaseWaiting(): void {
     while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
+    for (const { entry } of this.overtaken?.takeAll() ?? []) this.cache.release(entry.message);
   }
 
   /** Returns the unsent messages of a shared group to it, now and as they arrive from the inbox. */
@@ -288,14 +304,18 @@ export class InboxConsumer {
   }
 
   /** Sends the oldest waiting message, or finishes it unsent. Returns false if it must go on waiting. */
-  private send({ seq, entry: { head, message } }: StoredDelivery): boolean {
+  private send(delivery: StoredDelivery): boolean {
     const { session } = this;
+    const { seq, entry } = delivery;
+    const { head, message } = entry;
     const { qos, retain, ids, isShared } = head;
     const publication = this.cache.get(message);
     if (publication === null) {
       this.read(this.waiting, this.head, this.limit - this.inflight.count);
       return false;
     }
+    const verdict = session.outputOrder?.judgeStored(delivery, publication) ?? 'send';
+    if (verdict !== 'send') return verdict === 'held' && this.setAside(delivery);
     const mayRead =
       session.readAcl === null || session.readAcl.allowsQueued({ publication, qos, ids, isShared, seq });
     if (mayRead === undefined) return false;
@@ -311,6 +331,24 @@ export class InboxConsumer {
     if (!isNeedless && !mayRead) countDenied(session, publication);
     if (isNeedless || !mayRead || !session.write(publication, qos, id, dup, retain, ids)) this.finish(id);
     return true;
+  }
+
+  private setAside(delivery: StoredDelivery): true {
+    this.head++;
+    this.cache.hold(delivery.entry.message);
+    (this.overtaken ??= new Fifo()).push(delivery);
+    return true;
+  }
+
+  /** Returns the oldest message that was set aside to its place among the waiting ones. */
+  sendOvertaken(): void {
+    const { waiting } = this;
+    const delivery = this.overtaken!.shift()!;
+    let at = this.head;
+    while (at < waiting.length && waiting[at]!.seq < delivery.seq) at++;
+    waiting.splice(at, 0, delivery);
+    this.waitingCredit += delivery.entry.credit;
+    this.pump();
   }
 
   /** Returns false if the client already has this message, or a newer one in place of a retained message. */

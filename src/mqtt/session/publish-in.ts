@@ -16,6 +16,7 @@ import { isUtf8Payload } from '../publish/publish-checks.js';
 import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
 import type { Topic } from '../tenant.js';
 import { InflightIn } from './inflight-in.js';
+import { answerInOrder } from './output-order.js';
 import type { Session } from './session.js';
 
 /**
@@ -216,7 +217,7 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
       session.shard.intercept === null
     )
       retainAgain(session, view, topic);
-    else session.sendAck(PUBREC, packetId, 0);
+    else sendAckInOrder(session, PUBREC, packetId, 0);
     return false;
   }
   if (
@@ -326,20 +327,26 @@ function answer(session: Session, publication: Publication, packetId: number, re
   connection.sendPacket(type, encodeExplainedAck(type, packetId, explanation, connection.packetBytesMax));
 }
 
+/** Sends an acknowledgement that does not wait for the client's earlier messages, but for retained and resumed ones. */
+function sendAckInOrder(session: Session, type: number, packetId: number, reasonCode: number): void {
+  if (session.outputOrder === null) session.sendAck(type, packetId, reasonCode);
+  else answerInOrder(session, () => session.sendAck(type, packetId, reasonCode));
+}
+
 export function receivePubrel(session: Session, packetId: number): void {
   const { inflightIn } = session;
   if (!inflightIn?.hasReceived(packetId))
-    return session.sendAck(PUBCOMP, packetId, REASON.packetIdentifierNotFound);
+    return sendAckInOrder(session, PUBCOMP, packetId, REASON.packetIdentifierNotFound);
   if (session.inboxConsumer === null) {
     inflightIn.release(packetId);
-    return session.sendAck(PUBCOMP, packetId, 0);
+    return sendAckInOrder(session, PUBCOMP, packetId, 0);
   }
   // If PUBCOMP were sent before the release is durable, the client could reuse the id, and that message could be lost.
   session.inboxConsumer.release(packetId, loss => {
     if (session.ended) return;
     if (loss !== undefined) return session.onStoreLost(loss);
     inflightIn.release(packetId);
-    session.sendAck(PUBCOMP, packetId, 0);
+    sendAckInOrder(session, PUBCOMP, packetId, 0);
   });
 }
 

@@ -25,12 +25,24 @@ export function canDeliverNow(session: Session, qos: number): boolean {
   return session.inflightOut.count < session.inflightOutMax && session.queuedCount === 0;
 }
 
+/** Returns whether the next QoS 1 or 2 message must wait for an acknowledgement. */
+export function isWindowFull({ inboxConsumer, inflightOut, inflightOutMax }: Session): boolean {
+  return (inboxConsumer?.inflight ?? inflightOut).count >= inflightOutMax;
+}
+
 export function deliverQos0(session: Session, publication: Publication, subscription: Subscription): void {
   const { connection } = session;
   if (connection.isFull && (!session.shard.outbox.hurry(connection) || connection.isFull)) {
     dropQos0(session, publication);
     return;
   }
+  const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
+  session.write(publication, 0, 0, 0, retain, subscription.ids);
+}
+
+/** Sends a QoS 0 message that was held. It has been counted against the buffer already, so only a rate can drop it. */
+export function sendHeldQos0(session: Session, publication: Publication, subscription: Subscription): void {
+  if (session.connection.throttle?.holdsOutput) return dropQos0(session, publication);
   const retain = subscription.retainAsPublished && publication.retain ? 1 : 0;
   session.write(publication, 0, 0, 0, retain, subscription.ids);
 }
@@ -75,7 +87,7 @@ export function burstCapacity(
   const { session, qos, ids } = subscribers[0]!;
   const bytes = Math.min(inputBytes, BURST_BYTES_MAX);
   const isPlain = qos > 0 && ids === null && session.inboxConsumer === null && session.queuedCount === 0;
-  if (!isPlain || !session.connection.acceptsBurst(first, bytes)) return 0;
+  if (!isPlain || session.outputOrder !== null || !session.connection.acceptsBurst(first, bytes)) return 0;
   const free = session.inflightOutMax - session.inflightOut.count;
   const { throttle } = session.connection;
   return throttle === null ? free : Math.min(free, throttle.outputCapacity(bytes));
@@ -132,12 +144,18 @@ export function deliverRetained(
 export function hasSpareRoom(
   { connection, shard, sendQueue, inboxConsumer }: Session,
   costBytes: number,
+  heldCount = 0,
 ): boolean {
   if (inboxConsumer !== null) return true;
   const { limits } = connection.policy;
   if (limits.connectedQueuesBytesMax > 0) return shard.queueBudget.hasSpareRoom(costBytes);
   return (
-    admissionOf(limits, 2 * (sendQueue?.count ?? 0), 2 * (sendQueue?.bytes ?? 0), 2 * costBytes) === 'fits'
+    admissionOf(
+      limits,
+      2 * ((sendQueue?.count ?? 0) + heldCount),
+      2 * (sendQueue?.bytes ?? 0),
+      2 * costBytes,
+    ) === 'fits'
   );
 }
 
@@ -181,7 +199,7 @@ export function resumeSending(session: Session): void {
     if (mayRead) transmit(session, publication, subscription, qos, retain);
     else countDenied(session, publication);
   }
-  if (session.retainedFeed !== null) session.retainedFeed.pump();
+  session.resumeOrdered();
 }
 
 export function receiveAck(session: Session, type: number, packetId: number, reasonCode: number): void {
@@ -201,7 +219,7 @@ function onInboxConsumerAck(
   if (type === PUBACK) inboxConsumer.onPuback(packetId);
   else if (type === PUBCOMP) inboxConsumer.onPubcomp(packetId);
   else if (!inboxConsumer.onPubrec(packetId, reasonCode)) sendUnknownPubrel(session, packetId, reasonCode);
-  if (session.retainedFeed !== null) session.retainedFeed.pump();
+  session.resumeOrdered();
 }
 
 function onTransientAck(session: Session, type: number, packetId: number, reasonCode: number): void {

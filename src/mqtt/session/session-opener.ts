@@ -3,9 +3,9 @@ import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type ConnectionStamp, writeConnectionStamp } from '../../contract/fence.js';
 import {
-  type Attached,
+  type AttachReply,
   NOT_ATTACHED,
-  readAttached,
+  readAttachReply,
   WILL,
   writeAttach,
   writeDetach,
@@ -212,7 +212,7 @@ export class SessionOpener {
       return this.onAttached(store, NOT_ATTACHED);
     const call = callback(
       (status, body) => {
-        if (status === STATUS.OK) this.onAttached(store, readAttached(body));
+        if (status === STATUS.OK) this.onAttached(store, readAttachReply(body));
         else if (status === STATUS.GONE) this.onSuperseded();
         else this.onRefused(status);
       },
@@ -241,7 +241,10 @@ export class SessionOpener {
 
   private onRefused(status: Status): void {
     const why = 'the session cannot be stored now';
-    this.connection.shard.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
+    const { shard } = this.connection;
+    shard.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
+    if (status === STATUS.NO_QUORUM)
+      shard.router.tenant(this.identity.tenant).noQuorumMs = shard.monotonicMs();
     this.onStoreLost(status === STATUS.NO_QUORUM ? `${why}: ${STORE_LOSS.NO_QUORUM}` : why);
   }
 
@@ -252,7 +255,7 @@ export class SessionOpener {
     this.handshake.refuse(REASON.serverUnavailable, why);
   }
 
-  private onAttached(store: number, attached: Attached): void {
+  private onAttached(store: number, attached: AttachReply): void {
     const { connection, packet, identity } = this;
     const { shard } = connection;
     const { attachment, sessionPresent: present, subscriptions, received, sentSeq, owed } = attached;
@@ -272,8 +275,10 @@ export class SessionOpener {
     session.authMethod = packet.authenticationMethod;
     session.isBridge = packet.isBridge;
     restoreReceived(session, received);
-    if (attachment !== 0)
+    if (attachment !== 0) {
       session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
+      session.inboxConsumer.resumedSeq = attached.lastQueuedSeq;
+    }
     // The rules, the user or the listener may have changed since the messages were queued.
     const { permitsAll } = connection.access;
     if (present && !permitsAll) session.readAcl = new ReadAcl(session, attached.nextSeq);

@@ -10,7 +10,7 @@ import type { Connection } from '../connection/connection.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import type { Publication } from '../publish/publication.js';
 import { PublishedTopics } from '../publish/published-topics.js';
-import { Publisher, type Step } from '../publish/publisher.js';
+import { Publisher } from '../publish/publisher.js';
 import type { Gate } from '../publish/queue-gates.js';
 import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
@@ -19,6 +19,7 @@ import type { Handover } from './handover.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import type { InflightIn } from './inflight-in.js';
 import { InflightOut } from './inflight-out.js';
+import { type OrderedStep, OutputOrder } from './output-order.js';
 import { acknowledgePublish } from './publish-in.js';
 import { resumeSending } from './publish-out.js';
 import type { SendQueue, SharedInFlight } from './queue.js';
@@ -55,6 +56,8 @@ export class Session extends Publisher {
   handover: Handover | null = null;
   /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
   retainedFeed: RetainedFeed | null = null;
+  /** Null while no answer or live message has to wait for retained or resumed messages. */
+  outputOrder: OutputOrder | null = null;
   /** True once CONNACK has been sent. */
   opened = false;
   /** True once the connection has ended. Nothing is delivered or accepted afterwards. */
@@ -100,8 +103,9 @@ export class Session extends Publisher {
 
   // -- messages from the client ------------------------------------------------------------------------------
 
-  /** Queues a SUBSCRIBE or UNSUBSCRIBE in order with the client's messages. */
-  onControl(step: Step): void {
+  /** Queues a step in order with the client's messages. The answers to a bridge, a sink or a queue need no order. */
+  onControl(step: OrderedStep): void {
+    if (this.connection.remote.bridge === undefined) (this.outputOrder ??= new OutputOrder(this)).add(step);
     this.submitStep(step);
     if (this.pendingBytes > this.shard.limits.pendingPublishBytesMax) this.connection.pausePublishing();
   }
@@ -258,6 +262,12 @@ export class Session extends Publisher {
   }
 
   // -- messages to the client --------------------------------------------------------------------------------
+
+  /** Continues with the retained messages, and with the output that waits for them or for a resumed queue. */
+  resumeOrdered(): void {
+    if (this.retainedFeed !== null) this.retainedFeed.pump();
+    else if (this.outputOrder !== null) this.outputOrder.advance();
+  }
 
   sendAck(type: number, packetId: number, reasonCode: number): void {
     this.connection.sendAck(type, packetId, reasonCode);

@@ -33,13 +33,13 @@ import type { Connection } from '../connection/connection.js';
 import type { Features } from '../mqtt.js';
 import { type Call, callback } from '../peers/caller.js';
 import { lossOf, type StoreLoss } from '../peers/store-loss.js';
-import { Step } from '../publish/publisher.js';
 import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
 import { LocalGroup } from '../routing/shared-group.js';
 import { Subscription } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
 import { returnUnsent } from './group-leaving.js';
 import { type Effect, Handover, needsHandover, type Replaced } from './handover.js';
+import { OrderedStep } from './output-order.js';
 import {
   isForQueue,
   mayJoin,
@@ -50,6 +50,7 @@ import {
 } from './queue-subscriptions.js';
 import { explainRefusals } from './reason-string.js';
 import { RetainedFeed } from './retained-feed.js';
+import type { RetainedRequest, Start } from './retained-request.js';
 import type { Session } from './session.js';
 
 const NO_EFFECT: Effect = done => done();
@@ -61,10 +62,7 @@ interface Granted {
   readonly options: number;
   readonly isNew: boolean;
   readonly index: number;
-  /** The feed's `liveCount` when the subscription entered the shard's index. */
-  readonly liveCount: number;
-  /** The sequence number of the first message that the inbox queues under the subscription, if it is known. */
-  firstSeq: number;
+  readonly start: Start;
 }
 
 /**
@@ -73,8 +71,7 @@ interface Granted {
  * handled in consecutive parts of `filtersPerSubscribeMax`, so that thousands of filters do not block other clients for
  * long.
  */
-abstract class Control extends Step {
-  protected readonly session: Session;
+abstract class Control extends OrderedStep {
   protected readonly codes: number[] = [];
   /** Receives the reason codes of a request that an operator has made for the client. No acknowledgement is sent then. */
   onFinished: ((codes: readonly number[]) => void) | null = null;
@@ -82,8 +79,7 @@ abstract class Control extends Step {
   private shouldProceed = false;
 
   constructor(session: Session, bytes: number) {
-    super();
-    this.session = session;
+    super(session);
     this.payloadEnd = bytes; // This counts the packet in `pendingBytes`.
     session.connection.controlBegan();
   }
@@ -109,9 +105,11 @@ abstract class Control extends Step {
 
   private finish(): void {
     const { session } = this;
-    if (!session.ended) this.answer();
+    if (!session.ended) this.conclude();
     this.onFinished?.(this.codes);
-    session.end(this);
+    this.isReady = true;
+    this.endIfDone();
+    session.resumeOrdered();
     session.connection.controlEnded();
     session.shard.endTurn();
   }
@@ -122,12 +120,14 @@ abstract class Control extends Step {
    */
   protected abstract handlePart(start: number): boolean;
 
-  protected abstract answer(): void;
+  /** Reports the changes, which are all in effect. The answer follows in its turn. */
+  protected abstract conclude(): void;
 }
 
 /**
  * Handles a SUBSCRIBE. The shard's index changes at once. SUBACK is sent when the route is in effect for every
- * publisher and, for a persistent session, the inbox has stored the subscription. Retained messages follow.
+ * publisher and, for a persistent session, the inbox has stored the subscription. Retained messages follow, and the
+ * step ends when they are sent (output-order.ts).
  *
  * The routes of a persistent session serve its live messages. The inbox replies when all nodes send it the others
  * (routes/range-sets.ts).
@@ -141,6 +141,8 @@ export class Subscribing extends Control {
   private rightsChanges = 0;
   /** The reasons that a reason code alone does not tell, by index of the filter. */
   private reasons: Map<number, string> | undefined;
+  /** Undefined until the step begins. */
+  private retained: RetainedRequest | undefined;
 
   constructor(session: Session, packet: SubscribePacket, bytes: number) {
     super(session, bytes);
@@ -150,7 +152,7 @@ export class Subscribing extends Control {
   override begin(): void {
     if (this.session.shard.queues?.has(this.session.tenant.name)) this.resolveQueues();
     const { session, packet } = this;
-    (session.retainedFeed ??= new RetainedFeed(session)).beginSubscribe();
+    this.retained = (session.retainedFeed ??= new RetainedFeed(session)).begin(this);
     pruneDecisions(session);
     this.rightsChanges = session.rightsChanges;
     const answers = decideFilters(session.connection, session.identity, packet.subscriptions, 'requested');
@@ -180,7 +182,6 @@ export class Subscribing extends Control {
     if (start === end) return false;
     const granted: Granted[] = [];
     const replaced = replacedIn(session);
-    const { liveCount } = session.retainedFeed!;
     for (let index = start; index < end; index++) {
       const request = subscriptions[index]!;
       const filter = parseFilter(request.filter, topicLimits);
@@ -194,18 +195,8 @@ export class Subscribing extends Control {
       if (code === 0 && filter.kind !== 'invalid') {
         code = Math.min(request.qos, limits.qosMax);
         const options = code | flagsOf(session, request, filter, subscriptionId);
-        const isNew = session.subscriptions.get(request.filter) === undefined;
-        granted.push({
-          request,
-          filter,
-          options,
-          isNew,
-          index,
-          liveCount,
-          firstSeq: Number.POSITIVE_INFINITY,
-        });
         noteReplaced(session, replaced, request.filter, filter);
-        attach(session, request.filter, filter, options, subscriptionId);
+        granted.push(this.grant(index, filter, options));
         const mayBeWider =
           filter.kind === 'shared' ? readsWholeQueue(session, filter) : authorizer.takesWider;
         if (mayBeWider && !authorizer.maySubscribe(session.identity, filter.filter, code))
@@ -220,6 +211,18 @@ export class Subscribing extends Control {
     }
     this.makeEffective(granted, replaced);
     return true;
+  }
+
+  /** Puts a subscription into the shard's index. Its live messages wait from now on, unless it replaces another. */
+  private grant(index: number, filter: Filter, options: number): Granted {
+    const { session, packet } = this;
+    const request = packet.subscriptions[index]!;
+    const isNew = session.subscriptions.get(request.filter) === undefined;
+    const subscription = attach(session, request.filter, filter, options, packet.subscriptionId);
+    const { liveCount } = session.retainedFeed!.seen;
+    const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined };
+    if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
+    return { request, filter, options, isNew, index, start };
   }
 
   /** In a tenant without queues the filter is granted, because `$queue/` is an ordinary level of a topic there. */
@@ -250,7 +253,8 @@ export class Subscribing extends Control {
         subscriptionId,
       }));
       subscribeInInbox(session, subscriptions, firstSeq => {
-        for (const each of granted) each.firstSeq = firstSeq;
+        for (const { start } of granted) start.firstSeq = firstSeq;
+        if (!session.ended) session.inboxConsumer?.pump();
         done();
       });
     };
@@ -275,6 +279,29 @@ export class Subscribing extends Control {
     this.proceed();
   }
 
+  protected conclude(): void {
+    const { session, granted } = this;
+    if (granted.length > 0)
+      session.shard.observer?.subscribed?.(
+        session.identity,
+        granted.map(({ request }) => request.filter),
+      );
+    for (const { request, options } of granted)
+      session.shard.monitor?.events?.subscribed(session, request, options & OPTION.QOS);
+    if (session.rightsChanges !== this.rightsChanges) session.onRightsChanged();
+    const feed = session.retainedFeed!;
+    for (const { filter, isNew, start } of granted) {
+      if (isNew || filter.kind === 'shared') continue;
+      // Until now, a live message may have been meant for the subscription that this one replaces.
+      start.liveCount = feed.seen.liveCount;
+      session.outputOrder?.held.expect(start);
+    }
+    feed.add(
+      this.retained!,
+      granted.filter(getsRetained).map(({ start }) => start),
+    );
+  }
+
   protected answer(): void {
     const { session } = this;
     const { connection } = session;
@@ -286,22 +313,37 @@ export class Subscribing extends Control {
     const why = explanation(connection, codes, this.reasons);
     if (this.onFinished === null)
       answer(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, why));
-    if (session.ended) return;
-    if (this.granted.length > 0)
-      session.shard.observer?.subscribed?.(
-        session.identity,
-        this.granted.map(({ request }) => request.filter),
-      );
-    for (const { request, options } of this.granted)
-      session.shard.monitor?.events?.subscribed(session, request, options & OPTION.QOS);
-    if (session.rightsChanges !== this.rightsChanges) session.onRightsChanged();
-    sendRetained(session, this.granted);
     if (session.shard.queueMembers === null) return;
-    for (const { request } of this.granted) {
-      const subscription = session.subscriptions.get(request.filter);
-      if (subscription !== undefined) session.shard.queueMembers.onSubscribed(subscription);
-    }
+    for (const { start } of this.granted)
+      if (session.subscriptions.get(start.subscription.filter) === start.subscription)
+        session.shard.queueMembers.onSubscribed(start.subscription);
   }
+
+  override get awaitsInbox(): boolean {
+    return (this.retained?.stored ?? 0) > 0;
+  }
+
+  protected override sendMessages(): boolean {
+    const { retainedFeed, inboxConsumer, ended } = this.session;
+    const retained = this.retained!;
+    if (ended || retainedFeed === null) return true;
+    retainedFeed.sendAnswered();
+    if (retained.stored > 0) inboxConsumer!.pump();
+    if (retainedFeed.lacksMajority) retained.holdsLive = false;
+    else if (!retained.isDone) return retainedFeed.awaitsAcknowledgement(retained);
+    return true;
+  }
+
+  override onLeft(): void {
+    const { retained, session } = this;
+    if (retained?.isDone !== false) return;
+    for (const { subscription } of retained.starts ?? []) session.retainedFeed!.prune(subscription);
+  }
+}
+
+/** Applies Retain Handling [MQTT-3.3.1-9..11]. Shared subscriptions get no retained messages [4.8.2]. */
+function getsRetained({ request: { retainHandling }, filter, isNew }: Granted): boolean {
+  return filter.kind !== 'shared' && (retainHandling === 1 ? isNew : retainHandling !== 2);
 }
 
 /** Subscribes for a client, which gets no SUBACK. `done` receives the reason codes. */
@@ -415,6 +457,7 @@ export function attach(
   }
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
+  if (old !== undefined) session.retainedFeed?.prune(old);
   if (group !== null) group.add(subscription);
   else session.router.subscribers.add(subscription);
   return subscription;
@@ -426,7 +469,7 @@ export function detach(session: Session, text: string): boolean {
   const old = session.subscriptions.get(text);
   if (old === undefined) return false;
   session.subscriptions.delete(text);
-  session.retainedFeed?.drop(text);
+  session.retainedFeed?.prune(old);
   countSubscription(session, -1);
   const filter = parseFilter(text, shard.topicLimits) as Filter;
   unlink(session, old);
@@ -556,24 +599,6 @@ export function addShardRoute(change: RouteChange, filter: Filter, isNew: boolea
 }
 
 /**
- * Starts sending retained messages according to Retain Handling [MQTT-3.3.1-9..11]. Shared subscriptions get none
- * [4.8.2].
- */
-function sendRetained(session: Session, granted: readonly Granted[]): void {
-  const feed = session.retainedFeed!;
-  for (const { request, filter, isNew, liveCount, firstSeq } of granted) {
-    if (filter.kind === 'shared' || request.retainHandling === 2) continue;
-    if (request.retainHandling === 1 && !isNew) continue;
-    const subscription = session.subscriptions.get(request.filter);
-    // Until the SUBACK, a live message may have been meant for the subscription that this one replaces.
-    if (subscription !== undefined)
-      feed.add({ subscription, liveCount: isNew ? liveCount : feed.liveCount, firstSeq });
-  }
-  feed.endSubscribe();
-  feed.pump();
-}
-
-/**
  * Handles an UNSUBSCRIBE. UNSUBACK is sent when the subscriptions are gone from the shard's index and from the inbox.
  */
 export class Unsubscribing extends Control {
@@ -611,8 +636,12 @@ export class Unsubscribing extends Control {
     const why = explanation(connection, codes);
     if (this.onFinished === null)
       answer(session, UNSUBACK, encodeUnsuback(version, this.packet.packetId, codes, packetBytesMax, why));
+  }
+
+  protected conclude(): void {
+    const { session, codes } = this;
     const gone = this.packet.filters.filter((_, i) => codes[i] === REASON.success);
-    if (gone.length === 0 || session.ended) return;
+    if (gone.length === 0) return;
     session.shard.observer?.unsubscribed?.(session.identity, gone);
     for (const filter of gone) session.shard.monitor?.events?.unsubscribed(session, filter);
   }

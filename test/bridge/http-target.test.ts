@@ -3,25 +3,41 @@ import { createServer, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { gunzipSync } from 'node:zlib';
+import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { BODY_FORMATS } from '../../src/bridge/io/http-body.js';
 import { openTarget } from '../../src/bridge/io/targets.js';
 import type { SinkRecord } from '../../src/bridge/sink-record.js';
 import { bridges } from '../../src/config/bridges.js';
+import { cases } from '../seed.js';
 
-const RECORDS = ['a v=1', 'b v=2\n'].map(text => ({ topic: 't', payload: Buffer.from(text) }) as SinkRecord);
+const recordsOf = (...texts: string[]) =>
+  texts.map(text => ({ topic: 't', payload: Buffer.from(text) }) as SinkRecord);
+const RECORDS = recordsOf('a v=1', 'b v=2\n');
 
-async function post(more: object, status = 200, answerHeaders: Record<string, string> = {}) {
+const LINES = { format: 'lines' };
+
+async function post(
+  more: object,
+  status = 200,
+  answerHeaders: Record<string, string> = {},
+  records = RECORDS,
+) {
   const requests: { headers: IncomingHttpHeaders; body: Buffer }[] = [];
   const server = createServer(async (request, response) => {
     requests.push({ headers: request.headers, body: await buffer(request) });
-    response.writeHead(status, answerHeaders).end();
+    response.writeHead(requests.at(-1)!.body.includes('bad') ? 400 : status, answerHeaders).end();
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const settings = bridges.parse({ sink: { url, topics: [{ filter: '#' }], ...more } }).sink!;
   const target = await openTarget({ name: 'sink', settings, url });
   try {
-    return { outcome: await target.prepare(RECORDS)(), ...requests[0]! };
+    return {
+      outcome: await target.prepare(records)(),
+      ...requests[0]!,
+      bodies: requests.map(({ body }) => `${body}`),
+    };
   } finally {
     target.close();
     await once(server.close(), 'close');
@@ -47,6 +63,52 @@ describe('the HTTP target', () => {
     });
     expect(headers).toMatchObject({ 'content-type': 'text/csv', 'content-encoding': 'gzip' });
     expect(`${gunzipSync(body)}`).toBe('a v=1\nb v=2\n');
+  });
+
+  it.each([
+    ['C:\\logs\\', 'text/plain', 2],
+    ['a\\\n', 'text/plain', 2],
+    ['a" v="x', 'text/plain', 2],
+    ['{"a": [1', 'text/plain', 2],
+    ['a"b,"c', 'text/csv', 2],
+    ['a,"b\\""', 'text/csv', 2],
+    ['a v="x\\"\ny",w="z"', 'text/plain', 1],
+    ['{"a": ["]\\\\"]}', 'text/plain', 1],
+    ['a,"b""\nc",""', 'text/csv', 1],
+  ])('sends %j as %s and the next line in %i requests', async (text, type, count) => {
+    const { bodies } = await post(
+      { ...LINES, headers: { 'content-type': type } },
+      200,
+      {},
+      recordsOf(text, 'next'),
+    );
+    expect([bodies.length, bodies.join('')]).toEqual([count, `${text.replace(/\n$/, '')}\nnext\n`]);
+  });
+
+  it('reports the records of earlier requests as stored', async () => {
+    const { outcome, bodies } = await post(LINES, 200, {}, recordsOf('a', 'b\\', 'bad\\', 'c'));
+    expect([outcome, bodies]).toMatchObject([
+      { kind: 'rejected', stored: new Set([0, 1]) },
+      ['a\nb\\\n', 'bad\\\n'],
+    ]);
+  });
+
+  it('keeps every payload within its own record of JSON and NDJSON', () => {
+    const texts = fc.array(fc.string({ unit: fc.constantFrom(...'"\\\n\r\0,:]}\u2028a') }), { minLength: 1 });
+    const isKept = fc.property(texts, payloads => {
+      const [json, ndjson] = [BODY_FORMATS.json, BODY_FORMATS.ndjson].map(
+        one => `${one.encode(recordsOf(...payloads))}`,
+      );
+      const expected = payloads.map(payload => ({ topic: 't', payload, encoding: 'plain' }));
+      expect(JSON.parse(json)).toEqual(expected);
+      expect(
+        ndjson
+          .trimEnd()
+          .split(/[\r\n]/)
+          .map(line => JSON.parse(line)),
+      ).toEqual(expected);
+    });
+    fc.assert(isKept, { numRuns: cases(100) });
   });
 
   it.each<[number, Record<string, string>, object]>([

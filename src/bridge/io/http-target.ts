@@ -13,6 +13,7 @@ import { shownUrl } from '../../contract/bridges.js';
 import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../sink-record.js';
 import { BODY_FORMATS } from './http-body.js';
+import { isOpen } from './open-lines.js';
 import { hostOf, STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';
 
 const TOO_LARGE = 413;
@@ -24,7 +25,7 @@ const FAILURES = [...TIMEOUTS, 401, 407, 429, 502, 503];
 const RETRY_AFTER_MS_MAX = 3_600_000;
 const QUOTED_LENGTH_MAX = 200;
 
-/** Posts each batch in one request. It follows no redirection, which would take the login to another server. */
+/** Posts each batch in one request, unless a line could run into the next. It follows no redirection, which would take the login to another server. */
 export class HttpTarget implements Target {
   private readonly options: TargetOptions;
   private readonly agent: HttpAgent;
@@ -50,9 +51,32 @@ export class HttpTarget implements Target {
 
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
     const { format, gzip } = this.options.settings;
-    const plain = BODY_FORMATS[format].encode(records);
-    const body = gzip ? gzipSync(plain, { level: 1 }) : plain;
-    return () => (records.length === 0 ? this.reach() : this.write(body));
+    if (records.length === 0) return () => this.reach();
+    const requests = (format === 'lines' ? this.splitAfterOpenLines(records) : [records]).map(part => {
+      const plain = BODY_FORMATS[format].encode(part);
+      return { count: part.length, body: gzip ? gzipSync(plain, { level: 1 }) : plain };
+    });
+    return async () => {
+      const stored = new Set<number>();
+      for (const [at, { count, body }] of requests.entries()) {
+        const outcome = await this.write(body);
+        if (outcome.kind !== 'stored') return { ...outcome, stored };
+        if (at < requests.length - 1) for (let n = 0; n < count; n++) stored.add(stored.size);
+      }
+      return STORED;
+    };
+  }
+
+  /** An open line ends its request. The target then decides on it, because it may be valid in that target's grammar. */
+  private splitAfterOpenLines(records: readonly SinkRecord[]): SinkRecord[][] {
+    const { url, settings } = this.options;
+    const isCsv = /csv/i.test(`${url.pathname} ${url.search} ${Object.values(settings.headers ?? {})}`);
+    const parts: SinkRecord[][] = [[]];
+    for (const record of records) {
+      parts.at(-1)!.push(record);
+      if (isOpen(record.payload, isCsv)) parts.push([]);
+    }
+    return parts.filter(part => part.length > 0);
   }
 
   private async write(body: Buffer): Promise<Outcome> {
@@ -79,6 +103,7 @@ export class HttpTarget implements Target {
 
   private async post(body: Buffer): Promise<IncomingMessage> {
     const { agent, headers } = this;
+    this.closed.signal.throwIfAborted();
     const request = httpRequest(this.options.url, { method: 'POST', agent, headers });
     // A server may answer 413 and close while the body is still being sent. The answer counts then.
     request.on('error', () => undefined).end(body);

@@ -72,7 +72,7 @@ describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
       own: { ...postgres.settings('unused'), statement },
       nested: {
         ...postgres.settings('unused'),
-        statement: `-- A comment\nWITH other as (select 1) ${statement}`,
+        statement: `-- A comment\n/* Another /* nested */ one */ WITH other as (select 1) ${statement}`,
       },
     });
     const device = await connect(broker);
@@ -85,6 +85,52 @@ describe.skipIf(lacksPostgres())('a bridge to PostgreSQL', () => {
       expect((await bridgesOf(broker)).map(({ out }) => out.dropped.dead_letter)).toEqual([0, 2]);
     });
     expect(await postgres.query("select to_regclass('unused') as found")).toEqual([{ found: null }]);
+  });
+
+  it('gives up JSON that jsonb refuses, unless the statement keeps the payload or needs no JSON', async () => {
+    const selections = {
+      loses: "payload_json->>'n'",
+      keeps: "coalesce(payload_json->>'n', length(payload)::text)",
+      ignores: 'topic',
+    };
+    await postgres.query('create table lossy (bridge text, n text)');
+    const sinks = Object.entries(selections).map(([name, value]) => {
+      const statement = `with rows as materialized (select * from batch) insert into lossy select '${name}', ${value} from rows`;
+      return [name, { ...postgres.settings('unused'), statement, topics: [{ filter: 'x' }] }];
+    });
+    const broker = await start(Object.fromEntries(sinks));
+    const device = await connect(broker);
+    for (const payload of ['{"n": 1, "s": "\\u0000"}', '{"n": 1e999999}', '{"n": 3}'])
+      await device.publish('x', payload, { qos: 1 });
+    await eventually(async () => {
+      const rows = await postgres.query(
+        "select bridge, string_agg(n, ' ' order by n) as n from lossy group by 1 order by 1",
+      );
+      expect(rows.map(({ n }) => n)).toEqual(['x x x', '15 23 3', '3']);
+      expect((await bridgesOf(broker)).map(({ out }) => out.dropped.dead_letter)).toEqual([0, 0, 2]);
+    });
+  });
+
+  it('reads the options of a URL as psql does, and as a form where psql could not', async () => {
+    await postgres.query('create table zones (bridge text, zone text)');
+    const sinkOf = (options: string) => ({
+      url: `${postgres.settings('unused').url}?application_name=a+b&options=${options}`,
+      statement:
+        "insert into zones select current_setting('application_name'), current_setting('TimeZone') from batch",
+      topics: [{ filter: 'x' }],
+    });
+    const broker = await start({
+      psql: sinkOf('-c%20TimeZone%3DEtc/GMT+1'),
+      form: sinkOf('-c+TimeZone%3DEtc/GMT%2B2'),
+      wrong: sinkOf('TimeZone'),
+    });
+    await (await connect(broker)).publish('x', '', { qos: 1 });
+    await eventually(async () =>
+      expect(await postgres.query('select * from zones order by zone')).toEqual(
+        ['Etc/GMT+1', 'Etc/GMT+2'].map(zone => ({ bridge: 'a+b', zone })),
+      ),
+    );
+    await expectProblem(broker, 'wrong', /TimeZone/, /Correct the options in bridges\.wrong\.url/);
   });
 
   it('does not blank the JSON of a row that a cast rejects', async () => {

@@ -10,6 +10,8 @@ const NO_TLS = 'The server does not support SSL connections';
 
 /** A connection to PostgreSQL that follows the parameters of its URL, and leaves no statement running. */
 export class PostgresConnection {
+  /** True once the server has accepted the login and the options. */
+  isOpen = false;
   private readonly options: TargetOptions;
   private client: pg.Client | undefined;
   private backendKey: number[] = [];
@@ -97,8 +99,8 @@ export class PostgresConnection {
       },
       ssl: isSecure && tlsOptionsOf(this.options, host),
       enableChannelBinding: isSecure && binding !== 'disable',
-      application_name: url.searchParams.get('application_name') ?? `shoalmq ${name}`,
-      options: url.searchParams.get('options') ?? undefined,
+      application_name: parameterOf(url, 'application_name') ?? `shoalmq ${name}`,
+      options: optionsOf(url),
       connectionTimeoutMillis: 1_000 * Number(url.searchParams.get('connect_timeout')),
       keepAlive: true,
     });
@@ -114,5 +116,18 @@ export class PostgresConnection {
       .on('backendKeyData', ({ processID, secretKey }) => (this.backendKey = [processID, secretKey]));
     await client.connect();
     demandBinding(isBound);
+    this.isOpen = true;
   }
+}
+
+/** Decodes a parameter as psql does, for which a plus is not a space. */
+function parameterOf({ search }: URL, name: string): string | undefined {
+  return new URLSearchParams(search.replaceAll('+', '%2B')).get(name) ?? undefined;
+}
+
+/** Libraries that encode forms write `-c+name=value`. Those options have no other meaning, so their pluses are spaces. */
+function optionsOf(url: URL): string | undefined {
+  const options = parameterOf(url, 'options');
+  const isForm = /(^|[+ ])-[a-zA-Z]\+|\+-[a-zA-Z-]/.test(options ?? '');
+  return isForm ? url.searchParams.get('options')! : options;
 }

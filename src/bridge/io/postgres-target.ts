@@ -4,6 +4,7 @@ import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../sink-record.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
 import { PostgresConnection } from './postgres-connection.js';
+import { type Column, withBatch } from './postgres-statement.js';
 import { loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
 
 /** The key includes the time, because TimescaleDB and partitions by time demand that. */
@@ -22,23 +23,9 @@ const createTable = (table: string) => `create table if not exists ${table} (
   primary key (id, "timestamp")
 )`;
 
-/** One array for each column makes a batch of any size one statement with few parameters. */
-const BATCH = `batch as (
-select id::uuid, timestamptz 'epoch' + ms * interval '1 millisecond' as "timestamp", $1::text as tenant, topic, clientid,
-  username, qos, retain, properties::jsonb, payload,
-  case when is_json then convert_from(payload, 'UTF8')::jsonb end as payload_json
-from unnest($2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
-  $11::bool[]) as arrays (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json))`;
-
 const insertInto = (table: string) => `insert into ${table}
   (id, "timestamp", tenant, topic, clientid, username, qos, retain, properties, payload, payload_json)
 select * from batch on conflict (id, "timestamp") do nothing`;
-
-/** Defines `batch` for a statement, which may have a WITH clause of its own. */
-function withBatch(statement: string): string {
-  const own = /^(\s|--.*\n)*with\s+(recursive\s)?/i.exec(statement)?.[0];
-  return own === undefined ? `with ${BATCH} ${statement}` : `${own}${BATCH}, ${statement.slice(own.length)}`;
-}
 
 /** The SQLSTATE classes of connections, transactions, logins, resources, locks, shutdowns and I/O never blame a row. */
 const FAILURE = /^(08|25|28|40|53|55|57|58)/;
@@ -65,6 +52,9 @@ export class PostgresTarget implements Target {
   /** Undefined with a statement of the user's. */
   private readonly table: string | undefined;
   private readonly statement: string;
+  private readonly ownStatement: string | undefined;
+  /** Whether a record may be stored without the JSON that `jsonb` refuses. It is undefined until that is first needed. */
+  private mayOmitJson: boolean | undefined;
   private opening: Promise<void> | undefined;
 
   constructor(options: TargetOptions) {
@@ -74,10 +64,12 @@ export class PostgresTarget implements Target {
     this.connection = new PostgresConnection(options);
     this.table = statement === undefined ? quoted : undefined;
     this.statement = withBatch(statement ?? insertInto(quoted));
+    this.ownStatement = statement;
+    if (statement === undefined) this.mayOmitJson = true;
   }
 
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
-    const parameters = parametersOf(records, true);
+    const parameters = parametersOf(records, this.mayOmitJson ? fitsJsonb : isJson);
     return () => this.write(records, parameters);
   }
 
@@ -90,14 +82,25 @@ export class PostgresTarget implements Target {
     const outcome = await this.insert(parameters);
     const isAboutJson =
       outcome.kind === 'rejected' && records.length === 1 && (await this.exceedsJsonb(records[0]!));
-    return isAboutJson ? this.insert(parametersOf(records, false)) : outcome;
+    if (!isAboutJson) return outcome;
+    // A statement that takes its values from the JSON alone would store nulls, and nothing of the message would remain.
+    this.mayOmitJson ??= (await this.reads('payload')) || !(await this.reads('payload_json'));
+    return this.mayOmitJson ? this.insert(parametersOf(records, () => false)) : outcome;
   }
 
-  /** `jsonb` refuses some valid JSON, such as 1e999999 and half a surrogate pair. The payload alone can still be stored. */
+  /** Asks the server whether the user's statement needs a column of the batch. */
+  private reads(column: Column): Promise<boolean> {
+    return this.refuses(`explain ${withBatch(this.ownStatement!, column)}`, parametersOf([], isJson));
+  }
+
+  /** `jsonb` refuses some valid JSON, such as 1e999999 and half a surrogate pair. */
   private async exceedsJsonb({ payload }: SinkRecord): Promise<boolean> {
-    if (!isJson(payload)) return false;
+    return isJson(payload) && this.refuses('select $1::jsonb is null', [payload.toString()]);
+  }
+
+  private async refuses(text: string, parameters: unknown[]): Promise<boolean> {
     try {
-      await this.connection.query('select $1::jsonb is null', [payload.toString()]);
+      await this.connection.query(text, parameters);
       return false;
     } catch (error) {
       if (mayBlameRow(error)) return true;
@@ -148,6 +151,8 @@ export class PostgresTarget implements Target {
     if (code.startsWith('28')) return loginRemedy(name);
     if (code === '3D000') return `Create the database, or correct bridges.${name}.url. ${kept}`;
     if (code === '25006') return `List the primary server in bridges.${name}.url. ${kept}`;
+    if (!this.connection.isOpen && /^(22|42)/.test(code))
+      return `Correct the options in bridges.${name}.url, or let its user connect to the database. ${kept}`;
     if (code === SEQUENCE_EXHAUSTED) return `Change the sequence and its column to bigint. ${kept}`;
     if (code === NOT_NULL_VIOLATION) return `Give the column a default, or allow null in it. ${kept}`;
     if (!/^(42|23|3F)/.test(code)) return hint && `${hint.replaceAll('\n', ' ')} ${kept}`;
@@ -157,7 +162,7 @@ export class PostgresTarget implements Target {
   }
 }
 
-function parametersOf(records: readonly SinkRecord[], withJson: boolean): unknown[] {
+function parametersOf(records: readonly SinkRecord[], hasJson: (payload: Buffer) => boolean): unknown[] {
   const texts = (of: (record: SinkRecord) => string | null) => textArray(records.map(of));
   const plain = (of: (record: SinkRecord) => number | boolean) => `{${records.map(of).join()}}`;
   return [
@@ -171,7 +176,7 @@ function parametersOf(records: readonly SinkRecord[], withJson: boolean): unknow
     plain(({ retain }) => retain),
     texts(({ properties }) => JSON.stringify(properties)),
     byteaArray(records.map(({ payload }) => payload)),
-    plain(({ payload }) => withJson && isJson(payload)),
+    plain(({ payload }) => hasJson(payload)),
   ];
 }
 
@@ -194,9 +199,13 @@ function describe({ message, code }: pg.DatabaseError): string {
   return `${message} (SQLSTATE ${code})`;
 }
 
+function fitsJsonb(payload: Buffer): boolean {
+  return !(payload.includes('\\u0000') && ESCAPED_NUL.test(payload.toString())) && isJson(payload);
+}
+
 function isJson(payload: Buffer): boolean {
   const text = isUtf8(payload) ? payload.toString() : '';
-  if (!JSON_START.test(text) || (text.includes('\\u0000') && ESCAPED_NUL.test(text))) return false;
+  if (!JSON_START.test(text)) return false;
   try {
     JSON.parse(text);
     return true;

@@ -76,7 +76,7 @@ export class Postgres implements SinkTarget {
     await this.start();
   }
 
-  settings(name: string): object {
+  settings(name: string): { readonly url: string; readonly table: string } {
     return { url: `postgres://shoal@127.0.0.1:${this.port}/iot`, table: name };
   }
 

@@ -1,0 +1,53 @@
+/** Joins a statement with the relation `batch`, from which it reads the records. */
+
+const COLUMNS = {
+  id: 'id::uuid',
+  '"timestamp"': "timestamptz 'epoch' + ms * interval '1 millisecond'",
+  tenant: '$1::text',
+  topic: 'topic',
+  clientid: 'clientid',
+  username: 'username',
+  qos: 'qos',
+  retain: 'retain',
+  properties: 'properties::jsonb',
+  payload: 'payload',
+  payload_json: "case when is_json then convert_from(payload, 'UTF8')::jsonb end",
+};
+
+export type Column = keyof typeof COLUMNS;
+
+/** One array for each column makes a batch of any size one statement with few parameters. */
+const ARRAYS = `unnest($2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
+  $11::bool[]) as arrays (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json)`;
+
+/** Defines `batch` for a statement, which may have a WITH clause of its own. The column `without` is left out. */
+export function withBatch(statement: string, without?: Column): string {
+  const columns = Object.entries(COLUMNS).filter(([name]) => name !== without);
+  const batch = `batch as (select ${columns.map(([name, value]) => `${value} as ${name}`).join(', ')} from ${ARRAYS})`;
+  const afterWith = endOfKeyword(statement, 0, 'with');
+  if (afterWith === undefined) return `with ${batch} ${statement}`;
+  const at = endOfKeyword(statement, afterWith, 'recursive') ?? afterWith;
+  return `${statement.slice(0, at)} ${batch}, ${statement.slice(at)}`;
+}
+
+/** Returns the end of a keyword if it is the next word after white space and comments. */
+function endOfKeyword(text: string, from: number, keyword: string): number | undefined {
+  const start = endOfSpace(text, from);
+  const word = /^[\w$\P{ASCII}]*/u.exec(text.slice(start))![0];
+  return word.toLowerCase() === keyword ? start + word.length : undefined;
+}
+
+/** PostgreSQL's block comments nest. */
+function endOfSpace(text: string, from: number): number {
+  let depth = 0;
+  for (let at = from; at < text.length; ) {
+    const pair = text.slice(at, at + 2);
+    if (pair === '/*' || (depth > 0 && pair === '*/')) {
+      depth += pair === '/*' ? 1 : -1;
+      at += 2;
+    } else if (depth > 0 || /^\s/.test(pair)) at++;
+    else if (pair === '--') at += /^[^\r\n]*/.exec(text.slice(at))![0].length;
+    else return at;
+  }
+  return text.length;
+}

@@ -9,15 +9,8 @@ import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queue
 import { declarationOf } from '../../ops/queues/settings.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { durationSeconds, wholeNumber } from '../arguments.js';
-import {
-  type AskingOptions,
-  agrees,
-  asking,
-  portOf,
-  print,
-  printReport,
-  warnOfNewTenant,
-} from '../asking.js';
+import { type AskingOptions, asking, portOf, print, printReport, warnOfNewTenant } from '../asking.js';
+import { objects } from '../objection.js';
 import { complain } from '../report.js';
 import { retainedText } from '../tables/clients.js';
 import { alignedTable } from '../tables/cluster.js';
@@ -35,6 +28,7 @@ Workers read the queue crew by subscribing to $share/crew/jobs/# at QoS 1.
 $queue/crew is short for that, but some client libraries acknowledge its jobs unseen.
 "set" gives the options that are left out their defaults, and "update" keeps them.`;
 
+const DELETE_PAUSE_SECONDS = 5;
 const HEADINGS = [
   'QUEUE',
   'TENANT',
@@ -107,7 +101,7 @@ export function addQueueCommands(program: Command): void {
     .description('change the given settings of a queue, and keep the others')
     .action(updateQueue);
   ofOneTenant(queues.command('delete <name>').description('delete a queue with its jobs and dead letters'))
-    .option('-y, --yes', 'do not ask for confirmation')
+    .option('-y, --yes', 'do not wait five seconds at a terminal')
     .action(deleteQueue);
 }
 
@@ -199,16 +193,17 @@ async function putQueue(name: string, filter: string, options: Options, kept?: Q
 async function deleteQueue(name: string, options: Options): Promise<void> {
   const { tenant, yes } = options;
   const port = portOf(options);
-  // A script that is started from a terminal inherits its input, and would not show a question in redirected output.
+  // A script that is started from a terminal inherits its input, and would not show the notice in redirected output.
   if (!yes && process.stdin.isTTY && process.stderr.isTTY) {
     const { items, leftovers } = await call(port, 'GET /api/v1/queues', { tenant });
     const depth = [...items, ...leftovers].find(
       one => one.name === name && one.tenant === (tenant ?? DEFAULT_TENANT),
     )?.depth;
     const jobs = depth === undefined ? 'its jobs' : counted(depth.messages, 'job');
-    if (!(await agrees(`Delete the queue ${clean(name)} with ${jobs} and its dead letters? [y/N] `)))
+    const notice = `The queue ${clean(name)} will be deleted with ${jobs} and its dead letters`;
+    if (await objects(notice, DELETE_PAUSE_SECONDS))
       throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
-        remedy: 'Answer with "y", or add --yes.',
+        remedy: 'To delete the queue at once, add --yes.',
       });
   }
   await call(port, 'DELETE /api/v1/queues/:name', { name, tenant });

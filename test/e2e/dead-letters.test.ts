@@ -99,6 +99,10 @@ it('keeps dead letters, and sends the same records again to their sink alone', a
   await site.measures(/^shoalmq_dead_letters_messages\{tenant="default",source="hook"\} 3$/m);
   expect((await site.run('dead-letters')).stdout).toMatch(/^hook +default +3 /m);
   expect((await site.run('dead-letters', 'list', 'hook')).stdout).toMatch(/^ +2 .* x +device +1 +.*422/m);
+  expect((await site.run('dead-letters', 'list', 'hok')).stdout).toContain('hok, but under direct, hook.');
+  expect((await site.run('dead-letters', 'delete', 'hok', '--yes')).stderr).toContain(
+    'but under direct, hook.',
+  );
   expect((await site.run('dead-letters', 'delete', 'hook')).stderr).toContain('add --yes');
   expect((await site.run('dead-letters', 'delete', 'hook', '2')).stdout).toBe('deleted 1 dead letter\n');
   expect(await site.api.status(RESEND, { source: 'hook', number: 2 })).toBe(404);
@@ -148,7 +152,11 @@ it('reports the backlog of a renamed sink, refuses nobody for it, and hands it o
   site.status = 200;
   const message = { topic: 'x', payload: 'new', qos: 1 };
   expect(await site.api.status('POST /api/v1/publish', message)).toBe(200);
-  expect((await site.run('bridges', 'hand-over', 'old', 'hook')).stdout).toBe('handed 3 messages to hook\n');
+  await site.sees('bridges', { items: [{ out: { forwarded: 1 } }] });
+  expect(await site.run('bridges', 'hand-over', 'old', 'hook')).toMatchObject({
+    stdout: 'handed 3 messages to hook\n',
+    stderr: expect.stringContaining('may have written newer messages'),
+  });
   expect((await readWhenThere(site.server, 'hook', 4)).slice(1)).toEqual([...site.refused.values()]);
   expect(await site.api.status('GET /api/v1/clients/$bridge%2Fold')).toBe(404);
 });
@@ -166,15 +174,48 @@ it(
       expect((await site.sees('status', {})).atMs).toBeGreaterThan(items[0].subscribedAtMs + 1_500),
     );
     await site.publish(['both']);
+    await site.sees('bridges', { items: [{ state: 'disconnected' }, {}] });
     expect((await site.run('bridges', 'hand-over', 'old', 'small')).stderr).toContain('small has no room');
     expect((await site.run('bridges', 'hand-over', 'old', 'hook')).stdout).toBe(
       'handed 3 messages to hook\n',
     );
     site.status = 200;
     expect(await site.payloadsAt('small', 2)).toEqual(['0', '1']);
-    expect(await site.payloadsAt('hook', 4)).toEqual(['both', '2', '3', '4']);
+    expect(await site.payloadsAt('hook', 4)).toEqual(['2', '3', '4', 'both']);
   },
 );
+
+it('puts a backlog before the newer messages of a failing sink, which keep their ids', LONG, async () => {
+  const payloads = numbered(600);
+  const site = await new Site().start({ old: {} });
+  site.status = 503;
+  await site.publish(payloads.slice(0, 300));
+  await site.reload({ hook: {} });
+  const { items } = await site.sees('bridges', { items: [{ name: 'hook', state: 'connected' }] });
+  await eventually(async () =>
+    expect((await site.sees('status', {})).atMs).toBeGreaterThan(items[0].subscribedAtMs + 1_500),
+  );
+  await site.publish(payloads.slice(300));
+  await site.sees('bridges', { items: [{ state: 'disconnected' }] });
+  expect(await site.run('bridges', 'hand-over', 'old', 'hook')).toMatchObject({ code: 0, stderr: '' });
+  site.status = 200;
+  const records = await readWhenThere(site.server, 'hook', payloads.length);
+  expect(records.map(({ payload }) => `${payload}`)).toEqual(payloads);
+  expect(records.map(({ id }) => id)).toEqual(expect.arrayContaining([...site.refused.keys()]));
+});
+
+it('sends a job to another queue only if a worker can take it there', LONG, async () => {
+  const queues = { crew: { filter: 'x', ageSecondsMax: 1 }, repair: { filter: 'repair/#' } };
+  const site = await new Site().start({}, { queues });
+  await site.publish(['job']);
+  await site.sees('dead-letters', { items: [{ messages: 1 }] });
+  const resend = () => site.run('dead-letters', 'resend', 'queue/crew', '--to', 'queue/repair');
+  expect(await resend()).toMatchObject({ code: 1, stderr: expect.stringContaining('$share/repair/#') });
+  const worker = await connect(at(site.port), { version: 5 });
+  await worker.subscribe('$share/repair/#', { qos: 1 });
+  expect((await resend()).stdout).toBe('sent 1 dead letter again\n');
+  await worker.receive({ topic: 'x', payload: 'job' });
+});
 
 it('keeps the messages in memory through reloads', LONG, async () => {
   const sinks = (password: string) => ({ direct: { password, durable: false }, hook: { password } });

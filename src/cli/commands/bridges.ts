@@ -4,6 +4,7 @@ import { counted } from '../../clients/words.js';
 import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
 import { bridgeFindings } from '../../ops/bridges/report.js';
 import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
+import { complain } from '../report.js';
 import { alignedTable } from '../tables/cluster.js';
 
 /** Defines the commands `shoalmq bridges …`. */
@@ -39,6 +40,8 @@ async function handOver(
     const step = await call(portOf(options), 'POST /api/v1/bridges/:name/hand-over', request);
     count += step.count;
     isDone = step.isDone;
+    if (step.isOrdered === false && count > 0)
+      complain(`${to} may have written newer messages before these; their timestamps give the true order`);
   }
   print(`handed ${counted(count, 'message')} to ${to}`);
 }

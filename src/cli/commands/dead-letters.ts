@@ -4,11 +4,13 @@ import { duration } from '../../base/duration.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Page } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
-import { clean } from '../../control/finding.js';
+import { clean, list } from '../../control/finding.js';
 import type { LetterView } from '../../ops/dead-letters/commands.js';
 import type { LettersReport } from '../../ops/dead-letters/report.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
 import { agrees } from '../asking.js';
+import { complain } from '../report.js';
 import { previewOf } from '../tables/clients.js';
 import { alignedTable } from '../tables/cluster.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
@@ -46,13 +48,11 @@ export function addDeadLetterCommands(program: Command): void {
     );
   requests
     .listCommand(letters, 'list <source>', 'list dead letters with their reasons, oldest first')
-    .action(async (source: string, options: PageOptions) =>
-      printResult(
-        options,
-        await requests.list(options, 'GET /api/v1/dead-letters/messages', { source }),
-        lettersText,
-      ),
-    );
+    .action(async (source: string, options: PageOptions) => {
+      const page = await requests.list(options, 'GET /api/v1/dead-letters/messages', { source });
+      const none = page.items.length === 0 ? await noneText(requests, source, options) : '';
+      printResult(options, page, () => none || lettersText(page));
+    });
   requests
     .command(letters, 'get <source>', 'print the payload of a dead letter')
     .argument('<number>', 'its number in the list', wholeNumber)
@@ -76,6 +76,7 @@ function addChanges(letters: Command, requests: TenantRequests): void {
           body: { source, number, to: options.to, cursor },
         }),
       );
+      if (count === 0) await hintAtOthers(requests, source, options);
       printResult(options, { count }, () => `sent ${counted(count, 'dead letter')} again`);
     });
   requests
@@ -87,8 +88,28 @@ function addChanges(letters: Command, requests: TenantRequests): void {
       const count = await countAll(cursor =>
         requests.ask(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
       );
+      if (count === 0) await hintAtOthers(requests, source, options);
       printResult(options, { count }, () => `deleted ${counted(count, 'dead letter')}`);
     });
+}
+
+/** Names the sources that have dead letters, because `source` may be misspelt or lack `queue/`. */
+async function noneText(requests: TenantRequests, source: string, options: Options): Promise<string> {
+  const { items } = await requests.ask(options, 'GET /api/v1/dead-letters', {});
+  const others = items
+    .map(one =>
+      one.tenant === (options.tenant ?? DEFAULT_TENANT)
+        ? one.source
+        : `${one.source} (--tenant ${one.tenant})`,
+    )
+    .filter(name => name !== source);
+  if (others.length === 0) return NONE;
+  return `There are no dead letters under the name ${clean(source)}, but under ${list(others)}.`;
+}
+
+async function hintAtOthers(requests: TenantRequests, source: string, options: Options): Promise<void> {
+  const text = await noneText(requests, source, options);
+  if (text !== NONE) complain(text);
 }
 
 async function confirmDeletion(source: string): Promise<void> {
@@ -107,7 +128,6 @@ function sourcesText({ items }: LettersReport): string {
 }
 
 function lettersText({ items }: Page<LetterView>): string {
-  if (items.length === 0) return NONE;
   const rows = items.map(one => [
     String(one.number),
     duration(Date.now() - one.publishedAtMs),

@@ -19,7 +19,7 @@ import { NOTHING, objectOf, question } from '../../control/nodes.js';
 import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
-import type { HandOver } from './hand-over.js';
+import type { HandOver, HandOverStep, Reorderings } from './hand-over.js';
 import { findLeftovers, type Owner } from './leftovers.js';
 import {
   bridgeFindings,
@@ -71,6 +71,7 @@ export class BridgeControl implements Hooks {
   private assigned = '';
   private readonly losses = new Map<string, Losses | undefined>();
   private lossesDueMs = 0;
+  private readonly reorderings: Reorderings = new Map();
   /** The latest report of each incarnation, so that a dead thread's report does not outlive it. */
   private readonly reports = new WeakMap<object, readonly BridgeStatus[]>();
   private ticking: Closable | undefined;
@@ -123,9 +124,14 @@ export class BridgeControl implements Hooks {
     return leftovers.length === 0 ? report : { ...report, leftovers };
   }
 
-  async handOver(request: HandOver): Promise<{ readonly count: number; readonly isDone: boolean }> {
+  async handOver(request: HandOver): Promise<HandOverStep> {
     const { handOver } = await import('./hand-over.js');
-    return handOver(this.context.use(clientsFeature), await this.report(request.tenant), request);
+    return handOver(
+      this.context.use(clientsFeature),
+      await this.report(request.tenant),
+      request,
+      this.reorderings,
+    );
   }
 
   /** Tells the threads which sessions refuse no publisher. That can change while a session is not of this node's bridges. */

@@ -1,7 +1,5 @@
 /** Hands the backlog of a removed bridge (leftovers.ts) to a sink. */
-import { crc32 } from 'node:zlib';
 import { bufferOf } from '../../base/bytes.js';
-import { recordIdOf } from '../../bridge/sink-record.js';
 import { type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
 import { quote, silenceOf } from '../../clients/words.js';
@@ -12,6 +10,7 @@ import { SESSION_EXPIRY_NEVER } from '../../mqtt/codec/packet.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { removeEntries } from '../clients/own-queues.js';
 import { type ClusterAccess, RequestContext } from '../clients/request-context.js';
+import { Reordering, withId } from './reorder.js';
 
 export interface HandOver {
   readonly tenant: string;
@@ -19,37 +18,61 @@ export interface HandOver {
   readonly to: string;
 }
 
+export interface HandOverStep {
+  readonly count: number;
+  readonly isDone: boolean;
+  /** In the last step: false if the target may get newer messages before those that were handed over. */
+  readonly isOrdered?: boolean;
+}
+
 /** The clocks of two nodes are taken to differ by at most this much. */
 const CLOCK_SKEW_MS = 1_000;
 
-/** Moves messages for a few seconds, and ends the session once it is empty. @throws ClientsError. */
+/** The unfinished reorderings, by their request. One that is lost with its node begins again. */
+export type Reorderings = Map<string, Reordering>;
+
+/** Moves messages for a few seconds, and ends the session once all are in their place. @throws ClientsError. */
 export async function handOver(
   { access, clients }: { readonly access: ClusterAccess; readonly clients: Clients },
   report: BridgesReport,
   request: HandOver,
-): Promise<{ readonly count: number; readonly isDone: boolean }> {
-  const { tenant, name } = request;
+  reorderings: Reorderings,
+): Promise<HandOverStep> {
+  const { tenant, name, to } = request;
   const sink = successorIn(report, request);
   const client = { tenant, clientId: BRIDGE_ID_PREFIX + name };
   const filters = (await clients.subscriptions({ ...client, limit: PAGE_ITEMS_MAX })).items.map(
     one => one.filter,
   );
   if (filters.length > 0) await clients.unsubscribe(client, filters);
-  const convert = (entry: RawEntry) => {
-    const message = messageIn(entry);
-    if (entry.ids.length > 0) return entry;
-    return hasCollected(sink, message)
-      ? undefined
-      : { ...entry, ids: recordIdOf(message, entry.seq, name, tenant, crc32) };
-  };
-  const { count, rest } = await removeEntries(new RequestContext(access), {
+  const convert = (entry: RawEntry) =>
+    entry.ids.length === 0 && hasCollected(sink, messageIn(entry)) ? undefined : withId(entry, request);
+  const context = new RequestContext(access);
+  const { count, rest } = await removeEntries(context, {
     from: { ...client, expirySeconds: SESSION_EXPIRY_NEVER },
     fromSeq: 0,
-    to: { clientId: BRIDGE_ID_PREFIX + sink.name, convert },
+    to: { clientId: BRIDGE_ID_PREFIX + to, convert },
   });
-  const isDone = rest === undefined && (await clients.get(client)).queuedMessages === 0;
-  if (isDone) await clients.endSession(client);
-  return { count, isDone };
+  if (rest !== undefined || (await clients.get(client)).queuedMessages > 0) return { count, isDone: false };
+  const key = JSON.stringify([tenant, name, to]);
+  // A sink that is writing would send the moved messages twice, and has probably sent newer ones already.
+  const mayReorder = sink.state !== 'connected' && sink.durable !== false;
+  const reordering = reorderings.get(key) ?? (mayReorder ? new Reordering(sink) : undefined);
+  reorderings.delete(key);
+  const hasFinished = await reordering?.proceed(context).catch(unlessFull);
+  if (hasFinished === false) {
+    reorderings.set(key, reordering!);
+    return { count, isDone: false };
+  }
+  await clients.endSession(client);
+  const isFirst = hasFinished ?? sink.backlog?.messages === 0;
+  return { count, isDone: true, isOrdered: isFirst && sink.out.forwarded === 0 };
+}
+
+/** A queue without room for a second copy of a message keeps its order, which must not keep the hand-over from ending. */
+function unlessFull(error: unknown): undefined {
+  if (!(error instanceof ClientsError) || error.kind !== 'conflict') throw error;
+  return undefined;
 }
 
 function successorIn(

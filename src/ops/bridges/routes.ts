@@ -79,6 +79,12 @@ export function bridgeRoutes(bridges: BridgeControl) {
       response: z.object({
         count: z.int(),
         isDone: z.boolean().describe('Repeat the request until this is true.'),
+        isOrdered: z
+          .boolean()
+          .optional()
+          .describe(
+            'With isDone: false if the target may get newer messages before those that were handed over.',
+          ),
       }),
       handle: ({ params: { name }, body: { to }, caller, tenant = DEFAULT_TENANT }) =>
         refuseBridge(caller, BRIDGE_ID_PREFIX + name) ?? bridges.handOver({ tenant, name, to }).then(ok),

@@ -22,10 +22,12 @@ export interface SeqSpan {
 }
 
 export interface Removal extends SeqSpan {
-  /** The session, which has no connection, and the expiry that it gets. */
+  /** The session and the expiry that it gets. Its connection is closed, if it has one. */
   readonly from: ClientKey & { readonly expirySeconds: number };
   /** The removal ends before the first entry for which this returns true. */
   endsAt?(entry: RawEntry): boolean;
+  /** The entries for which this returns true stay where they are. */
+  skips?(entry: RawEntry): boolean;
   /** The session of the same tenant that gets the entries first. `convert` returns undefined for one that it does not need. */
   readonly to?: { readonly clientId: string; convert(entry: RawEntry): NewEntry | undefined };
 }
@@ -83,7 +85,7 @@ export async function removeEntries(
     const slice = await readEntries(context, from, scan);
     endSeq ??= slice.endSeq;
     const end = slice.entries.findIndex(one => one.seq >= endSeq! || removal.endsAt?.(one));
-    const entries = end < 0 ? slice.entries : slice.entries.slice(0, end);
+    const entries = slice.entries.slice(0, end < 0 ? undefined : end).filter(one => !removal.skips?.(one));
     const results = await copy(context, removal, entries);
     const removedSeqs = entries.map(({ seq }) => seq).filter(seq => isQueued(results.get(seq) ?? 'queued'));
     if (removedSeqs.length > 0) unwrap(await context.askAny('editQueue', { ...from, removedSeqs }));

@@ -19,6 +19,7 @@ import {
   unwrapLetter,
 } from '../../contract/dead-letters.js';
 import { decodeOrigin } from '../../contract/origin.js';
+import { matchesBytes } from '../../topic/topic.js';
 import { PREVIEW_BYTES_DEFAULT } from '../clients/messages.js';
 import {
   type OwnSession,
@@ -35,6 +36,8 @@ export interface LetterSources {
   readonly limits: { readonly deadLetterSecondsMax: number };
   /** Returns whether any node has this sink or queue. */
   exists(name: SourceName): Promise<boolean>;
+  /** Returns the filters of a queue and of its members' subscriptions. A worker gets no job with another topic. */
+  filtersOf(queue: SourceName): Promise<string[]>;
 }
 
 export interface LetterView extends MessageView {
@@ -95,10 +98,16 @@ export async function resendLetters(
       'not-found',
       `tenant ${quote(tenant)} has no sink or queue ${quote(to)}; name one to send to, as NAME or queue/NAME`,
     );
+  const filters = to.startsWith(QUEUE_SOURCE_PREFIX)
+    ? await sources.filtersOf({ tenant, source: to })
+    : undefined;
   const convert = (entry: RawEntry) => {
     const { message } = unwrapLetter(messageIn(entry));
+    if (filters === undefined) return newEntry(message, entry.ids);
+    const topic = bufferOf(message.topic);
+    if (!filters.some(filter => matchesBytes(filter, topic))) throw noWorker(to, entry.seq, String(topic));
     // A job that was given up for its age would otherwise come back at once.
-    if (to.startsWith(QUEUE_SOURCE_PREFIX)) message.publishedAtMs = sources.access.clock.wallMs();
+    message.publishedAtMs = sources.access.clock.wallMs();
     return newEntry(message, entry.ids);
   };
   return removeLetters(sources, selection, { to: { clientId: BRIDGE_ID_PREFIX + to, convert } });
@@ -164,6 +173,15 @@ function letterOf(entry: RawEntry): LetterView {
     ...viewOf(message, payloadBytes, givenUpAtMs),
     payloadBytes,
   };
+}
+
+function noWorker(queue: string, number: number, topic: string): ClientsError {
+  const group = queue.slice(QUEUE_SOURCE_PREFIX.length);
+  return new ClientsError(
+    'conflict',
+    `no worker of ${quote(queue)} could take dead letter ${number}, because its topic ${quote(topic)} is outside the queue's filter; ` +
+      `the remaining letters are kept, so name another queue, or first subscribe a worker to $share/${group}/#`,
+  );
 }
 
 function noSuchLetter({ tenant, source, number }: Selection): ClientsError {

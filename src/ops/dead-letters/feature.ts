@@ -2,10 +2,12 @@
 import { everyTick } from '../../base/io/every-tick.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
+import { PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import type { Finding } from '../../control/finding.js';
+import { overlaps } from '../../topic/topic.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { queuesFeature } from '../queues/feature.js';
@@ -54,9 +56,28 @@ export class DeadLetterControl implements Hooks, LetterSources {
       return (await this.bridges.report(tenant)).items.some(
         ({ name, url }) => name === source && sinkKindOf(url),
       );
+    return (await this.declaredFilters({ tenant, source })).length > 0;
+  }
+
+  async filtersOf(name: SourceName): Promise<string[]> {
+    const group = name.source.slice(QUEUE_SOURCE_PREFIX.length);
+    const prefix = `$share/${group}/`;
+    const declared = await this.declaredFilters(name);
+    const { clients } = this.context.use(clientsFeature);
+    const { items } = await clients.subscriptions({ tenant: name.tenant, group, limit: PAGE_ITEMS_MAX });
+    const shared = items.flatMap(({ filter }) =>
+      filter.startsWith(prefix) ? filter.slice(prefix.length) : [],
+    );
+    return [
+      ...new Set([...declared, ...shared.filter(filter => declared.some(one => overlaps(one, filter)))]),
+    ];
+  }
+
+  /** Returns the filter of a queue as each node has it. */
+  private async declaredFilters({ tenant, source }: SourceName): Promise<string[]> {
     const { answers } = await this.queues.askAll(tenant);
-    return answers.some(({ value }) =>
-      value.some(({ queue }) => QUEUE_SOURCE_PREFIX + queue.name === source),
+    return answers.flatMap(({ value }) =>
+      value.flatMap(({ queue }) => (QUEUE_SOURCE_PREFIX + queue.name === source ? queue.filter : [])),
     );
   }
 

@@ -1,6 +1,7 @@
 import type { Env } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
+import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
 import type { Alarm } from './reports.js';
 
@@ -37,25 +38,13 @@ export interface MemoryReading {
   readonly limitBytes: number;
 }
 
-export interface CertificateReading {
-  /** The configuration key that names the file. */
-  readonly key: string;
-  readonly file: string;
-  readonly validFromMs: number;
-  readonly validToMs: number;
-}
-
 type Problem = Pick<Alarm, 'what' | 'remedy'>;
 
 const MIB = 2 ** 20;
-const DAY_MS = 86_400_000;
 const DISK_FREE_SHARE_MIN = 0.1;
 /** This much free space is enough on a disk of any size. */
 const DISK_FREE_BYTES_AMPLE = 5 * 1024 * MIB;
 const MEMORY_SHARE_MAX = 0.9;
-const CERTIFICATE_MS_MIN = 14 * DAY_MS;
-/** A short-lived certificate is normally renewed before this share of its lifetime is left. */
-const CERTIFICATE_SHARE_MIN = 0.2;
 
 /** An alarm stays raised this long after its cause has gone, so that a value near its threshold does not flood the log. */
 const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
@@ -218,20 +207,4 @@ function memoryProblem(readings: readonly MemoryReading[]): Problem | undefined 
         remedy:
           'Raise --max-old-space-size in NODE_OPTIONS, or spread the clients over more threads or nodes.',
       };
-}
-
-function certificateProblem(readings: readonly CertificateReading[], nowMs: number): Problem | undefined {
-  const [first] = readings
-    .filter(
-      ({ validFromMs, validToMs }) =>
-        validToMs - nowMs < Math.min(CERTIFICATE_MS_MIN, (validToMs - validFromMs) * CERTIFICATE_SHARE_MIN),
-    )
-    .sort((one, other) => one.validToMs - other.validToMs);
-  if (first === undefined) return undefined;
-  const days = Math.floor((first.validToMs - nowMs) / DAY_MS);
-  const when = days < 0 ? 'has expired' : days < 2 ? 'expires within two days' : `expires in ${days} days`;
-  return {
-    what: `The certificate ${first.file} (${first.key}) ${when}.`,
-    remedy: 'Replace the certificate and its key. The node reads the new files without a restart.',
-  };
 }

@@ -1,13 +1,18 @@
 /** Reads the facts for the alarms from the operating system. A fact that cannot be read raises no alarm. */
 
-import { X509Certificate } from 'node:crypto';
-import { readFile, statfs } from 'node:fs/promises';
+import { stat, statfs } from 'node:fs/promises';
 import { totalmem } from 'node:os';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
+import { readPem } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
 import { memoryBytesOf } from '../../config/memory.js';
-import type { CertificateReading, DiskReading, MemoryReading } from './alarms.js';
+import { type Lifetime, latestOfEach, lifetimesIn } from '../../mqtt/io/tls/tls-lifetimes.js';
+import type { DiskReading, MemoryReading } from './alarms.js';
+import type { CertificateReading } from './certificate-alarm.js';
+
+/** A bridge's file with so many authorities is a system's bundle, in which some unused ones are always about to expire. */
+const BUNDLE_AUTHORITIES_MIN = 10;
 
 export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isFull'> | undefined> {
   const disk = await statfs(dataDir).catch(() => undefined);
@@ -20,29 +25,57 @@ export function probeMemory({ node }: Config): MemoryReading {
   return { thread: undefined, usedBytes: anonymousBytes(), limitBytes };
 }
 
-/** Reads the first certificate of each chain that the node presents. */
-export async function probeCertificates({
-  listeners,
-  cluster,
-  rpc,
-  admin,
-}: Config): Promise<CertificateReading[]> {
-  const secure = listenersOf({ listeners }).filter(isTls);
-  const files = {
-    ...Object.fromEntries(secure.map(({ name, certFile }) => [`listeners.${name}.certFile`, certFile])),
-    'cluster.tls.certFile': cluster.tls.certFile,
-    'rpc.tls.certFile': rpc.tls.certFile,
-    'admin.tls.certFile': admin.tls.certFile,
-  };
-  const readings = Object.entries(files).map(async ([key, file]) => {
+/** `own` is a chain that the node presents. `clients` and `servers` are the authorities by which it checks the other side. */
+type FileRole = 'own' | 'clients' | 'servers' | 'lists';
+
+/** Reads the certificates and revocation lists on which TLS connections depend. */
+export async function probeCertificates(config: Config): Promise<CertificateReading[]> {
+  const readings = tlsFilesOf(config).map(async ([key, file, role]) => {
     if (file === undefined) return [];
-    try {
-      const { validFrom, validTo } = new X509Certificate(await readFile(file));
-      return [{ key, file, validFromMs: Date.parse(validFrom), validToMs: Date.parse(validTo) }];
-    } catch {
-      // The port that uses the file reports the fault.
-      return [];
-    }
+    // The port that uses an unreadable file reports the fault.
+    const lifetimes = await readLifetimes(file).catch(() => []);
+    return decisive(lifetimes, role).map(({ kind, name, validFromMs, validToMs }, at): CertificateReading => {
+      const isOwn = role === 'own' && at === 0;
+      const part = kind === 'list' ? 'list' : isOwn ? 'own' : 'authority';
+      return { key, file, part, name, validFromMs, validToMs };
+    });
   });
   return (await Promise.all(readings)).flat();
+}
+
+/** A file is parsed only when it has changed, because a bundle or a long list takes many milliseconds. */
+const parsed = new Map<string, { readonly version: string; readonly lifetimes: readonly Lifetime[] }>();
+
+async function readLifetimes(file: string): Promise<readonly Lifetime[]> {
+  const { ctimeNs, size, ino } = await stat(file, { bigint: true });
+  const version = `${ctimeNs}:${size}:${ino}`;
+  if (parsed.get(file)?.version !== version)
+    parsed.set(file, { version, lifetimes: lifetimesIn(String(await readPem(file))) });
+  return parsed.get(file)!.lifetimes;
+}
+
+function tlsFilesOf({ listeners, cluster, rpc, admin, bridges }: Config) {
+  const files: [key: string, file: string | undefined, role: FileRole][] = [];
+  for (const { name, certFile, caFile, crlFile, clientCertificate } of listenersOf({ listeners }).filter(
+    isTls,
+  )) {
+    files.push(
+      [`listeners.${name}.certFile`, certFile, 'own'],
+      [`listeners.${name}.crlFile`, crlFile, 'lists'],
+    );
+    if (clientCertificate !== 'off') files.push([`listeners.${name}.caFile`, caFile, 'clients']);
+  }
+  for (const [name, { tls }] of Object.entries({ cluster, rpc }))
+    files.push([`${name}.tls.certFile`, tls.certFile, 'own'], [`${name}.tls.caFile`, tls.caFile, 'clients']);
+  files.push(['admin.tls.certFile', admin.tls.certFile, 'own']);
+  for (const [name, { certFile, caFile }] of Object.entries(bridges))
+    files.push([`bridges.${name}.certFile`, certFile, 'own'], [`bridges.${name}.caFile`, caFile, 'servers']);
+  return files;
+}
+
+/** Returns the entries of a file whose end would stop connections. */
+function decisive(lifetimes: readonly Lifetime[], role: FileRole): Lifetime[] {
+  const entries = lifetimes.filter(({ kind }) => (kind === 'list') === (role === 'lists'));
+  if (role === 'servers' && entries.length >= BUNDLE_AUTHORITIES_MIN) return [];
+  return role === 'own' ? entries : latestOfEach(entries);
 }

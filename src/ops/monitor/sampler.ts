@@ -32,13 +32,8 @@ import { isClustered } from '../../config/cluster.js';
 import type { FeatureContext } from '../../control/control.js';
 import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
 import { AMOUNT, FIGURE, type Figures as UsageFigures } from '../../tenants/tenants.js';
-import {
-  ALARM_NAMES,
-  Alarms,
-  type CertificateReading,
-  type DiskReading,
-  type MemoryReading,
-} from './alarms.js';
+import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
+import type { CertificateReading } from './certificate-alarm.js';
 import { History } from './history.js';
 import { describeListener } from './listeners.js';
 import { Meter, rounded } from './meter.js';

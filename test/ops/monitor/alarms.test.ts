@@ -28,9 +28,16 @@ const disk = (freeGib: number, totalGib: number, isFull = false) => ({
 const memory = (usedGib: number, thread?: string) => ({
   memory: [{ thread, usedBytes: usedGib * GIB, limitBytes: 10 * GIB }],
 });
-const certificate = (daysLeft: number, days: number) => ({
+const certificate = (daysLeft: number, days: number, part = 'own') => ({
   certificates: [
-    { key: 'k', file: 'f', validFromMs: (daysLeft - days) * DAY_MS, validToMs: daysLeft * DAY_MS },
+    {
+      key: 'k',
+      file: 'f',
+      part,
+      name: 'CN=x',
+      validFromMs: (daysLeft - days) * DAY_MS,
+      validToMs: daysLeft * DAY_MS,
+    },
   ],
 });
 
@@ -46,6 +53,9 @@ it.each([
   [{ refusals: 738, connectionsFitting: 762 }, 'limit of open files allows 762'],
   [certificate(13, 90), 'expires in 13 days'],
   [certificate(-1, 90), 'has expired'],
+  [certificate(13, 900, 'authority'), 'The certificate of the authority "CN=x" in f (k) expires in 13 days.'],
+  [certificate(5, 30, 'list'), 'A revocation list in f (k) expires in 5 days.'],
+  [certificate(Number.POSITIVE_INFINITY, 30, 'list'), undefined],
   [certificate(15, 365), undefined],
   [certificate(2, 6), undefined],
   [certificate(1, 6), 'expires within two days'],

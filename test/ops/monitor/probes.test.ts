@@ -1,8 +1,18 @@
+import { writeFileSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
+import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { defaultConfig } from '../../../src/config/config.js';
+import { authoritiesWithoutList } from '../../../src/mqtt/io/tls/tls-lifetimes.js';
 import { probeCertificates, probeDisk, probeMemory } from '../../../src/ops/monitor/probes.js';
-import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
+import {
+  IS_AUTHORITY,
+  IS_CLIENT,
+  issue,
+  makeCertificates,
+  removeCertificates,
+  revoke,
+} from '../../e2e/certificates.js';
 
 it('reads the lifetime of the certificates in use, and skips unreadable ones', async ({ onTestFinished }) => {
   const certificates = makeCertificates();
@@ -15,6 +25,49 @@ it('reads the lifetime of the certificates in use, and skips unreadable ones', a
   const readings = await probeCertificates(config);
   expect(readings).toMatchObject([{ key: 'listeners.tls.certFile', file: certFile }]);
   expect((readings[0].validToMs - readings[0].validFromMs) / 86_400_000).toBeCloseTo(3);
+});
+
+it('reads chains, authorities and revocation lists, and reads them again when they change', async ({
+  onTestFinished,
+}) => {
+  const certificates = makeCertificates();
+  onTestFinished(() => removeCertificates(certificates));
+  const { authority: root, directory, caFile } = certificates;
+  const write = (name: string, ...parts: string[]) => {
+    writeFileSync(join(directory, name), parts.join(''));
+    return join(directory, name);
+  };
+  const issuer = issue('issuer', IS_AUTHORITY, root);
+  const host = issue('host', IS_CLIENT, issuer).identity;
+  const [ofRoot, ofIssuer] = [root.identity.cert, issuer.identity.cert];
+  const longList = revoke(issuer, ...Array(400).fill(host));
+  const config = defaultConfig();
+  Object.assign(config.listeners.tls, {
+    enabled: true,
+    clientCertificate: 'required',
+    certFile: write('chain', host.cert, ofIssuer),
+    caFile: write('authorities', ofRoot, ofIssuer, issue('issuer', IS_AUTHORITY, root).identity.cert),
+    crlFile: write('lists', longList),
+  });
+  Object.assign(config.cluster.tls, { caFile });
+  Object.assign(config.bridges, { own: { caFile }, cloud: { caFile: write('bundle', ofRoot.repeat(10)) } });
+  const read = async () =>
+    (await probeCertificates(config)).map(({ key, part, name, validToMs }) =>
+      [key, part, name, Math.round((validToMs - Date.now()) / 86_400_000)].join(' '),
+    );
+  expect(await read()).toEqual([
+    'listeners.tls.certFile own CN=host 2',
+    'listeners.tls.certFile authority CN=issuer 2',
+    'listeners.tls.crlFile list  1',
+    'listeners.tls.caFile authority CN=ca 2',
+    'listeners.tls.caFile authority CN=issuer 2',
+    'cluster.tls.caFile authority CN=ca 2',
+    'bridges.own.caFile authority CN=ca 2',
+  ]);
+  write('lists', longList, revoke(root));
+  expect((await read()).filter(line => line.includes(' list '))).toHaveLength(2);
+  expect(authoritiesWithoutList(ofRoot + ofIssuer, longList)).toEqual(['CN=ca']);
+  expect(authoritiesWithoutList(ofRoot + ofIssuer, longList + revoke(root))).toEqual([]);
 });
 
 it('reads the disk and the memory in bytes', async () => {

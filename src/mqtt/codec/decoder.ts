@@ -94,8 +94,8 @@ export class Decoder {
   private running = false;
   /** Set by `readHeader`: where the variable header begins. */
   private bodyStart = 0;
-  /** True if the current CONNECT exceeds the size limit. */
-  private isOversize = false;
+  /** The size of the current CONNECT if it exceeds the limit, and otherwise 0. */
+  private oversizeBytes = 0;
 
   constructor(limits: DecoderLimits) {
     this.limits = limits;
@@ -302,9 +302,10 @@ export class Decoder {
     const bytesMax = version === 0 ? this.limits.connectBytesMax : this.limits.packetBytesMax;
     this.bodyStart = next;
     if (packetEnd - at <= bytesMax) return packetEnd;
-    if (version !== 0) return this.violate(TOO_LARGE, sink);
+    if (version !== 0)
+      return this.violate(tooLarge('a packet', packetEnd - at, 'packetBytesMax', bytesMax), sink);
     // The first bytes of the packet are still read, to learn in which version to refuse it.
-    this.isOversize = true;
+    this.oversizeBytes = packetEnd - at;
     return next + PROTOCOL_BYTES;
   }
 
@@ -351,9 +352,12 @@ export class Decoder {
 
   private decodeOther(headerByte: number, buffer: Buffer, end: number, sink: PacketSink): void {
     const type = headerByte >> 4;
-    if (this.isOversize) {
+    if (this.oversizeBytes > 0) {
       this.version = versionOf(buffer, this.bodyStart);
-      this.violate(CONNECT_TOO_LARGE, sink);
+      this.violate(
+        tooLarge('the CONNECT', this.oversizeBytes, 'connectBytesMax', this.limits.connectBytesMax),
+        sink,
+      );
       return;
     }
     if (type === PINGREQ) {
@@ -408,13 +412,12 @@ for (const reasonCode of [
 }
 ACK_REASONS[REASON.packetIdentifierNotFound] = (1 << PUBREL) | (1 << PUBCOMP);
 
+function tooLarge(what: string, bytes: number, key: string, bytesMax: number): Violation {
+  const why = `${what} is larger than limits.${key}: it has ${bytes} bytes, and ${bytesMax} are allowed`;
+  return { reasonCode: REASON.packetTooLarge, clause: 'MQTT-3.2.2-15', why };
+}
+
 const LENGTH_TOO_LONG = malformed('MQTT-1.5.5-1', 'the remaining length is too long a number');
-const TOO_LARGE: Violation = {
-  reasonCode: REASON.packetTooLarge,
-  clause: 'MQTT-3.2.2-15',
-  why: 'a packet is larger than this server takes',
-};
-const CONNECT_TOO_LARGE = { ...TOO_LARGE, why: 'the CONNECT is larger than limits.connectBytesMax' };
 const ACK_LENGTH = malformed('MQTT-4.13.1-1', 'an acknowledgement has a wrong length');
 const ACK_PACKET_ID_0 = illegal('MQTT-2.2.1-3', 'the packet identifier is 0');
 const ACK_REASON = illegal('MQTT-3.4.2-1', 'an acknowledgement has a reason code that is not its own');

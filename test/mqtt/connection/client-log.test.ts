@@ -34,6 +34,23 @@ it('logs refusals, forced disconnects, connects and disconnects', () => {
   ]);
 });
 
+it('logs the size of an oversized packet, and the setting', () => {
+  broker = new Broker({ limits: { packetBytesMax: 200, connectBytesMax: 300 } });
+  broker.connect({ version: 4 }).publish('t', 'x'.repeat(294));
+  broker.socket().sendConnect({ version: 4, clientId: 'x'.repeat(385) });
+  broker.pump();
+  expect(broker.log.filter(({ level }) => level === 'info')).toMatchObject([
+    {
+      message: 'a packet is larger than limits.packetBytesMax: it has 300 bytes, and 200 are allowed',
+      ...FROM,
+    },
+    {
+      message: expect.stringContaining('limits.connectBytesMax: it has 400 bytes, and 300 are allowed'),
+      ...FROM,
+    },
+  ]);
+});
+
 it('is not filled by clients that try again and again', () => {
   broker = new Broker({ features: { mqtt31: false } });
   const attempt = () => {

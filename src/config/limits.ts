@@ -62,6 +62,12 @@ export const LIMITS = {
   keepAliveSecondsDefault: perTenant(
     whole(0, 0, 65_535, 'keep-alive given to MQTT 5 clients that ask for none; 0 leaves it off'),
   ),
+  idleProbeSeconds: whole(
+    60,
+    0,
+    32_767,
+    'silence after which a client without a keep-alive is probed; 0 never probes',
+  ),
   clientIdBytesMax: perTenant(
     whole(1024, 23, 65_535, 'longest client identifier, also for MQTT 3.1, whose own limit is 23'),
   ),

@@ -1,4 +1,5 @@
 import { resolve } from 'node:path';
+import { z } from 'zod';
 import type { Config } from './config.js';
 import { unknownKeyText } from './keys.js';
 import {
@@ -7,8 +8,10 @@ import {
   isTls,
   type ListenerSettings,
   listenersOf,
+  proxiesOf,
   STANDARD_LISTENERS,
   type TlsListenerSettings,
+  takesCertificates,
 } from './listeners.js';
 import { namedListener } from './schema.js';
 
@@ -49,7 +52,11 @@ export function checkListeners(config: Config, sourceOf: (key: string) => string
   for (const listener of listeners) {
     const key = `listeners.${listener.name}`;
     const isStandard = STANDARD_LISTENERS.some(name => name === listener.name);
-    if (isTls(listener)) checkTls(listener, sourceOf, faults);
+    if (isTls(listener)) {
+      checkTls(listener, sourceOf, faults);
+      checkTlsVersions(listener, sourceOf, faults);
+    }
+    checkProxies(listener, sourceOf, faults);
     if (listener.kind === 'unix' && Buffer.byteLength(listener.socketFile) > SOCKET_PATH_BYTES_MAX)
       faults.push(
         `${key}.socketFile (from ${sourceOf(`${key}.socketFile`)}) is too long, allowed are ${SOCKET_PATH_BYTES_MAX} bytes`,
@@ -74,18 +81,35 @@ export function checkListeners(config: Config, sourceOf: (key: string) => string
     );
 }
 
+function checkProxies(listener: ListenerSettings, sourceOf: (key: string) => string, faults: string[]): void {
+  const proxies = proxiesOf(listener);
+  if (proxies.length === 0) return;
+  const key = `listeners.${listener.name}.proxyCertificatesFrom`;
+  if (!listener.proxyProtocol)
+    faults.push(`${key} (from ${sourceOf(key)}) needs listeners.${listener.name}.proxyProtocol`);
+  const range = z.union([z.ipv4(), z.ipv6(), z.cidrv4(), z.cidrv6()]);
+  for (const proxy of proxies.filter(text => !range.safeParse(text).success))
+    faults.push(
+      `${key} has "${proxy}" (from ${sourceOf(key)}), allowed are IP addresses and ranges such as 10.0.0.0/24`,
+    );
+}
+
 function admitsNobody(config: Config, listener: ListenerSettings): boolean {
   const auth = authOf(config, listener);
-  const hasCertificates =
-    isTls(listener) && listener.clientCertificate !== 'off' && auth.certificateLogin !== 'never';
+  const hasCertificates = takesCertificates(listener) && auth.certificateLogin !== 'never';
   return auth.anonymous === false && !isAuthenticated(auth) && !hasCertificates;
 }
 
 function checkTls(listener: TlsListenerSettings, sourceOf: (key: string) => string, faults: string[]): void {
   const key = `listeners.${listener.name}`;
   const cause = `${key}.${listener.name === listener.kind ? 'enabled' : 'kind'}`;
+  const { pskFile, certFile, keyFile, clientCertificate } = listener;
+  const hasOnlyKeys =
+    pskFile !== undefined && (certFile ?? keyFile) === undefined && clientCertificate === 'off';
+  if (listener.pskHint !== undefined && pskFile === undefined)
+    faults.push(`${key}.pskHint (from ${sourceOf(`${key}.pskHint`)}) has no effect without ${key}.pskFile`);
   for (const name of ['certFile', 'keyFile'] as const)
-    if (listener[name] === undefined)
+    if (listener[name] === undefined && !hasOnlyKeys)
       faults.push(`${key}.${name} is missing, ${cause} (from ${sourceOf(cause)}) needs it`);
   if (listener.clientCertificate === 'off' && listener.crlFile !== undefined)
     faults.push(
@@ -94,5 +118,22 @@ function checkTls(listener: TlsListenerSettings, sourceOf: (key: string) => stri
   if (listener.clientCertificate !== 'off' && listener.caFile === undefined)
     faults.push(
       `${key}.caFile is missing, ${key}.clientCertificate is "${listener.clientCertificate}" (from ${sourceOf(`${key}.clientCertificate`)})`,
+    );
+}
+
+/** The names of the versions sort as the versions do. */
+function checkTlsVersions(
+  { name, tlsVersionMin = 'TLSv1.2', tlsVersionMax = 'TLSv1.3', ciphers = '' }: TlsListenerSettings,
+  sourceOf: (key: string) => string,
+  faults: string[],
+): void {
+  const [min, max] = [`listeners.${name}.tlsVersionMin`, `listeners.${name}.tlsVersionMax`];
+  if (tlsVersionMax < tlsVersionMin)
+    faults.push(
+      `${max} is ${tlsVersionMax} (from ${sourceOf(max)}), which is below ${min} (${tlsVersionMin})`,
+    );
+  if (tlsVersionMin < 'TLSv1.2' && !ciphers.includes('@SECLEVEL=0'))
+    faults.push(
+      `${min} is ${tlsVersionMin} (from ${sourceOf(min)}), which OpenSSL allows only if listeners.${name}.ciphers has @SECLEVEL=0, as in DEFAULT:@SECLEVEL=0`,
     );
 }

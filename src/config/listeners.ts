@@ -35,6 +35,24 @@ export function isTls(listener: ListenerSettings): listener is TlsListenerSettin
   return listener.kind === 'tls' || listener.kind === 'wss';
 }
 
+/** Returns the addresses of the proxies that may name a client's certificate. */
+export function proxiesOf(listener: ListenerSettings): readonly string[] {
+  return listener.kind === 'unix' ? [] : listener.proxyCertificatesFrom;
+}
+
+/** Returns whether some clients of a listener can prove a name by a certificate or a pre-shared key. */
+export function takesCertificates(listener: ListenerSettings): boolean {
+  const isAsked = isTls(listener) && (listener.clientCertificate !== 'off' || listener.pskFile !== undefined);
+  return isAsked || proxiesOf(listener).length > 0;
+}
+
+/** Returns whether no client can finish the handshake without a certificate or a pre-shared key. */
+export function requiresCertificates(listener: ListenerSettings): boolean {
+  if (!isTls(listener)) return false;
+  const hasOnlyKeys = listener.pskFile !== undefined && listener.certFile === undefined;
+  return hasOnlyKeys || listener.clientCertificate === 'required';
+}
+
 /**
  * Returns the access settings of a listener. Its own sources of logins replace all those of `auth`, and so do its
  * sources of rules. A listener with its own logins never inherits `anonymous`.

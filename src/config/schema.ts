@@ -4,7 +4,19 @@ import { loginLinks, rightsLinks } from './auth-links.js';
 import { bridges } from './bridges.js';
 import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
 import { queues } from './queues.js';
-import { address, choice, file, flag, live, path, secret, text, whole, withFacts } from './values.js';
+import {
+  address,
+  choice,
+  file,
+  flag,
+  live,
+  optionalWhole,
+  path,
+  secret,
+  text,
+  whole,
+  withFacts,
+} from './values.js';
 
 /**
  * Declares every configuration key with its type, default, meaning and `KeyFacts`. The `Config` type, the validation, the table in
@@ -36,6 +48,15 @@ const stream = {
   proxyProtocol: flag(false, 'every connection begins with a PROXY protocol header (v1 or v2)'),
 };
 
+const network = {
+  ...stream,
+  proxyCertificatesFrom: z
+    .array(text)
+    .max(256)
+    .default([])
+    .describe("addresses or ranges of proxies whose PROXY v2 header may name a client's certificate"),
+};
+
 const identity = {
   certFile: file('certificate chain, PEM'),
   keyFile: file('private key, PEM'),
@@ -46,6 +67,18 @@ const clientIdentity = {
   caFile: file('authorities that client certificates are checked against, PEM'),
   crlFile: file('revocation lists of all those authorities, PEM'),
   clientCertificate: choice(['off', 'optional', 'required'], 'off', 'ask clients for a certificate'),
+};
+
+const tlsVersion = (meaning: string) =>
+  z.enum(['TLSv1', 'TLSv1.1', 'TLSv1.2', 'TLSv1.3']).optional().describe(meaning);
+
+const tlsProtocol = {
+  pskFile: file('pre-shared keys, as lines identity:hex'),
+  pskHint: text.max(128).optional().describe('identity hint'),
+  tlsVersionMin: tlsVersion('by default TLSv1.2'),
+  tlsVersionMax: tlsVersion('by default TLSv1.3'),
+  ciphers: text.optional().describe('OpenSSL cipher list, and TLS 1.3 suites'),
+  tlsRecordBytes: optionalWhole(512, 16_384, 'largest TLS record; by default it adapts'),
 };
 
 const web = {
@@ -59,6 +92,7 @@ const web = {
     .regex(/^\/\S*$/, 'begins with /')
     .default('/mqtt')
     .describe('path of the WebSocket endpoint'),
+  onePacketPerMessage: flag(false, 'for clients that need one packet in each WebSocket message'),
   trustForwardedFor: flag(false, 'take the client address from X-Forwarded-For (only behind your own proxy)'),
   origins: z
     .array(text)
@@ -100,7 +134,7 @@ const socket = {
 };
 
 const anyPort = z.number().int().min(0).max(65_535).describe('port; 0 takes any free one');
-const secure = { ...identity, ...clientIdentity };
+const secure = { ...identity, ...clientIdentity, ...tlsProtocol };
 
 /** Each of the four standard listeners has the name of its kind, and a default port. */
 const standard = <const Kind extends string, Shape extends z.ZodRawShape>(kind: Kind, shape: Shape) =>
@@ -114,25 +148,25 @@ const named = <const Kind extends string, Shape extends z.ZodRawShape>(kind: Kin
   });
 
 export const namedListener = z.discriminatedUnion('kind', [
-  named('tcp', { host, port: anyPort, ...stream }),
-  named('tls', { host, port: anyPort, ...stream, ...secure }),
-  named('ws', { host, port: anyPort, ...stream, ...web }),
-  named('wss', { host, port: anyPort, ...stream, ...web, ...secure }),
+  named('tcp', { host, port: anyPort, ...network }),
+  named('tls', { host, port: anyPort, ...network, ...secure }),
+  named('ws', { host, port: anyPort, ...network, ...web }),
+  named('wss', { host, port: anyPort, ...network, ...web, ...secure }),
   named('unix', { ...socket, ...stream }),
 ]);
 
 const listeners = z
   .object({
-    tcp: standard('tcp', { enabled: enabled(true), host, port: port(1883), ...stream }).prefault({}),
-    tls: standard('tls', { enabled: enabled(false), host, port: port(8883), ...stream, ...secure }).prefault(
+    tcp: standard('tcp', { enabled: enabled(true), host, port: port(1883), ...network }).prefault({}),
+    tls: standard('tls', { enabled: enabled(false), host, port: port(8883), ...network, ...secure }).prefault(
       {},
     ),
-    ws: standard('ws', { enabled: enabled(true), host, port: port(8080), ...stream, ...web }).prefault({}),
+    ws: standard('ws', { enabled: enabled(true), host, port: port(8080), ...network, ...web }).prefault({}),
     wss: standard('wss', {
       enabled: enabled(false),
       host,
       port: port(8443),
-      ...stream,
+      ...network,
       ...web,
       ...secure,
     }).prefault({}),

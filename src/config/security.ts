@@ -1,6 +1,12 @@
 import { ShoalError } from '../base/errors.js';
 import type { Config } from './config.js';
-import { authOf, isAuthenticated, isTls, listenersOf } from './listeners.js';
+import {
+  authOf,
+  isAuthenticated,
+  listenersOf,
+  requiresCertificates,
+  takesCertificates,
+} from './listeners.js';
 
 /**
  * Keeps the broker safe by default: without authentication it is reachable only from its own machine, unless the
@@ -21,8 +27,8 @@ export function resolveHosts(config: Config): void {
 }
 
 /**
- * Refuses to open a broker to other machines by accident. A listener that requires client certificates counts
- * as authenticated.
+ * Refuses to open a broker to other machines by accident. A listener that admits only clients with a certificate
+ * or a pre-shared key counts as authenticated.
  *
  * @throws ShoalError SHOAL_INSECURE_LISTENER naming the first such listener.
  */
@@ -31,7 +37,7 @@ export function assertSecure(config: Config): void {
     if (listener.kind === 'unix' || isLoopback(listener.host)) continue;
     const auth = authOf(config, listener);
     if (isAuthenticated(auth) || auth.anonymous === true) continue;
-    if (isTls(listener) && listener.clientCertificate === 'required') continue;
+    if (requiresCertificates(listener) || (auth.anonymous === false && takesCertificates(listener))) continue;
     throw new ShoalError(
       'SHOAL_INSECURE_LISTENER',
       `listeners.${listener.name} would serve other machines on ${listener.host}:${listener.port} without any authentication`,

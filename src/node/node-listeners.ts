@@ -60,11 +60,14 @@ export class NodeListeners implements Closable {
     const added = listenersOf(config).filter(({ name }) => !this.entries.has(name));
     for (const settings of added) {
       const { name, kind } = settings;
-      const socket = await this.socketOf(settings);
+      const webSockets = webSocketsOf(settings, config.limits);
+      if (webSockets !== undefined) this.log.info({ listener: name, ...webSockets }, 'WebSockets are served');
+      const library = webSockets?.library;
+      const socket = await this.socketOf(settings, library);
       const { host, port } = socket ?? (settings as Exclude<ListenerSettings, { kind: 'unix' }>);
       const memory = listenerMemory(this.threads.mqtt.length);
       this.entries.set(name, {
-        shared: { name, kind, host, port, memory, fd: -1, isBound: socket !== undefined },
+        shared: { name, kind, host, port, memory, fd: -1, isBound: socket !== undefined, library },
         socket,
         messageBytesMax: 'path' in settings ? messageBytesFor(config.limits) : undefined,
       });
@@ -72,17 +75,16 @@ export class NodeListeners implements Closable {
     return added.map(({ name }) => name);
   }
 
-  private async socketOf(settings: ListenerSettings): Promise<SharedPort | undefined> {
+  private async socketOf(
+    settings: ListenerSettings,
+    library: SharedListener['library'],
+  ): Promise<SharedPort | undefined> {
     const { name } = settings;
     if (settings.kind === 'unix')
       return openSharedSocket(name, settings.socketFile, Number.parseInt(settings.socketMode, 8));
-    const webSockets = webSocketsOf(settings);
-    if (webSockets !== undefined) this.log.info({ listener: name, ...webSockets }, 'WebSockets are served');
     // A node that is embedded in a worker duplicates as few descriptors as it can; see `openSharedPort`.
     if (!isMainThread && this.mqttThreads === 1) return undefined;
-    return webSockets?.library === 'uWebSockets.js'
-      ? undefined
-      : openSharedPort(name, settings.host, settings.port);
+    return library === 'uWebSockets.js' ? undefined : openSharedPort(name, settings.host, settings.port);
   }
 
   /** Lets a thread accept on the named listeners. They open one by one, so that a failure leaves no descriptor unowned. */

@@ -59,7 +59,7 @@ export const REFUSE = {
   BAD_AUTHENTICATION_METHOD: 0x8c,
 } as const;
 
-/** A client certificate that the listener has verified. */
+/** A client certificate that the listener has verified. From a pre-shared key or a trusted proxy, it has only the name. */
 export interface CertificateInfo {
   /** Subject common name; empty when there is none. */
   readonly commonName: string;

@@ -3,11 +3,13 @@ import { loadConfig, withoutSecrets } from '../../src/config/config.js';
 import { authOf, listenersOf } from '../../src/config/listeners.js';
 import { planReload } from '../../src/config/reload.js';
 import { assertSecure } from '../../src/config/security.js';
+import { webSocketsOf } from '../../src/node/threads/listeners.js';
 
 /** Loads assignments that are separated by blanks. `~` stands for `listeners.`. */
 const load = (text: string, env = {}) =>
   loadConfig({ set: text.replaceAll('~', 'listeners.').split(/\s+/).filter(Boolean), env });
 const OWN = '~own.kind=tcp ~own.port=1884';
+const PSK = '~own.kind=tls ~own.port=1884 ~own.pskFile=p';
 const own = (text: string) => {
   const config = load(`${OWN} ${text}`);
   const listener = listenersOf(config).at(-1)!;
@@ -38,6 +40,15 @@ describe('named listeners', () => {
     [`${OWN} ~own.certFile=c`, /is not a key of a tcp listener/],
     ['~own.kind=tls ~own.port=1', /listeners.own.certFile is missing/],
     ['~own.kind=tcp ~own.port=1883', /listeners.own and listeners.tcp both listen on 127.0.0.1:1883/],
+    ['~own.kind=tls ~own.port=1 ~own.pskFile=p ~own.certFile=c', /listeners.own.keyFile is missing/],
+    [`${PSK} ~own.clientCertificate=required ~own.caFile=a`, /listeners.own.certFile is missing/],
+    [`${PSK} ~own.tlsVersionMin=TLSv1.3 ~own.tlsVersionMax=TLSv1.2`, /is below listeners.own.tlsVersionMin/],
+    [`${PSK} ~own.tlsVersionMin=TLSv1.1`, /only if listeners.own.ciphers has @SECLEVEL=0/],
+    ['~tcp.proxyCertificatesFrom=10.0.0.1', /needs listeners.tcp.proxyProtocol/],
+    [
+      '~tcp.proxyProtocol=true ~tcp.proxyCertificatesFrom=proxy.example',
+      /allowed are IP addresses and ranges/,
+    ],
     ['~plantFloor.kind=tcp', /a name is a lower-case letter/],
     ['~constructor.kind=tcp', /is not a key/],
     [`~own.kind=unix ~own.socketFile=${'x'.repeat(104)}`, /is too long/],
@@ -116,4 +127,37 @@ describe('the plan of a reload', () => {
     expect(() => planReload(running, load('~tcp.host=0.0.0.0'))).toThrow('without any authentication');
     expect(planReload(load(''), running).needRestart).toEqual(['listeners.tcp.host', 'listeners.ws.host']);
   });
+});
+
+it.each([
+  [PSK, true],
+  [`${PSK} ~own.certFile=c ~own.keyFile=k`, false],
+  [`${PSK} ~own.certFile=c ~own.keyFile=k ~own.auth.anonymous=false`, true],
+  [`${OWN} ~own.proxyProtocol=true ~own.proxyCertificatesFrom=10.0.0.0/24,::1`, false],
+  [
+    `${OWN} ~own.proxyProtocol=true ~own.proxyCertificatesFrom=10.0.0.0/24,::1 ~own.auth.anonymous=false`,
+    true,
+  ],
+])('%s may serve other machines: %s', (text, isSecure) => {
+  const config = load(`${text} ~own.host=0.0.0.0`);
+  if (isSecure) assertSecure(config);
+  else expect(() => assertSecure(config)).toThrow('without any authentication');
+});
+
+it.each([
+  '~wss.onePacketPerMessage=true',
+  '~wss.tlsRecordBytes=1024',
+  '~wss.tlsVersionMin=TLSv1.3',
+  '~wss.tlsVersionMax=TLSv1.2',
+  '~wss.ciphers=HIGH',
+  '~wss.pskFile=p',
+  'limits.connectTimeoutMs=60000',
+])('%s makes a listener choose ws, and say why', setting => {
+  const config = load(`~wss.enabled=true ~wss.certFile=c ~wss.keyFile=k ${setting}`);
+  const key = setting.replace('~', 'listeners.').split('=')[0]!;
+  const [ws, wss] = listenersOf(config)
+    .slice(1)
+    .map(one => webSocketsOf(one, config.limits));
+  expect(wss).toEqual({ library: 'ws', reason: expect.stringContaining(key) });
+  expect(ws?.reason ?? '').not.toContain(key);
 });

@@ -5,6 +5,7 @@ import { closeIfExpired, recheck } from '../auth/recheck.js';
 import type { WillPolicy } from '../session/disconnect.js';
 import type { Shard } from '../shard.js';
 import { Connection } from './connection.js';
+import { KeepAlive, type KeepAliveLimits } from './keep-alive.js';
 import type { Peer } from './transport.js';
 
 /** Each connection is checked once in this many ticks. */
@@ -29,6 +30,7 @@ export class ConnectionTable {
   private readonly parts = Array.from({ length: TICKS_PER_ROUND }, (): Connection[] => []);
   /** The same connections by id, oldest first. */
   private byId = new Map<number, Connection>();
+  private readonly keepAlive = new KeepAlive();
   private lastId = 0;
   /** The part that the next tick finishes. Its first `unswept` connections are unchecked; -1 stands for all. */
   private part = 0;
@@ -132,7 +134,7 @@ export class ConnectionTable {
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
     } else if (connection.readAhead !== null || (connection.isPaused && silentMs > LONG_PAUSE_MS))
       connection.checkPause(session, nowMs);
-    else if (connection.silenceMsMax > 0 && silentMs > connection.silenceMsMax)
+    else if (this.keepAlive.hasExpired(connection, nowMs, limits as typeof limits & KeepAliveLimits))
       connection.onKeepAliveTimeout();
   }
 

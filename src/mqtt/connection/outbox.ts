@@ -11,7 +11,7 @@ import { Fifo } from '../../base/fifo.js';
 import { Backlog, PART_BYTES_MIN, WRITE_BYTES_MIN } from './backlog.js';
 import { Extent, join } from './extent.js';
 import { OutputMemory } from './output-memory.js';
-import type { Peer } from './transport.js';
+import { type Peer, SLICE_BYTES_MIN } from './transport.js';
 import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /**
@@ -193,8 +193,9 @@ export class Outbox {
 
   /** Returns whether one copy of the output costs less than references to its parts. */
   private isSmall(peer: Peer, { total, depth, shared }: Extent, lastPatch: number): boolean {
-    if (total <= WRITE_BYTES_MIN) return true;
+    if (total <= SLICE_BYTES_MIN) return true;
     if (total > COPIED_BYTES_MAX || total > (peer.sliceBytes ?? total)) return false;
+    if (total <= WRITE_BYTES_MIN) return true;
     if (shared && this.backlogCount < COPYING_BACKLOGS_MAX) return true;
     return total * 2 < Math.max(depth, this.memory.patches.count(lastPatch)) * PART_BYTES_MIN;
   }

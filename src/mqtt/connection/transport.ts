@@ -38,6 +38,13 @@ export interface PeerCertificate {
   readonly serialNumber: string;
 }
 
+/** Returns the stand-in for a certificate whose name a pre-shared key has proved, or a trusted proxy has verified. */
+export function certificateNaming(commonName: string): PeerCertificate {
+  return { commonName, fingerprint256: '', serialNumber: '' };
+}
+
+export const SLICE_BYTES_MIN = 1000;
+
 /** The socket of one accepted connection. */
 export interface Peer {
   readonly transport: TransportName;
@@ -45,7 +52,7 @@ export interface Peer {
   readonly remoteAddress: string;
   /** The client's port, or 0 where the transport does not tell (WS and WSS). */
   readonly remotePort: number;
-  /** Present only on TLS, when the listener asked for a client certificate and a valid one came. */
+  /** Present if the listener asked for a client certificate and a valid one came, or as {@link certificateNaming} says. */
   readonly certificate: PeerCertificate | undefined;
   /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
   readonly admitted: boolean;
@@ -53,6 +60,16 @@ export interface Peer {
   readonly bridge?: LocalBridge;
   /** True for a client of the program that embeds the broker. */
   readonly isProgram?: boolean;
+  /**
+   * A number that grows when bytes arrive. It is set if the transport holds input back until a TLS record or WebSocket
+   * message is complete. uWebSockets.js holds input back too, but does not tell.
+   */
+  readonly arrivedBytes?: number | undefined;
+  /**
+   * Makes the transport check, after each `seconds` of silence, that the client is still there, and close if it is not.
+   * It is called every second while a client without a keep-alive has been silent for that long.
+   */
+  probe?(seconds: number): void;
   /** Bytes accepted by `write` that the kernel has not taken yet. */
   readonly pendingBytes: number;
   /**
@@ -65,7 +82,7 @@ export interface Peer {
   writev?(parts: Buffer[]): number;
   /**
    * Set if the transport copies what it is given. The caller should then write at most this many bytes at a time, which
-   * is at least 16,000, and nothing while bytes are pending. The value may change between writes.
+   * is at least {@link SLICE_BYTES_MIN}, and nothing while bytes are pending. The value may change between writes.
    */
   readonly sliceBytes?: number | undefined;
   /**

@@ -1,18 +1,29 @@
 /** The part that `tcp-net.ts`, `tls.ts` and `ws-node.ts` share: a `net.Server`, its connections, and their bounds. */
 import { createServer, type Server, type Socket } from 'node:net';
+import { plainAddress } from '../../base/ip.js';
 import { listenError } from '../../base/listen-error.js';
-import { type Listener, type ListenerCounters, SLOT, type TransportName } from '../connection/transport.js';
+import {
+  type Listener,
+  type ListenerCounters,
+  type PeerCertificate,
+  SLOT,
+  type TransportName,
+} from '../connection/transport.js';
 import type { ListeningHandle } from './accept-batcher.js';
 import { AcceptPacer } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
-import { ProxyHeaderParser, type ProxySource } from './proxy-protocol.js';
+import { ProxyHeaderParser, type ProxySource, proxiedCertificate } from './proxy-protocol.js';
 import type { TcpListenOptions } from './tcp/tcp.js';
 
-/** The facts about a connection that are known before any TLS or WebSocket handshake. */
+/** The facts about a connection that are known before it becomes a peer. */
 export interface Origin {
+  /** The accepted socket, which lies under a TLS socket. */
+  readonly raw: Socket;
   /** The client's address from the PROXY header, if there was one. */
   readonly source: ProxySource | undefined;
+  /** The client's certificate. One that a trusted proxy names counts instead of the proxy's own. */
+  readonly certificate: PeerCertificate | undefined;
   /** False if the connection is above the limit, like `Peer.admitted`. */
   readonly admitted: boolean;
 }
@@ -131,34 +142,35 @@ export class NetListener implements Listener, NetPeerOwner {
       // The immediate runs after this turn's other 'close' listeners, which notify the handlers.
       if (this.#sockets.size === 0) setImmediate(() => this.#whenEmpty?.());
     });
-    if (this.#options.tcpKeepAliveSeconds > 0)
-      socket.setKeepAlive(true, this.#options.tcpKeepAliveSeconds * 1000);
+    void socket.remoteAddress; // The log needs the address, which a closed socket has only if it was read before.
     const admitted = slot === SLOT.ADMITTED;
     if (this.#options.proxyProtocol) this.#readProxyHeader(socket, admitted, take);
-    else take(socket, { source: undefined, admitted }, this);
+    else take(socket, { raw: socket, source: undefined, certificate: undefined, admitted }, this);
   }
 
   /** Counts, reports and closes a connection that failed before it became a peer. */
-  reject(
-    socket: Socket,
-    why: string,
-    remoteAddress = socket.remoteAddress,
-    remotePort = socket.remotePort,
-  ): void {
-    this.counters.handshakeFailed++;
-    this.#options.onRejected?.(remoteAddress, remotePort, why);
+  reject(socket: Socket, why: string, origin: Pick<Origin, 'raw' | 'source'>): void {
+    this.report(why, origin);
     socket.destroy();
+  }
+
+  /** Counts and reports such a connection, which the caller closes. */
+  report(why: string, { raw, source }: Pick<Origin, 'raw' | 'source'>): void {
+    const address = source?.address ?? raw.remoteAddress;
+    this.counters.handshakeFailed++;
+    this.#options.onRejected?.(address && plainAddress(address), source?.port ?? raw.remotePort, why);
   }
 
   #readProxyHeader(socket: Socket, admitted: boolean, take: TakeSocket): void {
     const parser = new ProxyHeaderParser();
-    // The address is read now for the log, because a closed socket no longer has it.
-    const { remoteAddress, remotePort } = socket;
     const fail = (): void => {
       stop();
-      this.reject(socket, 'the connection does not begin with a PROXY header', remoteAddress, remotePort);
+      this.reject(socket, 'the connection does not begin with a PROXY header', {
+        raw: socket,
+        source: undefined,
+      });
     };
-    const timer = setTimeout(fail, this.#options.handshakeTimeoutMs);
+    const timer = setTimeout(fail, this.#options.handshakeTimeoutMs());
     const stop = (): void => {
       clearTimeout(timer);
       socket.off('data', received);
@@ -174,7 +186,13 @@ export class NetListener implements Listener, NetPeerOwner {
       }
       stop();
       if (result.rest.length > 0) socket.unshift(result.rest);
-      take(socket, { source: result.source, admitted }, this);
+      const { source } = result;
+      const certificate = proxiedCertificate(
+        source,
+        socket.remoteAddress ?? '',
+        this.#options.proxyCertificatesFrom,
+      );
+      take(socket, { raw: socket, source, certificate, admitted }, this);
     };
     socket.on('data', received);
     socket.on('close', fail);

@@ -8,7 +8,7 @@ import { plainAddress } from '../../base/ip.js';
 import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../connection/transport.js';
 import { httpErrorFor } from './http-visitor.js';
 import type { Origin } from './net-listener.js';
-import { releaseTlsSlices, tlsSliceBytes } from './tls/tls-slices.js';
+import type { TlsSlices } from './tls/tls-slices.js';
 
 const PEER = Symbol('peer');
 
@@ -29,7 +29,10 @@ export class NetPeer implements Peer {
   readonly admitted: boolean;
   readonly certificate: PeerCertificate | undefined;
   readonly #socket: PeerSocket;
+  readonly #raw: Socket;
   readonly #owner: NetPeerOwner;
+  /** Undefined without TLS. */
+  readonly #slices: TlsSlices | undefined;
   #handler: PeerHandler | undefined = undefined;
   #open = true;
   #isNew = true;
@@ -50,13 +53,14 @@ export class NetPeer implements Peer {
   constructor(
     socket: Socket,
     owner: NetPeerOwner,
-    transport: 'tcp' | 'tls',
-    { source, admitted }: Origin,
-    certificate: PeerCertificate | undefined,
+    { raw, source, certificate, admitted }: Origin,
+    slices: TlsSlices | undefined,
   ) {
     this.#socket = socket;
+    this.#raw = raw;
     this.#owner = owner;
-    this.transport = transport;
+    this.#slices = slices;
+    this.transport = slices === undefined ? 'tcp' : 'tls';
     this.remoteAddress = plainAddress(source?.address ?? socket.remoteAddress ?? '');
     this.remotePort = source?.port ?? socket.remotePort ?? 0;
     this.admitted = admitted;
@@ -69,7 +73,15 @@ export class NetPeer implements Peer {
   }
 
   get sliceBytes(): number | undefined {
-    return this.transport === 'tls' && !this.#socket.destroyed ? tlsSliceBytes(this.#socket) : undefined;
+    return this.#socket.destroyed ? undefined : this.#slices?.bytes;
+  }
+
+  get arrivedBytes(): number | undefined {
+    return this.transport === 'tls' ? this.#raw.bytesRead : undefined;
+  }
+
+  probe(seconds: number): void {
+    probeSocket(this.#raw, seconds);
   }
 
   /** Starts listening to the socket, which is paused until then. It is called once, with the acceptor's handler. */
@@ -85,6 +97,7 @@ export class NetPeer implements Peer {
 
   write(bytes: Buffer): number {
     if (!this.#open || this.#closeHeld || bytes.length === 0) return this.pendingBytes;
+    if (!this.#socket.destroyed) this.#slices?.note(bytes);
     this.#socket.write(bytes, this.#onWritten);
     return this.#afterWrite();
   }
@@ -156,7 +169,7 @@ export class NetPeer implements Peer {
    * delayed by up to `endTimeoutMs`, because the client's last packets may still be in progress.
    */
   closed(): void {
-    releaseTlsSlices(this.#socket);
+    this.#slices?.release();
     clearTimeout(this.#timer);
     this.#timer = undefined;
     if (this.#open && this.#paused && !this.#owner.destroying) {
@@ -186,6 +199,16 @@ export class NetPeer implements Peer {
     }
     this.#socket.destroy();
   }
+}
+
+/** The sockets that the kernel probes already. */
+const probed = new WeakSet<Socket>();
+
+/** Implements `Peer.probe` by TCP keep-alive. */
+export function probeSocket(socket: Socket, seconds: number): void {
+  if (probed.has(socket) || socket.destroyed) return;
+  probed.add(socket);
+  socket.setKeepAlive(true, seconds * 1000);
 }
 
 function onData(this: PeerSocket, chunk: Buffer): void {

@@ -1,4 +1,7 @@
+import { isUtf8 } from 'node:buffer';
 import { NO_BYTES } from '../../base/bytes.js';
+import { type AddressRange, rangeContains } from '../../records/address.js';
+import { certificateNaming, type PeerCertificate } from '../connection/transport.js';
 
 /**
  * Parses the header of the PROXY protocol, versions 1 and 2, which a load balancer sends before the client's own bytes
@@ -9,7 +12,7 @@ import { NO_BYTES } from '../../base/bytes.js';
  * 65,535, which allows for a proxy that forwards a client's certificate. Input without a header is malformed at the
  * first byte that differs, so a client cannot omit the header to hide its address.
  *
- * TLVs of version 2 are skipped. LOCAL (the balancer's health checks), UNKNOWN, UNSPEC and AF_UNIX keep the socket's
+ * Of the TLVs of version 2, only the name of a verified client certificate is read (2.2.6). LOCAL (the balancer's health checks), UNKNOWN, UNSPEC and AF_UNIX keep the socket's
  * own address. As the specification requires, unknown families and protocols are malformed, except with LOCAL, where
  * they are ignored.
  */
@@ -24,10 +27,17 @@ const FAMILY_MAX = 3;
 const PROTOCOL_MAX = 2;
 /** The length of the address block, by family. */
 const ADDRESS_BYTES = [0, 12, 36, 216];
+const TLV_HEAD_BYTES = 3;
+const [TYPE_SSL, SUBTYPE_COMMON_NAME] = [0x20, 0x22];
+/** The value of TYPE_SSL begins with a byte of flags, and four bytes that are 0 unless the verification has failed. */
+const SSL_HEAD_BYTES = 5;
+const [CLIENT_SSL, CERTIFICATE_IN_CONNECTION, CERTIFICATE_IN_SESSION] = [1, 2, 4];
 
 export interface ProxySource {
   readonly address: string;
   readonly port: number;
+  /** The common name of the client's certificate, if the proxy says that it has verified one. */
+  readonly commonName?: string;
 }
 
 export type ProxyHeader =
@@ -116,7 +126,40 @@ function parseV2(bytes: Buffer): ProxyHeader {
   const end = V2_FIXED_BYTES + bodyLength;
   if (bytes.length < end) return MORE;
   const source = command === 1 && protocol !== 0 ? v2Source(bytes, family) : undefined;
-  return { kind: 'header', source, rest: bytes.subarray(end) };
+  const rest = bytes.subarray(end);
+  const commonName = source && verifiedName(bytes.subarray(V2_FIXED_BYTES + ADDRESS_BYTES[family]!, end));
+  return { kind: 'header', source: commonName ? { ...source, commonName } : source, rest };
+}
+
+function verifiedName(tlvs: Buffer): string | undefined {
+  const ssl = findTlv(tlvs, TYPE_SSL);
+  if (ssl === undefined || ssl.length < SSL_HEAD_BYTES) return undefined;
+  const flags = ssl[0]!;
+  const hasCertificate = (flags & (CERTIFICATE_IN_CONNECTION | CERTIFICATE_IN_SESSION)) !== 0;
+  if ((flags & CLIENT_SSL) === 0 || !hasCertificate || ssl.readUInt32BE(1) !== 0) return undefined;
+  const name = findTlv(ssl.subarray(SSL_HEAD_BYTES), SUBTYPE_COMMON_NAME);
+  return name !== undefined && isUtf8(name) && !name.includes(0) ? name.toString() : undefined;
+}
+
+/** Returns the value of the first TLV of a type, unless it is cut short. */
+function findTlv(tlvs: Buffer, type: number): Buffer | undefined {
+  for (let at = 0; at + TLV_HEAD_BYTES <= tlvs.length; ) {
+    const end = at + TLV_HEAD_BYTES + tlvs.readUInt16BE(at + 1);
+    if (tlvs[at] === type && end <= tlvs.length) return tlvs.subarray(at + TLV_HEAD_BYTES, end);
+    at = end;
+  }
+  return undefined;
+}
+
+/** Returns the certificate that a header names, if the proxy's own address is trusted with that. */
+export function proxiedCertificate(
+  source: ProxySource | undefined,
+  proxyAddress: string,
+  trusted: readonly AddressRange[] = [],
+): PeerCertificate | undefined {
+  if (source?.commonName === undefined) return undefined;
+  const isTrusted = trusted.some(range => rangeContains(range, proxyAddress));
+  return isTrusted ? certificateNaming(source.commonName) : undefined;
 }
 
 function v2Source(bytes: Buffer, family: number): ProxySource | undefined {

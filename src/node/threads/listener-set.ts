@@ -10,7 +10,7 @@ import type { TicketSecrets } from '../../mqtt/io/tls/tls-tickets.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import type { Shard } from '../../mqtt/shard.js';
 import type { Auth } from '../../plugin/io/auth.js';
-import { openListener, type SharedListener, tlsFiles } from './listeners.js';
+import { handshakeTimeoutMsFor, openListener, type SharedListener, tlsFiles } from './listeners.js';
 import { TlsRenewal } from './tls-renewal.js';
 
 interface Entry {
@@ -52,6 +52,7 @@ export class ListenerSet {
     const about = {
       slots,
       onRejected: shard.notAdmitted,
+      handshakeTimeoutMs: () => handshakeTimeoutMsFor(shard.limits),
       resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },
     };
     try {
@@ -68,8 +69,10 @@ export class ListenerSet {
   /** Reloads the certificate of a TLS listener whenever its files change. */
   private renewalOf(settings: ListenerSettings, listener: Listener): TlsRenewal | undefined {
     if (!isTls(settings)) return undefined;
-    const { name, certFile, keyFile, caFile, crlFile, passphraseFile } = settings;
-    const paths = [certFile, keyFile, caFile, crlFile, passphraseFile].filter(path => path !== undefined);
+    const { name, certFile, keyFile, caFile, crlFile, passphraseFile, pskFile } = settings;
+    const paths = [certFile, keyFile, caFile, crlFile, passphraseFile, pskFile].filter(
+      path => path !== undefined,
+    );
     return new TlsRenewal(name, listener, () => tlsFiles(settings), paths, this.log);
   }
 

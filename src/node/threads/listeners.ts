@@ -1,32 +1,45 @@
 import { ShoalError } from '../../base/errors.js';
 import { readSecret } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
+import { LIMITS } from '../../config/limits.js';
 import {
   isTls,
   type ListenerKind,
   type ListenerSettings,
   listenersOf,
+  proxiesOf,
   type TlsListenerSettings,
 } from '../../config/listeners.js';
 import { memoryBytesOf } from '../../config/memory.js';
-import type { Accept, Listener, ListenerOptions } from '../../mqtt/connection/transport.js';
-import { listenTcp } from '../../mqtt/io/tcp/tcp.js';
+import type { Accept, Listener } from '../../mqtt/connection/transport.js';
+import { listenTcp, type TcpListenOptions } from '../../mqtt/io/tcp/tcp.js';
 import { listenTls } from '../../mqtt/io/tls/tls.js';
 import type { TlsOptions } from '../../mqtt/io/tls/tls-context.js';
 import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls/tls-files.js';
-import { chooseWebSockets, listenWs, type WebSocketChoice } from '../../mqtt/io/ws/ws.js';
+import { protocolOptions } from '../../mqtt/io/tls/tls-protocol.js';
+import { readPskFile } from '../../mqtt/io/tls/tls-psk.js';
+import { RECORD_BYTES_MAX } from '../../mqtt/io/tls/tls-slices.js';
+import {
+  chooseWebSockets,
+  listenWs,
+  type WebSocketChoice,
+  type WebSocketLibrary,
+} from '../../mqtt/io/ws/ws.js';
+import { parseRange } from '../../records/address.js';
 
 /** Opens the socket of one configured listener in an mqtt thread. */
 
-/** The time-out for the PROXY header and the TLS handshake. */
-const HANDSHAKE_TIMEOUT_MS = 10_000;
+/** A shorter `limits.connectTimeoutMs` does not apply to handshakes, which take longer while many clients reconnect. */
+const HANDSHAKE_TIMEOUT_MS_MIN = 10_000;
 /** How long a closing connection may take to send its last bytes. */
 const END_TIMEOUT_MS = 5000;
-const TCP_KEEP_ALIVE_SECONDS = 60;
 const PASSPHRASE_BYTES_MAX = 4096;
 /** The number of bytes that may arrive on a paused WebSocket. It covers the data that a client has in flight. */
 const WS_HELD_BYTES = 4 * 1024 * 1024;
 const WS_HELD_TOTAL_BYTES = 256 * 1024 * 1024;
+const WITHOUT_TLS = { tls: undefined, requestClientCertificate: 'off' } as const;
+/** uWebSockets.js has a TLS library of its own, which these keys cannot reach. */
+const KEYS_OF_NODE_TLS = ['tlsVersionMin', 'tlsVersionMax', 'ciphers', 'pskFile', 'tlsRecordBytes'] as const;
 
 /** The address of a listener. A Unix socket has its path as `host`, and the port 0. */
 export interface OpenListener {
@@ -46,11 +59,24 @@ export interface SharedListener extends OpenListener {
   readonly batchFds?: readonly number[];
   /** True if the main thread or another mqtt thread has the port already. */
   readonly isBound: boolean;
+  /** The main thread chooses the library once, because the threads of a port must all have the same. */
+  readonly library?: WebSocketLibrary | undefined;
 }
 
-/** Checks that the certificates and keys of the TLS listeners are readable and match. Throws SHOAL_TLS_CERTIFICATE. */
+/** Checks that the certificates, keys and ciphers of the TLS listeners can be used. Throws SHOAL_TLS_CERTIFICATE. */
 export async function checkListenerFiles(config: Config): Promise<void> {
-  for (const listener of listenersOf(config).filter(isTls)) await checkTlsFiles(await tlsFiles(listener));
+  for (const listener of listenersOf(config).filter(isTls)) {
+    const { tls, protocol } = await tlsOptions(listener);
+    await checkTlsFiles(tls);
+    if (tls.pskFile !== undefined) await readPskFile(tls.pskFile);
+    protocolOptions(protocol, tls.pskFile !== undefined);
+  }
+}
+
+export function handshakeTimeoutMsFor({
+  connectTimeoutMs,
+}: Pick<Config['limits'], 'connectTimeoutMs'>): number {
+  return Math.max(HANDSHAKE_TIMEOUT_MS_MIN, connectTimeoutMs);
 }
 
 /** One WebSocket message may hold several packets, and an oversized packet must get its reason code (0x95). */
@@ -61,9 +87,10 @@ export function messageBytesFor({ packetBytesMax, connectBytesMax }: Config['lim
 export async function openListener(
   settings: ListenerSettings,
   { limits, node }: Config,
-  { host, port, fd, batchFds, isBound }: SharedListener,
+  { host, port, fd, batchFds, isBound, library }: SharedListener,
   accept: Accept,
-  about: Pick<ListenerOptions, 'slots' | 'onRejected'> & Pick<TlsOptions, 'resumption'>,
+  about: Pick<TcpListenOptions, 'slots' | 'onRejected' | 'handshakeTimeoutMs'> &
+    Pick<TlsOptions, 'resumption'>,
 ): Promise<Listener> {
   const common = {
     host,
@@ -74,17 +101,16 @@ export async function openListener(
     endTimeoutMs: END_TIMEOUT_MS,
     backlog: settings.backlog,
     proxyProtocol: settings.proxyProtocol,
-    handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS,
-    tcpKeepAliveSeconds: TCP_KEEP_ALIVE_SECONDS,
+    proxyCertificatesFrom: proxiesOf(settings).flatMap(text => parseRange(text) ?? []),
   };
-  if (settings.kind === 'unix') return listenTcp({ ...common, tcpKeepAliveSeconds: 0 }, accept, 'net');
+  if (settings.kind === 'unix') return listenTcp(common, accept, 'net');
   if (settings.kind === 'tcp') return listenTcp(common, accept);
-  const requestClientCertificate = clientCertificate(settings);
-  if (settings.kind === 'tls')
-    return listenTls({ ...common, tls: await tlsFiles(settings), requestClientCertificate }, accept);
+  if (settings.kind === 'tls') return listenTls({ ...common, ...(await tlsOptions(settings)) }, accept);
+  const secure = settings.kind === 'wss' ? await tlsOptions(settings) : WITHOUT_TLS;
   return listenWs(
     {
       ...common,
+      ...secure,
       path: settings.path,
       messageBytesMax: messageBytesFor(limits),
       heldBytesMax: Math.max(WS_HELD_BYTES, limits.packetBytesMax),
@@ -92,38 +118,72 @@ export async function openListener(
       origins: settings.origins,
       addressHeader: settings.trustForwardedFor ? 'x-forwarded-for' : undefined,
       exclusive: !isBound,
-      tls: settings.kind === 'wss' ? await tlsFiles(settings) : undefined,
-      requestClientCertificate,
+      onePacketPerMessage: settings.onePacketPerMessage,
     },
     accept,
-    webSocketsOf(settings)!.library,
+    library,
   );
 }
 
-function clientCertificate(settings: ListenerSettings): 'off' | 'optional' | 'required' {
-  return isTls(settings) ? settings.clientCertificate : 'off';
+async function tlsOptions(settings: TlsListenerSettings) {
+  const { tlsVersionMin: versionMin, tlsVersionMax: versionMax, ciphers } = settings;
+  return {
+    tls: await tlsFiles(settings),
+    protocol: { versionMin, versionMax, ciphers },
+    pskHint: settings.pskHint,
+    recordBytes: settings.tlsRecordBytes,
+    requestClientCertificate: settings.clientCertificate,
+  } satisfies TlsOptions;
 }
 
 /** Returns the WebSocket library that serves a listener, or undefined for other kinds. */
-export function webSocketsOf(settings: ListenerSettings): WebSocketChoice | undefined {
+export function webSocketsOf(
+  settings: ListenerSettings,
+  limits: Config['limits'],
+): WebSocketChoice | undefined {
   if (settings.kind !== 'ws' && settings.kind !== 'wss') return undefined;
   const { name, proxyProtocol, library } = settings;
   if (library === 'ws') return { library, reason: `listeners.${name}.library is ws` };
   const pemFiles = isTls(settings)
     ? [settings.certFile, settings.keyFile].filter(path => path !== undefined)
     : [];
-  return chooseWebSockets({ proxyProtocol, requestClientCertificate: clientCertificate(settings), pemFiles });
+  const requestClientCertificate = isTls(settings) ? settings.clientCertificate : 'off';
+  const unsupported = keyThatNeedsWs(settings, limits);
+  return chooseWebSockets({ proxyProtocol, requestClientCertificate, pemFiles, unsupported });
+}
+
+function keyThatNeedsWs(
+  settings: Extract<ListenerSettings, { kind: 'ws' | 'wss' }>,
+  { connectTimeoutMs }: Config['limits'],
+): string | undefined {
+  const section = `listeners.${settings.name}`;
+  if (settings.onePacketPerMessage) return `${section}.onePacketPerMessage`;
+  if (settings.kind === 'ws') return undefined;
+  const key = KEYS_OF_NODE_TLS.find(
+    name => settings[name] !== undefined && settings[name] !== RECORD_BYTES_MAX,
+  );
+  if (key !== undefined) return `${section}.${key}`;
+  return connectTimeoutMs > LIMITS.connectTimeoutMs.initial
+    ? 'a raised limits.connectTimeoutMs, because it ends TLS handshakes after ten seconds'
+    : undefined;
 }
 
 export async function tlsFiles(settings: TlsListenerSettings): Promise<TlsFiles> {
-  const { name, certFile, keyFile, passphraseFile, caFile, crlFile } = settings;
-  if (certFile === undefined || keyFile === undefined)
+  const { name, certFile, keyFile, passphraseFile, caFile, crlFile, pskFile } = settings;
+  if ((certFile === undefined || keyFile === undefined) && pskFile === undefined)
     throw new ShoalError(
       'SHOAL_TLS_CERTIFICATE',
       `listeners.${name} is enabled without listeners.${name}.certFile and listeners.${name}.keyFile`,
     );
   const passphrase = passphraseFile === undefined ? undefined : await readPassphrase(passphraseFile);
-  return { keyFile, certificateFile: certFile, authorityFile: caFile, revocationFile: crlFile, passphrase };
+  return {
+    keyFile,
+    certificateFile: certFile,
+    authorityFile: caFile,
+    revocationFile: crlFile,
+    passphrase,
+    pskFile,
+  };
 }
 
 async function readPassphrase(file: string): Promise<string> {

@@ -17,7 +17,7 @@ describe.each(['handle', 'net', 'unix'] as const)('a listener with three duplica
       ? openSharedSocket('unix', join(folder, 'socket'), 0o600)
       : openSharedPort('tcp', '127.0.0.1', 0));
     const [fd, ...batchFds] = await Promise.all([0, 1, 2, 3].map(() => shared.descriptor()));
-    const options = { ...tcpOptions(), tcpKeepAliveSeconds: 0, fd, batchFds };
+    const options = { ...tcpOptions(), fd, batchFds };
     const listener = await listenTcp(options, () => HANDLER, kind === 'handle' ? kind : 'net');
     onTestFinished(async () => {
       await listener.destroy();

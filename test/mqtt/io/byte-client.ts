@@ -190,6 +190,7 @@ async function handshakes(raw: Socket, options: ConnectOptions): Promise<ByteCli
   if (options.tls !== undefined) {
     raw.on('error', () => {});
     socket = connectTls({ socket: raw, ...options.tls, servername: 'localhost' });
+    socket.on('error', () => {});
     await eventOrError(socket, 'secureConnect');
   }
   if (options.webSocket !== true) return new ByteClient(socket, undefined);

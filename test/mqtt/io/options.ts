@@ -16,9 +16,8 @@ export function tcpOptions({ connectionsMax = 1000, ...settings }: Partial<Trans
     backlog: 511,
     slots: slotsFor(connectionsMax),
     endTimeoutMs: NEVER_MS,
-    handshakeTimeoutMs: NEVER_MS,
+    handshakeTimeoutMs: () => NEVER_MS,
     proxyProtocol: false,
-    tcpKeepAliveSeconds: 0,
     ...settings,
   };
 }

@@ -194,7 +194,7 @@ for (const [name, listen] of [
       const options = {
         ...tcpOptions(),
         proxyProtocol: true,
-        handshakeTimeoutMs,
+        handshakeTimeoutMs: () => handshakeTimeoutMs,
         onRejected: (address: string | undefined) => void rejected.push(address),
       };
       listener = await listen(options, peer => {

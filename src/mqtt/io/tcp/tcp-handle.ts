@@ -14,12 +14,12 @@ import {
 } from '../../connection/transport.js';
 import { AcceptPacer } from '../accept-pacer.js';
 import { newCounters, resolveHost } from '../listening.js';
-import type { ProxyHeaderParser } from '../proxy-protocol.js';
+import { type ProxyHeaderParser, proxiedCertificate } from '../proxy-protocol.js';
 import type { TcpListenOptions } from './tcp.js';
 import { loadTcpBinding, type SocketName, type TcpHandle } from './tcp-binding.js';
 import { HandlePeer } from './tcp-peer.js';
 
-/** On Linux an accepted socket inherits its listener's options, which saves five system calls per connection. */
+/** On Linux an accepted socket inherits its listener's options, which saves a system call per connection. */
 const INHERITS = process.platform === 'linux';
 
 function onConnection(this: TcpHandle, status: number, client: TcpHandle | undefined): void {
@@ -76,10 +76,10 @@ export class HandleListener implements Listener {
     }
     this.counters.accepted++;
     this.#pacer.accepted();
-    if (!INHERITS) setSocketOptions(client, this.#options);
+    if (!INHERITS) client.setNoDelay(true);
     const peer = this.newPeer(client, slot);
     this.#remember(peer);
-    if (this.proxyProtocol) peer.startHeader(this.#options.handshakeTimeoutMs);
+    if (this.proxyProtocol) peer.startHeader(this.#options.handshakeTimeoutMs());
     else this.begin(peer, NO_BYTES);
   }
 
@@ -102,6 +102,11 @@ export class HandleListener implements Listener {
     }
     peer.proxyHeader = undefined;
     peer.clearTimer();
+    peer.certificate = proxiedCertificate(
+      result.source,
+      peer.remoteAddress,
+      this.#options.proxyCertificatesFrom,
+    );
     if (result.source !== undefined) peer.setRemote(result.source.address, result.source.port);
     this.begin(peer, result.rest);
   }
@@ -169,7 +174,7 @@ export async function listenOnHandle(
   const address = await resolveHost(transport, options.host, options.port);
   const handle = new binding.TCP(binding.kindServer);
   let status = bindHandle(handle, address, options);
-  if (INHERITS && status === 0) setSocketOptions(handle, options);
+  if (INHERITS && status === 0) handle.setNoDelay(true);
   const listener = status === 0 ? create(handle, boundPort(handle, options.port)) : undefined;
   if (status === 0) status = handle.listen(options.backlog);
   if (listener === undefined || status !== 0) {
@@ -178,11 +183,6 @@ export async function listenOnHandle(
     throw listenError(transport, options.host, options.port, getSystemErrorName(status));
   }
   return listener;
-}
-
-function setSocketOptions(handle: TcpHandle, { tcpKeepAliveSeconds }: TcpListenOptions): void {
-  handle.setNoDelay(true);
-  if (tcpKeepAliveSeconds > 0) handle.setKeepAlive(true, tcpKeepAliveSeconds);
 }
 
 function bindHandle(handle: TcpHandle, address: string, options: TcpListenOptions): number {

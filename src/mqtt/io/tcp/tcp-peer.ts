@@ -15,8 +15,16 @@ import {
 } from '../../connection/transport.js';
 import { httpErrorFor } from '../http-visitor.js';
 import { ProxyHeaderParser } from '../proxy-protocol.js';
-import { loadTcpBinding, type PeerHandle, type SocketName, type WriteRequest } from './tcp-binding.js';
+import {
+  loadTcpBinding,
+  type PeerHandle,
+  type SocketName,
+  type TcpHandle,
+  type WriteRequest,
+} from './tcp-binding.js';
 import type { HandleListener } from './tcp-handle.js';
+
+type ProbedHandle = PeerHandle & Pick<TcpHandle, 'setKeepAlive'>;
 
 const UV_EOF = -4095;
 const READ_BYTES = 64 * 1024;
@@ -53,18 +61,20 @@ function newWriteRequest(): WriteRequest {
 export class HandlePeer implements Peer {
   handler: PeerHandler | undefined = undefined;
   proxyHeader: ProxyHeaderParser | undefined;
+  certificate: PeerCertificate | undefined = undefined;
   /** True until the first bytes after any PROXY header arrive. */
   #isNew = true;
   /** The listener's list of its peers, so that it can destroy them all. */
   next: HandlePeer | undefined = undefined;
   previous: HandlePeer | undefined = undefined;
-  readonly handle: PeerHandle;
+  readonly handle: ProbedHandle;
   readonly listener: HandleListener;
   readonly slot: Slot;
   #state = OPEN;
   #paused = false;
   #reading = false;
   #wasPaused = false;
+  #isProbed = false;
   /** The input that was read while the peer was paused. An empty buffer stands for the end of the client's stream. */
   #held: Buffer | undefined = undefined;
   #clientEnded = false;
@@ -75,7 +85,7 @@ export class HandlePeer implements Peer {
   #address: string | undefined = undefined;
   #port = 0;
 
-  constructor(handle: PeerHandle, listener: HandleListener, slot: Slot) {
+  constructor(handle: ProbedHandle, listener: HandleListener, slot: Slot) {
     handle.useUserBuffer(readBuffer);
     handle.onread = onRead;
     handle.owner = this;
@@ -87,10 +97,6 @@ export class HandlePeer implements Peer {
 
   get transport(): TransportName {
     return this.listener.transport;
-  }
-
-  get certificate(): PeerCertificate | undefined {
-    return undefined;
   }
 
   /** The reason for the log if the connection ends before it has a handler. */
@@ -150,6 +156,12 @@ export class HandlePeer implements Peer {
     request.parts = parts;
     this.#writesPending++;
     return this.handle.writeQueueSize;
+  }
+
+  probe(seconds: number): void {
+    if (this.#isProbed || this.#state !== OPEN) return;
+    this.#isProbed = true;
+    this.handle.setKeepAlive(true, seconds);
   }
 
   pause(): void {

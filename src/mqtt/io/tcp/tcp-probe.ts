@@ -39,9 +39,8 @@ export async function probeHandle(
         backlog: 1,
         slots: ONE_SLOT,
         endTimeoutMs: PROBE_TIMEOUT_MS,
-        handshakeTimeoutMs: PROBE_TIMEOUT_MS,
+        handshakeTimeoutMs: () => PROBE_TIMEOUT_MS,
         proxyProtocol: false,
-        tcpKeepAliveSeconds: 1,
       },
       peer => ({
         memory: new ReceiveMemory(),

@@ -24,6 +24,7 @@
  *
  * A paused TCP peer is not read, so it does not notice that its client has gone. The session's keep-alive does.
  */
+import type { AddressRange } from '../../../records/address.js';
 import type { Accept, Listener, ListenerOptions } from '../../connection/transport.js';
 import type { AcceptOptions } from '../accept-pacer.js';
 import { listenTcpHandle } from './tcp-handle.js';
@@ -35,10 +36,10 @@ export interface TcpListenOptions extends ListenerOptions, AcceptOptions {
   readonly fd?: number | undefined;
   /** Each connection begins with a PROXY protocol header, version 1 or 2; without one it is closed. */
   readonly proxyProtocol: boolean;
-  /** Time for the PROXY header. */
-  readonly handshakeTimeoutMs: number;
-  /** Seconds of silence before the kernel probes the client; 0 leaves TCP keep-alive off. */
-  readonly tcpKeepAliveSeconds: number;
+  /** The proxies whose headers may name a client's certificate. */
+  readonly proxyCertificatesFrom?: readonly AddressRange[];
+  /** Returns the time for each of the PROXY header, the TLS handshake and the WebSocket upgrade. A reload may change it. */
+  readonly handshakeTimeoutMs: () => number;
 }
 
 /** `auto` chooses by a probe that runs once per thread. */

@@ -20,6 +20,8 @@ export interface TlsHandle {
   /** The encrypted bytes whose write has not completed. */
   readonly writeQueueSize: number;
   setVerifyMode(asksCertificate: boolean, requiresCertificate: boolean): void;
+  /** A larger value than before has no effect. */
+  setMaxSendFragment(bytes: number): number;
   useUserBuffer(buffer: Buffer): void;
   /** Takes encrypted input that was read before the handle existed. */
   receive(bytes: Buffer): void;
@@ -38,6 +40,7 @@ export interface TlsBinding {
 const NODE_MAJOR_MAX = 26;
 const METHODS = [
   'setVerifyMode',
+  'setMaxSendFragment',
   'useUserBuffer',
   'receive',
   'getPeerCertificate',

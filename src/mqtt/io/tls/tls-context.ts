@@ -9,6 +9,8 @@ import {
 import { tlsGroups } from '../../../base/io/tls-groups.js';
 import type { PeerCertificate } from '../../connection/transport.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
+import { protocolOptions, type TlsProtocol } from './tls-protocol.js';
+import { PreSharedKeys, readPskFile } from './tls-psk.js';
 import { type NativeContext, TICKET_SECONDS, TicketKeys, type TicketSecrets } from './tls-tickets.js';
 
 export interface Resumption {
@@ -21,12 +23,16 @@ export interface Resumption {
 
 export interface TlsOptions {
   readonly tls: TlsFiles;
+  readonly protocol?: TlsProtocol | undefined;
+  /** Tells clients of TLS 1.2 which of their pre-shared keys to use. */
+  readonly pskHint?: string | undefined;
+  /** The most bytes of MQTT in one record. Without it, the connection's traffic decides (`tls-slices.ts`). */
+  readonly recordBytes?: number | undefined;
   /**
    * `off` requests no certificate. `optional` accepts a client without one, but refuses an invalid one. `required`
    * refuses both.
    */
   readonly requestClientCertificate: 'off' | 'optional' | 'required';
-  readonly handshakeTimeoutMs: number;
   /** Without it, sessions resume only on this listener in this thread. */
   readonly resumption?: Resumption | undefined;
 }
@@ -36,12 +42,22 @@ export class TlsContext {
   readonly server: Server;
   readonly asksCertificate: boolean;
   readonly requiresCertificate: boolean;
+  readonly preSharedKeys: PreSharedKeys | undefined;
   readonly #mode: string;
+  readonly #protocol: SecureContextOptions;
   readonly #resumption: Resumption;
   /** Set only if this Node.js takes a single ticket key. */
   #singleKey: TicketKeys | undefined;
 
-  private constructor({ requestClientCertificate: mode, handshakeTimeoutMs, resumption }: TlsOptions) {
+  private constructor({
+    tls,
+    protocol = {},
+    pskHint,
+    requestClientCertificate: mode,
+    resumption,
+  }: TlsOptions) {
+    this.preSharedKeys = tls.pskFile === undefined ? undefined : new PreSharedKeys();
+    this.#protocol = protocolOptions(protocol, this.preSharedKeys !== undefined);
     this.#mode = mode;
     this.asksCertificate = mode !== 'off';
     this.requiresCertificate = mode === 'required';
@@ -53,7 +69,9 @@ export class TlsContext {
     this.server = createServer({
       requestCert: this.asksCertificate,
       rejectUnauthorized: this.requiresCertificate,
-      handshakeTimeout: handshakeTimeoutMs,
+      // The gate has its own timer, which a reload can change.
+      handshakeTimeout: 2 ** 31 - 1,
+      ...(this.preSharedKeys && { pskCallback: this.preSharedKeys.find, pskIdentityHint: pskHint }),
     });
   }
 
@@ -72,15 +90,19 @@ export class TlsContext {
   /** Implements `Listener.renewTls`. */
   async renew(files: TlsFiles): Promise<void> {
     const identity = await checkTlsFiles(files);
+    const { preSharedKeys } = this;
+    if (preSharedKeys !== undefined) preSharedKeys.keys = await readPskFile(files.pskFile!);
     this.server.setSecureContext({
       ...identity,
+      ...this.#protocol,
       ecdhCurve: tlsGroups(),
       // A renegotiation costs as much as a handshake, is not paced, and could change the client's certificate.
-      secureOptions: constants.SSL_OP_NO_RENEGOTIATION,
+      secureOptions: constants.SSL_OP_NO_RENEGOTIATION | (preSharedKeys ? constants.SSL_OP_NO_TICKET : 0),
       // The default depends on the command line, which differs between nodes.
       sessionIdContext: 'shoalmq',
       sessionTimeout: TICKET_SECONDS,
     });
+    if (preSharedKeys !== undefined) return;
     const keys = new TicketKeys(this.#resumption.secrets, this.#scopeOf(identity), this.asksCertificate);
     this.#singleKey = keys.install(this.native) ? undefined : keys;
   }
@@ -115,8 +137,13 @@ export class TlsContext {
       return this.requiresCertificate ? 'the client has no certificate' : undefined;
     const { fingerprint256, serialNumber = '', subject, valid_to: validTo = '' } = certificate;
     const fault = verifyError ?? (Date.parse(validTo) < Date.now() ? 'CERT_HAS_EXPIRED' : undefined);
-    if (fault !== undefined) return `the client's certificate is not accepted (${fault})`;
+    if (fault !== undefined) return certificateRefusal(fault);
     const name: string | string[] | undefined = subject?.CN;
     return { commonName: (Array.isArray(name) ? name[0] : name) ?? '', fingerprint256, serialNumber };
   }
+}
+
+/** Returns the reason for the log, given OpenSSL's code for the fault of a client's certificate. */
+export function certificateRefusal(code: string): string {
+  return `the client's certificate is not accepted (${code})`;
 }

@@ -3,27 +3,28 @@ import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { ShoalError } from '../../../base/errors.js';
 import { readPem } from '../../../base/io/written-file.js';
 
-/** The paths of the PEM files that make up a server's identity. */
+/** The paths of the files that make up a server's identity. It has a key with a certificate, pre-shared keys, or both. */
 export interface TlsFiles {
-  readonly keyFile: string;
+  readonly keyFile?: string | undefined;
   /** The certificate, followed by those between it and the authority. */
-  readonly certificateFile: string;
+  readonly certificateFile?: string | undefined;
   /** Authorities that client certificates must come from; the system's when absent. */
   readonly authorityFile?: string | undefined;
   /** The revocation lists of those authorities. */
   readonly revocationFile?: string | undefined;
   readonly passphrase?: string | undefined;
+  readonly pskFile?: string | undefined;
 }
 
-/** Reads the files and makes sure that they belong together. Throws SHOAL_TLS_CERTIFICATE naming the file. */
+/** Reads the PEM files and makes sure that they belong together. Throws SHOAL_TLS_CERTIFICATE naming the file. */
 export async function checkTlsFiles(files: TlsFiles): Promise<SecureContextOptions> {
+  if (files.keyFile === undefined || files.certificateFile === undefined) return {};
   const key = await readPart('key', files.keyFile);
   const cert = await readPart('certificate', files.certificateFile);
   const ca = files.authorityFile === undefined ? undefined : await readPart('authority', files.authorityFile);
   const options: SecureContextOptions = {
     key,
     cert,
-    minVersion: 'TLSv1.2',
     ...(ca === undefined ? {} : { ca }),
     ...(files.revocationFile === undefined ? {} : { crl: await readRevocations(files.revocationFile) }),
     ...(files.passphrase === undefined ? {} : { passphrase: files.passphrase }),

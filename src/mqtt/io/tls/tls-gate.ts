@@ -4,42 +4,43 @@
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import type { PeerCertificate } from '../../connection/transport.js';
+import { certificateNaming } from '../../connection/transport.js';
 import type { NetListener, Origin, TakeSocket } from '../net-listener.js';
-import { TlsContext, type TlsOptions } from './tls-context.js';
+import type { TcpListenOptions } from '../tcp/tcp.js';
+import { certificateRefusal, TlsContext, type TlsOptions } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
 import { type Step, TlsPacer, TOO_MANY_WAITING, WAITING_BYTES_MAX } from './tls-pacer.js';
 
-/** Takes a connection after the handshake. */
-export type TakeSecured = (
-  socket: Socket,
-  origin: Origin,
-  certificate: PeerCertificate | undefined,
-  listener: NetListener,
-) => void;
+/** Takes a connection after the handshake. Its origin then has the client's certificate. */
+export type TakeSecured = (socket: TLSSocket, origin: Origin, listener: NetListener) => void;
 
 interface Handshake {
   readonly origin: Origin;
   /** The pacer's number of the handshake. */
   readonly number: number;
+  readonly timer: NodeJS.Timeout;
+  hasTimedOut: boolean;
 }
 
 const HAS_LEFT = 'the client has closed the connection';
+const TIMED_OUT = 'it has timed out';
 
 export class TlsGate {
   readonly #context: TlsContext;
-  readonly #timeoutMs: number;
+  readonly #timeoutMs: () => number;
   readonly #pacer = new TlsPacer();
   /** The handshakes in progress by their addresses, which a TLSSocket shares with its raw socket. */
   readonly #handshakes = new Map<string, Handshake>();
+  /** The same by their raw sockets, for the log, because a closed TLSSocket has no address. */
+  readonly #byRawSocket = new WeakMap<Socket, Handshake>();
 
-  private constructor(context: TlsContext, timeoutMs: number) {
+  private constructor(context: TlsContext, timeoutMs: () => number) {
     this.#context = context;
     this.#timeoutMs = timeoutMs;
   }
 
   /** Throws SHOAL_TLS_CERTIFICATE. */
-  static async open(options: TlsOptions): Promise<TlsGate> {
+  static async open(options: TlsOptions & Pick<TcpListenOptions, 'handshakeTimeoutMs'>): Promise<TlsGate> {
     return new TlsGate(await TlsContext.open(options), options.handshakeTimeoutMs);
   }
 
@@ -50,32 +51,43 @@ export class TlsGate {
 
   /** Returns the function to which one `NetListener` passes its sockets for the TLS handshake. */
   socketHandler(take: TakeSecured): TakeSocket {
-    const { server } = this.#context;
+    const { server, preSharedKeys } = this.#context;
     let listener: NetListener | undefined;
-    const failed = (socket: Socket, why: string): void =>
-      listener!.reject(socket, `the TLS handshake failed: ${why}`);
+    const failed = (socket: Socket, why: string, origin: Pick<Origin, 'raw' | 'source'> | undefined): void =>
+      listener!.reject(
+        socket,
+        `the TLS handshake failed: ${why}`,
+        origin ?? { raw: socket, source: undefined },
+      );
     // This event also fires if the client leaves, or the time-out passes, during the handshake.
-    server.on('tlsClientError', (error, socket) => failed(socket, error.message));
+    server.on('tlsClientError', (error, socket: TLSSocket & { _parent?: Socket }) => {
+      const handshake = this.#byRawSocket.get(socket._parent ?? socket);
+      const reason = handshake?.hasTimedOut ? TIMED_OUT : reasonOf(error, socket);
+      failed(socket, preSharedKeys?.explain(socket, reason) ?? reason, handshake?.origin);
+    });
     server.on('secureConnection', socket => {
       socket.on('error', closeOnError);
       const key = socketKey(socket);
       const handshake = this.#handshakes.get(key);
-      if (handshake === undefined) return failed(socket, HAS_LEFT);
+      if (handshake === undefined) return failed(socket, HAS_LEFT, undefined);
+      clearTimeout(handshake.timer);
       this.#handshakes.delete(key);
+      this.#byRawSocket.delete(handshake.origin.raw);
       this.#pacer.succeeded(handshake.number);
       const identity = this.#identify(socket);
-      if (typeof identity === 'string') return failed(socket, identity);
-      take(socket, handshake.origin, identity, listener!);
+      if (typeof identity === 'string') return failed(socket, identity, handshake.origin);
+      const { origin } = handshake;
+      take(socket, { ...origin, certificate: origin.certificate ?? identity }, listener!);
     });
     return (socket, origin, owner) => {
       listener = owner;
-      this.#awaitHandshake(socket, origin, why => failed(socket, why));
+      this.#awaitHandshake(socket, origin, why => failed(socket, why, origin));
     };
   }
 
   /** Holds a connection's input until the pacer starts its handshake. */
   #awaitHandshake(socket: Socket, origin: Origin, failed: (why: string) => void): void {
-    const key = socketKey(socket); // The log needs the address too, which a socket remembers once it is read.
+    const key = socketKey(socket);
     const chunks: Buffer[] = [];
     let bytes = 0;
     const stop = (): void => {
@@ -88,13 +100,13 @@ export class TlsGate {
       failed(why);
     };
     const closed = (): void => fail(HAS_LEFT);
-    const timer = setTimeout(fail, this.#timeoutMs, 'it has timed out');
+    const timer = setTimeout(fail, this.#timeoutMs(), TIMED_OUT);
     const start: Step = number => {
       // The client has left, and 'close' follows.
       if (socket.destroyed || socket.readableEnded) return this.#pacer.failed(number);
       stop();
       socket.unshift(Buffer.concat(chunks));
-      this.#startHandshake(socket, key, { origin, number });
+      this.#startHandshake(socket, key, origin, number);
     };
     const received = (chunk: Buffer): void => {
       bytes += chunk.length;
@@ -107,9 +119,16 @@ export class TlsGate {
     socket.on('data', received).on('close', closed).resume();
   }
 
-  #startHandshake(socket: Socket, key: string, handshake: Handshake): void {
+  #startHandshake(socket: Socket, key: string, origin: Origin, number: number): void {
+    const timer = setTimeout(() => {
+      handshake.hasTimedOut = true;
+      socket.destroy();
+    }, this.#timeoutMs());
+    const handshake: Handshake = { origin, number, timer, hasTimedOut: false };
     this.#handshakes.set(key, handshake);
+    this.#byRawSocket.set(socket, handshake);
     socket.once('close', () => {
+      clearTimeout(timer);
       if (this.#handshakes.get(key) !== handshake) return;
       this.#handshakes.delete(key);
       this.#pacer.failed(handshake.number);
@@ -119,10 +138,18 @@ export class TlsGate {
   }
 
   #identify(socket: TLSSocket): ReturnType<TlsContext['identify']> {
+    const identity = this.#context.preSharedKeys?.provedBy(socket);
+    if (identity !== undefined) return certificateNaming(identity);
     if (!this.#context.asksCertificate) return undefined;
     const verifyError = socket.authorized ? undefined : String(socket.authorizationError);
     return this.#context.identify(socket.getPeerCertificate(), verifyError);
   }
+}
+
+/** Node closes the socket of a client whose certificate is not accepted, and reports that as the client's leaving. */
+function reasonOf(error: NodeJS.ErrnoException & { reason?: string }, socket: TLSSocket): string {
+  if (socket.authorizationError) return certificateRefusal(String(socket.authorizationError));
+  return error.code === 'ECONNRESET' ? HAS_LEFT : (error.reason ?? error.message);
 }
 
 function socketKey(socket: Socket): string {

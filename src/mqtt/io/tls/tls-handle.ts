@@ -1,5 +1,5 @@
 /** TLS on Node's own handles, without `tls.TLSSocket`; see `tls.ts` for why. */
-import type { Accept, Listener, PeerCertificate, Slot, TransportName } from '../../connection/transport.js';
+import type { Accept, Listener, Slot, TransportName } from '../../connection/transport.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TcpHandle } from '../tcp/tcp-binding.js';
 import { HandleListener, listenOnHandle } from '../tcp/tcp-handle.js';
@@ -13,19 +13,18 @@ import { TlsStream, type TlsStreamOwner } from './tls-stream.js';
 class TlsPeer extends HandlePeer implements TlsStreamOwner {
   declare readonly handle: TlsStream;
   declare readonly listener: TlsHandleListener;
-  #certificate: PeerCertificate | undefined = undefined;
   #failure: string | undefined = undefined;
   /** The step that waits in the pacer. */
   #step: Step | undefined = undefined;
   /** The pacer's number of the handshake, or 0 unless it is in progress. */
   #number = 0;
 
-  override get certificate(): PeerCertificate | undefined {
-    return this.#certificate;
-  }
-
   get sliceBytes(): number | undefined {
     return this.handle.sliceBytes;
+  }
+
+  get arrivedBytes(): number {
+    return this.handle.arrivedBytes;
   }
 
   override get rejection(): string {
@@ -36,7 +35,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
   awaitHandshake(rest: Buffer): void {
     void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
     this.listener.pacer.accepted();
-    this.setTimer(this.listener.handshakeTimeoutMs);
+    this.setTimer(this.listener.handshakeTimeoutMs());
     this.handle.awaitHandshake(rest);
   }
 
@@ -46,7 +45,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
     this.#step = number => {
       this.#step = undefined;
       this.#number = number;
-      this.setTimer(handshakeTimeoutMs);
+      this.setTimer(handshakeTimeoutMs());
       this.handle.startHandshake(context);
     };
     if (!pacer.enqueue(this.#step)) this.onTlsFailure(TOO_MANY_WAITING);
@@ -58,7 +57,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
     const error = tls.verifyError();
     const identity = context.identify(tls.getPeerCertificate(false), error ? String(error.code) : undefined);
     if (typeof identity === 'string') this.onTlsFailure(identity);
-    else this.#certificate = identity;
+    else this.certificate ??= identity;
   }
 
   onSecured(): void {
@@ -91,7 +90,8 @@ class TlsHandleListener extends HandleListener {
   readonly context: TlsContext;
   readonly pacer = new TlsPacer();
   readonly accept: Accept;
-  readonly handshakeTimeoutMs: number;
+  readonly handshakeTimeoutMs: () => number;
+  readonly #recordBytes: number | undefined;
 
   constructor(
     handle: TcpHandle,
@@ -104,6 +104,7 @@ class TlsHandleListener extends HandleListener {
     this.context = context;
     this.accept = accept;
     this.handshakeTimeoutMs = options.handshakeTimeoutMs;
+    this.#recordBytes = options.recordBytes;
   }
 
   override get transport(): TransportName {
@@ -115,7 +116,7 @@ class TlsHandleListener extends HandleListener {
   }
 
   protected override newPeer(client: TcpHandle, slot: Slot): HandlePeer {
-    return new TlsPeer(new TlsStream(client), this, slot);
+    return new TlsPeer(new TlsStream(client, this.#recordBytes), this, slot);
   }
 
   protected override begin(peer: HandlePeer, rest: Buffer): void {

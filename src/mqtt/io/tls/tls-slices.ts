@@ -1,26 +1,105 @@
 /**
- * Chooses how much a TLS connection encrypts at once. Node and uWS keep a connection's largest output buffer
- * until the connection closes, so one write of 1 MB to each of 5,000 clients would hold 5 GB for good. A narrow slice
- * fits into Node's smallest buffer, of 16 KiB. Wide slices save system calls, so busy connections get them, up to 32 MiB.
+ * Chooses how much a TLS connection encrypts at once, which is `Peer.sliceBytes`. A slice of up to 16 KiB is one record.
+ *
+ * | slices | for | because |
+ * | --- | --- | --- |
+ * | small | a new connection | many devices have 2 kB for a record, do not say so, and close at a larger one |
+ * | narrow | a fast connection | they fit into Node's smallest buffer. Node and uWS keep a connection's largest buffer until it closes |
+ * | wide | a few busy connections | they save system calls |
+ *
+ * A connection is fast once it is sent a large packet, which fills whole records with any broker, or more in a short time
+ * than a radio link carries. Retained messages do not count, because a device would fail at the same one after each reconnect.
+ *
+ * Each small slice costs a system call. OpenSSL can cut a slice into small records for far less, but Node.js cannot undo that
+ * setting, and bulk data then takes up to twice the CPU time. It is therefore used only for a listener's fixed size, and for a
+ * connection that has needed many small slices without being fast.
  */
+import { PacketBoundaries } from '../packet-boundaries.js';
 
+export const RECORD_BYTES_MAX = 16_384;
+/** A record of this size fits into 2 KiB with the overhead of any cipher. */
+export const SMALL_BYTES = 1700;
 const NARROW_BYTES = 16_000;
 const WIDE_BYTES = 65_000;
-const WIDE_CONNECTIONS_MAX = 512;
+
+export const FAST_BYTES = 256 * 1024;
+export const FAST_WITHIN_MS = 10_000;
+export const LARGE_PACKET_BYTES = 64 * 1024;
+/** After so many small slices, OpenSSL keeps the records small instead. */
+export const SMALL_SLICES_MAX = 1000;
 /** A connection is busy once it has written this much. */
 const BUSY_BYTES = 2 * 1024 * 1024;
+const WIDE_CONNECTIONS_MAX = 512;
 
-/** The connections of this thread that have wide slices. */
-const wide = new Set<object>();
+let wideConnections = 0;
 
-/** Returns `Peer.sliceBytes` for the socket of a TLS connection, which must be open. */
-export function tlsSliceBytes(socket: { readonly bytesWritten: number }): number {
-  if (wide.has(socket)) return WIDE_BYTES;
-  if (wide.size < WIDE_CONNECTIONS_MAX && socket.bytesWritten >= BUSY_BYTES) wide.add(socket);
-  return NARROW_BYTES;
+/** A connection of OpenSSL. */
+export interface RecordLimiter {
+  setMaxSendFragment(bytes: number): unknown;
 }
 
-/** Lets another connection have the wide slices of a socket that has closed. */
-export function releaseTlsSlices(socket: object): void {
-  wide.delete(socket);
+/** Watches the output of a connection from its first full slice on. */
+class Trial {
+  fullSlices = 0;
+  readonly #packets = new PacketBoundaries();
+  #sinceMs = performance.now();
+  #liveBytes = 0;
+
+  /** Takes the next write, and returns whether the connection is fast. */
+  isFastWith(bytes: Buffer): boolean {
+    const packets = this.#packets;
+    const nowMs = performance.now();
+    if (nowMs - this.#sinceMs > FAST_WITHIN_MS) {
+      this.#sinceMs = nowMs;
+      this.#liveBytes = 0;
+    }
+    for (let start = 0, end = 0; start < bytes.length; start = end) {
+      end = packets.advance(bytes, start, bytes.length);
+      if (!packets.isRetained) this.#liveBytes += end - start;
+    }
+    return this.#liveBytes >= FAST_BYTES || packets.longestBytes >= LARGE_PACKET_BYTES;
+  }
+}
+
+export class TlsSlices {
+  bytes: number;
+  readonly #limiter: RecordLimiter | undefined;
+  #trial: Trial | undefined = undefined;
+  #bytesUntilBusy = BUSY_BYTES;
+
+  /** `recordBytes` is a fixed size of records. Without a `limiter`, it must be RECORD_BYTES_MAX. */
+  constructor(limiter: RecordLimiter | undefined, recordBytes: number | undefined, smallBytes = SMALL_BYTES) {
+    this.#limiter = limiter;
+    this.bytes = recordBytes === undefined ? smallBytes : NARROW_BYTES;
+    if (recordBytes !== undefined) limiter?.setMaxSendFragment(recordBytes);
+  }
+
+  /** Must be called for each write. */
+  note(bytes: Buffer): void {
+    if (this.bytes < NARROW_BYTES) this.#noteSmall(bytes);
+    else if (this.#bytesUntilBusy > 0) this.#bytesUntilBusy -= bytes.length;
+    else if (this.bytes === NARROW_BYTES && wideConnections < WIDE_CONNECTIONS_MAX) {
+      wideConnections++;
+      this.bytes = WIDE_BYTES;
+    }
+  }
+
+  #noteSmall(bytes: Buffer): void {
+    if (bytes.length >= this.bytes) (this.#trial ??= new Trial()).fullSlices++;
+    const trial = this.#trial;
+    if (trial === undefined) return;
+    if (!trial.isFastWith(bytes)) {
+      if (trial.fullSlices < SMALL_SLICES_MAX || this.#limiter === undefined) return;
+      this.#limiter.setMaxSendFragment(this.bytes);
+    }
+    this.#trial = undefined;
+    this.bytes = NARROW_BYTES;
+  }
+
+  /** Lets another connection have wide slices. It must be called when the connection closes. */
+  release(): void {
+    if (this.bytes === WIDE_BYTES) wideConnections--;
+    this.bytes = NARROW_BYTES;
+    this.#bytesUntilBusy = Number.POSITIVE_INFINITY;
+  }
 }

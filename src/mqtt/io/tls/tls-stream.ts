@@ -14,7 +14,7 @@ import {
 import { loadTlsBinding, type TlsHandle } from './tls-binding.js';
 import type { TlsContext } from './tls-context.js';
 import { WAITING_BYTES_MAX } from './tls-pacer.js';
-import { releaseTlsSlices, tlsSliceBytes } from './tls-slices.js';
+import { TlsSlices } from './tls-slices.js';
 
 /** The events that a TCP handle does not have. */
 export interface TlsStreamOwner {
@@ -45,7 +45,9 @@ export class TlsStream implements PeerHandle {
   onread!: (this: PeerHandle) => void;
   owner: unknown;
   readonly #tcp: TcpHandle;
+  readonly #recordBytes: number | undefined;
   #tls: TlsHandle | undefined = undefined;
+  #slices: TlsSlices | undefined = undefined;
   #state = RAW;
   #readBuffer: Buffer = NO_BYTES;
   #isReadWanted = false;
@@ -62,8 +64,9 @@ export class TlsStream implements PeerHandle {
   #pendingBytes = 0;
   #shutdown: WriteRequest | undefined = undefined;
 
-  constructor(tcp: TcpHandle) {
+  constructor(tcp: TcpHandle, recordBytes: number | undefined) {
     this.#tcp = tcp;
+    this.#recordBytes = recordBytes;
     tcp.owner = this;
     tcp.onread = onRawRead;
   }
@@ -74,7 +77,7 @@ export class TlsStream implements PeerHandle {
   }
 
   get sliceBytes(): number | undefined {
-    return this.isClosed ? undefined : tlsSliceBytes(this.#tcp);
+    return this.isClosed ? undefined : this.#slices?.bytes;
   }
 
   get isClosed(): boolean {
@@ -83,6 +86,15 @@ export class TlsStream implements PeerHandle {
 
   getpeername(out: SocketName): number {
     return this.#tcp.getpeername(out);
+  }
+
+  setKeepAlive(on: boolean, delaySeconds: number): number {
+    return this.#tcp.setKeepAlive(on, delaySeconds);
+  }
+
+  /** The bytes that have arrived, before decryption. */
+  get arrivedBytes(): number {
+    return (this.#tcp as { bytesRead?: number }).bytesRead ?? 0;
   }
 
   // -- the handshake -------------------------------------------------------------------------------------------
@@ -127,6 +139,7 @@ export class TlsStream implements PeerHandle {
   reportSecured(): void {
     if (this.#state !== FINISHED) return;
     this.#state = SECURED;
+    this.#slices = new TlsSlices(this.#tls, this.#recordBytes);
     (this.owner as TlsStreamOwner).onSecured();
   }
 
@@ -220,6 +233,7 @@ export class TlsStream implements PeerHandle {
   // -- output --------------------------------------------------------------------------------------------------
 
   writeBuffer(request: WriteRequest, bytes: Buffer): number {
+    this.#slices!.note(bytes);
     if (this.#isWriting) (this.#queued ??= []).push(request);
     else {
       const tcp = this.#tcp;
@@ -288,7 +302,7 @@ export class TlsStream implements PeerHandle {
   close(done?: (this: PeerHandle) => void): void {
     this.#state = CLOSED;
     this.#held = undefined;
-    releaseTlsSlices(this.#tcp);
+    this.#slices?.release();
     this.#tcp.close(() => {
       this.#tls?.destroySSL();
       this.#tls = undefined;

@@ -8,6 +8,8 @@
  * | file | purpose |
  * | --- | --- |
  * | tls-files.ts, tls-context.ts | the certificates of a listener, and its verdict on a client's certificate |
+ * | tls-protocol.ts, tls-psk.ts | its versions and ciphers; its pre-shared keys, which imply `node:tls` |
+ * | tls-slices.ts | how much a connection encrypts at once, and thus the size of its records |
  * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
  * | tls-pacer.ts | the queue before the handshake, and the limit on handshakes in progress |
  * | tls-handle.ts, tls-stream.ts, tls-binding.ts | the listener and connection on Node's handles |
@@ -23,15 +25,16 @@ import type { TlsOptions } from './tls-context.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 import { TlsGate } from './tls-gate.js';
 import { listenTlsHandle } from './tls-handle.js';
+import { TlsSlices } from './tls-slices.js';
 
 export interface TlsListenOptions extends TcpListenOptions, TlsOptions {}
 
 class TlsListener extends NetListener {
   readonly #gate: TlsGate;
 
-  constructor(options: TcpListenOptions, gate: TlsGate, accept: Accept) {
-    const entrance = gate.socketHandler((socket, origin, certificate, owner) => {
-      const peer = new NetPeer(socket, owner, 'tls', origin, certificate);
+  constructor(options: TlsListenOptions, gate: TlsGate, accept: Accept) {
+    const entrance = gate.socketHandler((socket, origin, owner) => {
+      const peer = new NetPeer(socket, owner, origin, new TlsSlices(socket, options.recordBytes));
       peer.start(accept(peer));
     });
     super('tls', options, entrance);
@@ -65,6 +68,8 @@ export async function listenTls(
   accept: Accept,
   implementation: TcpImplementation = 'auto',
 ): Promise<Listener> {
+  // Node's handle takes its callback for pre-shared keys under a private symbol.
+  if (options.tls.pskFile !== undefined) return listenOnGate(options, accept);
   if (implementation === 'auto' && probed === undefined) {
     // A bad certificate must not count as a failed probe.
     await checkTlsFiles(options.tls);
@@ -72,6 +77,10 @@ export async function listenTls(
   }
   if (implementation === 'auto' ? await probed : implementation === 'handle')
     return listenTlsHandle(options, accept);
+  return listenOnGate(options, accept);
+}
+
+async function listenOnGate(options: TlsListenOptions, accept: Accept): Promise<Listener> {
   const listener = new TlsListener(options, await TlsGate.open(options), accept);
   await listener.listen();
   return listener;

@@ -1,4 +1,5 @@
 import { plainAddress } from '../../../base/ip.js';
+import { RECORD_BYTES_MAX } from '../tls/tls-slices.js';
 
 /** Decides the answer to a WebSocket upgrade request, for both WebSocket libraries. */
 
@@ -31,6 +32,14 @@ export function answerHandshake(
   return protocol;
 }
 
+/**
+ * Returns the fixed size of a client's TLS records, if it has one. A browser takes any record, and the libraries of some old pages
+ * fail at a packet that is divided among messages.
+ */
+export function recordBytesFor(fixedBytes: number | undefined, userAgent: string): number | undefined {
+  return fixedBytes ?? (userAgent.startsWith('Mozilla/') ? RECORD_BYTES_MAX : undefined);
+}
+
 export const REFUSALS = {
   protocol: { status: '400 Bad Request', text: 'Sec-WebSocket-Protocol must offer mqtt or mqttv3.1.' },
   origin: { status: '403 Forbidden', text: 'This origin is not allowed.' },
@@ -61,4 +70,9 @@ export function forwardedAddress(header: string): string | undefined {
   const entry = header.slice(header.lastIndexOf(',') + 1).trim();
   const address = /^\[([^\]]+)\](?::\d+)?$/.exec(entry)?.[1] ?? /^([^:]+):\d+$/.exec(entry)?.[1] ?? entry;
   return address === '' ? undefined : plainAddress(address);
+}
+
+/** Returns the reason for the log, given the sentence that the client is told. */
+export function upgradeFailure(sentence: string): string {
+  return `the WebSocket handshake failed: ${sentence}`;
 }

@@ -21,15 +21,24 @@ import {
 import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
 import { ipv6Text } from '../proxy-protocol.js';
 import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
-import { releaseTlsSlices, tlsSliceBytes } from '../tls/tls-slices.js';
+import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
-import { answerHandshake, forwardedAddress, type HttpRefusal, REFUSALS, wrongPath } from './ws-handshake.js';
+import {
+  answerHandshake,
+  forwardedAddress,
+  type HttpRefusal,
+  REFUSALS,
+  recordBytesFor,
+  upgradeFailure,
+  wrongPath,
+} from './ws-handshake.js';
 import { WsPeer, type WsPeerOwner } from './ws-peer.js';
 
 const SEND_DONE = 1;
 /** The code that uWS reports if no close frame arrived. If uWS itself closed the socket, its message says why. */
 const CLOSED_WITHOUT_FRAME = 1006;
+const TOO_BIG = 'Received too big message';
 
 /** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
 interface UserData {
@@ -43,21 +52,32 @@ interface UserData {
 const BUFFERING_MAX = 64;
 const WIDE_SLICE_BYTES = 256 * 1024;
 const NARROW_SLICE_BYTES = 16_000;
+/** With its frame's header, a small slice fits the 1,024 bytes that a device with 2 kB asks for in vain (RFC 6066, 4). */
+const SMALL_SLICE_BYTES = 1020;
 const buffering = new Set<WsPeer>();
 
 class NativePeer extends WsPeer {
-  bytesWritten = 0;
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
+  #pingedSecond: number | undefined = undefined;
 
   open(ws: WebSocket<UserData>, accept: Accept): void {
     this.#ws = ws;
     this.start(accept);
+    void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
   }
 
   get sliceBytes(): number {
-    if (this.transport === 'wss' && this.#ws !== undefined) return tlsSliceBytes(this);
+    if (this.slices !== undefined) return this.slices.bytes;
     return buffering.size < BUFFERING_MAX || buffering.has(this) ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;
+  }
+
+  /** uWS has no TCP keep-alive. The kernel gives up a ping that nobody acknowledges, so the client need not answer. */
+  probe(seconds: number): void {
+    const second = Math.floor(performance.now() / 1000);
+    if (!this.acceptsInput || second - (this.#pingedSecond ?? -seconds) < seconds) return;
+    this.#pingedSecond = second;
+    this.#ws!.ping();
   }
 
   protected bufferedBytes(): number {
@@ -66,8 +86,7 @@ class NativePeer extends WsPeer {
 
   protected sendMessage(bytes: Buffer): number {
     const pending = this.#ws!.send(bytes, true, false) === SEND_DONE ? 0 : this.#ws!.getBufferedAmount();
-    if (this.transport === 'wss') this.bytesWritten += bytes.length;
-    else if (pending > 0 && bytes.length > NARROW_SLICE_BYTES) buffering.add(this);
+    if (pending > 0 && this.slices === undefined && bytes.length > NARROW_SLICE_BYTES) buffering.add(this);
     return pending;
   }
 
@@ -80,9 +99,7 @@ class NativePeer extends WsPeer {
   }
 
   protected readAddress(): string {
-    const bytes = new Uint8Array(this.#ws!.getRemoteAddress());
-    if (bytes.length === 4) return bytes.join('.');
-    return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
+    return addressOf(this.#ws!);
   }
 
   protected read(): void {}
@@ -108,8 +125,8 @@ class NativePeer extends WsPeer {
 
   hasClosed(code: number, message: string): void {
     this.#ws = undefined;
+    if (code === CLOSED_WITHOUT_FRAME && message === TOO_BIG) this.reportOversize();
     buffering.delete(this);
-    releaseTlsSlices(this);
     if (code === CLOSED_WITHOUT_FRAME && !this.closingHere) this.cause ??= causeOf(message);
     this.closed();
   }
@@ -126,8 +143,8 @@ class NativeApp {
     if (tls === undefined) this.routes = uWS.App();
     else {
       this.routes = uWS.SSLApp({
-        key_file_name: tls.keyFile,
-        cert_file_name: tls.certificateFile,
+        key_file_name: tls.keyFile!,
+        cert_file_name: tls.certificateFile!,
         ...(tls.passphrase === undefined ? {} : { passphrase: tls.passphrase }),
       });
     }
@@ -162,7 +179,7 @@ class NativeListener implements Listener, WsPeerOwner {
   heldBytes = 0;
   readonly closeHeld = new Set<WsPeer>();
   destroying = false;
-  readonly #options: WsListenOptions;
+  readonly options: WsListenOptions;
   readonly #accept: Accept;
   /** The app that accepts new connections. */
   #app: NativeApp;
@@ -183,7 +200,7 @@ class NativeListener implements Listener, WsPeerOwner {
   readonly #onThreadExit = (): void => this.#closeApp();
 
   constructor(options: WsListenOptions, accept: Accept) {
-    this.#options = options;
+    this.options = options;
     this.#accept = accept;
     this.transport = options.tls === undefined ? 'ws' : 'wss';
     this.host = options.host;
@@ -200,7 +217,7 @@ class NativeListener implements Listener, WsPeerOwner {
   }
 
   async listen(): Promise<void> {
-    const { host, port, exclusive } = this.#options;
+    const { host, port, exclusive } = this.options;
     const address = await resolveHost(this.transport, host, port);
     if (exclusive && port !== 0 && (await isPortInUse(address, port))) {
       throw listenError(this.transport, host, port, 'EADDRINUSE');
@@ -239,8 +256,8 @@ class NativeListener implements Listener, WsPeerOwner {
 
   mayHold(peerBytes: number, bytes: number): boolean {
     return (
-      peerBytes + bytes <= this.#options.heldBytesMax &&
-      this.heldBytes + bytes <= this.#options.heldTotalBytesMax
+      peerBytes + bytes <= this.options.heldBytesMax &&
+      this.heldBytes + bytes <= this.options.heldTotalBytesMax
     );
   }
 
@@ -256,7 +273,7 @@ class NativeListener implements Listener, WsPeerOwner {
 
   forget(peer: WsPeer): void {
     this.connections--;
-    this.#options.slots.release(peer.slot);
+    this.options.slots.release(peer.slot);
   }
 
   settle(): void {
@@ -286,9 +303,9 @@ class NativeListener implements Listener, WsPeerOwner {
   #onSocket(app: NativeApp, response: HttpResponse, change: number): void {
     app.sockets += change;
     if (change < 0 && this.#shed > 0) this.#shed--;
-    else if (change < 0) this.#options.slots.release(this.#takeSocketSlot(true));
+    else if (change < 0) this.options.slots.release(this.#takeSocketSlot(true));
     else {
-      const slot = this.destroying ? SLOT.NONE : this.#options.slots.take();
+      const slot = this.destroying ? SLOT.NONE : this.options.slots.take();
       if (slot === SLOT.ADMITTED) this.#admittedSockets++;
       else if (slot === SLOT.REFUSAL) this.#refusedSockets++;
       else {
@@ -309,7 +326,7 @@ class NativeListener implements Listener, WsPeerOwner {
   }
 
   #newApp(tls: TlsFiles | undefined): NativeApp {
-    const options = this.#options;
+    const options = this.options;
     const app = new NativeApp(tls);
     const { routes } = app;
     routes.filter((response, change) => this.#onSocket(app, response, Number(change)));
@@ -340,12 +357,19 @@ class NativeListener implements Listener, WsPeerOwner {
     return app;
   }
 
+  #slicesFor(request: HttpRequest): TlsSlices | undefined {
+    if (this.transport === 'ws') return undefined;
+    const recordBytes = recordBytesFor(this.options.recordBytes, request.getHeader('user-agent'));
+    return new TlsSlices(undefined, recordBytes, SMALL_SLICE_BYTES);
+  }
+
   #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
-    const { addressHeader } = this.#options;
+    const { addressHeader } = this.options;
     const offer = headerList(request, 'sec-websocket-protocol');
-    const answer = answerHandshake(this.#options, offer, request.getHeader('origin'));
+    const answer = answerHandshake(this.options, offer, request.getHeader('origin'));
     if (typeof answer !== 'string') {
       this.counters.handshakeFailed++;
+      this.options.onRejected?.(addressOf(response), undefined, upgradeFailure(answer.text));
       refuse(response, answer);
       return;
     }
@@ -353,9 +377,15 @@ class NativeListener implements Listener, WsPeerOwner {
     this.connections++;
     const address =
       addressHeader === undefined ? undefined : forwardedAddress(headerList(request, addressHeader));
-    const peer = new NativePeer(this, this.#takeSocketSlot(false), address);
+    const peer = new NativePeer(this, this.#takeSocketSlot(false), address, this.#slicesFor(request));
     response.upgrade({ peer }, request.getHeader('sec-websocket-key'), answer, '', context);
   }
+}
+
+function addressOf(socket: Pick<HttpResponse, 'getRemoteAddress'>): string {
+  const bytes = new Uint8Array(socket.getRemoteAddress());
+  if (bytes.length === 4) return bytes.join('.');
+  return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
 }
 
 /** Joins all lines of a header into one list, because `getHeader` returns only the first. */

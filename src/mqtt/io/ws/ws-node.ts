@@ -9,6 +9,7 @@ import {
 } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
+import { TLSSocket } from 'node:tls';
 import { type RawData, type WebSocket, WebSocketServer } from 'ws';
 import { plainAddress } from '../../../base/ip.js';
 import {
@@ -20,9 +21,11 @@ import {
   SLOT,
 } from '../../connection/transport.js';
 import { NetListener, type Origin, type TakeSocket } from '../net-listener.js';
+import { probeSocket } from '../net-peer.js';
+import { PacketBoundaries } from '../packet-boundaries.js';
 import type { TlsFiles } from '../tls/tls-files.js';
-import { type TakeSecured, TlsGate } from '../tls/tls-gate.js';
-import { releaseTlsSlices, tlsSliceBytes } from '../tls/tls-slices.js';
+import { TlsGate } from '../tls/tls-gate.js';
+import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import {
@@ -31,11 +34,14 @@ import {
   HEADER_BYTES_MAX,
   type HttpRefusal,
   REFUSALS,
+  recordBytesFor,
+  upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
 import { WsPeer, type WsPeerOwner } from './ws-peer.js';
 
 const MESSAGE_OPTIONS = { binary: true, compress: false } as const;
+const FRAGMENT_OPTIONS = { ...MESSAGE_OPTIONS, fin: false } as const;
 const CLOSED_WITHOUT_FRAME = 1006;
 
 const PEER = Symbol('peer');
@@ -46,7 +52,6 @@ type UpgradeSocket = Socket & { [PEER]?: NodePeer; [PENDING_UPGRADE]?: PendingUp
 /** The state of a connection between its acceptance and its upgrade. */
 interface PendingUpgrade {
   readonly origin: Origin;
-  readonly certificate: PeerCertificate | undefined;
   /** The handshake time-out, which is cleared at the upgrade. */
   readonly timer: NodeJS.Timeout;
 }
@@ -57,8 +62,14 @@ const UNWRITTEN_PONGS_MAX = 256;
 class NodePeer extends WsPeer {
   readonly #ws: PeerWebSocket;
   readonly #socket: UpgradeSocket;
+  readonly #raw: Socket;
   readonly #certificate: PeerCertificate | undefined;
+  /** Set if each packet gets a message of its own. */
+  readonly #packets: PacketBoundaries | undefined;
   #unwrittenPongs = 0;
+  /** The last value of `arrivedBytes`, and the bytes of the socket that it leaves out. */
+  #reportedBytes = 0;
+  #ignoredBytes = 0;
   readonly #onWritten = (): void => {
     if (!this.#socket.destroyed && this.#socket.errored === null) this.drained();
   };
@@ -67,13 +78,16 @@ class NodePeer extends WsPeer {
     owner: WsPeerOwner,
     ws: WebSocket,
     socket: UpgradeSocket,
-    { origin, certificate }: PendingUpgrade,
+    { origin }: PendingUpgrade,
     address: string | undefined,
+    slices: TlsSlices | undefined,
   ) {
-    super(owner, origin.admitted ? SLOT.ADMITTED : SLOT.REFUSAL, address ?? origin.source?.address);
+    super(owner, origin.admitted ? SLOT.ADMITTED : SLOT.REFUSAL, address ?? origin.source?.address, slices);
     this.#ws = ws;
     this.#socket = socket;
-    this.#certificate = certificate;
+    this.#raw = origin.raw;
+    this.#certificate = origin.certificate;
+    this.#packets = owner.options.onePacketPerMessage ? new PacketBoundaries() : undefined;
     this.#ws[PEER] = this;
     this.#socket[PEER] = this;
   }
@@ -84,12 +98,21 @@ class NodePeer extends WsPeer {
 
   /** `ws` itself does not copy output. */
   get sliceBytes(): number | undefined {
-    return this.transport === 'wss' && !this.#socket.destroyed ? tlsSliceBytes(this.#socket) : undefined;
+    return this.#socket.destroyed ? undefined : this.slices?.bytes;
   }
 
-  protected override closed(): void {
-    releaseTlsSlices(this.#socket);
-    super.closed();
+  get arrivedBytes(): number {
+    this.#reportedBytes = this.#raw.bytesRead - this.#ignoredBytes;
+    return this.#reportedBytes;
+  }
+
+  /** Keeps a ping or pong out of `arrivedBytes`, because a proxy or library may send it for a client that is dead. */
+  ignoreControlFrame(): void {
+    this.#ignoredBytes = this.#raw.bytesRead - this.#reportedBytes;
+  }
+
+  probe(seconds: number): void {
+    probeSocket(this.#raw, seconds);
   }
 
   protected bufferedBytes(): number {
@@ -97,8 +120,20 @@ class NodePeer extends WsPeer {
   }
 
   protected sendMessage(bytes: Buffer): number {
-    this.#ws.send(bytes, MESSAGE_OPTIONS, this.#onWritten);
+    if (this.#packets === undefined) this.#ws.send(bytes, MESSAGE_OPTIONS, this.#onWritten);
+    else this.#sendPackets(bytes, this.#packets);
     return this.#socket.writableLength;
+  }
+
+  /** Sends a message for each packet. A packet that takes several writes becomes several frames of one message. */
+  #sendPackets(bytes: Buffer, packets: PacketBoundaries): void {
+    this.#socket.cork();
+    for (let start = 0, end = 0; start < bytes.length; start = end) {
+      end = packets.advance(bytes, start, bytes.length);
+      const options = packets.isAtBoundary ? MESSAGE_OPTIONS : FRAGMENT_OPTIONS;
+      this.#ws.send(bytes.subarray(start, end), options, end === bytes.length ? this.#onWritten : undefined);
+    }
+    this.#socket.uncork();
   }
 
   protected endFrame(code: number, reason: string): void {
@@ -133,6 +168,7 @@ class NodePeer extends WsPeer {
 
   /** Answers a ping. The pong may be the socket's last write, so its end must report the drain too. */
   pinged(data: Buffer): void {
+    this.ignoreControlFrame();
     if (this.#unwrittenPongs === UNWRITTEN_PONGS_MAX) return;
     this.#unwrittenPongs++;
     this.#ws.pong(Buffer.from(data), false, () => {
@@ -159,7 +195,7 @@ class NodeListener implements Listener, WsPeerOwner {
   heldBytes = 0;
   readonly closeHeld = new Set<WsPeer>();
   destroying = false;
-  readonly #options: WsListenOptions;
+  readonly options: WsListenOptions;
   readonly #accept: Accept;
   readonly #gate: TlsGate | undefined;
   readonly #net: NetListener;
@@ -172,7 +208,7 @@ class NodeListener implements Listener, WsPeerOwner {
   constructor(options: WsListenOptions, accept: Accept, gate: TlsGate | undefined) {
     this.transport = options.tls === undefined ? 'ws' : 'wss';
     this.endTimeoutMs = options.endTimeoutMs;
-    this.#options = options;
+    this.options = options;
     this.#accept = accept;
     this.#gate = gate;
     this.#upgrades = new WebSocketServer({
@@ -191,11 +227,7 @@ class NodeListener implements Listener, WsPeerOwner {
       this.#upgrade(request, socket as UpgradeSocket, head),
     );
     this.#http.on('clientError', (_error, socket) => this.#refuse(socket, REFUSALS.noHttp));
-    const beginHandshake = this.#beginHandshake;
-    const take: TakeSocket =
-      gate === undefined
-        ? (socket, origin, owner) => beginHandshake(socket, origin, undefined, owner)
-        : gate.socketHandler(beginHandshake);
+    const take = gate?.socketHandler(this.#beginHandshake) ?? this.#beginHandshake;
     this.#net = new NetListener(this.transport, options, take);
   }
 
@@ -238,8 +270,8 @@ class NodeListener implements Listener, WsPeerOwner {
 
   mayHold(peerBytes: number, bytes: number): boolean {
     return (
-      peerBytes + bytes <= this.#options.heldBytesMax &&
-      this.heldBytes + bytes <= this.#options.heldTotalBytesMax
+      peerBytes + bytes <= this.options.heldBytesMax &&
+      this.heldBytes + bytes <= this.options.heldTotalBytesMax
     );
   }
 
@@ -262,19 +294,19 @@ class NodeListener implements Listener, WsPeerOwner {
   }
 
   /** Passes a new connection to the HTTP server, and starts its handshake time-out. */
-  readonly #beginHandshake: TakeSecured = (socket, origin, certificate) => {
-    const timer = setTimeout(() => {
-      this.counters.handshakeFailed++;
-      socket.destroy();
-    }, this.#options.handshakeTimeoutMs);
+  readonly #beginHandshake: TakeSocket = (socket, origin) => {
+    const timer = setTimeout(
+      () => this.#net.reject(socket, upgradeFailure('It has timed out.'), origin),
+      this.options.handshakeTimeoutMs(),
+    );
     socket.on('close', () => clearTimeout(timer));
-    (socket as UpgradeSocket)[PENDING_UPGRADE] = { origin, certificate, timer };
+    (socket as UpgradeSocket)[PENDING_UPGRADE] = { origin, timer };
     this.#http.emit('connection', socket);
     socket.resume();
   };
 
   #request(request: IncomingMessage, response: ServerResponse): void {
-    const { status, text } = this.#serves(request) ? REFUSALS.plain : wrongPath(this.#options.path);
+    const { status, text } = this.#serves(request) ? REFUSALS.plain : wrongPath(this.options.path);
     const headers = { 'content-type': 'text/plain', connection: 'close' };
     response.writeHead(
       Number.parseInt(status, 10),
@@ -285,19 +317,19 @@ class NodeListener implements Listener, WsPeerOwner {
 
   #serves({ url = '' }: IncomingMessage): boolean {
     const path = url.split('?', 1)[0];
-    return path === '/' || path === this.#options.path;
+    return path === '/' || path === this.options.path;
   }
 
   #upgrade(request: IncomingMessage, socket: UpgradeSocket, head: Buffer): void {
     const { headers } = request;
     if (!this.#serves(request)) {
-      this.#refuse(socket, wrongPath(this.#options.path));
+      this.#refuse(socket, wrongPath(this.options.path));
       return;
     }
     const offer = headers['sec-websocket-protocol'] ?? '';
-    const answer = answerHandshake(this.#options, offer, headers.origin ?? '');
+    const answer = answerHandshake(this.options, offer, headers.origin ?? '');
     if (typeof answer !== 'string') {
-      this.counters.handshakeFailed++;
+      this.#net.report(upgradeFailure(answer.text), socket[PENDING_UPGRADE]!.origin);
       this.#refuse(socket, answer);
       return;
     }
@@ -309,14 +341,17 @@ class NodeListener implements Listener, WsPeerOwner {
   #onUpgraded(ws: PeerWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
     const pending = socket[PENDING_UPGRADE]!;
     clearTimeout(pending.timer);
-    const { addressHeader } = this.#options;
+    const { addressHeader } = this.options;
     const named = addressHeader === undefined ? undefined : headers[addressHeader];
     const address = named === undefined ? undefined : forwardedAddress(String(named));
-    const peer = new NodePeer(this, ws, socket, pending, address);
+    const recordBytes = recordBytesFor(this.options.recordBytes, headers['user-agent'] ?? '');
+    const slices = socket instanceof TLSSocket ? new TlsSlices(socket, recordBytes) : undefined;
+    const peer = new NodePeer(this, ws, socket, pending, address, slices);
     this.counters.accepted++;
     this.#peers++;
     ws.on('message', onMessage);
     ws.on('ping', onPing);
+    ws.on('pong', onPong);
     ws.on('error', onError);
     ws.on('close', onClose);
     socket.on('error', onSocketError);
@@ -341,7 +376,12 @@ function onPing(this: PeerWebSocket, data: Buffer): void {
   this[PEER]!.pinged(data);
 }
 
-function onError(this: PeerWebSocket, error: Error): void {
+function onPong(this: PeerWebSocket): void {
+  this[PEER]!.ignoreControlFrame();
+}
+
+function onError(this: PeerWebSocket, error: NodeJS.ErrnoException): void {
+  if (error.code === 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH') this[PEER]!.reportOversize();
   this[PEER]!.failed({ kind: 'protocol', reason: error.message });
 }
 

@@ -13,6 +13,8 @@ import {
   SLOT,
   type Slot,
 } from '../../connection/transport.js';
+import type { TlsSlices } from '../tls/tls-slices.js';
+import type { WsListenOptions } from './ws.js';
 import type { Gathered, Gathering } from './ws-gathering.js';
 
 const CLOSE_NORMAL = 1000;
@@ -22,6 +24,7 @@ const CLOSE_TRY_AGAIN_LATER = 1013;
 /** The part of its listener that a peer uses. */
 export interface WsPeerOwner {
   readonly transport: 'ws' | 'wss';
+  readonly options: WsListenOptions;
   readonly endTimeoutMs: number;
   readonly destroying: boolean;
   readonly gathering: Gathering;
@@ -40,6 +43,8 @@ export abstract class WsPeer implements Peer, Gathered {
   protected cause: CloseCause | undefined = undefined;
   /** True once this side has called `abort` or `endFrame`. The library may run its close handler within that call. */
   protected closingHere = false;
+  /** Undefined without TLS. */
+  protected readonly slices: TlsSlices | undefined;
   #handler: PeerHandler | undefined = undefined;
   #address: string | undefined;
   /** True from `start` until `closed`, while the socket may be used. */
@@ -56,7 +61,8 @@ export abstract class WsPeer implements Peer, Gathered {
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined = undefined;
 
-  constructor(owner: WsPeerOwner, slot: Slot, address: string | undefined) {
+  constructor(owner: WsPeerOwner, slot: Slot, address: string | undefined, slices: TlsSlices | undefined) {
+    this.slices = slices;
     this.owner = owner;
     this.slot = slot;
     this.#address = address;
@@ -104,6 +110,7 @@ export abstract class WsPeer implements Peer, Gathered {
 
   write(bytes: Buffer): number {
     if (!this.#live || this.#ending || bytes.length === 0) return this.pendingBytes;
+    this.slices?.note(bytes);
     const pending = this.sendMessage(bytes);
     if (pending > 0) this.#drainAwaited = true;
     return pending;
@@ -160,6 +167,13 @@ export abstract class WsPeer implements Peer, Gathered {
     this.#refuse(CLOSE_NOT_ACCEPTABLE, { kind: 'protocol', reason: 'a WebSocket text frame' });
   }
 
+  /** Logs a message that the library has refused for its size, so that its packet has not reached the decoder. */
+  reportOversize(): void {
+    const { messageBytesMax, onRejected } = this.owner.options;
+    const why = `a WebSocket message has more than ${messageBytesMax} bytes, which is far above limits.packetBytesMax`;
+    onRejected?.(this.remoteAddress, undefined, why);
+  }
+
   get memory(): ReceiveMemory {
     return this.#handler!.memory;
   }
@@ -192,6 +206,7 @@ export abstract class WsPeer implements Peer, Gathered {
    * a paused peer does not see the close until it has handled the earlier input.
    */
   protected closed(): void {
+    this.slices?.release();
     this.#live = false;
     clearTimeout(this.#timer);
     this.#timer = undefined;

@@ -42,10 +42,14 @@
  *   `Worker.terminate` and running out of heap run no hook, so the thread must destroy the listener before `terminate`.
  * - uWS makes its own TLS handshakes and has no call for ticket keys. Its handshakes are therefore not paced, and its
  *   sessions resume only on the thread that began them.
+ *   A handshake must end within about ten seconds, and its failure is not reported. BoringSSL ignores a client's request
+ *   for short records, so the small slices of `tls-slices.ts` are shorter here.
+ * - The bytes of an unfinished message are not reported, so only whole messages count as activity.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
  * With `ws`, a pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
- * certificates and PROXY headers, so a listener that needs them uses it on every platform.
+ * certificates, PROXY headers, `onePacketPerMessage` and the further settings of TLS, so a listener that needs them uses
+ * it on every platform.
  *
  * The table in `tcp.ts` gives the costs.
  */
@@ -73,6 +77,8 @@ export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls
   readonly origins: readonly string[];
   /** A header (lower case) by which a trusted proxy names the client, such as `x-forwarded-for`; its last entry counts. */
   readonly addressHeader: string | undefined;
+  /** Sends each packet as a message of its own, for clients that wrongly expect that [MQTT-6.0.0-2]. */
+  readonly onePacketPerMessage?: boolean;
   /** Refuses a port that is already in use. Only the first of several listeners on one port sets this. */
   readonly exclusive: boolean;
   /** The certificate files for WSS, or undefined for plain WS. */
@@ -90,6 +96,8 @@ export interface WebSocketChoice {
 export interface WebSocketWants extends Pick<WsListenOptions, 'proxyProtocol' | 'requestClientCertificate'> {
   /** Key and certificate of WSS. */
   readonly pemFiles: readonly string[];
+  /** The name of a further setting that only `ws` can follow. */
+  readonly unsupported?: string | undefined;
 }
 
 /** Chooses the library for a listener with these settings on this machine. */
@@ -102,9 +110,11 @@ function whyNotNative({
   proxyProtocol,
   requestClientCertificate,
   pemFiles,
+  unsupported,
 }: WebSocketWants): string | undefined {
   if (proxyProtocol) return 'uWebSockets.js does not support PROXY headers';
   if (requestClientCertificate !== 'off') return 'uWebSockets.js does not support client certificates';
+  if (unsupported !== undefined) return `uWebSockets.js is not used with ${unsupported}`;
   const odd = pemFiles.find(path => !isPlainPem(path));
   return odd === undefined ? loadFailure() : `uWebSockets.js cannot read ${odd} as it was saved`;
 }
@@ -155,7 +165,7 @@ export async function listenWs(
   accept: Accept,
   library: WebSocketLibrary = chooseWebSockets({
     ...options,
-    pemFiles: options.tls === undefined ? [] : [options.tls.keyFile, options.tls.certificateFile],
+    pemFiles: [options.tls?.keyFile, options.tls?.certificateFile].filter(path => path !== undefined),
   }).library,
 ): Promise<Listener> {
   if (library === 'ws') {

@@ -111,7 +111,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
   });
 
   it('ends handshakes that fail, time out, or use an old version', async () => {
-    const { counters, port } = await open({ handshakeTimeoutMs: 150 });
+    const { counters, port } = await open({ handshakeTimeoutMs: () => 150 });
     const plain = connectNet(port, '127.0.0.1');
     plain.on('error', () => {});
     plain.write('\x10\x0c\0\x04MQTT');

@@ -5,7 +5,7 @@ import { listenWs } from '../../../../dist/src/mqtt/io/ws/ws.js';
 
 const { options, name } = workerData;
 const slots = { take: () => 1, release: () => {} };
-const listener = await listenWs({ ...options, slots }, peer => {
+const listener = await listenWs({ ...options, slots, handshakeTimeoutMs: () => 600_000 }, peer => {
   peer.write(Buffer.from(name));
   return {
     memory: new ReceiveMemory(),

@@ -365,7 +365,7 @@ describe('ws in several threads', () => {
   const WORKER = new URL('./ws-worker.mjs', import.meta.url);
   const errors: string[] = [];
   const start = async (name: string, port: number) => {
-    const { slots: _, ...common } = wsOptions({ port });
+    const { slots: _, handshakeTimeoutMs: __, ...common } = wsOptions({ port });
     const options = { ...common, exclusive: port === 0 };
     const worker = new Worker(WORKER, { workerData: { options, name } });
     worker.on('error', error => errors.push(error.message));

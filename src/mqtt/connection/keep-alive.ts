@@ -1,0 +1,42 @@
+import type { Connection } from './connection.js';
+
+export interface KeepAliveLimits {
+  readonly idleProbeSeconds: number;
+}
+
+/**
+ * Decides when a silent client is dead. The agreed keep-alive alone does that, so a device may switch its radio off for
+ * as long. Only a client without one is probed.
+ */
+export class KeepAlive {
+  /** The `arrivedBytes` of the overdue connections, each with the time of the last input before it was read. */
+  private readonly overdue = new WeakMap<Connection, { bytes: number; lastReceivedMs: number }>();
+
+  /** Must be called about once a second for a connection that has a session and is being read. */
+  hasExpired(
+    connection: Connection,
+    nowMs: number,
+    { idleProbeSeconds: probeSeconds }: KeepAliveLimits,
+  ): boolean {
+    const { silenceMsMax, remote } = connection;
+    const silentMs = nowMs - connection.lastReceivedMs;
+    if (silenceMsMax === 0) {
+      if (probeSeconds > 0 && silentMs >= probeSeconds * 1000) remote.probe?.(probeSeconds);
+      return false;
+    }
+    const isOverdue = silentMs > silenceMsMax / 1.5;
+    return isOverdue && !this.mayBeReceiving(connection, nowMs) && silentMs > silenceMsMax;
+  }
+
+  /** Counts part of a TLS record or WebSocket message as activity. Only the second call in a silence can rule that out. */
+  private mayBeReceiving(connection: Connection, nowMs: number): boolean {
+    const bytes = connection.remote.arrivedBytes;
+    if (bytes === undefined) return false;
+    const before = this.overdue.get(connection);
+    const isFirst = before?.lastReceivedMs !== connection.lastReceivedMs;
+    const hasGrown = !isFirst && bytes > before.bytes;
+    if (hasGrown) connection.lastReceivedMs = nowMs;
+    this.overdue.set(connection, { bytes, lastReceivedMs: connection.lastReceivedMs });
+    return isFirst || hasGrown;
+  }
+}

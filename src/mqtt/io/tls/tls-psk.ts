@@ -1,0 +1,82 @@
+/**
+ * Pre-shared keys (RFC 4279; RFC 8446, section 2.2) from a file in the format of mosquitto's `psk_file`.
+ *
+ * OpenSSL asks for the key of an identity before the client has proved that it has the key, and in TLS 1.3 it may then go
+ * on with the certificate instead. An identity therefore counts only if the finished handshake has used a pre-shared key.
+ * TLS 1.3 does not tell such a key from a ticket, so a listener with keys must resume no sessions.
+ */
+import type { TLSSocket } from 'node:tls';
+import { ShoalError } from '../../../base/errors.js';
+import { readWritten } from '../../../base/io/written-file.js';
+
+const FILE_BYTES_MAX = 256 * 1024 * 1024;
+/** These are the limits of OpenSSL. */
+const IDENTITY_BYTES_MAX = 256;
+const KEY_BYTES_MAX = 512;
+
+/** Returns the keys in hexadecimal by identity. Throws SHOAL_TLS_CERTIFICATE with a line's number, but never its text. */
+export async function readPskFile(file: string): Promise<Map<string, string>> {
+  const fail = (message: string, cause?: unknown) =>
+    new ShoalError('SHOAL_TLS_CERTIFICATE', `tls: ${message}`, {
+      cause,
+      remedy:
+        'Give pskFile a readable file with one line "identity:key" for each device, and the key in hexadecimal.',
+    });
+  const text = await readWritten(file, FILE_BYTES_MAX).catch((error: NodeJS.ErrnoException) => {
+    throw fail(`cannot read the file of pre-shared keys ${file} (${error.code ?? error.message})`, error);
+  });
+  const keys = new Map<string, string>();
+  for (const [at, raw] of text.split('\n').entries()) {
+    const line = raw.trim();
+    if (line === '' || line.startsWith('#')) continue;
+    const colon = line.lastIndexOf(':');
+    const [identity, key] = [line.slice(0, Math.max(colon, 0)).trimEnd(), line.slice(colon + 1).trimStart()];
+    const fault = keys.has(identity) ? 'repeats an identity' : faultOf(identity, key);
+    if (fault !== undefined) throw fail(`${file} line ${at + 1} ${fault}`);
+    keys.set(identity, key.length % 2 === 0 ? key : `0${key}`);
+  }
+  return keys;
+}
+
+function faultOf(identity: string, key: string): string | undefined {
+  if (identity === '') return 'has no identity before a colon';
+  if (Buffer.byteLength(identity) > IDENTITY_BYTES_MAX)
+    return `has an identity of more than ${IDENTITY_BYTES_MAX} bytes`;
+  if (!/^[\da-f]+$/i.test(key)) return 'has a key that is not hexadecimal';
+  return key.length > 2 * KEY_BYTES_MAX ? `has a key of more than ${KEY_BYTES_MAX} bytes` : undefined;
+}
+
+/** The keys of one listener, and the identities that its clients have named. */
+export class PreSharedKeys {
+  keys: ReadonlyMap<string, string> = new Map();
+  /** OpenSSL stops at the identity that it uses, so only the last one of a client is kept. */
+  readonly #named = new WeakMap<TLSSocket, { readonly identity: string; readonly isKnown: boolean }>();
+
+  /** Implements Node's `pskCallback`. */
+  readonly find = (socket: TLSSocket, identity: string): Buffer | null => {
+    const key = this.keys.get(identity);
+    this.#named.set(socket, { identity, isKnown: key !== undefined });
+    return key === undefined ? null : Buffer.from(key, 'hex');
+  };
+
+  /** Returns the identity whose key a client has proved in its finished handshake, if any. */
+  provedBy(socket: TLSSocket): string | undefined {
+    const named = this.#named.get(socket);
+    if (!named?.isKnown) return undefined;
+    const hasUsedKey =
+      socket.getProtocol() === 'TLSv1.3'
+        ? socket.isSessionReused()
+        : socket.getCipher()?.name.includes('PSK');
+    return hasUsedKey ? named.identity : undefined;
+  }
+
+  /** Adds the identity that a client has named to the reason why its handshake has failed. */
+  explain(socket: TLSSocket, reason: string): string {
+    const named = this.#named.get(socket);
+    if (named === undefined) return reason;
+    const identity = JSON.stringify(named.identity);
+    return named.isKnown
+      ? `${reason}; the client may have a wrong key for the identity ${identity}`
+      : `${reason}; pskFile does not have the identity ${identity}`;
+  }
+}

@@ -1,0 +1,51 @@
+import { afterEach, expect, it, vi } from 'vitest';
+import { Broker, type BrokerOptions } from '../harness.js';
+
+let broker: Broker;
+const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
+afterEach(() => broker.close());
+
+it.each([
+  [5, 0, [[5]]],
+  [5, 1200, []],
+  [0, 0, []],
+])(
+  'with idleProbeSeconds %i, a silent client with the keep-alive %i gets the probes %j',
+  (idleProbeSeconds, keepalive, calls) => {
+    open({ limits: { idleProbeSeconds } });
+    const client = broker.connect({ keepalive });
+    const probe = vi.fn();
+    Object.assign(client.peer, { probe });
+    broker.advance(4000);
+    expect(probe).not.toHaveBeenCalled();
+    broker.advance(2000);
+    expect(probe.mock.calls.slice(0, 1)).toEqual(calls);
+    expect(client.closed).toBe(false);
+  },
+);
+
+it.each([1, 4])('part of a record or message counts as activity, with a keep-alive of %i s', keepalive => {
+  open();
+  const client = broker.connect({ keepalive });
+  const peer = Object.assign(client.peer, { arrivedBytes: 0 });
+  for (let second = 0; second < 5 * keepalive; second++) {
+    peer.arrivedBytes += 100;
+    broker.advance(1000);
+  }
+  expect(client.closed).toBe(false);
+  broker.advance(3000 * keepalive + 1000);
+  client.take('disconnect', { reasonCode: 0x8d });
+});
+
+it('whole packets do not count a second time', () => {
+  open();
+  const client = broker.connect({ keepalive: 6 });
+  const peer = Object.assign(client.peer, { arrivedBytes: 0 });
+  broker.advance(8000);
+  peer.arrivedBytes += 31;
+  client.send({ cmd: 'pingreq' });
+  broker.pump();
+  client.take('pingresp');
+  broker.advance(10_100);
+  client.take('disconnect', { reasonCode: 0x8d });
+});

@@ -46,6 +46,7 @@ export interface Security {
   readonly passwordFiles: readonly string[];
   /** The files of `acl_file` and of the ACL file plugin. */
   readonly aclFiles: readonly string[];
+  readonly pskFile: string | undefined;
   /** All other plugins. */
   readonly plugins: readonly Plugin[];
   /** With `commonName` and `subject` the certificate names the user, and no password is checked. */
@@ -83,7 +84,7 @@ const LISTENER_OPTIONS = words(`
   tls_version use_identity_as_username use_subject_as_username use_username_as_clientid websockets_origin`);
 
 /** These options belong to the current listener if `per_listener_settings` is true, and otherwise to all listeners. */
-const SECURITY_OPTIONS = words('acl_file allow_anonymous allow_zero_length_clientid password_file');
+const SECURITY_OPTIONS = words('acl_file allow_anonymous allow_zero_length_clientid password_file psk_file');
 
 const BRIDGE_OPTIONS = words(`
   address addresses cleansession clientid idle_timeout keepalive_interval local_cleansession local_clientid
@@ -289,6 +290,7 @@ function securityOf(own: Section, shared: Section, isLocalOnly: boolean): Securi
     allowsEmptyClientId: isOn(lines, 'allow_zero_length_clientid', true),
     passwordFiles,
     aclFiles,
+    pskFile: lastOf(lines, 'psk_file')?.value,
     plugins: [...plugins],
     userFrom: isOn(lines, 'use_identity_as_username') ? 'commonName' : bySubject ? 'subject' : 'connect',
   };
@@ -326,6 +328,12 @@ export function isOn(lines: readonly Directive[], name: string, initial = false)
 /** Returns a value that is one word. mosquitto ignores the rest of such a line, so a comment may follow. */
 export function firstWord({ value }: Directive): string {
   return value.split(/\s/, 1)[0]!;
+}
+
+/** Returns the first word of the line that is in effect for an option. */
+export function wordOf(lines: readonly Directive[], name: string): string | undefined {
+  const line = lastOf(lines, name);
+  return line && firstWord(line);
 }
 
 export function flagOf(line: Directive): boolean {

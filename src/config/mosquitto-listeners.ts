@@ -2,8 +2,16 @@ import { isIPv6 } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import type { ListenerKind } from './listeners.js';
 import type { Translation } from './mosquitto.js';
-import { firstWord, integerOf, isOn, type Listener, lastOf, type Plugin } from './mosquitto-conf.js';
+import { firstWord, integerOf, isOn, type Listener, lastOf, type Plugin, wordOf } from './mosquitto-conf.js';
 import { type DynamicSecurity, translateDynamicSecurity } from './mosquitto-dynsec.js';
+import {
+  checksCertificates,
+  logsInByCertificate,
+  speaksTls,
+  takesPsk,
+  tlsKeysOf,
+  tlsLossesOf,
+} from './mosquitto-tls.js';
 
 /**
  * Maps mosquitto's listeners to ours. Each of them has one of three outcomes:
@@ -22,6 +30,8 @@ import { type DynamicSecurity, translateDynamicSecurity } from './mosquitto-dyns
 export interface AccessFiles {
   /** Returns the reasons why ShoalMQ would allow more with a password or ACL file than mosquitto does. */
   faults(kind: 'password' | 'acl', file: string): readonly string[];
+  /** Returns the names of the authorities in one file for which the other has no revocation list. */
+  withoutRevocationList(caFile: string, crlFile: string): readonly string[];
   /** Returns undefined if the file cannot be read. */
   read(file: string): string | undefined;
 }
@@ -76,7 +86,11 @@ export function translateListeners(
     const isOpen = !isClosed && obstacles.length === 0;
     writeListener(key, listener, isOpen, result);
     if (!isShared) writeAccess(`${key}.auth`, accesses[at]!, settings);
-    problems.push(...obstacles, ...lossesOf(key, listener, isOpen));
+    problems.push(
+      ...obstacles,
+      ...lossesOf(key, listener, isOpen),
+      ...tlsLossesOf(key, listener, files.withoutRevocationList),
+    );
   }
   writeSharedLimits(listeners, result);
 }
@@ -99,36 +113,32 @@ function nameOf({ source, port, address }: Listener): string {
   return `${source}: ${port === 0 ? `the socket ${address}` : `port ${port}`}`;
 }
 
-function kindOf({ port, options }: Listener): ListenerKind {
+function kindOf(listener: Listener): ListenerKind {
+  const { port, options } = listener;
   if (port === 0) return 'unix';
-  const isSecure = lastOf(options, 'certfile') !== undefined;
+  const isSecure = speaksTls(listener);
   if (wordOf(options, 'protocol') === 'websockets') return isSecure ? 'wss' : 'ws';
   return isSecure ? 'tls' : 'tcp';
 }
 
-function wordOf(options: Listener['options'], name: string): string | undefined {
-  const line = lastOf(options, name);
-  return line && firstWord(line);
-}
-
 /** Returns why no listener of ours can stand for this one, even with fewer restrictions. */
-function unusableReason({ port, address, options, security }: Listener): string | undefined {
+function unusableReason(listener: Listener): string | undefined {
+  const { port, address, options, security } = listener;
   const protocol = wordOf(options, 'protocol') ?? 'mqtt';
   const asksForCertificate = isOn(options, 'require_certificate');
-  const isSecure = lastOf(options, 'certfile') !== undefined;
+  const isSecure = speaksTls(listener);
   if (port === 0 && (isSecure || protocol !== 'mqtt' || address === undefined))
     return 'a Unix socket needs a path, and speaks neither TLS nor WebSocket';
   if (protocol !== 'mqtt' && protocol !== 'websockets') return `protocol ${protocol} has no match`;
-  if (lastOf(options, 'psk_hint') !== undefined) return 'pre-shared keys are not supported; use certificates';
-  if (asksForCertificate && !isSecure) return 'it has require_certificate, but no certfile';
+  if (takesPsk(listener)) {
+    if (security.pskFile === undefined) return 'it has psk_hint, but no psk_file';
+    return security.userFrom === 'subject' ? 'it has psk_hint with use_subject_as_username' : undefined;
+  }
+  if (asksForCertificate && !isSecure)
+    return 'it has require_certificate, but no certfile; if a proxy checks the certificates, add a listener with proxyCertificatesFrom';
   if (isSecure && !asksForCertificate && security.userFrom !== 'connect')
     return 'mosquitto refused all its clients, because it takes the user from a certificate without require_certificate';
   return undefined;
-}
-
-/** Returns whether the client's certificate names the user, so that no password is checked. */
-function logsInByCertificate({ options, security }: Listener): boolean {
-  return isOn(options, 'require_certificate') && security.userFrom !== 'connect';
 }
 
 function dynamicPluginsOf({ security }: Listener): Plugin[] {
@@ -214,23 +224,14 @@ function optionObstacles(listener: Listener): string[] {
     const line = lastOf(options, name);
     if (line !== undefined && applies) found.push(`${line.source}: ${name} has no match: ${advice}`);
   };
-  const isSecure = lastOf(options, 'certfile') !== undefined;
-  const hasCertificate = isOn(options, 'require_certificate');
   refuse('bind_interface', "set the listener's host to the address of that interface");
   refuse('mount_point', 'give the listener a tenant instead');
-  refuse(
-    'tls_version',
-    'TLS 1.2 would be accepted',
-    isSecure && wordOf(options, 'tls_version') === 'tlsv1.3',
-  );
-  for (const name of ['ciphers', 'ciphers_tls1.3'])
-    refuse(name, 'the default ciphers of Node.js would be accepted', isSecure);
   for (const [name, advice] of [
     ['use_username_as_clientid', 'a client could choose any id; in the ACL file, write %u instead of %c'],
     ['proxy_protocol_v2_require_tls', 'let the proxy refuse connections without TLS'],
   ] as const)
     refuse(name, advice, isOn(options, name));
-  if (hasCertificate && lastOf(options, 'cafile') === undefined)
+  if (checksCertificates(listener) && lastOf(options, 'cafile') === undefined)
     found.push(`${nameOf(listener)} has no cafile: put the authorities into one file, and set it as caFile`);
   const isIpv6Only = wordOf(options, 'socket_domain') === 'ipv6' && !isIPv6(address ?? '');
   if (isIpv6Only || /^[0:]*::[0:]*$/.test(address ?? ''))
@@ -242,7 +243,7 @@ function optionObstacles(listener: Listener): string[] {
 function lossesOf(key: string, listener: Listener, isOpen: boolean): string[] {
   const found = isOpen ? [] : [`${nameOf(listener)} is closed: ${key}.enabled is false until you change it`];
   const capath = lastOf(listener.options, 'capath');
-  if (capath !== undefined && isOn(listener.options, 'require_certificate'))
+  if (capath !== undefined && checksCertificates(listener))
     found.push(`${capath.source}: capath has no match: add its authorities to ${key}.caFile`);
   for (const { source, library } of listener.security.plugins)
     if (HARMLESS_PLUGINS.has(library))
@@ -283,16 +284,7 @@ function writeListener(
   const limit = lastOf(options, 'max_connections');
   if (limit !== undefined && integerOf(limit) > 0)
     set('connectionsMax', Math.min(integerOf(limit), 100_000_000));
-  if (kind === 'tls' || kind === 'wss') {
-    set('certFile', lastOf(options, 'certfile')?.value);
-    set('keyFile', lastOf(options, 'keyfile')?.value);
-  }
-  if (isOn(options, 'require_certificate')) {
-    set('caFile', lastOf(options, 'cafile')?.value);
-    set('crlFile', lastOf(options, 'crlfile')?.value);
-    set('clientCertificate', 'required');
-    set('auth.certificateLogin', logsInByCertificate(listener) ? 'always' : 'never');
-  }
+  if (speaksTls(listener)) for (const [name, value] of Object.entries(tlsKeysOf(listener))) set(name, value);
   if (lastOf(options, 'enable_proxy_protocol') !== undefined) set('proxyProtocol', true);
   const origins = options.filter(({ name }) => name === 'websockets_origin').map(firstWord);
   if (origins.length > 0 && (kind === 'ws' || kind === 'wss')) set('origins', origins);

@@ -59,7 +59,7 @@ const NEEDLESS: ReadonlySet<string> = new Set(
   (
     'allow_duplicate_messages auth_plugin_deny_special_chars autosave_interval autosave_on_changes check_retain_source ' +
     'connection_messages log_timestamp log_timestamp_format log_type packet_buffer_size persistence persistence_file ' +
-    'persistence_location psk_file retry_interval set_tcp_nodelay store_clean_interval websockets_headers_size ' +
+    'persistence_location retry_interval set_tcp_nodelay store_clean_interval websockets_headers_size ' +
     'websockets_log_level'
   ).split(' '),
 );

@@ -11,7 +11,11 @@ function parse(text: string, included?: Record<string, string>) {
 }
 
 function read(text: string, included?: Record<string, string>, dynamic?: object) {
-  const files = { faults: () => [], read: () => dynamic && JSON.stringify(dynamic) };
+  const files = {
+    faults: () => [],
+    withoutRevocationList: () => [],
+    read: () => dynamic && JSON.stringify(dynamic),
+  };
   const { settings, problems, notes, dynamicSecurity } = translate(parse(text, included), files);
   const open = [...settings]
     .filter(([key, value]) => /^listeners\..*\.enabled$/.test(key) && value)
@@ -93,6 +97,31 @@ describe('a mosquitto.conf', () => {
       },
     ],
     [
+      `listener 1; ${TLS}; tls_version tlsv1.3; ciphers A:B; ciphers_tls1.3 TLS_C; allow_anonymous true`,
+      ['tls 0.0.0.0:1'],
+      { 'listeners.tls.tlsVersionMin': 'TLSv1.3', 'listeners.tls.ciphers': 'TLS_C:A:B' },
+    ],
+    [
+      'psk_file keys; listener 1; psk_hint my hint; use_identity_as_username true; password_file p',
+      ['tls 0.0.0.0:1'],
+      {
+        'listeners.tls.pskFile': 'keys',
+        'listeners.tls.pskHint': 'my hint',
+        'listeners.tls.auth.certificateLogin': 'always',
+        'auth.anonymous': false,
+      },
+    ],
+    [
+      'per_listener_settings true; listener 1; psk_hint h; psk_file a; password_file p; listener 2; psk_hint h; psk_file b; password_file p',
+      ['tls 0.0.0.0:1', 'tls-2 0.0.0.0:2'],
+      {
+        'listeners.tls.pskFile': 'a',
+        'listeners.tls-2.pskFile': 'b',
+        'listeners.tls.auth.certificateLogin': 'never',
+        'auth.passwordFile': 'p',
+      },
+    ],
+    [
       `plugin_load users /lib/mosquitto_password_file.so; plugin_opt_password_file p
        global_plugin C:\\Program Files\\mosquitto_acl_file.dll; plugin_opt_acl_file a
        allow_anonymous true; listener 1; listener_allow_anonymous false; plugin_use users; accept_protocol_versions 4, 5`,
@@ -101,6 +130,26 @@ describe('a mosquitto.conf', () => {
     ],
   ])('translates %j without a problem', (text, open, settings) => {
     expect(read(text)).toMatchObject({ open, settings, problems: [] });
+  });
+
+  it('presents no certificate where the user comes from a pre-shared key', () => {
+    const { settings } = read(
+      `listener 1; ${CERTIFICATE}; psk_hint h; psk_file k; use_identity_as_username true`,
+    );
+    expect(Object.keys(settings).filter(key => key.endsWith('File'))).toEqual(['listeners.tls.pskFile']);
+  });
+
+  it('names the clients that TLS would refuse here', () => {
+    const files = {
+      faults: () => [],
+      read: () => '',
+      withoutRevocationList: (...names: string[]) => [names.join()],
+    };
+    const text = `listener 1; ${CERTIFICATE}; tls_version tlsv1.1; use_identity_as_username true`;
+    expect(translate(parse(text), files).problems).toEqual([
+      expect.stringContaining('versions before TLS 1.2 are refused'),
+      expect.stringContaining('crl.pem has no revocation list of the authority "ca.pem,crl.pem"'),
+    ]);
   });
 
   it.each([
@@ -122,8 +171,7 @@ describe('a mosquitto.conf', () => {
     'option_of_a_later_version true',
     'per_listener_settings true; per_listener_settings false',
     'port 2; max_qos 1',
-    `${TLS}; tls_version tlsv1.3`,
-    `${TLS}; ciphers X`,
+    'psk_hint h; psk_file k; use_subject_as_username true',
     `${TLS}; use_identity_as_username true`,
     `${TLS}; require_certificate true; capath d`,
     `${CERTIFICATE}; use_subject_as_username true; acl_file a`,

@@ -11,6 +11,7 @@ import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mos
 import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
 import { assertSecure } from '../../config/security.js';
 import { yaml } from '../../config/sources.js';
+import { authoritiesWithoutList } from '../../mqtt/io/tls/tls-lifetimes.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
 import { createLog } from '../../node/process/log.js';
 import { nonLiteralLines, parseAcl } from '../../plugin/acl-file.js';
@@ -79,7 +80,7 @@ async function importConf(main: ConfFile, options: MosquittoOptions): Promise<Fi
     throw new ShoalError('SHOAL_CONFIG_INVALID', `${output} exists already`, {
       remedy: 'Name another file with --output, or overwrite this one with --force.',
     });
-  const result = translate(conf, { faults: fileFaults, read: readIfPossible });
+  const result = translate(conf, { faults: fileFaults, read: readIfPossible, withoutRevocationList });
   const { problems } = result;
   const settings = new Map([['node.dataDir', dataDir], ...result.settings]);
   // A service manager starts the broker in another directory.
@@ -166,6 +167,12 @@ function fileFaults(kind: 'password' | 'acl', file: string): string[] {
     if (error instanceof ShoalError) return [];
     throw error;
   }
+}
+
+/** `checkStart` reports a file that cannot be read. */
+function withoutRevocationList(caFile: string, crlFile: string): string[] {
+  const [authorities, lists] = [readIfPossible(caFile), readIfPossible(crlFile)];
+  return authorities === undefined || lists === undefined ? [] : authoritiesWithoutList(authorities, lists);
 }
 
 /** Throws the error with which a node would refuse the settings, and adds findings on the password and ACL files. */

@@ -53,7 +53,7 @@ function measure({ raft }: StoreRanges): Map<string, number[]> {
     if (coprocessor instanceof InboxCoprocessor)
       for (const [tenant, tally] of coprocessor.tally.byTenant) {
         const figures = figuresOf(tenant);
-        figures[AMOUNT.PERSISTENT_SESSIONS]! += tally.sessions;
+        figures[AMOUNT.PERSISTENT_SESSIONS]! += tally.sessions - tally.letterSessions;
         figures[AMOUNT.SUBSCRIPTIONS]! += tally.subscriptions;
         figures[AMOUNT.QUEUED_BYTES]! += tally.bytes;
         figures[FIGURE.QUEUED_MESSAGES]! += tally.messages;

@@ -129,3 +129,11 @@ it('the dead letters of many sources stay near the quota, and refuse no message'
   subscriber('backend');
   expect(accepted('backend', 20)).toBe(20);
 });
+
+it('dead letters take none of the sessions that a tenant may have, also after a restart', async () => {
+  await giveUp('a', 1);
+  expect(usageOf(figures()).persistentSessions).toBe(0);
+  broker = broker.crashed();
+  setQuotas({ persistentSessionsMax: 1 });
+  expect(resume('device').closed).toBe(false);
+});

@@ -173,6 +173,7 @@ export class Sessions {
     const { tenant, clientId, isByClient, queueMessages, queueBytes } = session;
     const tally = this.tallies.of(session);
     tally.sessions += sign;
+    if (session.holdsLetters) tally.letterSessions += sign;
     tally.messages += sign * queueMessages;
     tally.bytes += sign * queueBytes;
     tally.addUncounted(session, sign, false);

@@ -20,6 +20,8 @@ export class Tally {
   grownOtherBytes = 0;
   /** The part of `bytes` that is dead letters. */
   letterBytes = 0;
+  /** The part of `sessions` that only holds dead letters. */
+  letterSessions = 0;
 
   /** Adds the bytes of a session that do not count against its tenant's quota, or subtracts them. */
   addUncounted(session: Session, sign: 1 | -1, isAttached = session.isAttached): void {
@@ -38,6 +40,7 @@ export class Tally {
     this.grownConnectedBytes += other.grownConnectedBytes;
     this.grownOtherBytes += other.grownOtherBytes;
     this.letterBytes += other.letterBytes;
+    this.letterSessions += other.letterSessions;
     return this;
   }
 }
@@ -174,6 +177,7 @@ export class Tallies {
 
   private addSession(tally: Tally, session: Session, reader: KvReader): void {
     tally.sessions++;
+    if (session.holdsLetters) tally.letterSessions++;
     if (session.isAttached) tally.attached++;
     tally.messages += session.queueMessages;
     tally.bytes += session.queueBytes;

@@ -3,7 +3,13 @@ import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ShoalError } from '../../src/base/errors.js';
-import { type Config, defaultConfig, loadConfig, overriddenDataDir } from '../../src/config/config.js';
+import {
+  type Config,
+  defaultConfig,
+  loadConfig,
+  overriddenDataDir,
+  queueCaps,
+} from '../../src/config/config.js';
 import { contradictions } from '../../src/config/contradictions.js';
 import { configLeaves, configTable } from '../../src/config/keys.js';
 import { variableOf } from '../../src/config/sources.js';
@@ -240,4 +246,19 @@ it.each([
   ['storage: {kind: memory}', 0, false],
 ])('backlogs lift no limit that is set: %s', (text, backlogAwaySecondsMax, backlogWhileConnected) => {
   expect(load(text).limits).toMatchObject({ backlogAwaySecondsMax, backlogWhileConnected });
+});
+
+it.each([
+  [[], []],
+  [['limits.connectedQueuesBytesMax=1073741824'], []],
+  [
+    ['limits.connectedQueuesBytesMax=5000'],
+    [/connectedQueuesBytesMax \(5000\) is below.*backlogWhileConnected/],
+  ],
+  [['limits.connectedQueuesBytesMax=5000', 'limits.backlogWhileConnected=false'], []],
+  [['limits.queueMessagesMax=5000'], [/queueMessagesMax ends the growth.*no budget.*absent sessions/]],
+  [['queues.crew.filter=jobs', 'queues.crew.messagesMax=2000000'], [/queues.crew ends the growth/]],
+])('a setting that ends the growth of queues is reported: %j', (set, warnings) => {
+  const input = { set, env: {} };
+  expect(queueCaps(input, loadConfig(input))).toEqual(warnings.map(text => expect.stringMatching(text)));
 });

@@ -1,0 +1,193 @@
+/** The properties of the policy for the length of queues, over generated settings, quotas, stores and sessions. */
+import { expect, it } from 'vitest';
+import { ownLimits, type QueueLimits } from '../../src/base/queue-limits.js';
+import { boundOf, type QueueKind, queuePolicyOf } from '../../src/base/queue-policy.js';
+import {
+  capWarnings,
+  type GivenSettings,
+  type QueueHost,
+  resolveQueueSettings,
+} from '../../src/config/queue-settings.js';
+import { NO_ROOM } from '../../src/contract/message.js';
+import { remedyFor } from '../../src/contract/queue-remedies.js';
+import {
+  type BacklogUsage,
+  backlogUsageMemory,
+  exchangeUsage,
+} from '../../src/inbox/service/backlog-usage.js';
+import { countedBytesOf, noRoomOf, roomBytesOf } from '../../src/tenants/queue-quota.js';
+import { AMOUNT, FIGURE, FIGURES_LENGTH } from '../../src/tenants/tenants.js';
+import { cases, randomFor } from '../seed.js';
+import type { SeededRandom } from '../sim/random.js';
+
+const MIB = 2 ** 20;
+const NUMBERS = {
+  queueMessagesMax: [1, 1000, 50_000],
+  queueBytesMax: [2 * MIB, 16 * MIB, 512 * MIB],
+  connectedQueuesBytesMax: [0, MIB, 100 * MIB, 128 * MIB, 256 * MIB, 1024 * MIB],
+  backlogAwaySecondsMax: [0, 60, 3600, 86_400],
+};
+type NumberKey = keyof typeof NUMBERS;
+const NUMBER_KEYS = Object.keys(NUMBERS) as NumberKey[];
+
+interface Situation {
+  readonly given: GivenSettings;
+  readonly host: QueueHost;
+  readonly kind: QueueKind;
+  readonly own: QueueLimits | undefined;
+  readonly awayMs: number;
+  readonly messageBytes: number;
+  readonly diskBytes: number;
+}
+
+function situationOf(random: SeededRandom): Situation {
+  const given: Record<string, unknown> = {};
+  for (const key of NUMBER_KEYS) if (random.chance(0.3)) given[key] = random.pick(NUMBERS[key]);
+  if (random.chance(0.15)) given.queueDropPolicy = random.pick(['newest', 'oldest']);
+  if (random.chance(0.15)) given.backlogWhileConnected = random.chance(0.5);
+  const kind = random.pick<QueueKind>(['clean', 'connected', 'away']);
+  const own = ownLimits(
+    random.chance(0.5) ? {} : { queueMessagesMax: random.pick(NUMBERS.queueMessagesMax) },
+  );
+  const hasDisk = random.chance(0.8);
+  return {
+    given,
+    host: {
+      hasDisk,
+      memoryBytes: random.pick([512 * MIB, Number.POSITIVE_INFINITY]),
+      entryBytesMax: random.pick([MIB, 200 * MIB]),
+    },
+    kind,
+    own: kind === 'connected' && random.chance(0.3) ? own : undefined,
+    awayMs: kind === 'away' ? random.pick([0, 600_000, 7_200_000]) : 0,
+    messageBytes: random.pick([100, 10_000, 500_000]),
+    diskBytes: hasDisk ? random.pick([50 * MIB, 50_000 * MIB]) : 0,
+  };
+}
+
+function policyIn({ given, host, kind, own }: Situation) {
+  return queuePolicyOf(resolveQueueSettings(given, host), kind, own);
+}
+
+/** Returns the number of messages that the queue takes if it is the only one. */
+function lengthIn(situation: Situation): number {
+  const { messageBytes, diskBytes, awayMs } = situation;
+  const policy = policyIn(situation);
+  const always = Math.min(policy.limits.queueMessagesMax, policy.limits.queueBytesMax / messageBytes);
+  const grownBytes = Math.max(policy.budgetBytes, boundOf(policy, awayMs) === 'disk' ? diskBytes : 0);
+  return Math.floor(Math.max(always, grownBytes / messageBytes));
+}
+
+const withGiven = (situation: Situation, more: GivenSettings) => ({
+  ...situation,
+  given: { ...situation.given, ...more },
+});
+
+function forAll(name: string, check: (random: SeededRandom) => void): void {
+  it(name, () => {
+    for (let at = 0; at < cases(500); at++) check(randomFor(`${name} ${at}`));
+  });
+}
+
+forAll(
+  'raising a number never shortens a queue, unless it sets a cap for the first time and a warning says so',
+  random => {
+    const before = situationOf(random);
+    const settings = resolveQueueSettings(before.given, before.host);
+    for (const key of NUMBER_KEYS) {
+      // With 0 there is no budget, so any other value is the first setting of one.
+      if (key === 'connectedQueuesBytesMax' && settings[key] === 0 && before.kind === 'clean') continue;
+      const after = withGiven(before, { [key]: settings[key] + random.pick([1, MIB, 2000 * MIB]) });
+      const isFirstCap = key.startsWith('queue') && before.given[key] === undefined;
+      if (isFirstCap && capWarnings(after.given, after.host).length > 0) continue;
+      expect(lengthIn(after), `${key} in ${JSON.stringify(before)}`).toBeGreaterThanOrEqual(lengthIn(before));
+    }
+  },
+);
+
+forAll(
+  'a budget at or above its default ends no growth, and a lower one is a cap of which a warning tells',
+  random => {
+    const usual: Situation = {
+      ...situationOf(random),
+      given: {},
+      kind: 'connected',
+      own: undefined,
+      awayMs: 0,
+    };
+    const budget = resolveQueueSettings({}, usual.host).connectedQueuesBytesMax;
+    const raised = withGiven(usual, { connectedQueuesBytesMax: budget + random.pick([0, MIB]) });
+    expect([policyIn(raised).growthSeconds, capWarnings(raised.given, raised.host)]).toEqual([
+      policyIn(usual).growthSeconds,
+      [],
+    ]);
+    const capped = withGiven(usual, { connectedQueuesBytesMax: 20 * MIB });
+    expect(policyIn(capped)).toMatchObject({ budgetBytes: 20 * MIB, growthSeconds: 0 });
+    expect(capWarnings(capped.given, capped.host)).toHaveLength(usual.host.hasDisk ? 1 : 0);
+  },
+);
+
+forAll('every store of a node sees the usage that a single store would', random => {
+  const stores = 1 + random.below(8);
+  const memory = backlogUsageMemory(stores);
+  const whole = { grownBytes: 0, readingBytes: 0, readers: 0, diskBytes: 0, ranges: 0 };
+  const parts = Array.from({ length: stores }, (): BacklogUsage => {
+    const part = { ...whole };
+    for (const key of Object.keys(whole) as (keyof BacklogUsage)[])
+      whole[key] += part[key] = random.below(2 ** 20) * MIB;
+    return part;
+  });
+  for (const [index, part] of parts.entries()) exchangeUsage(part, { memory, index });
+  for (const [index, part] of parts.entries()) expect(exchangeUsage(part, { memory, index })).toEqual(whole);
+});
+
+forAll(
+  'growth and dead letters refuse nothing that the quota alone would take, and stay within twice the quota',
+  random => {
+    const quota = 4 + random.below(40);
+    const figures: number[] = new Array(FIGURES_LENGTH).fill(0);
+    const parts = [
+      [FIGURE.GROWN_CONNECTED, NO_ROOM.CONNECTED],
+      [FIGURE.GROWN_OTHERS, NO_ROOM.OTHERS],
+      [FIGURE.LETTER_BYTES, NO_ROOM.LETTERS],
+    ] as const;
+    const clientsLeave = random.chance(0.5);
+    let withinLimits = 0;
+    for (let phase = 0; phase < 12; phase++) {
+      const part = random.pick([...parts, undefined]);
+      for (let left = random.below(quota); left > 0 && countedBytesOf(figures) < quota; left--) {
+        if (part === undefined) withinLimits++;
+        else if (noRoomOf(figures, quota) & part[1]) break;
+        else figures[part[0]]++;
+        figures[AMOUNT.QUEUED_BYTES]++;
+      }
+      const connected = figures[FIGURE.GROWN_CONNECTED];
+      expect(countedBytesOf(figures)).toBe(withinLimits);
+      expect(figures[AMOUNT.QUEUED_BYTES] - withinLimits).toBeLessThanOrEqual(2 * quota);
+      if (!clientsLeave)
+        expect(roomBytesOf(figures, quota, NO_ROOM.CONNECTED)).toBe(quota - withinLimits - connected);
+      else if (random.chance(0.5)) {
+        figures[FIGURE.GROWN_OTHERS] += connected;
+        figures[FIGURE.GROWN_CONNECTED] = 0;
+      }
+    }
+  },
+);
+
+forAll('the remedy for the bound of a queue lengthens it', random => {
+  const before = { ...situationOf(random), own: undefined };
+  const node = resolveQueueSettings(before.given, before.host);
+  const remedy = remedyFor(boundOf(policyIn(before), before.awayMs), {
+    clientId: 'c',
+    hasOwnLimits: false,
+    node,
+  });
+  const raised = NUMBER_KEYS.filter(key => remedy.split(', and set')[0].includes(key));
+  const after = withGiven(before, Object.fromEntries(raised.map(key => [key, 1000 * node[key] + 1_000_000])));
+  // The remedy `absence` helps only as far as the disk does, and the next remedy then names the disk.
+  const needsDisk = remedy === 'enlarge the disk' || raised.includes('backlogAwaySecondsMax');
+  const diskBytes = needsDisk ? 1_000_000 * MIB : before.diskBytes;
+  expect(lengthIn({ ...after, diskBytes }), `${remedy} in ${JSON.stringify(before)}`).toBeGreaterThan(
+    lengthIn(before),
+  );
+});

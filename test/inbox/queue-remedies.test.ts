@@ -1,0 +1,125 @@
+/** Follows each remedy that the log, the alarms and Explain give about a full queue, and sees the loss end. */
+import { afterEach, expect, it } from 'vitest';
+import { DROP } from '../../src/base/metrics.js';
+import { Forecaster } from '../../src/mqtt/operator/forecast.js';
+import { Broker, type BrokerOptions } from '../mqtt/harness.js';
+
+const PAYLOAD = 'x'.repeat(10_000);
+const GROWING = {
+  queueMessagesMax: 2,
+  backlogAwaySecondsMax: 3600,
+  backlogWhileConnected: true,
+  connectedQueuesBytesMax: 30_000,
+};
+const FIRM = { queueMessagesMax: 6, inflightOutboundMax: 1 };
+const BUDGET = { queueMessagesMax: 2, connectedQueuesBytesMax: 100_000, inflightOutboundMax: 1 };
+
+let broker: Broker;
+let freeBytes: number;
+afterEach(() => broker.close());
+
+function setTenant(settings: object): void {
+  const record = JSON.stringify({ name: 'default', state: 'active', changedAtMs: 0, ...settings });
+  broker.shards[0].tenants.apply([['$records/tenant/default', record]]);
+}
+
+function raise(limits: object): void {
+  broker.store.inbox.limits.set(Object.assign(broker.limits, limits));
+}
+
+const resume = () => broker.connect({ clientId: 'c', expiry: 100_000, clean: false });
+
+const FOLLOW = {
+  'raise limits.queueMessagesMax and limits.queueBytesMax': () => raise({ queueMessagesMax: 100 }),
+  'raise limits.connectedQueuesBytesMax': () => raise({ connectedQueuesBytesMax: 10_000_000 }),
+  'raise limits.backlogAwaySecondsMax': () => raise({ backlogAwaySecondsMax: 3600 }),
+  'enlarge the disk': () => (freeBytes = 2 ** 30),
+  "raise the tenant's quotas.queuedBytesMax": () => setTenant({ quotas: { queuedBytesMax: 10_000_000 } }),
+  'in the settings of its tenant (an absent client must then connect once)': () => {
+    setTenant({ limits: { queueMessagesMax: 100 } });
+    resume().cut();
+  },
+};
+const [LIMITS, BUDGET_KEY, ABSENCE, DISK, QUOTA, TENANT] = Object.keys(FOLLOW) as (keyof typeof FOLLOW)[];
+
+interface Row {
+  readonly limits: BrokerOptions['limits'];
+  readonly free?: number;
+  readonly tenant?: object;
+}
+
+/** The third column has the setting that Explain must name as the bound. */
+const ROWS: [string, keyof typeof FOLLOW, string, Row][] = [
+  ['clean', LIMITS, 'may hold 6 messages', { limits: FIRM }],
+  ['clean', BUDGET_KEY, 'connectedQueuesBytesMax', { limits: BUDGET }],
+  ['connected', LIMITS, 'may hold 6 messages', { limits: FIRM }],
+  ['connected', BUDGET_KEY, 'connectedQueuesBytesMax', { limits: BUDGET }],
+  ['connected', DISK, 'backlogWhileConnected', { limits: GROWING, free: 200_000 }],
+  [
+    'connected',
+    QUOTA,
+    'queuedBytesMax',
+    { limits: GROWING, tenant: { quotas: { queuedBytesMax: 100_000 } } },
+  ],
+  ['away', LIMITS, 'may hold 6 messages', { limits: FIRM }],
+  ['away', ABSENCE, 'longer than limits.backlogAway', { limits: { ...GROWING, backlogAwaySecondsMax: 8 } }],
+  [
+    'away',
+    ABSENCE,
+    'may hold 9 messages',
+    { limits: { ...GROWING, queueMessagesMax: 9, backlogAwaySecondsMax: 0 } },
+  ],
+  ['away', DISK, 'on the disk, until', { limits: GROWING, free: 200_000 }],
+  ['away', QUOTA, 'queuedBytesMax', { limits: GROWING, tenant: { quotas: { queuedBytesMax: 100_000 } } }],
+  [
+    'away',
+    TENANT,
+    'settings of its tenant',
+    { limits: GROWING, tenant: { limits: { queueMessagesMax: 8 } } },
+  ],
+];
+
+function explain() {
+  const [shard, { inbox }] = [broker.shards[0], broker.store];
+  const stored = inbox.localSessions.load('default', 'c', broker.engine);
+  const subscriptions = [{ filter: 't', qos: 1 as const }];
+  const probe = {
+    topic: 't',
+    qos: 1,
+    payloadBytes: PAYLOAD.length,
+    subscriptions,
+    queue: stored && inbox.queueOf(stored, false),
+  };
+  const session = shard.sessions.get({ tenant: 'default', clientId: 'c' });
+  const forecaster = new Forecaster(shard, 'default', probe, { clientId: 'c', session, login: undefined });
+  return { ...forecaster.copies()[0].forecast, bound: forecaster.queueForecast()!.describe() };
+}
+
+it.each(ROWS)('a %s session: %s (%s)', (kind, remedy, bound, { limits = {}, free = 2 ** 30, tenant }) => {
+  freeBytes = free;
+  broker = new Broker({ limits, freeDiskBytes: () => freeBytes });
+  if (tenant !== undefined) setTenant(tenant);
+  const given: string[] = [];
+  broker.shards[0].router.dropLog!.report = queue => given.push(queue.remedy);
+  const client = kind === 'clean' ? broker.connect({ clientId: 'c' }) : resume();
+  client.subscribe('t', { qos: 1 });
+  if (kind === 'away') client.cut();
+  const publisher = broker.connect();
+  const publish = () => {
+    broker.advance(1000);
+    publisher.publish('t', PAYLOAD, { qos: 1 });
+    return broker.drops(DROP.QUEUE_FULL);
+  };
+  for (let sent = 0; publish() === 0; sent++) expect(sent).toBeLessThan(50);
+
+  const explained = explain();
+  expect(explained).toMatchObject({ reason: 'queue-full', bound: expect.stringContaining(bound) });
+  expect(given).toHaveLength(1);
+  for (const text of [...given, explained.remedy, ...broker.filling.map(queue => queue.remedy)])
+    expect(text).toContain(remedy);
+
+  FOLLOW[remedy]();
+  broker.advance(1000);
+  expect(explain().verdict).not.toBe('no');
+  expect([publish(), publish(), publish()]).toEqual([1, 1, 1]);
+});

@@ -57,7 +57,7 @@ export function letterFindings(rows: readonly SourceRow[]): Finding[] {
     if (!isFull) return note(has + lost, remedy);
     return wrong(
       `${has} Their space is nearly or wholly used, and further ones ${waits ? 'hold up its backlog' : 'displace the oldest'}.${lost}`,
-      `${remedy} limits.deadLetterBytesMax sets their space.`,
+      `${remedy} limits.deadLetterBytesMax sets their space, within a quarter of the tenant's quotas.queuedBytesMax.`,
     );
   });
 }

@@ -9,6 +9,7 @@ import {
   type QueueName,
 } from '../contract/queues.js';
 import { mayReceive } from '../mqtt/auth/read-acl.js';
+import type { SubscriptionRequest } from '../mqtt/codec/packet.js';
 import { sentLength } from '../mqtt/connection/sender.js';
 import { Publication } from '../mqtt/publish/publication.js';
 import { AWAITING } from '../mqtt/session/inflight-out.js';
@@ -53,6 +54,8 @@ export class Members implements QueueMembers {
   private readonly report: (queue: QueueName, member: number, report: MemberReport) => void;
   private readonly byId = new Map<number, Member>();
   private readonly workers = new Map<Session, Worker>();
+  /** The client ids of the queues for which a session's SUBSCRIBE waits behind its messages. */
+  private readonly joining = new Map<Session, string[]>();
   private readonly busy = new Set<Member>();
   private readonly random: Env['random'];
   private lastId: number;
@@ -103,6 +106,18 @@ export class Members implements QueueMembers {
     this.renewEarlySubscriptions(session);
   }
 
+  /** A worker that has reconnected sends its follow-up jobs again before it subscribes, and they must not keep it out. */
+  onSubscribing(session: Session, requests: readonly SubscriptionRequest[]): void {
+    if (session.pendingCount === 0) return;
+    const names = requests.flatMap(({ filter }) => /^\$(?:share|queue)\/([^/]+)/.exec(filter)?.[1] ?? []);
+    const queues = names.filter(name => queueFilterOf(session, name) !== undefined);
+    if (queues.length === 0) return;
+    const clientIds = [...(this.joining.get(session) ?? []), ...queues.map(name => QUEUE_ID_PREFIX + name)];
+    this.joining.set(session, clientIds);
+    session.router.gates.onJoined(session);
+    session.whenDispatched(() => this.joining.get(session) === clientIds && this.joining.delete(session));
+  }
+
   onSubscribed({ session, group, filter: text }: Subscription): void {
     if (group === null || group.ordered) return;
     const whole = queueFilterOf(session, group.group);
@@ -123,7 +138,7 @@ export class Members implements QueueMembers {
   isMember(session: Session, clientId: string): boolean {
     for (const { queue } of this.workers.get(session)?.members.values() ?? [])
       if (clientId === QUEUE_ID_PREFIX + queue.name) return true;
-    return false;
+    return this.joining.get(session)?.includes(clientId) === true;
   }
 
   private addWorker(session: Session): Worker {
@@ -194,7 +209,7 @@ export class Members implements QueueMembers {
   private send(member: Member, token: number, job: Publication): Outcome | undefined {
     const { session } = member;
     const subscription = session.subscriptions.get(member.text);
-    if (subscription === undefined || !canDeliverNow(session, subscription.qos)) return OUTCOME.BUSY;
+    if (subscription === undefined || !canWork(session, subscription.qos)) return OUTCOME.BUSY;
     const qos = Math.min(subscription.qos, 1);
     if (!this.fits(subscription, qos, job)) return OUTCOME.UNFIT;
     const packetId = qos === 0 ? 0 : this.takeId(session);
@@ -235,7 +250,7 @@ export class Members implements QueueMembers {
 
   private resumeIfReady(member: Member): void {
     const { session, text } = member;
-    if (!member.isBusy || !canDeliverNow(session, session.subscriptions.get(text)?.qos ?? 0)) return;
+    if (!member.isBusy || !canWork(session, session.subscriptions.get(text)?.qos ?? 0)) return;
     member.isBusy = false;
     this.busy.delete(member);
     this.reportStatus(member);
@@ -257,6 +272,11 @@ export class Members implements QueueMembers {
     this.busy.delete(member);
     this.report(member.queue, member.id, { kind: QUEUE_FRAME.LEFT });
   }
+}
+
+/** A worker whose results wait, as for another full queue, would add to them until its acknowledgements are not read. */
+function canWork(session: Session, qos: number): boolean {
+  return session.connection.readAhead?.isCrowded !== true && canDeliverNow(session, qos);
 }
 
 function releaseId({ inboxConsumer, inflightOut }: Session, packetId: number): void {

@@ -248,9 +248,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
       if (packet.kind === 'auth' && this.connect !== null) continueAuthentication(this.connect, packet);
       else if (packet.kind === 'disconnect') this.close();
       else this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
-    } else if (packet.kind === 'subscribe')
+    } else if (packet.kind === 'subscribe') {
+      this.shard.queueMembers?.onSubscribing(session, packet.subscriptions);
       session.onControl(new Subscribing(session, packet, this.decoder.packetBytes));
-    else if (packet.kind === 'unsubscribe')
+    } else if (packet.kind === 'unsubscribe')
       session.onControl(new Unsubscribing(session, packet, this.decoder.packetBytes));
     else if (packet.kind === 'disconnect') onDisconnect(session, packet);
     else reauthenticate(session, packet);

@@ -64,6 +64,11 @@ export class ReadAhead {
     return this.end - this.head;
   }
 
+  /** True if so much is kept that the client should not be given more work. */
+  get isCrowded(): boolean {
+    return this.scanned - this.head > this.bytesMax / 2;
+  }
+
   private get isShortOfMemory(): boolean {
     return this.session.shard.memoryPressure >= PRESSURE.SLOW_PUBLISHERS;
   }

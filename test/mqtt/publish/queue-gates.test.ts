@@ -2,6 +2,8 @@
 
 import { afterEach, expect, it, vi } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
+import { Message } from '../../../src/contract/message.js';
+import { OUTCOME, QUEUE_FRAME } from '../../../src/contract/queues.js';
 import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
 import { ROOM_VERSION } from '../../../src/kv/replicated/records.js';
 import { publish } from '../../../src/mqtt/operator/operator-publisher.js';
@@ -133,13 +135,15 @@ it('a publisher is disconnected during an upgrade, and waits after it', () => {
 });
 
 /** Opens the queue `crew`, fills it, and leaves its jobs where they are. */
-function openFullQueue(): void {
-  broker = new Broker();
+function openFullQueue(report: ConstructorParameters<typeof Members>[2] = () => undefined): Members {
+  broker = new Broker({ limits: { pendingPublishBytesMax: 1024 } });
   const [shard] = broker.shards;
   shard.queues = new Map([['default', new Map([['crew', 't']])]]);
-  shard.queueMembers = new Members(shard, { random: randomFor('members') }, () => undefined);
+  const members = new Members(shard, { random: randomFor('members') }, report);
+  shard.queueMembers = members;
   openWaitingOwner(broker, '$bridge/queue/crew', 'crew');
   send(broker.connect(), 'abc');
+  return members;
 }
 
 it.each([
@@ -154,4 +158,34 @@ it.each([
   for (const client of [worker, other]) send(client, 'def', qos);
   expectAnswers(worker, 3, qos === 1 ? 'puback' : 'pubrec');
   expectAnswers(other, 0);
+});
+
+it.each(['$queue/crew', '$share/crew/t'])(
+  'the messages of a worker do not hold up its subscription to %s',
+  filter => {
+    openFullQueue();
+    const worker = broker.connect();
+    send(worker, 'de');
+    worker.subscribe(filter, { qos: 1 });
+    expectAnswers(worker, 2);
+  },
+);
+
+it('a worker gets no job while its results wait for a sink in such numbers that it would soon go unheard', () => {
+  const report = vi.fn();
+  const members = openFullQueue(report);
+  const [sink, worker] = [openWaitingOwner(broker, OWNER.clientId), broker.connect()];
+  worker.subscribe('$queue/crew', { qos: 1 });
+  const [queue, member] = report.mock.lastCall!;
+  const message = Object.assign(new Message(), { topic: Buffer.from('t'), qos: 1 });
+  send(worker, 'abc');
+  for (let n = 0; n < 5; n++) worker.sendPublish('t', Buffer.alloc(10_000), { qos: 1 });
+  broker.advance(2000);
+  members.onJob(queue, member, { kind: QUEUE_FRAME.JOB, token: 1, message });
+  expect(report.mock.lastCall![2]).toMatchObject({ outcome: OUTCOME.BUSY });
+  for (let round = 0; round < 2; round++) drain(sink);
+  members.onJob(queue, member, { kind: QUEUE_FRAME.JOB, token: 2, message });
+  members.tick();
+  broker.advance(100);
+  worker.take('publish');
 });

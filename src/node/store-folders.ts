@@ -1,7 +1,8 @@
 import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { ShoalError } from '../base/errors.js';
-import { PRIVATE_FOLDER, writePrivate } from '../base/io/private-file.js';
+import { syncDirectory, writeDurablySync } from '../base/io/durable-file.js';
+import { PRIVATE_FOLDER } from '../base/io/private-file.js';
 
 /**
  * The extra stores of the default group (`threads.apply`) are numbered from 1. Each has a folder that is laid out
@@ -56,11 +57,14 @@ export function prepareStoreFolders(dataDir: string, numbers: readonly number[])
     if (existsSync(marker) && !existsSync(folder))
       throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${folder} is missing, with all that was stored`);
     mkdirSync(folder, { recursive: true, mode: PRIVATE_FOLDER });
-    writePrivate(marker, '');
+    if (existsSync(marker)) continue;
+    // A marker that outlasted its folder in a power cut would prevent the next start.
+    syncDirectory(dirname(folder));
+    writeDurablySync(marker, '');
   }
 }
 
 /** Lets the next start delete a store's folder. */
 export function markRetired(folder: string): void {
-  writePrivate(join(folder, RETIRED), '');
+  writeDurablySync(join(folder, RETIRED), '');
 }

@@ -1,4 +1,13 @@
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  cpSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
@@ -6,21 +15,27 @@ import { OP } from '../../src/contract/contract.js';
 import { writeRetain } from '../../src/contract/retain.js';
 import { DataDir, STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
+import { FileJournal } from '../../src/records/io/journal.js';
 import { attach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { cases, randomFor } from '../seed.js';
+import type { SeededRandom } from '../sim/random.js';
 import { runInProcess } from './in-process.js';
 
 const root = mkdtempSync(join(tmpdir(), 'shoal-storage-'));
 const DATA = join(root, 'data/ranges/data.mdb');
 const LOG = join(root, 'data/ranges/redo.log');
+const RECORDS = join(root, 'data/records.jsonl');
+const VERSION = join(root, 'data/version');
 const PAGE_BYTES = 4096;
-/** Each stored payload begins with one of these marks. */
-const marks: string[] = [];
+/** The ledger has each stored payload by the mark with which it begins. */
+const ledger = new Map<string, string>();
+/** This payload was stored and then replaced, so it must never come back. */
+const STALE = '<stale>';
 
 function payload(name: string, bytes = 100): string {
-  marks.push(`<${name}>`);
-  return `<${name}>`.padEnd(bytes);
+  ledger.set(`<${name}>`, `<${name}>`.padEnd(bytes));
+  return ledger.get(`<${name}>`)!;
 }
 
 /** Leaves the directory of a killed node: messages with keys, in the queue journal, and in the redo log. */
@@ -31,6 +46,8 @@ beforeAll(async () => {
     store.ask(1, OP.RETAIN_SET, writer => writeRetain(writer, TENANT, message(topic, text)));
   subscribe(store, attach(store, { clientId: 'pump' }).attachment, to('a/b'), to('all'));
   subscribe(store, attach(store, { clientId: 'fan' }).attachment, to('all'));
+  retain('state/1', STALE);
+  store.settle();
   for (let at = 0; at < 300; at++) retain(`state/${at}`, payload(`state ${at}`));
   insert(store, payload('keyed'));
   insert(store, message('all', payload('shared', 20_000)));
@@ -42,6 +59,9 @@ beforeAll(async () => {
     store.settle();
   }
   for (const at of [1, 2, 3]) insert(store, payload(`logged ${at}`));
+  const journal = await FileJournal.open(join(root, 'live'));
+  for (const text of [STALE, payload('ban')]) await journal.save('$records/ban/x', { text, isLocal: true });
+  await journal.save('$records/user/y', { text: payload('user'), isLocal: true });
   writeFileSync(join(root, 'live/version'), `${STORAGE_VERSION}\n`);
   cpSync(join(root, 'live'), join(root, 'killed'), { recursive: true });
   await engine.close();
@@ -67,7 +87,14 @@ async function salvage(): Promise<{ stdout: string; lost: string[] }> {
   const saved = readFileSync(join(root, 'saved'));
   rmSync(join(root, 'saved'));
   expect(readdirSync(root).sort()).toEqual(['data', 'killed', 'live']);
-  return { stdout, lost: marks.filter(mark => !saved.includes(mark)) };
+  const lost = [...ledger.keys()].filter(mark => !saved.includes(ledger.get(mark)!));
+  expect(
+    lost.filter(mark => saved.includes(mark)),
+    'altered payloads',
+  ).toEqual([]);
+  // Without its later lines, the file of the records gives an earlier state.
+  if (saved.includes(STALE)) expect(stdout).toContain('records.jsonl: ');
+  return { stdout, lost };
 }
 
 describe('shoalmq storage salvage', () => {
@@ -75,6 +102,8 @@ describe('shoalmq storage salvage', () => {
     ['<state 7>', DATA, `so the retained message ${TENANT}/state/7 is lost`],
     ['<keyed>', DATA, `so a queued message of the session ${TENANT}/pump is lost`],
     ['<shared>', DATA, `so a queued message of the session ${TENANT}/fan is lost`],
+    ['<journal 1>', DATA, 'so a part of the queue journal'],
+    ['<ban>', RECORDS, 'records.jsonl: line 2 is damaged, so the record $records/ban/x is lost'],
     ['<journal 2>', DATA, 'so a part of the queue journal'],
     ['<logged 2>', LOG, 'redo.log: it lacks 1 of'],
   ])('saves all but the message %s with a flipped bit, and names the loss', async (mark, file, words) => {
@@ -84,33 +113,83 @@ describe('shoalmq storage salvage', () => {
     expect(readFileSync(file).equals(before)).toBe(true);
   });
 
-  it('reads the commit before the last one if a header is destroyed', async () => {
-    const whole = readFileSync(DATA);
-    for (const at of [0, PAGE_BYTES]) {
-      writeFileSync(DATA, Buffer.from(whole).fill(0, at, at + PAGE_BYTES));
-      const { stdout, lost } = await salvage();
-      expect(stdout).toContain('it has no header');
-      expect(lost.filter(mark => !mark.includes('logged'))).toEqual([]);
-    }
+  it.each([
+    ['the first header', 0, 1],
+    ['the second header', 1, 2],
+    ['both headers', 0, 2],
+  ])('finds the last commit without %s', async (_, from, to) => {
+    alter(DATA, bytes => bytes.fill(0, from * PAGE_BYTES, to * PAGE_BYTES));
+    expect(await salvage()).toEqual({ stdout: expect.stringContaining('it has no header'), lost: [] });
   });
 
-  it('ends with a backup and no silent loss, whichever page is damaged', { tags: 'long' }, async () => {
-    const random = randomFor('damaged pages');
-    const whole = readFileSync(DATA);
-    const pages = Array.from({ length: whole.length / PAGE_BYTES }, (_, at) => at * PAGE_BYTES).filter(
-      at => whole.readUInt32LE(at) * PAGE_BYTES === at,
-    );
-    for (let left = cases(60); left > 0; left--) {
-      const [bytes, at] = [Buffer.from(whole), random.pick(pages)];
-      if (random.chance(0.2)) bytes.fill(random.pick([0, 255]), at, at + PAGE_BYTES);
-      else bytes[at + random.below(random.pick([30, 170, PAGE_BYTES]))]! ^= 1 << random.below(8);
-      writeFileSync(DATA, bytes);
+  it('saves everything although the file of the version is empty', async () => {
+    writeFileSync(VERSION, '');
+    expect(await salvage()).toEqual({ stdout: expect.stringContaining('version: it is missing'), lost: [] });
+  });
+
+  it('does not rule out damage after a crash, or in records without checksums', async () => {
+    appendFileSync(RECORDS, '["$records/user/z","1",true]\n');
+    const { stdout } = await salvage();
+    expect(stdout).toMatch(/without checksums\n.*the node has crashed/);
+    expect(stdout).not.toContain('no damage');
+  });
+
+  it('saves nothing wrong and reports each loss, whatever is damaged', { tags: 'long' }, async () => {
+    const random = randomFor('damages');
+    for (let left = cases(300); left > 0; left--) {
+      cpSync(join(root, 'killed'), join(root, 'data'), { recursive: true });
+      const file = random.pick([DATA, DATA, DATA, DATA, DATA, LOG, LOG, RECORDS, RECORDS, VERSION]);
+      const kind = damage(file, random);
+      if (file === VERSION && Number(readFileSync(VERSION, 'utf8')) > STORAGE_VERSION) continue;
       const { stdout, lost } = await salvage();
-      if (lost.length > 0) expect(stdout).toContain('ranges: ');
-      expect(lost.length, stdout).toBeLessThan(marks.length / 4);
+      const story = `${kind} in ${file}\n${stdout}`;
+      expect(
+        lost.filter(mark => !reportOf(mark).test(stdout)),
+        story,
+      ).toEqual([]);
+      if (kind === 'a flipped bit' || kind === 'an erased block')
+        expect(lost.length, story).toBeLessThan(ledger.size / 4);
     }
   });
 });
+
+/** Damages a file at a place that is in use, and returns the kind of the damage. */
+function damage(file: string, random: SeededRandom): string {
+  const bytes = readFileSync(file);
+  const blocks = Array.from({ length: Math.ceil(bytes.length / PAGE_BYTES) }, (_, at) => at * PAGE_BYTES);
+  const used =
+    file === DATA ? blocks.filter(at => bytes.readUInt32LE(at) * PAGE_BYTES === at) : blocks.slice(0, 6);
+  const at = random.pick(used);
+  const within = Math.min(bytes.length - at, random.pick([30, 170, PAGE_BYTES]));
+  const kind = random.pick([
+    'a flipped bit',
+    'a flipped bit',
+    'an erased block',
+    'an erased megabyte',
+    'a cut',
+  ]);
+  const erasedEnd = Math.min(bytes.length, at + (kind === 'an erased block' ? PAGE_BYTES : 2 ** 20));
+  if (kind === 'a flipped bit') bytes[at + random.below(within)]! ^= 1 << random.below(8);
+  else if (kind !== 'a cut') bytes.fill(random.pick([0, 255]), at, erasedEnd);
+  writeFileSync(file, kind === 'a cut' ? bytes.subarray(0, at + random.below(within)) : bytes);
+  return kind;
+}
+
+/** Returns the words with which a report may cover the loss of a payload. */
+function reportOf(mark: string): RegExp {
+  const [kind, number] = mark.slice(1, -1).split(' ');
+  if (kind === 'ban' || kind === 'user') return /records.jsonl: /;
+  const own =
+    kind === 'state'
+      ? `state/${number} is lost`
+      : kind === 'logged'
+        ? 'redo.log|session|journal'
+        : 'session|journal';
+  // A damaged key names another record than the lost one.
+  return new RegExp(
+    `${own}|all records between|fails its checksum|entries are missing|commit is lost|missing or empty`,
+  );
+}
 
 describe('shoalmq storage compact', () => {
   const compact = () => runInProcess(['storage', 'compact'], root);

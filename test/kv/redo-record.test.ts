@@ -31,6 +31,11 @@ describe('a redo log', () => {
     }
   });
 
+  it('may have a long stretch of zeros only if release 0.5.0 has written it', () => {
+    expect(read(record(0, 0), Buffer.alloc(2 ** 20), id)).toEqual({ replayed: [0] });
+    expect(read(record(0, 0), Buffer.alloc(2 ** 20), id, id).damage).toContain('erased');
+  });
+
   it('is damaged if it is empty, cut short, or newer than its data file', () => {
     expect(read().damage).toContain('missing');
     expect(read(record(0, 0)).damage).toContain('cut short');

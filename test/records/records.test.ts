@@ -1,4 +1,12 @@
-import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs';
+import {
+  appendFileSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
@@ -44,6 +52,29 @@ describe('the records of a standalone node', () => {
     });
   });
 
+  it('are refused or unchanged, whichever bit of their file is flipped', async () => {
+    const journal = await FileJournal.open(directory);
+    await journal.save('ban', { text: '"mallory"', isLocal: true });
+    await journal.save('user', { text: '1', isLocal: true });
+    await journal.save('user', undefined);
+    const whole = readFileSync(file);
+    for (let bit = 0; bit < 8 * whole.length; bit++) {
+      const bytes = Buffer.from(whole);
+      bytes[bit >> 3] ^= 1 << (bit & 7);
+      writeFileSync(file, bytes);
+      const opened = await FileJournal.open(directory).catch(({ code }) => code);
+      if (opened !== 'SHOAL_STORAGE_CORRUPT') expect(opened.initial, `bit ${bit}`).toEqual(journal.initial);
+    }
+  });
+
+  it('open from the file of release 0.5.0, which has no checksums', async () => {
+    writeFileSync(
+      file,
+      '["$records/count/a","7",true]\n["$records/count/b","1",true]\n["$records/count/b"]\n',
+    );
+    expect([...(await open()).list(COUNT)]).toEqual([7]);
+  });
+
   it('do not change if the change cannot be written', async () => {
     const records = await open();
     rmSync(directory, { recursive: true });
@@ -59,7 +90,7 @@ describe('the records of a standalone node', () => {
     await save('first');
     await Promise.all(Array.from({ length: 2_000 }, (_, at) => save(`${at}`)));
     await save('last');
-    expect(readFileSync(file, 'utf8')).toBe('["key","last",false]\n');
+    expect(readFileSync(file, 'utf8')).toMatch(/^\["key","last",false,\d+\]\n$/);
   });
 
   it.each(['x'.repeat(600), 'a\0b', '\ud800'])('refuse an id that a cluster could not store', async id => {

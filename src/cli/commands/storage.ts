@@ -64,14 +64,21 @@ async function salvageInto(file: string, dataDir: string): Promise<void> {
   const { salvage } = await import('../../node/migrate/salvage.js');
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   let isDamaged = false;
-  const lost = (words: string) => {
-    isDamaged = true;
-    print(clean(words));
+  let isVerified = true;
+  const report = {
+    damaged: (words: string): void => {
+      isDamaged = true;
+      print(clean(words));
+    },
+    unverified: (words: string): void => {
+      isVerified = false;
+      print(clean(words));
+    },
   };
   const writer = await BackupWriter.create(file);
   const work = mkdtempSync(`${file}.work-`);
   try {
-    await salvage(dataDir, work, lost, async records => {
+    await salvage(dataDir, work, report, async records => {
       const piece = new ByteWriter();
       for (const record of records) {
         count(counts, record.kind);
@@ -84,5 +91,6 @@ async function salvageInto(file: string, dataDir: string): Promise<void> {
     rmSync(work, { recursive: true });
     await writer.close();
   }
-  print(`${file} has ${countsText(counts)}${isDamaged ? '' : '; no damage was found'}`);
+  const verdict = isVerified ? '; no damage was found' : '; all that could be checked is intact';
+  print(`${file} has ${countsText(counts)}${isDamaged ? '' : verdict}`);
 }

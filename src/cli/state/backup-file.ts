@@ -1,8 +1,9 @@
 import { createHash, type Hash, randomBytes } from 'node:crypto';
 import { createReadStream, existsSync } from 'node:fs';
-import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises';
+import { type FileHandle, open, rm, stat } from 'node:fs/promises';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import { renameDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { RecordReader, type StateRecord, writeRecord } from '../../contract/state.js';
 
@@ -102,7 +103,7 @@ export class BackupWriter {
     refuseExisting(this.file);
     try {
       await this.handle.sync();
-      await rename(this.part, this.file);
+      await renameDurably(this.part, this.file);
     } catch (error) {
       throw writeError(this.file, error);
     }

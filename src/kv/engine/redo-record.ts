@@ -5,12 +5,20 @@
  *
  * The id is random and never leaves the data directory, so a reader finds records by searching for it, and no stored
  * payload can pass for one. The file is overwritten from its start after each commit of the database.
+ *
+ * Each block of a new file begins with the id too, so the id occurs at short intervals in every log, and a long stretch
+ * without it has been erased. Such a log ends with the id twice; one of release 0.5.0 is filled with zeros instead.
  */
 import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { crc32c } from './crc32c.js';
 
 export const LOG_ID_BYTES = 8;
 export const RECORD_HEAD_BYTES = 32;
+/**
+ * A record has at most 64 KiB. A power cut may remove the ids of a few records in a row, by keeping only some of their
+ * blocks, but hardly those of eight of the largest.
+ */
+const ERASED_BYTES = 512 * 1024;
 const CHECKED_AT = LOG_ID_BYTES + 4;
 
 export interface RecordHead {
@@ -68,5 +76,12 @@ export function readLog(file: Buffer, id: Uint8Array, commit: number): LogConten
     return { records, damage: 'it is missing, cut short, or belongs to another database' };
   if (all.some(record => record.commit > commit))
     return { records, damage: 'it is newer than the data file' };
-  return { records, damage: missing > 0 ? `it lacks ${missing} of ${flushed} flushed records` : undefined };
+  if (missing > 0) return { records, damage: `it lacks ${missing} of ${flushed} flushed records` };
+  const isErased = isErasedAt(file, id, records.at(-1)?.end ?? 0);
+  return { records, damage: isErased ? 'the part behind its last intact record is erased' : undefined };
+}
+
+function isErasedAt(file: Buffer, id: Uint8Array, position: number): boolean {
+  const hasIdInEachBlock = file.subarray(-2 * LOG_ID_BYTES, -LOG_ID_BYTES).equals(id);
+  return hasIdInEachBlock && file.indexOf(id, position) - position > ERASED_BYTES;
 }

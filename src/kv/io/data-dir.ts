@@ -13,17 +13,10 @@ import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
+import { writeDurablySync } from '../../base/io/durable-file.js';
 import { PRIVATE_FOLDER, writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
-import {
-  diskOf,
-  isOnNetwork,
-  isOutOfSpace,
-  keepReserve,
-  nameOfDisk,
-  releaseReserve,
-  syncDirectory,
-} from './disk.js';
+import { diskOf, isOnNetwork, isOutOfSpace, keepReserve, nameOfDisk, releaseReserve } from './disk.js';
 import { closeToOthers } from './permissions.js';
 
 /**
@@ -306,8 +299,9 @@ function heartbeatMs(lockPath: string): number {
 }
 
 function checkVersion(path: string): void {
-  const file = join(path, 'version');
-  if ((versionOf(path) ?? 0) < STORAGE_VERSION) mark(file);
+  // The version must be on the disk before any data that an older release cannot read.
+  if ((versionOf(path) ?? 0) < STORAGE_VERSION)
+    writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
 }
 
 /** Returns the storage version of a data directory, or undefined if no node has used it yet. */
@@ -324,11 +318,4 @@ export function versionOf(path: string): number | undefined {
       `${path} has version ${version}, but this release supports only up to ${STORAGE_VERSION}`,
     );
   return version;
-}
-
-/** Writes the current version durably. It must be on disk before any data that an older release cannot read. */
-function mark(file: string): void {
-  writePrivate(`${file}.new`, `${STORAGE_VERSION}\n`, { flush: true });
-  renameSync(`${file}.new`, file);
-  syncDirectory(dirname(file));
 }

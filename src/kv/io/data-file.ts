@@ -4,10 +4,11 @@ import { open, type RangeOptions, type RootDatabase, type Transaction } from 'lm
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import { syncDirectory, syncFile } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE, PRIVATE_FOLDER } from '../../base/io/private-file.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { EngineSnapshot, EntryVisitor, FileSizes, KvWriter } from '../engine/engine.js';
-import { freeBytesOf, syncDirectory } from './disk.js';
+import { freeBytesOf } from './disk.js';
 import { checkLmdbFile } from './lmdb-check.js';
 
 export const DATA_FILE = 'data.mdb';
@@ -170,6 +171,8 @@ export class DataFile implements KvWriter {
     this.transaction = this.statistics = undefined;
     try {
       transaction!.commit();
+      // LMDB writes its header with O_DSYNC, which leaves it in the drive's cache on macOS. Node.js flushes that cache.
+      if (process.platform === 'darwin') syncFile(join(this.path, DATA_FILE));
     } catch (error) {
       throw this.commitFailure(error);
     }

@@ -1,14 +1,6 @@
+import { spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  openSync,
-  readFileSync,
-  realpathSync,
-  rmSync,
-  statfsSync,
-} from 'node:fs';
+import { existsSync, readFileSync, realpathSync, rmSync, type StatsFs, statfsSync } from 'node:fs';
 import { constants } from 'node:os';
 import { join } from 'node:path';
 import { writePrivate } from '../../base/io/private-file.js';
@@ -71,14 +63,42 @@ export function nameOfDisk(path: string): string {
   return disk === undefined ? 'the disk' : `the disk ${disk.device} at ${disk.mountPoint}`;
 }
 
+export interface Space {
+  readonly freeBytes: number;
+  readonly totalBytes: number;
+}
+
+/** The usual size of a block. A file system that reports it has no other. */
+const BLOCK_BYTES = 4096;
+const blockSizes = new Map<string, number>();
+
+/** Converts the result of `statfs` for a directory into bytes. */
+export function spaceOf(path: string, statistics: StatsFs & { readonly frsize?: number }): Space {
+  const { bavail, blocks, bsize, frsize } = statistics;
+  const blockBytes = frsize || blockBytesOf(path, bsize);
+  return { freeBytes: bavail * blockBytes, totalBytes: blocks * blockBytes };
+}
+
+/**
+ * Linux counts blocks in `frsize`, which older versions of Node.js do not report. `bsize` is the best size for a transfer,
+ * and is 256 times as large in a folder that a virtual machine shares with its host.
+ */
+function blockBytesOf(path: string, bsize: number): number {
+  if (bsize <= BLOCK_BYTES || process.platform !== 'linux') return bsize;
+  if (!blockSizes.has(path)) {
+    const { stdout } = spawnSync('stat', ['-f', '-c', '%S', '--', path], { encoding: 'utf8' });
+    blockSizes.set(path, Number(stdout) || bsize);
+  }
+  return blockSizes.get(path)!;
+}
+
 /**
  * Returns the free space of a directory's disk. For a missing directory it returns Infinity, and the databases fail
  * later.
  */
 export function freeBytesOf(path: string): number {
   try {
-    const { bavail, bsize } = statfsSync(path);
-    return bavail * bsize;
+    return spaceOf(path, statfsSync(path)).freeBytes;
   } catch {
     return Number.POSITIVE_INFINITY;
   }
@@ -90,23 +110,12 @@ export function isOutOfSpace(error: unknown): boolean {
   return code === 'ENOSPC' || errno === -constants.errno.EDQUOT;
 }
 
-/** Makes the names in a directory durable. */
-export function syncDirectory(path: string): void {
-  const directory = openSync(path, 'r');
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
-}
-
 const RESERVE_BYTES_MAX = 4 * 1024 * 1024;
 const RESERVE_FILE = 'reserve';
 
 /** Returns the space that a store needs to start and to delete data. With less, it accepts no new data. */
 export function reserveBytesOf(path: string): number {
-  const { blocks, bsize } = statfsSync(path);
-  return Math.min(RESERVE_BYTES_MAX, Math.floor((blocks * bsize) / 16));
+  return Math.min(RESERVE_BYTES_MAX, Math.floor(spaceOf(path, statfsSync(path)).totalBytes / 16));
 }
 
 /**

@@ -2,11 +2,23 @@ import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { crc32c } from '../engine/crc32c.js';
+import {
+  childOf,
+  findRoots,
+  NODE_HEADER_BYTES,
+  P_BRANCH,
+  P_LEAF,
+  P_META,
+  P_OVERFLOW,
+  PAGE_HEADER_BYTES,
+} from './lmdb-pages.js';
 
 export interface Damage {
   readonly what: string;
   /** The key of the record that is lost. */
   readonly key?: Uint8Array;
+  /** Its value, of which any byte may be wrong. */
+  readonly value?: Uint8Array;
   /** The intact keys between which an unknown number of records is lost. */
   readonly gap?: { readonly after: Uint8Array | null; readonly before: Uint8Array | null };
 }
@@ -56,14 +68,8 @@ export function checkLmdbFile(path: string, visitor?: FileVisitor): number {
   }
 }
 
-const PAGE_HEADER_BYTES = 24;
-const NODE_HEADER_BYTES = 8;
 const MAGIC = 0xbeefc0de;
 const VERSION = 2;
-const P_BRANCH = 1;
-const P_LEAF = 2;
-const P_OVERFLOW = 4;
-const P_META = 8;
 const F_BIGDATA = 1;
 const NO_PAGE = 0xffff_ffff_ffff_ffffn;
 const META_AT = PAGE_HEADER_BYTES;
@@ -74,19 +80,28 @@ const CRC_BYTES = 4;
 
 interface Tree {
   readonly depth: number;
-  readonly branchPages: bigint;
-  readonly leafPages: bigint;
-  readonly overflowPages: bigint;
-  readonly entries: bigint;
   readonly root: bigint;
+  /** The numbers of pages and entries are unknown if the header is lost. */
+  readonly counts?: Counts;
 }
 
-interface Meta {
+interface Counts {
+  branch: bigint;
+  leaf: bigint;
+  overflow: bigint;
+  entries: bigint;
+}
+
+/** The main tree of a commit. */
+interface Commit {
   readonly pageBytes: number;
-  readonly lastPage: number;
   readonly txnId: number;
-  readonly free: Tree;
   readonly main: Tree;
+}
+
+interface Meta extends Commit {
+  readonly lastPage: number;
+  readonly free: Tree;
 }
 
 class Unreadable extends Error {}
@@ -102,7 +117,7 @@ class FileWalk {
   private lastPage = 0;
   private txnId = 0;
   private seen: Uint8Array = NO_BYTES;
-  private counts = { branch: 0n, leaf: 0n, overflow: 0n, entries: 0n };
+  private counts: Counts = { branch: 0n, leaf: 0n, overflow: 0n, entries: 0n };
   private treeDepth = 0;
   private checksums = false;
   private lastKey: Buffer | null = null;
@@ -132,7 +147,7 @@ class FileWalk {
     if (!fresh && !(neighbours && first.txnId % 2 === 0 && second.txnId % 2 === 1))
       this.doubt('its headers are not of neighbouring commits');
     const meta = first.txnId >= second.txnId ? first : second;
-    if (this.visitor?.damaged) return this.salvage(meta, meta === first ? second : first);
+    if (this.visitor?.damaged) return this.salvage([meta, meta === first ? second : first]);
     this.lastPage = meta.lastPage;
     this.txnId = meta.txnId;
     // The file may end before the last page, because a page that is freed in the transaction that allocated it is never
@@ -142,23 +157,44 @@ class FileWalk {
     this.tree(meta.main, true);
   }
 
-  /** Reads the last commit, or the one before it if far more of that can be reached, as after damage to a root. */
-  private salvage(last: Meta, previous: Meta): void {
-    const found = this.countReadable(last);
-    const isLost = 2 * found <= last.main.entries && 2 * found < this.countReadable(previous);
-    if (isLost) this.doubt('its last commit is lost, so the one before it is read');
-    this.readRecords(isLost ? previous : last);
+  /**
+   * Reads the last commit, or an earlier one if far more of that can be reached, as after damage to a root. If a header
+   * is damaged, the roots of the newest commits are searched among all pages.
+   */
+  private salvage(headers: readonly Commit[]): void {
+    const last = this.survey(headers[0]!);
+    if (this.doubts.size === 0 && 2 * last.records > last.commit.main.counts!.entries)
+      return this.readRecords(last.commit);
+    const found = findRoots(this.fd, this.fileBytes).map(({ pageBytes, txnId, ...main }) => ({
+      pageBytes,
+      txnId,
+      main,
+    }));
+    // Pages that are newer than an intact header belong to a commit that was never finished.
+    const earlier = found.filter(({ txnId }) => this.doubts.size > 0 || txnId <= last.commit.txnId);
+    const surveys = [...headers, ...earlier].map(commit => this.survey(commit));
+    const most = Math.max(...surveys.map(({ records }) => records));
+    const usable = surveys
+      .filter(({ records }) => 2 * records >= most)
+      .sort((a, b) => b.commit.txnId - a.commit.txnId);
+    const best =
+      usable.find(({ commit, isWhole }) => isWhole && commit.txnId === usable[0]!.commit.txnId) ?? usable[0]!;
+    if (best.commit.txnId < last.commit.txnId)
+      this.doubt('its last commit is lost, so an earlier one is read');
+    this.readRecords(best.commit);
   }
 
-  private countReadable(meta: Meta): number {
-    let count = 0;
-    const walk = new FileWalk(this.fd, this.fileBytes, { record: () => count++, damaged: () => undefined });
-    walk.pageBytes = this.pageBytes;
-    walk.readRecords(meta);
-    return count;
+  private survey(commit: Commit): { commit: Commit; records: number; isWhole: boolean } {
+    const result = { commit, records: 0, isWhole: true };
+    const visitor = { record: () => result.records++, damaged: () => (result.isWhole = false) };
+    const walk = new FileWalk(this.fd, this.fileBytes, visitor);
+    walk.readRecords(commit);
+    walk.endGap(null);
+    return result;
   }
 
-  private readRecords({ txnId, main }: Meta): void {
+  private readRecords({ pageBytes, txnId, main }: Commit): void {
+    this.pageBytes = pageBytes;
     this.txnId = txnId;
     this.lastPage = Math.floor(this.fileBytes / this.pageBytes);
     this.seen = new Uint8Array(Math.floor(this.lastPage / 8) + 1);
@@ -239,10 +275,12 @@ class FileWalk {
     this.floor = null;
     this.treeDepth = tree.depth;
     if (tree.root !== NO_PAGE) this.page(tree.root, 1);
-    else if (tree.entries !== 0n) this.doubt('a tree has entries and no root');
+    else if (tree.counts?.entries !== 0n) this.doubt('a tree has entries and no root');
+    if (tree.counts === undefined) return;
     const { branch, leaf, overflow, entries } = this.counts;
-    if (branch !== tree.branchPages || leaf !== tree.leafPages) this.doubt('pages are missing');
-    if (overflow !== tree.overflowPages || entries !== tree.entries) this.doubt('entries are missing');
+    if (branch !== tree.counts.branch || leaf !== tree.counts.leaf) this.doubt('pages are missing');
+    if (overflow !== tree.counts.overflow || entries !== tree.counts.entries)
+      this.doubt('entries are missing');
   }
 
   private claim(number: bigint, pages: number): number {
@@ -290,7 +328,7 @@ class FileWalk {
   }
 
   private branchNode(page: Buffer, node: number, index: number, depth: number): void {
-    const child = BigInt(page.readUInt32LE(node)) | (BigInt(page.readUInt16LE(node + 4)) << 32n);
+    const child = childOf(page, node);
     const keyBytes = page.readUInt16LE(node + 6);
     if (node + NODE_HEADER_BYTES + keyBytes > this.pageBytes) this.doubt('a key lies outside its page');
     if (index === 0) {
@@ -330,7 +368,9 @@ class FileWalk {
         : page.subarray(dataAt, dataAt + dataBytes);
     if (this.checksums && !isIntact(key, data)) {
       const what = 'a record fails its checksum';
-      return this.visitor?.damaged ? this.visitor.damaged({ what, key }) : this.fail(what);
+      return this.visitor?.damaged
+        ? this.visitor.damaged({ what, key, value: data.subarray(CRC_BYTES) })
+        : this.fail(what);
     }
     this.endGap(key);
     if (this.lastKey !== null && this.compare(this.lastKey, key) >= 0) this.doubt('keys are out of order');
@@ -393,10 +433,12 @@ function isIntact(key: Buffer, data: Buffer): boolean {
 function readTree(page: Buffer, at: number): Tree {
   return {
     depth: page.readUInt16LE(at + 6),
-    branchPages: page.readBigUInt64LE(at + 8),
-    leafPages: page.readBigUInt64LE(at + 16),
-    overflowPages: page.readBigUInt64LE(at + 24),
-    entries: page.readBigUInt64LE(at + 32),
+    counts: {
+      branch: page.readBigUInt64LE(at + 8),
+      leaf: page.readBigUInt64LE(at + 16),
+      overflow: page.readBigUInt64LE(at + 24),
+      entries: page.readBigUInt64LE(at + 32),
+    },
     root: page.readBigUInt64LE(at + 40),
   };
 }

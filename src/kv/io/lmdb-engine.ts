@@ -217,7 +217,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     if (log.flushed < log.number) this.attempt(() => this.timed(() => log.flush()));
     const isDue = this.loggedBytes > 0 && ++this.uncommittedSeconds >= COMMIT_SECONDS;
     const isShort = !log.takesRecords || freeBytesOf(this.options.path) < DISK_BYTES_MIN;
-    if (isShort || (isDue && !this.attempt(() => this.commit()))) this.endLog();
+    if (isShort || log.isLost || (isDue && !this.attempt(() => this.commit()))) this.endLog();
   }
 
   /** Returns the disk's free space plus the size of the file's reusable pages. */

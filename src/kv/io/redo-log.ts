@@ -8,11 +8,13 @@ import {
   openSync,
   readFileSync,
   rmSync,
+  statSync,
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import { syncDirectory } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import {
   encodeRecord,
@@ -22,7 +24,7 @@ import {
   type RecordHead,
   readLog,
 } from '../engine/redo-record.js';
-import { isOutOfSpace, syncDirectory } from './disk.js';
+import { isOutOfSpace } from './disk.js';
 
 export const LOG_FILE = 'redo.log';
 /** A disk may tear a block of this size while it writes any part of it. */
@@ -66,8 +68,8 @@ export class RedoLog implements RecordHead {
       log = new RedoLog(folder, randomBytes(LOG_ID_BYTES), 'wx');
       log.limit = nextBlock(bytes) - BLOCK_BYTES;
       // Larger writes make Linux cache the file in large pages, each of which a small append dirties as a whole.
-      const zeros = Buffer.alloc(BLOCK_BYTES);
-      for (let at = 0; at < log.limit; at += BLOCK_BYTES) log.write(zeros, at);
+      const unused = Buffer.concat([log.id], BLOCK_BYTES);
+      for (let at = 0; at < log.limit; at += BLOCK_BYTES) log.write(unused, at);
       log.writeLastBlock(log.limit);
       syncDirectory(folder);
       return log;
@@ -89,6 +91,12 @@ export class RedoLog implements RecordHead {
 
   get takesRecords(): boolean {
     return this.limit > 0;
+  }
+
+  /** True if another program, such as one that rotates `*.log`, has deleted, renamed or emptied the file. */
+  get isLost(): boolean {
+    const named = statSync(this.path, { throwIfNoEntry: false });
+    return named?.ino !== fstatSync(this.fd).ino || named.size < this.limit;
   }
 
   /** The unused part of the file, which is the most that the next record can hold. */
@@ -139,7 +147,7 @@ export class RedoLog implements RecordHead {
   private writeLastBlock(at: number): void {
     // A log that has shrunk before has this block already, and a second write could tear it.
     if (fstatSync(this.fd).size === at + BLOCK_BYTES) return;
-    this.write(Buffer.concat([Buffer.alloc(BLOCK_BYTES - LOG_ID_BYTES), this.id]), at);
+    this.write(Buffer.concat([Buffer.alloc(BLOCK_BYTES - 2 * LOG_ID_BYTES), this.id, this.id]), at);
     this.sync();
   }
 

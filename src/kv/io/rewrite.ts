@@ -1,11 +1,12 @@
 /** Writes the records of a database that is not in use into a new data file, to compact or to salvage it. */
+
 import { chmodSync, chownSync, existsSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
+import { syncDirectory } from '../../base/io/durable-file.js';
 import { LOG_ID_BYTES } from '../engine/redo-record.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
 import { DATA_FILE, DataFile } from './data-file.js';
-import { syncDirectory } from './disk.js';
 import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
 import { checkLmdbFile, type Damage, type FileVisitor } from './lmdb-check.js';
 import { LmdbEngine } from './lmdb-engine.js';

@@ -1,8 +1,7 @@
 import { readFileSync } from 'node:fs';
-import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
-import { PRIVATE_FILE } from '../../base/io/private-file.js';
+import { writeDurably } from '../../base/io/durable-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { Config } from '../../config/config.js';
 import { parseAddress } from '../../underlay/io/address.js';
@@ -67,8 +66,7 @@ export class MembersFile implements Closable {
     const text = `${JSON.stringify({ ...this.cluster, addresses: this.current() })}\n`;
     if (text === this.saved) return;
     try {
-      await writeFile(`${this.file}.new`, text, { mode: PRIVATE_FILE, flush: true });
-      await rename(`${this.file}.new`, this.file);
+      await writeDurably(this.file, text);
       this.saved = text;
       this.hasFailed = false;
     } catch (error) {

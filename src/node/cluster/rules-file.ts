@@ -1,8 +1,8 @@
-import { readFileSync, renameSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
+import { writeDurablySync } from '../../base/io/durable-file.js';
 import { everyTick } from '../../base/io/every-tick.js';
-import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 import { decodeOverrides, encodeOverrides, NO_OVERRIDES, RULES_KEY } from '../../kv/balance/rules-entry.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
@@ -63,8 +63,7 @@ export class RulesFile implements Closable {
     const { overrides } = this.kv.statuses;
     this.saved = overrides;
     try {
-      writePrivate(`${this.file}.new`, encodeOverrides(overrides));
-      renameSync(`${this.file}.new`, this.file);
+      writeDurablySync(this.file, encodeOverrides(overrides));
     } catch (error) {
       this.log.error(
         { file: this.file, err: error },

@@ -112,12 +112,31 @@ export function* recordsIn(
         yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(Buffer.from(text)).view() };
 }
 
-/** Returns the databases of each store group, also those whose files are lost. Throws if the node runs, or has none. */
-export async function databasesOfStopped(dataDir: string): Promise<string[][]> {
+/**
+ * Returns the databases of each store group, also those whose files are lost. Throws if the node runs, or has none. If
+ * `damaged` is given, it is told of an unreadable version, and the databases are then taken to be of today's.
+ */
+export async function databasesOfStopped(
+  dataDir: string,
+  damaged?: (what: string) => void,
+): Promise<string[][]> {
   await awaitHeartbeat(dataDir);
-  if (isV2(dataDir))
+  assertUnlocked(dataDir);
+  const databases = databasesByGroup([dataDir]);
+  if (damaged !== undefined && databases.length > 0 && !hasReadableVersion(dataDir))
+    damaged('version: it is missing or damaged, which loses no data');
+  else if (isV2(dataDir))
     throw unusable(`${dataDir} is of release 0.1`, 'Start a node on it once, which migrates it.');
-  return databasesByGroup([dataDir]);
+  return databases;
+}
+
+function hasReadableVersion(dataDir: string): boolean {
+  try {
+    return versionOf(dataDir) !== undefined;
+  } catch (error) {
+    if (error instanceof ShoalError && error.code === 'SHOAL_STORAGE_CORRUPT') return false;
+    throw error;
+  }
 }
 
 function stateOf(engines: readonly LmdbEngine[], where: string): GroupState {

@@ -1,44 +1,75 @@
 /** Reads all that is intact in the damaged data directory of a stopped node, and says what is not. */
+
+import { existsSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { readUtf8 } from '../../base/short-text.js';
 import type { StateRecord } from '../../contract/state.js';
 import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../../inbox/state/keys.js';
 import type { Damage } from '../../kv/io/lmdb-check.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
+import { LOG_FILE } from '../../kv/io/redo-log.js';
 import { salvageDatabase } from '../../kv/io/rewrite.js';
 import { compareKeys, KIND_TOPIC, kindAt, recordSpan, SERVICE, tenantOf } from '../../kv/keys.js';
 import { contains, wholeService } from '../../kv/kv.js';
 import { RECORD } from '../../kv/replicated/records.js';
 import { keyWords } from '../../ops/storage/ranges.js';
-import { FileJournal } from '../../records/io/journal.js';
+import { FileJournal, RECORDS_FILE } from '../../records/io/journal.js';
 import { heldRanges } from '../../store/transfer/held-ranges.js';
 import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
 import { repairQueues } from './damaged-queues.js';
 import { databasesOfStopped, type GroupState, recordsIn } from './data-dir.js';
 
+const JOURNAL = recordSpan(RECORD.JOURNAL);
+
+/** Receives the findings of a salvage, each as a line for the operator. */
+export interface SalvageReport {
+  damaged(words: string): void;
+  /** Names something in which damage would not be noticed. */
+  unverified(words: string): void;
+}
+
 /**
- * Passes the directory's sessions, retained messages and map to `save`, and each loss to `lost`. The directory is only
+ * Passes the directory's sessions, retained messages and map to `save`, and each loss to `report`. The directory is only
  * read. The folder `work` receives a copy of its intact records.
  */
 export async function salvage(
   dataDir: string,
   work: string,
-  lost: (words: string) => void,
+  report: SalvageReport,
   save: (records: Iterable<StateRecord>) => Promise<void>,
 ): Promise<void> {
   const engines: LmdbEngine[] = [];
   const groups: GroupState[] = [];
-  const journal = await FileJournal.open(dataDir);
+  const databases = await databasesOfStopped(dataDir, report.damaged);
+  const journal = await FileJournal.open(dataDir, {
+    damaged: (line, key) =>
+      report.damaged(
+        `${RECORDS_FILE}: line ${line} is damaged, so ${key === undefined ? 'a change of a user, rule, key, ban or tenant' : `the record ${key}`} is lost`,
+      ),
+    cutShort: () =>
+      report.unverified(
+        `${RECORDS_FILE}: it ends within a line, so a write was interrupted or its newest changes are lost`,
+      ),
+    unchecked: () =>
+      report.unverified(`${RECORDS_FILE}: an earlier release has written it without checksums`),
+  });
   try {
-    for (const paths of await databasesOfStopped(dataDir)) {
+    for (const paths of databases) {
       for (const path of paths) {
         const copy = join(work, `${engines.length}`);
-        const damaged = (damage: Damage) => lost(`${relative(dataDir, path)}: ${damageWords(damage)}`);
-        await salvageDatabase(path, copy, damaged);
-        engines.push(new LmdbEngine({ path: copy, durability: 'flush', isReadOnly: true }));
-        engines.at(-1)!.writeUnflushed(writer => {
-          for (const key of repairQueues(writer)) damaged({ what: 'a shared message is missing', key });
+        const name = relative(dataDir, path);
+        const failed: Damage[] = [];
+        const damaged = (damage: Damage) => report.damaged(`${name}: ${damageWords(damage)}`);
+        await salvageDatabase(path, copy, damage => {
+          if (damage.key !== undefined && contains(JOURNAL, damage.key)) failed.push(damage);
+          damaged(damage);
         });
+        if (existsSync(join(path, LOG_FILE)))
+          report.unverified(
+            `${name}: the node has crashed, and damage to the end of ${LOG_FILE} looks like an interrupted write`,
+          );
+        engines.push(new LmdbEngine({ path: copy, durability: 'flush', isReadOnly: true }));
+        engines.at(-1)!.writeUnflushed(writer => repairQueues(writer, failed, damaged));
       }
       const stores = engines.slice(-paths.length);
       groups.push({
@@ -85,8 +116,7 @@ function recordWords(key: Uint8Array): string {
   const kind = key[kindAt(key)];
   if (key[0] === SERVICE.RETAINED && kind === KIND_TOPIC) return `the retained message ${keyWords(key)}`;
   if (key[0] === SERVICE.MAP) return `the map's entry ${keyWords(key)}`;
-  if (contains(recordSpan(RECORD.JOURNAL), key))
-    return 'a part of the queue journal (the newest messages of some sessions)';
+  if (contains(JOURNAL, key)) return 'a part of the queue journal (the newest messages of some sessions)';
   const at = key.indexOf(0, kindAt(key)) + 1;
   if (key[0] !== SERVICE.SESSIONS || kind !== KIND.CLIENTS || at === 0)
     return `the record 0x${Buffer.from(key.subarray(0, 16)).toString('hex')}`;

@@ -3,10 +3,9 @@ import { join } from 'node:path';
 import { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import { writePrivate } from '../../base/io/private-file.js';
+import { syncDirectory, writeDurablySync } from '../../base/io/durable-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
-import { syncDirectory } from '../../kv/io/disk.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
@@ -57,7 +56,7 @@ export function prepareRanges(dataDir: string, ranges: string, random: Random): 
     const message = `${join(dataDir, V2_STORE_DIR)} is missing, while ${V2_ROUTES_DIR} of the same release is there`;
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', message);
   }
-  writeDurably(dataDir, MARKER, `${randomU53(random) || 1}\n`);
+  writeDurablySync(join(dataDir, MARKER), `${randomU53(random) || 1}\n`);
   const temporary = `${path}.new`;
   rmSync(temporary, { recursive: true, force: true });
   const v2Engine = openV2Engine(dataDir);
@@ -102,13 +101,6 @@ function copyMap(from: KvReader, to: KvWriter): void {
   // The per-range metadata of the map lies under the key prefix `L m`.
   const [local] = descriptors.start;
   copy(Uint8Array.of(local!, SERVICE.MAP), Uint8Array.of(local!, SERVICE.MAP + 1));
-}
-
-function writeDurably(directory: string, name: string, text: string): void {
-  const path = join(directory, name);
-  writePrivate(`${path}.new`, text, { flush: true });
-  renameSync(`${path}.new`, path);
-  syncDirectory(directory);
 }
 
 /** The local, unreplicated store of storage versions 1 and 2. */

@@ -1,9 +1,9 @@
-import { readFileSync, renameSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CommonTime, type TimeSample } from '../../base/common-time.js';
 import type { Log } from '../../base/env.js';
+import { writeDurably } from '../../base/io/durable-file.js';
 import { everyTick } from '../../base/io/every-tick.js';
-import { writePrivate } from '../../base/io/private-file.js';
 import {
   type ClockSource,
   MACHINE,
@@ -48,6 +48,8 @@ export class PersistentClock implements Closable {
   private readonly timer: Closable;
   private saved: SavedClock;
   private savedWrites = 0;
+  /** A slow disk must not stop the main thread, so the file is written in the background. */
+  private writing: Promise<void> = Promise.resolve();
   /** Counts the node's writes. Without new ones, no stored time is newer than the file. */
   writes: () => number = () => 0;
 
@@ -97,19 +99,24 @@ export class PersistentClock implements Closable {
   }
 
   private write(): void {
-    if (this.file === undefined) return;
-    try {
-      writePrivate(`${this.file}.new`, `${JSON.stringify(this.saved)}\n`);
-      renameSync(`${this.file}.new`, this.file);
-    } catch {
+    const { file, saved } = this;
+    if (file === undefined) return;
+    this.writing = this.writing
+      .then(() => (saved === this.saved ? writeDurably(file, `${JSON.stringify(saved)}\n`) : undefined))
       // The stores report a full or missing disk, and the previous file is nearly as accurate.
-    }
+      .catch(() => undefined);
   }
 
-  close(): void {
+  /** Resolves when the last change is on the disk. */
+  whenSaved(): Promise<void> {
+    return this.writing;
+  }
+
+  close(): Promise<void> {
     this.timer.close();
     this.saved = this.sample();
     this.write();
+    return this.writing;
   }
 }
 

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
-import { writePrivate } from '../../base/io/private-file.js';
+import { writeDurablySync } from '../../base/io/durable-file.js';
 import type { Config } from '../../config/config.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { MemoryEngine } from '../../kv/engine/memory-engine.js';
@@ -28,6 +28,6 @@ export async function openEngine({
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path} is missing, with all that was stored`);
   prepareRanges(dataDir, RANGES, { u32: randomU32 });
   const engine = new LmdbEngine({ path, durability, mustExist: wasCreated });
-  if (!wasCreated) writePrivate(marker, '');
+  if (!wasCreated) writeDurablySync(marker, '');
   return engine;
 }

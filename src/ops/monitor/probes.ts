@@ -7,6 +7,7 @@ import { readPem } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
 import { memoryBytesOf } from '../../config/memory.js';
+import { spaceOf } from '../../kv/io/disk.js';
 import { type Lifetime, latestOfEach, lifetimesIn } from '../../mqtt/io/tls/tls-lifetimes.js';
 import type { DiskReading, MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
@@ -16,7 +17,7 @@ const BUNDLE_AUTHORITIES_MIN = 10;
 
 export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isFull'> | undefined> {
   const disk = await statfs(dataDir).catch(() => undefined);
-  return disk && { dataDir, freeBytes: disk.bavail * disk.bsize, totalBytes: disk.blocks * disk.bsize };
+  return disk && { dataDir, ...spaceOf(dataDir, disk) };
 }
 
 /** Compares the process's memory with the node's limit, or else with the memory of the machine. */

@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto';
-import { open, rename, rm, stat } from 'node:fs/promises';
-import { dirname } from 'node:path';
+import { stat } from 'node:fs/promises';
 import { hash } from '@node-rs/argon2';
 import { ShoalError } from '../../base/errors.js';
+import { writeDurably } from '../../base/io/durable-file.js';
 import { readWritten } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY } from '../../base/written-text.js';
 import { formatScram, loginFault, type PasswordLine, parsePasswords, passwordLine } from '../credentials.js';
@@ -82,30 +82,16 @@ async function readLines(file: string, presence: 'may be missing' | 'must exist'
   return lines;
 }
 
-/** Replaces the file atomically, even across a crash: a new file is written, flushed, and renamed over the old one. */
+/** Replaces the file atomically, even across a crash, and keeps its mode. */
 async function replaceFile(file: string, lines: readonly string[]): Promise<void> {
-  const fresh = `${file}.${randomBytes(6).toString('hex')}.new`;
+  const temporary = `${file}.${randomBytes(6).toString('hex')}.new`;
   try {
     const mode = await stat(file).then(
       found => found.mode & 0o777,
       () => 0o600,
     );
-    const handle = await open(fresh, 'wx', mode);
-    try {
-      await handle.writeFile(lines.map(line => `${line}\n`).join(''));
-      await handle.sync();
-    } finally {
-      await handle.close();
-    }
-    await rename(fresh, file);
-    const directory = await open(dirname(file), 'r');
-    try {
-      await directory.sync();
-    } finally {
-      await directory.close();
-    }
+    await writeDurably(file, lines.map(line => `${line}\n`).join(''), { mode, temporary });
   } catch (cause) {
-    await rm(fresh, { force: true });
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new ShoalError('SHOAL_AUTH_FILE', `cannot write ${file}: ${reason}`, {
       cause,

@@ -1,18 +1,31 @@
-import { open, readFile, rename, rm } from 'node:fs/promises';
+import { open, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
+import { writeDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
+import { crc32c } from '../../kv/engine/crc32c.js';
 import type { Journal, StoredRecord } from '../records.js';
 
-const FILE = 'records.jsonl';
+export const RECORDS_FILE = 'records.jsonl';
 /** The file is rewritten when it has this many lines more than twice the number of records. */
 const SPARE_LINES = 1_000;
 
 type Change = readonly [key: string, record: StoredRecord | undefined];
 
+/** Receives what a salvage finds. */
+export interface JournalDamage {
+  /** A line is skipped. If its key is readable, that record is left out, because the line may have deleted it. */
+  damaged(line: number, key: string | undefined): void;
+  /** The file has lines without checksums. */
+  unchecked(): void;
+  /** The file ends within a line, as after a crash during a change. */
+  cutShort(): void;
+}
+
 /**
- * Keeps the records in a file with one line of JSON for each change: `[key, text, isLocal]`, or `[key]` for a deletion.
+ * Keeps the records in a file with one line of JSON for each change: `[key, text, isLocal, checksum]`. The text of a
+ * deletion is null. The checksum is the CRC-32C of the array without it; releases up to 0.5.0 neither write nor read one.
  * Changes are appended, and concurrent ones share a flush. The file does not exist until the first change.
  */
 export class FileJournal implements Journal, Closable {
@@ -30,14 +43,22 @@ export class FileJournal implements Journal, Closable {
     this.records = records;
   }
 
-  /** Reads the journal of a data directory without changing it. @throws ShoalError SHOAL_STORAGE_CORRUPT. */
-  static async open(dataDir: string): Promise<FileJournal> {
-    const file = join(dataDir, FILE);
+  /**
+   * Reads the journal of a data directory without changing it. Without `salvage`, damage throws SHOAL_STORAGE_CORRUPT.
+   */
+  static async open(dataDir: string, salvage?: JournalDamage): Promise<FileJournal> {
+    const file = join(dataDir, RECORDS_FILE);
     const records = new Map<string, StoredRecord>();
     try {
-      // The text after the last line break is empty, or a change that was never acknowledged.
-      const lines = (await readFile(file, 'utf8')).split('\n').slice(0, -1);
-      for (const [at, line] of lines.entries()) apply(records, parse(line, at + 1));
+      const text = await readFile(file, 'utf8');
+      const lines = linesOf(text).map(parse);
+      if (!text.endsWith('\n') && text !== '') salvage?.cutShort();
+      if (lines.some(({ state }) => state === 'unchecked')) salvage?.unchecked();
+      for (const [at, { key, record, state }] of lines.entries()) {
+        if (state === 'damaged' && salvage === undefined) throw new Error(`line ${at + 1} is damaged`);
+        if (state === 'damaged') salvage?.damaged(at + 1, key);
+        if (key !== undefined) apply(records, [key, record]);
+      }
     } catch (cause) {
       const { code, message } = cause as NodeJS.ErrnoException;
       if (code !== 'ENOENT')
@@ -70,25 +91,15 @@ export class FileJournal implements Journal, Closable {
     const isAppended = this.isAppendable && this.lines < 2 * records.size + SPARE_LINES;
     this.isAppendable = false;
     try {
-      if (isAppended) await writeDurably(join(this.directory, FILE), 'a', changes);
-      else await this.rewrite();
+      const file = join(this.directory, RECORDS_FILE);
+      if (isAppended) await append(file, textOf(changes));
+      else await writeDurably(file, textOf([...records]));
     } catch (error) {
       for (const change of undo) apply(records, change);
       throw error;
     }
     this.lines = isAppended ? this.lines + changes.length : records.size;
     this.isAppendable = true;
-  }
-
-  private async rewrite(): Promise<void> {
-    const file = join(this.directory, FILE);
-    await rm(`${file}.new`, { force: true });
-    await writeDurably(`${file}.new`, 'wx', [...this.records]);
-    await rename(`${file}.new`, file);
-    // Windows cannot open a directory, and needs no such flush.
-    if (process.platform === 'win32') return;
-    const directory = await open(this.directory, 'r');
-    await directory.sync().finally(() => directory.close());
   }
 
   async close(): Promise<void> {
@@ -101,24 +112,53 @@ function apply(records: Map<string, StoredRecord>, [key, record]: Change): void 
   else records.set(key, record);
 }
 
-function parse(line: string, number: number): Change {
-  try {
-    const [key, text, isLocal] = JSON.parse(line) as unknown[];
-    if (typeof key === 'string')
-      return [key, typeof text === 'string' ? { text, isLocal: isLocal === true } : undefined];
-  } catch {
-    // The parser's message would quote the line, which may hold the hash of a password.
-  }
-  throw new Error(`line ${number} is damaged`);
+interface Line {
+  readonly key?: string;
+  readonly record?: StoredRecord | undefined;
+  readonly state: 'intact' | 'unchecked' | 'damaged';
 }
 
-async function writeDurably(file: string, flags: string, changes: readonly Change[]): Promise<void> {
-  const lines = changes.map(([key, record]) =>
-    JSON.stringify(record ? [key, record.text, record.isLocal] : [key]),
-  );
-  const handle = await open(file, flags, PRIVATE_FILE);
+/** The text after the last line break is a change that was never acknowledged, unless only its line break is damaged. */
+function linesOf(text: string): string[] {
+  const lines = text.split('\n');
+  const last = lines.pop()!.slice(0, -1);
+  return parse(last).state === 'intact' ? [...lines, last] : lines;
+}
+
+function parse(line: string): Line {
   try {
-    await handle.writeFile(lines.map(line => `${line}\n`).join(''));
+    const fields: unknown = JSON.parse(line);
+    if (!Array.isArray(fields)) return { state: 'damaged' };
+    const [key, text, isLocal, checksum] = fields as unknown[];
+    if (typeof key !== 'string') return { state: 'damaged' };
+    const record = typeof text === 'string' ? { text, isLocal: isLocal === true } : undefined;
+    if (fields.length === 1 || fields.length === 3) return { key, record, state: 'unchecked' };
+    return checksum === checksumOf(fields.slice(0, 3))
+      ? { key, record, state: 'intact' }
+      : { key, state: 'damaged' };
+  } catch {
+    // The parser's message would quote the line, which may hold the hash of a password.
+    return { state: 'damaged' };
+  }
+}
+
+function checksumOf(fields: readonly unknown[]): number {
+  const bytes = Buffer.from(JSON.stringify(fields));
+  return crc32c(bytes, 0, bytes.length);
+}
+
+function textOf(changes: readonly Change[]): string {
+  const lineOf = ([key, record]: Change): string => {
+    const fields = [key, record?.text ?? null, record?.isLocal ?? false];
+    return `${JSON.stringify([...fields, checksumOf(fields)])}\n`;
+  };
+  return changes.map(lineOf).join('');
+}
+
+async function append(file: string, text: string): Promise<void> {
+  const handle = await open(file, 'a', PRIVATE_FILE);
+  try {
+    await handle.writeFile(text);
     await handle.datasync();
   } finally {
     await handle.close();

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
-import { writePrivate } from '../../base/io/private-file.js';
+import { writeDurablySync } from '../../base/io/durable-file.js';
 
 /**
  * Records the services for which this node has ever seen a range with data or with replicas. Each has an empty file in
@@ -39,7 +39,7 @@ export class BootstrapMarker {
     this.services.add(service);
     const file = join(this.dataDir, `begun-${service.toString(16).padStart(2, '0')}`);
     try {
-      writePrivate(file, '', { flush: true });
+      writeDurablySync(file, '');
     } catch (error) {
       this.log.warn(
         { file, err: error },

@@ -97,6 +97,26 @@ describe('the redo log of an engine', () => {
     expect(() => open('killed')).toThrow(CORRUPT);
   });
 
+  it.each([
+    ['deleted', (file: string) => fs.rmSync(file)],
+    ['renamed', (file: string) => fs.renameSync(file, `${file}.1`)],
+    ['emptied', (file: string) => fs.truncateSync(file)],
+  ])('is committed within a second when another program has %s it', (_, change) => {
+    const engine = put(open(), 'a');
+    change(join(root, 'live/redo.log'));
+    put(engine, 'b').second();
+    put(engine, 'c');
+    kill();
+    expect(keysOf(open('killed'))).toEqual(['a', 'b', 'c']);
+  });
+
+  it.each([0, 0xff])('is damaged if its flushed records read as bytes of %i', byte => {
+    put(put(open(), 'a'), 'b');
+    kill();
+    fs.writeFileSync(join(root, 'killed/redo.log'), Buffer.alloc(2 ** 20, byte), { flag: 'r+' });
+    expect(() => open('killed')).toThrow('erased');
+  });
+
   it('is never flushed again after a failed flush', async () => {
     const engine = put(open(), 'a');
     const flush = spyOn('fdatasyncSync').mockImplementationOnce(() => {

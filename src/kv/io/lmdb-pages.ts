@@ -1,0 +1,86 @@
+/** Finds the trees of an LMDB data file without its headers. Each page begins with its own number and its transaction. */
+import { readSync } from 'node:fs';
+
+export const PAGE_HEADER_BYTES = 24;
+export const NODE_HEADER_BYTES = 8;
+export const P_BRANCH = 1;
+export const P_LEAF = 2;
+export const P_OVERFLOW = 4;
+export const P_META = 8;
+
+const PAGE_SIZES = [4096, 8192, 16_384, 32_768, 65_536];
+/** The pages of older commits have mostly been used again. */
+const COMMITS_MAX = 3;
+const ROOTS_MAX = 16;
+const DEPTH_MAX = 32;
+
+export interface Root {
+  readonly pageBytes: number;
+  readonly txnId: number;
+  readonly root: bigint;
+  readonly depth: number;
+}
+
+/** Returns the page to which a node of a branch page refers. */
+export function childOf(page: Buffer, node: number): bigint {
+  return BigInt(page.readUInt32LE(node)) | (BigInt(page.readUInt16LE(node + 4)) << 32n);
+}
+
+/**
+ * Returns the roots of the newest commits, with the deepest trees first. A commit rewrites the path from the root to each
+ * change, so its roots are the pages that it has written and to which none of those refers.
+ */
+export function findRoots(fd: number, fileBytes: number): Root[] {
+  for (const pageBytes of PAGE_SIZES) {
+    const pages = new TreePages(fd, pageBytes);
+    const byTxn = new Map<number, bigint[]>();
+    for (let number = 2n; Number(number + 1n) * pageBytes <= fileBytes; number++) {
+      const txnId = pages.read(number)?.txnId;
+      if (txnId !== undefined) (byTxn.get(txnId) ?? byTxn.set(txnId, []).get(txnId)!).push(number);
+    }
+    const newest = [...byTxn].sort(([one], [other]) => other - one).slice(0, COMMITS_MAX);
+    const roots = newest.flatMap(([txnId, numbers]) => {
+      const children = new Set(numbers.flatMap(number => pages.read(number)?.children ?? []));
+      return numbers
+        .filter(number => !children.has(number))
+        .map(root => ({ pageBytes, txnId, root, depth: pages.depthOf(root) }));
+    });
+    if (roots.length > 0) return roots.sort((one, other) => other.depth - one.depth).slice(0, ROOTS_MAX);
+  }
+  return [];
+}
+
+class TreePages {
+  private readonly fd: number;
+  private readonly page: Buffer;
+
+  constructor(fd: number, pageBytes: number) {
+    this.fd = fd;
+    this.page = Buffer.alloc(pageBytes);
+  }
+
+  /** Returns undefined unless the page is a readable branch or leaf. */
+  read(number: bigint): { txnId: number; children: bigint[] } | undefined {
+    const { page } = this;
+    try {
+      if (readSync(this.fd, page, 0, page.length, Number(number) * page.length) < page.length)
+        return undefined;
+      const flags = page.readUInt16LE(18);
+      if (page.readBigUInt64LE(0) !== number || (flags !== P_BRANCH && flags !== P_LEAF)) return undefined;
+      const children = Array.from({ length: flags === P_BRANCH ? page.readUInt16LE(20) >> 1 : 0 }, (_, at) =>
+        childOf(page, PAGE_HEADER_BYTES + page.readUInt16LE(PAGE_HEADER_BYTES + 2 * at)),
+      );
+      return { txnId: Number(page.readBigUInt64LE(8)), children };
+    } catch {
+      // The disk cannot read the page, or a node lies outside it.
+      return undefined;
+    }
+  }
+
+  depthOf(root: bigint): number {
+    let depth = 0;
+    for (let number: bigint | undefined = root; number !== undefined && depth < DEPTH_MAX; depth++)
+      number = this.read(number)?.children[0];
+    return depth;
+  }
+}

@@ -1,0 +1,60 @@
+import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { writeDurably, writeDurablySync } from '../../../src/base/io/durable-file.js';
+import { spaceOf } from '../../../src/kv/io/disk.js';
+
+let folder: string;
+let file: string;
+beforeEach(() => {
+  folder = fs.mkdtempSync(join(tmpdir(), 'shoal-durable-'));
+  file = join(folder, 'file');
+});
+afterEach(() => {
+  vi.restoreAllMocks();
+  syncBuiltinESMExports();
+  fs.rmSync(folder, { recursive: true });
+});
+
+describe.each([writeDurably, writeDurablySync])('%o', write => {
+  it('replaces a file, and follows no link that an earlier attempt has left', async () => {
+    fs.writeFileSync(file, 'old', { mode: 0o644 });
+    fs.symlinkSync(join(folder, 'other'), `${file}.new`);
+    await write(file, 'new');
+    expect(fs.readdirSync(folder)).toEqual(['file']);
+    expect([fs.readFileSync(file, 'utf8'), fs.statSync(file).mode & 0o777]).toEqual(['new', 0o600]);
+  });
+
+  it('leaves nothing behind if it fails', async () => {
+    fs.mkdirSync(file);
+    await expect(async () => write(file, 'new')).rejects.toThrow();
+    expect(fs.readdirSync(folder)).toEqual(['file']);
+  });
+});
+
+it.each([
+  ['linux', ['the content before the rename', 'the folder after the rename']],
+  ['win32', ['the content before the rename']],
+])('on %s, a durable write flushes %j', (platform, expected) => {
+  const flushed: string[] = [];
+  vi.spyOn(process, 'platform', 'get').mockReturnValue(platform as NodeJS.Platform);
+  vi.spyOn(fs, 'fsyncSync').mockImplementation(fd => {
+    const what = fs.fstatSync(fd).isDirectory() ? 'the folder' : 'the content';
+    flushed.push(`${what} ${fs.existsSync(file) ? 'after' : 'before'} the rename`);
+  });
+  syncBuiltinESMExports();
+  writeDurablySync(file, 'new');
+  expect(flushed).toEqual(expected);
+});
+
+it.runIf(process.platform === 'linux')(
+  'the space of a disk does not depend on its best size for a transfer',
+  () => {
+    const { bavail, blocks, bsize } = fs.statfsSync(folder);
+    const expected = { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
+    for (const frsize of [bsize, undefined])
+      expect(spaceOf(folder, { bavail, blocks, bsize: 2 ** 20, frsize })).toEqual(expected);
+  },
+);

@@ -26,7 +26,9 @@ export const SECOND_RELEASE = 'a934f5c';
 /** Release 0.3.0, the oldest whose nodes must run beside those of this commit. */
 export const THIRD_RELEASE = 'b3d3f40';
 /** Release 0.4.0. */
-export const LAST_RELEASE = '9bcab78';
+export const FOURTH_RELEASE = '9bcab78';
+/** Release 0.5.0. */
+export const FIFTH_RELEASE = '0a99c09';
 
 const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
 

@@ -21,7 +21,14 @@ import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 import { randomFor } from '../seed.js';
 import { Broadcasts } from './broadcasts.js';
-import { commandOf, commandOfNext, LAST_RELEASE, lacksCommit, THIRD_RELEASE } from './old-releases.js';
+import {
+  commandOf,
+  commandOfNext,
+  FIFTH_RELEASE,
+  FOURTH_RELEASE,
+  lacksCommit,
+  THIRD_RELEASE,
+} from './old-releases.js';
 
 /** Each mixture of releases stays under load for this long. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);
@@ -52,7 +59,7 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
   });
 }
 
-describe.each([THIRD_RELEASE, LAST_RELEASE])('a cluster of release %s', release => {
+describe.each([THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE])('a cluster of release %s', release => {
   it.skipIf(lacksCommit(release))(
     'is upgraded node by node under load, and no message is lost',
     { timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS) },

@@ -1,5 +1,11 @@
 /** The tests of earlier releases that today's build must pass, and the exceptions. Add each release here. */
-import { FIRST_RELEASE, LAST_RELEASE, SECOND_RELEASE, THIRD_RELEASE } from '../old-releases.js';
+import {
+  FIFTH_RELEASE,
+  FIRST_RELEASE,
+  FOURTH_RELEASE,
+  SECOND_RELEASE,
+  THIRD_RELEASE,
+} from '../old-releases.js';
 
 export interface Release {
   readonly version: string;
@@ -89,7 +95,7 @@ export const RELEASES: readonly Release[] = [
   },
   {
     version: '0.4.0',
-    commit: LAST_RELEASE,
+    commit: FOURTH_RELEASE,
     suites: [
       'cli/cli',
       'cli/cluster',
@@ -122,5 +128,27 @@ export const RELEASES: readonly Release[] = [
         reason: 'A search for a range found nothing and warned. It now finds the clients in that range.',
       },
     ],
+  },
+  {
+    version: '0.5.0',
+    commit: FIFTH_RELEASE,
+    suites: [
+      'cli/cli',
+      'cli/cluster',
+      'cli/import',
+      'cli/kv',
+      'cli/start',
+      'e2e/api',
+      'e2e/enhanced-auth',
+      'e2e/intercept',
+      'embed/broker',
+      'embed/plugins',
+      'embed/web-sockets',
+      'long/api-port',
+      'long/clients',
+      'long/emqx-api',
+      'plugin/hooks',
+    ],
+    exceptions: [NEW_ROUTES],
   },
 ];

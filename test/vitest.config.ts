@@ -5,6 +5,9 @@ import { defineConfig, type Plugin } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
 
+// `npm test` asks for fewer generated cases by an argument, because the shell of Windows cannot set a variable for one command.
+if (process.argv.includes('--mode=quick')) process.env.SHOALMQ_CASES ??= '0.2';
+
 const COMMON = {
   root: new URL('..', import.meta.url).pathname,
   setupFiles: ['test/leaks.ts', 'test/setup.ts'],

@@ -188,7 +188,7 @@ export interface SubscriptionFilter extends Scope {
   readonly clientId?: string | undefined;
   readonly node?: string | undefined;
   readonly qos?: number | undefined;
-  /** The very filter, with or without its `$share/group/` prefix. */
+  /** The exact filter, with or without its `$share/group/` prefix. */
   readonly filter?: string | undefined;
   /** A topic that the filter matches. */
   readonly topic?: string | undefined;

@@ -82,7 +82,7 @@ function listRoutes(clients: Clients) {
         clientId: z.string().optional(),
         node: z.string().optional(),
         qos: whole.max(2).optional(),
-        filter: z.string().optional().describe('The very filter.'),
+        filter: z.string().optional().describe('The exact filter.'),
         topic: z.string().optional().describe('A topic that the filter matches.'),
         group: z.string().optional().describe('The name of a shared group.'),
       }),

@@ -8,7 +8,7 @@ const directory = mkdtempSync(join(tmpdir(), 'shoalmq-written-'));
 afterAll(() => rmSync(directory, { recursive: true }));
 
 describe('readWritten', () => {
-  it('reads text up to its limit, at once or by and by', async () => {
+  it('reads text up to its limit, synchronously or asynchronously', async () => {
     const file = join(directory, 'a');
     writeFileSync(file, '\ufeffa\r\nb');
     expect(await readWritten(file, 7)).toBe('a\nb');

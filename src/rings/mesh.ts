@@ -5,6 +5,7 @@ import {
   AWAKE,
   BELL_STRIDE,
   type Bell,
+  CALLERS,
   FRAME_BYTES_MAX,
   type LinkMemory,
   MESH_BYTES_MAX,
@@ -23,6 +24,8 @@ import {
  * All ports of one thread, and its bell. A turn of the thread is `poll`, its own work, `flush`; a thread that has
  * nothing to do calls `sleep` and goes back to its event loop, and is called by `onWake`.
  *
+ * A set of peers is a mask of 32 bits. Peers whose numbers differ by a multiple of 32 share a bit.
+ *
  * A mesh of n threads has n·(n-1) rings. `ringBytesFor` keeps their sum under `MESH_BYTES_MAX`.
  */
 
@@ -38,6 +41,11 @@ export interface MeshOptions {
 }
 
 const NOTHING: Discarded = { outgoing: 0, incoming: 0 };
+const ALL_PEERS = -1;
+
+function bitOf(peer: number): number {
+  return 1 << (peer & 31);
+}
 
 export class Mesh {
   readonly self: number;
@@ -63,6 +71,10 @@ export class Mesh {
   private readonly byPeer: (Port | undefined)[];
   /** The ports that exist; replaced rather than changed, so that a handler may remove one. */
   private ports: readonly Port[] = [];
+  /** The peers whose rings may hold frames, apart from those in the shared mask of callers. */
+  private unread = ALL_PEERS;
+  /** The peers that were sent frames since the last flush. */
+  private unflushed = 0;
   private turn = 0;
   private asleep = false;
   private closed = false;
@@ -93,6 +105,7 @@ export class Mesh {
     const port = this.byPeer[peer];
     if (port === undefined) return false;
     port.send(bytes, start, end);
+    this.unflushed |= bitOf(peer);
     if (port.congested) this.congested = true;
     return true;
   }
@@ -103,39 +116,72 @@ export class Mesh {
    */
   poll(): number {
     this.wake();
-    const { ports } = this;
-    const count = ports.length;
+    const { byPeer, shardCount } = this;
+    const count = this.ports.length;
     if (count === 0) return 0;
     const framesShare = Math.ceil(this.pollFramesMax / count);
     const bytesShare = Math.ceil(this.pollBytesMax / count);
-    const first = this.turn++ % count;
+    const first = (this.turn = (this.turn + 1) % shardCount);
     let framesLeft = this.pollFramesMax;
     let bytesLeft = this.pollBytesMax;
     let bytesBefore = -1;
     // The loop ends, because each pass takes at least 8 bytes off the budget or is the last.
-    while (bytesLeft !== bytesBefore && framesLeft > 0 && bytesLeft > 0) {
+    while (this.takeCallers() !== 0 && bytesLeft !== bytesBefore && framesLeft > 0 && bytesLeft > 0) {
       bytesBefore = bytesLeft;
-      for (let i = 0; i < count && framesLeft > 0 && bytesLeft > 0; i++) {
-        const port = ports[(first + i) % count]!;
+      const { unread } = this;
+      for (let i = 0; i < shardCount && framesLeft > 0 && bytesLeft > 0; i++) {
+        const peer = first + i < shardCount ? first + i : first + i - shardCount;
+        const port = (unread & bitOf(peer)) === 0 ? undefined : byPeer[peer];
+        if (port === undefined) continue;
         const position = port.position;
         framesLeft -= port.drain(Math.min(framesShare, framesLeft), Math.min(bytesShare, bytesLeft));
         bytesLeft -= (port.position - position) | 0;
       }
+      this.forgetRead();
     }
-    this.more = false;
-    for (let i = 0; i < this.ports.length; i++) if (this.ports[i]!.waits) this.more = true;
+    this.more = this.hasWork();
     return this.pollFramesMax - framesLeft;
+  }
+
+  /** Moves the callers from the shared mask to `unread`, and returns that. */
+  private takeCallers(): number {
+    return (this.unread |= Atomics.exchange(this.bells, this.self * BELL_STRIDE + CALLERS, 0));
+  }
+
+  /** Removes the peers with empty rings from `unread`. */
+  private forgetRead(): void {
+    const { byPeer, unread } = this;
+    this.unread = 0;
+    for (let peer = 0; peer < byPeer.length; peer++)
+      if ((unread & bitOf(peer)) !== 0 && byPeer[peer]?.isUnread) this.unread |= bitOf(peer);
+  }
+
+  /** Returns whether a peer in `unread` has frames that are not held, or a backlog can go on. */
+  private hasWork(): boolean {
+    const { byPeer } = this;
+    const peers = this.congested ? ALL_PEERS : this.unread;
+    for (let peer = 0; peers !== 0 && peer < byPeer.length; peer++)
+      if ((peers & bitOf(peer)) !== 0 && byPeer[peer]?.waits) return true;
+    return false;
   }
 
   /** Publishes all that was sent since the last flush, continues backlogs, and wakes the peers that sleep. */
   flush(): void {
-    const { ports } = this;
-    for (let i = 0; i < ports.length; i++) ports[i]!.flush();
+    if (this.congested) {
+      for (const port of this.ports) port.moveBacklog();
+      this.unflushed = ALL_PEERS;
+    }
+    const { byPeer, unflushed } = this;
+    if (unflushed === 0) return;
+    this.unflushed = 0;
+    for (let peer = 0; peer < byPeer.length; peer++)
+      if ((unflushed & bitOf(peer)) !== 0) byPeer[peer]?.commit();
   }
 
   /** Like `flush`, for one peer. */
   publish(peer: number): void {
-    this.port(peer)?.flush();
+    this.byPeer[peer]?.moveBacklog();
+    this.byPeer[peer]?.commit();
   }
 
   /**
@@ -148,14 +194,8 @@ export class Mesh {
     this.asleep = true;
     Atomics.store(this.bells, this.self * BELL_STRIDE, SLEEPING);
     // The rings are checked after the word is set, because a peer that published earlier saw AWAKE and did not ring.
-    const { ports } = this;
-    for (let i = 0; i < ports.length; i++) {
-      if (ports[i]!.waits) {
-        this.wake();
-        return false;
-      }
-    }
-    if (this.bell.arm(this.rung)) return true;
+    this.takeCallers();
+    if (!this.hasWork() && this.bell.arm(this.rung)) return true;
     this.wake();
     return false;
   }
@@ -172,6 +212,8 @@ export class Mesh {
     assert(peer !== this.self && peer >= 0 && peer < this.shardCount, 'no such peer in this mesh');
     const old = this.byPeer[peer];
     this.byPeer[peer] = this.open(peer, link);
+    // The new peer may have called before its link came.
+    this.unread |= bitOf(peer);
     this.listPorts();
     return old?.close() ?? NOTHING;
   }
@@ -203,7 +245,7 @@ export class Mesh {
   private readonly ring = (peer: number): void => {
     const { bells } = this;
     const at = peer * BELL_STRIDE;
-    if (Atomics.load(bells, at) !== SLEEPING) return;
+    Atomics.or(bells, at + CALLERS, bitOf(this.self));
     if (Atomics.compareExchange(bells, at, SLEEPING, RUNG) !== SLEEPING) return;
     this.rings++;
     this.bell.ring(peer);

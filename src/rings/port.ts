@@ -68,18 +68,18 @@ export class Port {
     this.framesOut++;
     this.bytesOut += end - start;
     if (!this.congested) {
-      if (this.writer.push(bytes, start, end)) return;
+      const isTaken = this.writer.push(bytes, start, end);
+      // The reader is to begin on a filling ring at once, not at the end of a turn that may be long.
+      if (!isTaken || this.writer.isAhead) this.commit();
+      if (isTaken) return;
       this.fullStalls++;
       this.congested = true;
-      // The reader is to begin at once, not at the end of a turn that may be long.
-      if (this.writer.commit()) this.ring(this.peer);
     }
     this.backlog.append(bytes, start, end);
   }
 
-  /** Moves what fits from the backlog to the ring, publishes, and wakes the peer if it sleeps. */
-  flush(): void {
-    if (this.congested) this.moveBacklog();
+  /** Publishes the frames in the ring, and wakes the peer if it sleeps. */
+  commit(): void {
     if (this.writer.commit()) this.ring(this.peer);
   }
 
@@ -92,6 +92,11 @@ export class Port {
   /** Something is to be read, or the backlog can go on: the thread must not sleep. */
   get waits(): boolean {
     return (this.reader.waits && !this.held) || (this.congested && !this.writer.starving);
+  }
+
+  /** True if frames wait in the incoming ring, even if they are held. */
+  get isUnread(): boolean {
+    return this.reader.waits;
   }
 
   private get held(): boolean {
@@ -125,7 +130,9 @@ export class Port {
     return { outgoing, incoming };
   }
 
-  private moveBacklog(): void {
+  /** Moves what fits from the backlog to the ring. A `commit` must follow. */
+  moveBacklog(): void {
+    if (!this.congested) return;
     const { backlog, writer } = this;
     while (backlog.frames > 0) {
       if (!writer.push(backlog.bytes, backlog.start, backlog.end)) {

@@ -119,6 +119,11 @@ export class RingWriter {
     return true;
   }
 
+  /** True if a part of the pushed frames has become visible ahead of `commit`. */
+  get isAhead(): boolean {
+    return this.published !== this.announced;
+  }
+
   /** The writer found the ring full, and the reader has not said since that half of it is free. */
   get starving(): boolean {
     return Atomics.load(this.header, STARVING) === 1;

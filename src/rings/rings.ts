@@ -27,6 +27,8 @@
  *   are sequentially consistent Atomics, so at least one of the two sees the other (Dekker's argument). The same
  *   argument covers the way back: a writer that found a ring full sets STARVING and looks at the tail once more;
  *   the reader publishes its tail and then looks at STARVING, and rings the writer's bell.
+ * - A turn costs nothing for a silent peer. Beside its word, each thread has a mask of callers, in which a sender sets
+ *   its bit after publishing and before it looks at the word. A thread looks only at the rings of its callers.
  * - Ringing costs a system call, so it is done only by the one sender that turns SLEEPING into RUNG.
  *
  * A dead thread: main ends it, calls `remove(peer)` in every other thread (sends to it are then refused by value),
@@ -85,13 +87,15 @@ export interface LinkMemory {
 export interface MeshPart {
   readonly self: number;
   readonly shardCount: number;
-  /** One word per thread, `BELL_STRIDE` words apart. */
+  /** The bell word and the mask of callers of each thread, `BELL_STRIDE` words apart. */
   readonly bells: SharedArrayBuffer;
   readonly links: readonly (LinkMemory | null)[];
 }
 
 /** Distance of two bell words in 32-bit words: a cache line each. */
 export const BELL_STRIDE = 16;
+/** The offset from a bell word to its thread's mask of callers. */
+export const CALLERS = 1;
 /** States of a bell word. */
 export const AWAKE = 0;
 export const SLEEPING = 1;

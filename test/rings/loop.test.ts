@@ -64,7 +64,12 @@ describe('the turn of a read', () => {
   it('is not followed by an empty turn when frames have arrived', async () => {
     meshes[1]!.send(0, Buffer.alloc(8), 0, 8);
     meshes[1]!.flush();
-    await new Promise<void>(resolve => (onFrame = resolve));
+    await new Promise<void>(resolve => {
+      onFrame = () => {
+        loop.schedule();
+        resolve();
+      };
+    });
     await nextTurn();
     await nextTurn();
     expect(turns).toBe(1);

@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { createMesh, Mesh } from '../../src/rings/mesh.js';
 import type { Bell, MeshPart } from '../../src/rings/rings.js';
 import { cases } from '../seed.js';
@@ -181,6 +181,66 @@ describe('sleep', () => {
     expect(a.sleep()).toBe(true);
     b.poll();
     expect(bells[1].rung).toEqual([0, 0]);
+  });
+});
+
+describe('many peers', () => {
+  const PEERS = 35;
+
+  function star() {
+    const memory = createMesh(PEERS, 64);
+    const senders: number[] = [];
+    const meshOf = (self: number) =>
+      new Mesh(memory.part(self), new RecordedBell(), peer => senders.push(peer));
+    const center = meshOf(0);
+    center.poll();
+    return { memory, senders, meshOf, center };
+  }
+
+  it('cost a turn nothing while they are silent', () => {
+    const { meshOf, center } = star();
+    const sender = meshOf(7);
+    sender.send(0, BYTES, 0, 4);
+    sender.flush();
+    const silent = center.port(8)!;
+    const uses = [vi.spyOn(silent, 'drain'), vi.spyOn(silent, 'commit'), vi.spyOn(silent, 'waits', 'get')];
+    center.send(7, BYTES, 0, 4);
+    expect([center.poll(), center.sleep(), sender.poll()]).toEqual([1, true, 1]);
+    for (const use of uses) expect(use).not.toHaveBeenCalled();
+  });
+
+  it('are all heard, also those that share a bit of the mask', () => {
+    const { senders, meshOf, center } = star();
+    for (const peer of [1, 31, 32, 33]) {
+      const sender = meshOf(peer);
+      sender.send(0, BYTES, 0, 4);
+      sender.flush();
+      expect([center.sleep(), center.poll(), center.sleep()]).toEqual([false, 1, true]);
+    }
+    expect(senders).toEqual([1, 31, 32, 33]);
+  });
+
+  it('include a new one that has sent before its link came', () => {
+    const { memory, meshOf, center } = star();
+    memory.renew(5);
+    const reborn = meshOf(5);
+    reborn.send(0, BYTES, 0, 4);
+    reborn.flush();
+    expect(center.poll()).toBe(0);
+    center.replace(5, memory.link(0, 5));
+    expect(center.poll()).toBe(1);
+  });
+
+  it('keep their frames while they are held', () => {
+    const memory = createMesh(3, 64);
+    let isHeld = true;
+    const reader = new Mesh(memory.part(0), new RecordedBell(), () => {}, { isHeld: () => isHeld });
+    const sender = new Mesh(memory.part(2), new RecordedBell(), () => {});
+    sender.send(0, BYTES, 0, 4);
+    sender.flush();
+    expect([reader.poll(), reader.more, reader.sleep()]).toEqual([0, false, true]);
+    isHeld = false;
+    expect(reader.poll()).toBe(1);
   });
 });
 

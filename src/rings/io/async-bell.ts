@@ -51,6 +51,13 @@ export class AsyncBell implements Bell {
 
   private readonly rung = (): void => {
     this.armed = false;
-    if (!this.closed) this.onRing?.();
+    try {
+      if (!this.closed) this.onRing?.();
+    } catch (error) {
+      // This is the reaction of a promise, and a program may ignore unhandled rejections.
+      process.nextTick(() => {
+        throw error;
+      });
+    }
   };
 }

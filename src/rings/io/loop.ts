@@ -14,7 +14,8 @@ const EAGER_READS_MAX = 8;
  *
  * A read that wakes the thread is nearly always alone, so its turn ends within the read's own callback. That saves a
  * second call from the event loop into JavaScript. The few reads that follow it closely, such as the answers to its
- * output, end their turns at once too. Further reads share turns, until the thread has slept again.
+ * output, end their turns at once too. Further reads share turns, until the thread has slept again. A bell
+ * that ends a sleep has its turn at once, for the same reason.
  */
 export class TurnLoop {
   /** While this is true, frames do not wake the thread. The owner must have set a timer that calls `schedule`. */
@@ -23,32 +24,33 @@ export class TurnLoop {
   private readonly flushTurn: () => void;
   private immediate: NodeJS.Immediate | undefined;
   private closed = false;
-  private isReading = false;
+  /** True during a read or a poll, whose work needs no further turn. */
+  private isFlushDue = false;
   private endedMs = 0;
   private readsSinceSleep = 0;
 
   constructor(mesh: Mesh, flushTurn: () => void) {
     this.mesh = mesh;
     this.flushTurn = flushTurn;
-    mesh.onWake = this.schedule;
+    mesh.onWake = this.onWake;
     this.schedule();
   }
 
   /** Has the turn end after the events at hand; as often as one likes. */
   readonly schedule = (): void => {
-    if (this.immediate !== undefined || this.isReading || this.closed) return;
+    if (this.immediate !== undefined || this.isFlushDue || this.closed) return;
     this.mesh.wake();
     this.immediate = setImmediate(this.endTurn);
   };
 
   /** Begins a read for which the event loop has called. `endRead` must follow in the same callback. */
   beginRead(): void {
-    this.isReading = true;
+    this.isFlushDue = true;
   }
 
   /** Ends or schedules the turn of a read that began at `beganMs`, by `monotonicMs`. */
   endRead(beganMs: number): void {
-    this.isReading = false;
+    this.isFlushDue = false;
     if (this.immediate !== undefined || this.closed) return;
     if (beganMs - this.endedMs >= SLEPT_MS_MIN) this.readsSinceSleep = 0;
     if (this.readsSinceSleep === EAGER_READS_MAX) return this.schedule();
@@ -72,9 +74,20 @@ export class TurnLoop {
     this.immediate = undefined;
   }
 
+  private readonly onWake = (): void => {
+    if (this.immediate !== undefined || this.closed) return;
+    if (monotonicMs() - this.endedMs < SLEPT_MS_MIN) this.schedule();
+    else this.endTurn();
+  };
+
   private readonly endTurn = (): void => {
     this.immediate = undefined;
-    this.mesh.poll();
+    this.isFlushDue = true;
+    try {
+      this.mesh.poll();
+    } finally {
+      this.isFlushDue = false;
+    }
     this.flushTurn();
     this.mesh.flush();
     const maySleep = this.immediate === undefined && !this.ignoresBell;

@@ -110,6 +110,10 @@ export class Mesh {
     return true;
   }
 
+  isPeerBehind(peer: number): boolean {
+    return this.byPeer[peer]?.isPeerBehind === true;
+  }
+
   /**
    * Handles what peers sent, up to the budget, in fair shares: each port gets an equal part, and what some
    * leave is given to the others. The number of frames; `more` says whether the budget ended it.

@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import { Backlog } from './backlog.js';
 import { RingReader, RingWriter } from './ring.js';
-import type { FrameHandler, LinkMemory } from './rings.js';
+import { BEHIND_BYTES, type FrameHandler, type LinkMemory } from './rings.js';
 
 export interface PortOptions {
   /** Leave the peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
@@ -106,6 +106,11 @@ export class Port {
   /** Ring bytes taken in so far, mod 2^32. */
   get position(): number {
     return this.reader.position;
+  }
+
+  /** True if the peer has more than `BEHIND_BYTES` to read, or as much as its ring holds. */
+  get isPeerBehind(): boolean {
+    return this.congested || this.writer.isDeeperThan(BEHIND_BYTES);
   }
 
   /** Bytes on their way to the peer: in the ring and in the backlog. */

@@ -129,6 +129,13 @@ export class RingWriter {
     return Atomics.load(this.header, STARVING) === 1;
   }
 
+  /** Returns whether `depthBytes` exceeds `bytes`. It looks at the reader's position only if the copy says so. */
+  isDeeperThan(bytes: number): boolean {
+    if (((this.head - this.tail) | 0) <= bytes) return false;
+    this.tail = Atomics.load(this.header, TAIL);
+    return ((this.head - this.tail) | 0) > bytes;
+  }
+
   /** Bytes written and not yet read, record headers and padding included. */
   get depthBytes(): number {
     return (this.head - Atomics.load(this.header, TAIL)) | 0;

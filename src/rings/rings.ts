@@ -56,6 +56,8 @@ export const RING_BYTES = 1 << 20;
 /** In a mesh of many threads the rings shrink, down to this capacity, until they fit into `MESH_BYTES_MAX` together. */
 export const RING_BYTES_MIN = 1 << 14;
 export const MESH_BYTES_MAX = 512 * 1024 * 1024;
+/** A reader is behind while more than this waits for it: a burst, or some fifty small messages. */
+export const BEHIND_BYTES = 4096;
 /** Default largest frame in bytes: an MQTT packet may have 256 MiB, and its envelope comes on top. */
 export const FRAME_BYTES_MAX = 300 * 1024 * 1024;
 /** Default number of frames that one poll handles at most. */

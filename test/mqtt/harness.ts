@@ -248,6 +248,7 @@ export class Broker {
       wire: {
         send: (to, bytes, start, end) => mesh.send(to, bytes, start, end),
         publish: to => mesh.publish(to),
+        isPeerBehind: to => mesh.isPeerBehind(to),
         get congested() {
           return mesh.congested;
         },

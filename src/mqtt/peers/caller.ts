@@ -11,6 +11,8 @@ export interface Wire {
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean;
   /** Makes the frames sent to a thread of this node readable there now, instead of at the end of the turn. */
   publish(peer: number): void;
+  /** Returns whether many frames wait for a thread of this node. A wire without rings leaves it out. */
+  isPeerBehind?(peer: number): boolean;
   /** True while frames for any peer wait outside its ring. Input must then be paused. */
   readonly congested: boolean;
 }
@@ -64,6 +66,12 @@ export class Caller {
 
   get waitingCount(): number {
     return this.waiting.size;
+  }
+
+  /** Returns whether many frames wait for one of these threads. */
+  isAnyBehind(peers: readonly number[]): boolean {
+    for (let i = 0; i < peers.length; i++) if (this.wire.isPeerBehind?.(peers[i]!)) return true;
+    return false;
   }
 
   /** Starts a frame; the caller writes the body and then calls `send`. `call` is null when no reply is wanted. */

@@ -8,14 +8,19 @@ import { isPlain } from '../publish/burst.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import type { Router } from '../routing/router.js';
-import type { Call } from './caller.js';
+import type { Call, Caller } from './caller.js';
 
 /**
- * Returns whether to await the replies of other shards, which is useful only if the publisher can be told of a full
- * queue.
+ * Returns whether to await the replies of other shards. A reply may cost a wake-up, so it needs one of two reasons:
+ *
+ * - The publisher can be told of a full queue.
+ * - A shard is behind. The publisher's window then bounds its messages in the ring. Acknowledged at once, they would
+ *   reach a subscriber faster than the busy shard reads its acknowledgements, and overflow its queue.
  */
-export function awaitsOtherShards({ qos, isRemote, passIsV5 }: Publication, publisher: Source): boolean {
-  return qos > 0 && (isRemote ? passIsV5 : publisher.supportsReasonCodes);
+export function awaitsOtherShards(publication: Publication, publisher: Source, caller: Caller): boolean {
+  if (publication.qos === 0) return false;
+  const isTold = publication.isRemote ? publication.passIsV5 : publisher.supportsReasonCodes;
+  return isTold || caller.isAnyBehind(publication.topic!.receivers.shards);
 }
 
 /** Returns whether a message or a burst goes to other shards in the bytes in which it arrived. */
@@ -40,7 +45,8 @@ export class ForwardCall implements Call {
   }
 
   onReply(_status: Status, body: ByteReader): void {
-    while (body.remaining > 0) this.publication.refuseForFullQueue(body.u16());
+    while (body.remaining > 0 && this.publisher.supportsReasonCodes)
+      this.publication.refuseForFullQueue(body.u16());
     this.publisher.settle(this.publication);
   }
 

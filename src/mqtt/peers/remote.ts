@@ -49,6 +49,10 @@ export class JoinedWire implements Wire {
     this.local.publish(peer);
   }
 
+  isPeerBehind(peer: number): boolean {
+    return this.local.isPeerBehind?.(peer) === true;
+  }
+
   /** Reports only the rings, because a full link pauses only the clients that send to it (egress.ts). */
   get congested(): boolean {
     return this.local.congested;

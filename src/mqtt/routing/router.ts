@@ -274,7 +274,9 @@ export class Router {
     const { caller } = this;
     const { tenant } = topic;
     const { shards } = topic.receivers;
-    const call = awaitsOtherShards(publication, publisher) ? new ForwardCall(publication, publisher) : null;
+    const call = awaitsOtherShards(publication, publisher, caller)
+      ? new ForwardCall(publication, publisher)
+      : null;
     if (call !== null) publication.waits += shards.length;
     if (crossesAsPackets(publication))
       writePackets(caller.begin(OP.SHARD_PACKETS, call), tenant.name, publication);

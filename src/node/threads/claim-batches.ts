@@ -59,6 +59,10 @@ export class ClaimBatches implements Wire {
     return true;
   }
 
+  isPeerBehind(peer: number): boolean {
+    return this.options.wire.isPeerBehind?.(peer) === true;
+  }
+
   publish(peer: number): void {
     this.options.wire.publish(peer);
   }

@@ -220,6 +220,33 @@ it.each([{ shards: [0] }, { shards: [1] }, { shards: [1, 1] }, { shards: [0, 1, 
   },
 );
 
+it.each([1, 40])(
+  'a publisher with a window of 40 waits for a thread that is behind, at %i in a read',
+  count => {
+    const broker = new Broker({ shards: 2, limits: { inflightOutboundMax: 100, queueMessagesMax: 1 } });
+    const [publisher, subscriber] = [
+      broker.connect({ version: 4 }),
+      broker.connect({ version: 4, shard: 1 }),
+    ];
+    subscriber.subscribe('one', { qos: 1 });
+    publisher.publish('one', 'known', { qos: 1 });
+    subscriber.receive();
+    const window = packetsOf(4, 'one', 1, new Array(40).fill(100));
+    let sent = 0;
+    // Only the publisher's thread runs.
+    for (let round = 0; round < 20 && publisher.peer.packets.length === sent; round++) {
+      for (let at = 0; at < window.length; at += count)
+        publisher.peer.send(Buffer.concat(window.slice(at, at + count)));
+      sent += window.length;
+      broker.turn(1);
+    }
+    expect(sent).toBeLessThanOrEqual(80);
+    broker.pump();
+    expect(publisher.peer.packets).toHaveLength(sent);
+    expect(subscriber.receive()).toHaveLength(sent);
+  },
+);
+
 it('No Local holds for a burst of QoS 1', () => {
   const broker = new Broker();
   const client = broker.connect({ version: 5 });

@@ -28,7 +28,7 @@
  * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
  * | INBOX_ATTACH … | mqtt → inbox | see contract/inbox.ts | |
  * | RETAIN_SET, RETAIN_LOOKUP | mqtt → retain | see contract/retain.ts | |
- * | DICT_CLAIM, DICT_RELEASE | mqtt → main, or itself (node/threads/own-clients.ts) | see contract/session-dict.ts | |
+ * | DICT_CLAIM, DICT_RELEASE | mqtt → main | see contract/session-dict.ts | |
  * | SHARD_PUBLISH … | mqtt, main → mqtt | see contract/shard.ts | |
  * | QUEUE | mqtt → mqtt | see contract/queues.ts | |
  * | KV_OPEN … | main ↔ stores | see contract/kv-relay.ts | |
@@ -93,6 +93,8 @@ export const OP = {
   /** An mqtt thread asks main whether a will is superseded, and main asks the thread that has the client's connection. */
   DICT_CHECK: 53,
   DICT_PROBE: 54,
+  /** On a standalone node, an mqtt thread asks another to release a client id (contract/session-dict.ts). */
+  SHARD_EVICT: 55,
 
   /** Carries a message to the subscribers of another mqtt thread. The optional reply is OK or FULL. */
   SHARD_PUBLISH: 60,

@@ -26,6 +26,12 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * DICT_PROBE
  *   push to the owner: u32 connection, u53 connectedMs of a will
  *   reply: u8 STATUS, which is GONE if the connection is newer and has got its CONNACK
+ *
+ * A standalone node sends none of these. Its mqtt threads ask each other instead (mqtt/session/standalone-ids.ts):
+ *
+ * SHARD_EVICT
+ *   request: Eviction
+ *   reply:   u8 STATUS, which is GONE if the thread has a newer claim, and OK once it has released all older ones
  */
 export interface Ownership {
   tenant: string;
@@ -34,6 +40,13 @@ export interface Ownership {
   connection: number;
   /** The cluster time of the CONNECT. Without it, or with 0, a claim counts from its arrival. */
   connectedMs?: number;
+}
+
+export interface Eviction {
+  readonly tenant: string;
+  readonly clientId: string;
+  /** The position of the claim among all claims of the node. */
+  readonly ticket: number;
 }
 
 /** The reasons for which a connection can be kicked. */
@@ -58,4 +71,12 @@ export function readOwnership(reader: ByteReader): Required<Ownership> {
     connection: reader.u32(),
     connectedMs: reader.u53(),
   };
+}
+
+export function writeEviction(writer: ByteWriter, { tenant, clientId, ticket }: Eviction): void {
+  writer.text(tenant).text(clientId).u53(ticket);
+}
+
+export function readEviction(reader: ByteReader): Eviction {
+  return { tenant: reader.text(), clientId: reader.text(), ticket: reader.u53() };
 }

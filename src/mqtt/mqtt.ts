@@ -51,7 +51,7 @@
  * connected. A change of subscriptions that moves topics between the two paths is a `Handover`. Before CONNACK the
  * session is in no index.
  *
- * **One owner.** CONNECT claims the client id in session-dict before it attaches the inbox, and releases the id only
+ * **One owner.** CONNECT claims the client id (session/client-ids.ts) before it attaches the inbox, and releases the id only
  * after DETACH was answered, even if the client leaves in between (`SessionOpener.abandon`). A kick for a closing
  * connection is answered when that connection is gone. Two connections therefore never have the same session at once.
  * A connection that has published also keeps the id until its messages have arrived (peers/flusher.ts), so the messages
@@ -86,6 +86,8 @@
 
 import type { Env } from '../base/env.js';
 import type { CounterBlock } from '../base/metrics.js';
+import type { ClientPresence } from '../contract/client-presence.js';
+import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { GuardedIntercept } from '../plugin/guard.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
@@ -160,6 +162,10 @@ export interface ShardOptions {
   readonly remote?: Remote | undefined;
   /** Tells which clients certainly have no stored session. Left out in a cluster, where the store must be asked. */
   readonly stored?: StoredClients | undefined;
+  /** Tells which filters certainly match no retained message. Left out in a cluster too. */
+  readonly retainedPrefixes?: RetainedPrefixes | undefined;
+  /** Shows which threads may have a client id. Left out in a cluster, where the session directory must be asked. */
+  readonly presence?: ClientPresence | undefined;
   readonly counters: CounterBlock;
   readonly keys: HashKeys;
   readonly authenticator: Authenticator;

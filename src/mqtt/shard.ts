@@ -1,7 +1,8 @@
 import { type ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Env, Log } from '../base/env.js';
 import { type MemoryGauge, PRESSURE } from '../base/memory-pressure.js';
-import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
+import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES, TAKEOVERS } from '../base/metrics.js';
+import type { ClientPresence } from '../contract/client-presence.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { Access } from '../plugin/access.js';
 import type { GuardedIntercept } from '../plugin/guard.js';
@@ -37,6 +38,7 @@ import type { Links, StorePeers } from './peers/thread-peers.js';
 import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Publication } from './publish/publication.js';
 import { Router } from './routing/router.js';
+import { type ClientIds, ClusterIds } from './session/client-ids.js';
 import { ClosingSessions } from './session/closing.js';
 import type { WillPolicy } from './session/disconnect.js';
 import { DropLog } from './session/drop-log.js';
@@ -48,6 +50,7 @@ import { QueueBudget } from './session/queue-budget.js';
 import type { QueueFilters, QueueMembers } from './session/queue-subscriptions.js';
 import type { Session } from './session/session.js';
 import { SlowMembers } from './session/slow-members.js';
+import { StandaloneIds } from './session/standalone-ids.js';
 import { DeduplicationIds } from './session/will.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 
@@ -89,6 +92,9 @@ export class Shard {
   onQueueFrame: ((peer: number, reader: ByteReader) => void) | null = null;
   readonly takeConnect: () => boolean;
   readonly stored: StoredClients | undefined;
+  readonly clientIds: ClientIds;
+  /** The same object on a standalone node, and undefined in a cluster. */
+  readonly standaloneIds: StandaloneIds | undefined;
   readonly reads: ReadScope | undefined;
   readonly caller: Caller;
   readonly outbox: Outbox;
@@ -154,6 +160,8 @@ export class Shard {
     this.schedule = options.schedule;
     this.reads = options.reads;
     this.caller = new Caller(this.wire, env.random.u32());
+    this.standaloneIds = options.presence && this.openStandaloneIds(options.presence);
+    this.clientIds = this.standaloneIds ?? new ClusterIds(this.caller, links.main);
     this.outbox = new Outbox(this.schedule);
     this.sender = new Sender(this.outbox, counters);
     this.sender.nowMs = env.clock.wallMs();
@@ -167,6 +175,7 @@ export class Shard {
       wallMs,
       limits,
     );
+    this.router.retainedPrefixes = options.retainedPrefixes;
     if (remote !== undefined) {
       this.egress = new Egress(remote, this.caller, counters, wallMs, () => this.monotonicMs());
       this.ingress = new Ingress(remote, this.router, this.outbox, wallMs, () => this.wire.congested);
@@ -182,6 +191,17 @@ export class Shard {
     this.broker = new BrokerPublisher(this.router);
     this.slowMembers = new SlowMembers(this.router);
     this.tenants = new ShardTenants(this, options.tenants);
+  }
+
+  private openStandaloneIds(presence: ClientPresence): StandaloneIds {
+    const { caller, links, keys } = this;
+    const takeOver = (id: number) => {
+      const connection = this.connections.get(id);
+      if (connection === undefined) return;
+      this.counters.values[TAKEOVERS]! += 1;
+      connection.takenOver();
+    };
+    return new StandaloneIds({ presence, caller, links, keys, takeOver, schedule: () => this.endTurn() });
   }
 
   // -- connections -------------------------------------------------------------------------------------------
@@ -343,6 +363,7 @@ export class Shard {
       for (const gatherer of gatherers) gatherer.deliverGathered();
       this.isTurnEnding = false;
     }
+    this.standaloneIds?.turn();
     const { finished } = this;
     if (finished.length > 0) {
       this.finished = [];

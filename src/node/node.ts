@@ -54,7 +54,6 @@ import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
 import { memoryBytesOf, memoryLimitOf } from '../config/memory.js';
 import type { ReloadReport } from '../config/reload.js';
-import { forgetStoredClients, storedClientsMemory } from '../contract/stored-clients.js';
 import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { openAuth } from '../plugin/io/auth.js';
@@ -81,6 +80,12 @@ import type { OpenListener } from './threads/listeners.js';
 import { REFUSING } from './threads/mqtt-messages.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
 import { logPlan, type ThreadPlan } from './threads/plan.js';
+import {
+  forgetShard,
+  forgetStore,
+  type StandaloneMemory,
+  standaloneMemory,
+} from './threads/standalone-memory.js';
 import {
   errorOf,
   type OpenPool,
@@ -157,8 +162,8 @@ class Node {
   private readonly memory: MeshMemory;
   private readonly memoryWatch: MemoryWatchInput | undefined;
   private admission: AdmissionInput;
-  /** The filter of client ids that have stored sessions. Undefined in a cluster, where the store must be asked. */
-  private readonly stored: SharedArrayBuffer | undefined;
+  /** Undefined in a cluster. */
+  private readonly standalone: StandaloneMemory | undefined;
   private readonly control: ControlPlane;
   private readonly threads: Thread[] = [];
   private readonly pools: TaskPool[] = [];
@@ -196,10 +201,8 @@ class Node {
     const { mqtt, match } = plan;
     const { connectionsMax } = config.limits;
     this.admission = { memory: admissionMemory(mqtt), connectionsMax, isLimitedByOpenFiles: false };
-    // The filter of stored clients has a single writer, so it cannot serve several stores.
-    const stored =
-      isClustered(config) || stores.length + extra.length > 1 ? undefined : storedClientsMemory();
-    this.stored = stored;
+    if (!isClustered(config))
+      this.standalone = standaloneMemory(mqtt, stores.length + extra.length, stores.length);
     const threads = 1 + mqtt + match + apply;
     const ringBytes = ringBytesFor(threads, memoryBytesOf(config.node.memoryBytesMax) * RINGS_SHARE);
     this.memory = createMesh(threads, ringBytes);
@@ -213,7 +216,7 @@ class Node {
       plan: this.plan,
       memory: this.memory,
       memoryWatch: this.memoryWatch,
-      stored,
+      standalone: this.standalone,
       threads: this.threads,
       hashSeed: randomBytes(4).readInt32LE(0),
     });
@@ -446,7 +449,7 @@ class Node {
     this.watchdog.threadDied(dead);
     dead.closePort();
     this.control.groups.relayOfPeer(peer)?.peerLost(peer);
-    if (dead.role === 'apply' && this.stored !== undefined) forgetStoredClients(this.stored);
+    if (dead.role === 'apply' && dead.hasWork && this.standalone) forgetStore(this.standalone, dead.index);
     if (linkedAs !== undefined) this.control.remote.setPort(linkedAs, 0);
     if (dead.role === 'mqtt') releaseThreadSlots(this.admission.memory, dead.index);
     const nowMs = performance.now();
@@ -454,6 +457,7 @@ class Node {
     this.deaths.set(dead, [...recent, nowMs]);
     if (recent.length > 0) await new Promise(resolve => setTimeout(resolve, RESTART_DELAY_MS));
     await this.reloads.settled();
+    if (dead.role === 'mqtt' && this.standalone) forgetShard(this.standalone, dead.index);
     this.memory.renew(peer);
     this.control.replace(peer, this.memory.link(MAIN, peer));
     for (const other of this.threads)

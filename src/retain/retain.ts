@@ -6,6 +6,7 @@ import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
 import { beginPage, endPage, readLookup, readRetainFence, readRetainQuotas } from '../contract/retain.js';
+import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import { readDeduplicationId } from '../contract/will.js';
 import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
@@ -110,7 +111,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly seenIds: SeenIds;
   messages = 0;
   bytes = 0;
-  readonly tenants = new TenantTotals();
+  readonly tenants: TenantTotals;
   private countsDirty = false;
   private boundary = wholeService(SERVICE.RETAINED);
   private replay: Replay | undefined;
@@ -123,8 +124,9 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly message = new Message();
 
   /** Only scans read `clock`, and they change nothing, so replicas stay deterministic. */
-  constructor(rangeId: number, clock: Pick<Clock, 'monotonicMs'>) {
+  constructor(rangeId: number, clock: Pick<Clock, 'monotonicMs'>, prefixes?: RetainedPrefixes) {
     this.rangeId = rangeId;
+    this.tenants = new TenantTotals(prefixes);
     this.importProgress = new ImportProgress(SERVICE.RETAINED, rangeId);
     this.placements = new Placements(SERVICE.RETAINED, rangeId);
     this.seenIds = new SeenIds(SERVICE.RETAINED, rangeId);

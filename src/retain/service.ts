@@ -14,6 +14,7 @@ import {
   SET_BY,
   writeExceededQuota,
 } from '../contract/retain.js';
+import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import { readDeduplicationId } from '../contract/will.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import { STEP_END, stepsInAll, writeStep } from '../kv/coprocessor/import-progress.js';
@@ -57,6 +58,7 @@ export interface RetainServiceOptions {
   /** Returns whether frames for that thread wait outside its ring or link. */
   readonly congested: (peer: number) => boolean;
   readonly writeBarrier: WriteBarrier;
+  readonly prefixes?: RetainedPrefixes | undefined;
 }
 
 /** The peer number of a command that the store proposed itself. */
@@ -229,9 +231,15 @@ export class RetainService implements RangeProposerOwner {
     return growth > 0 && bytes + growth > quotas.retainedBytesMax ? 'retainedBytes' : undefined;
   }
 
-  /** Continues to count the messages of each tenant in ranges that have just opened. */
+  /** Continues to count the messages of each tenant in ranges that have just opened, which also fills `prefixes`. */
   countTenants(): void {
-    for (const { tenants } of this.proposer.coprocessors) tenants.step(this.options.engine);
+    const { proposer } = this;
+    const { engine, prefixes } = this.options;
+    for (const { tenants } of proposer.coprocessors) tenants.step(engine);
+    if (prefixes?.isComplete !== false || !proposer.hasAllRanges) return;
+    const isCounted = proposer.coprocessors.every(({ tenants }) => tenants.isComplete);
+    if (isCounted && proposer.directory.replicas.every(({ isAloneAndIdle }) => isAloneAndIdle))
+      prefixes.complete();
   }
 
   route(rangeRequest: RangeRequest): void {

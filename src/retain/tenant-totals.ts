@@ -1,3 +1,4 @@
+import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { compareKeys, copyOf, KIND_TOPIC, kindAt, tenantOf } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
@@ -18,6 +19,16 @@ export class TenantTotals {
   readonly byTenant = new Map<string, Totals>();
   /** The keys that are not counted yet, or undefined if there are none. */
   private rest: Boundary | undefined;
+  private readonly prefixes: RetainedPrefixes | undefined;
+
+  /** `prefixes` gets each topic that is counted. */
+  constructor(prefixes?: RetainedPrefixes) {
+    this.prefixes = prefixes;
+  }
+
+  get isComplete(): boolean {
+    return this.rest === undefined;
+  }
 
   reset(boundary: Boundary): void {
     this.byTenant.clear();
@@ -32,16 +43,18 @@ export class TenantTotals {
     this.rest = undefined;
     reader.scan(start, end, (key, value) => {
       if (left-- === 0) this.rest = { start: copyOf(key), end };
-      else if (key[kindAt(key)] === KIND_TOPIC) this.add(tenantOf(key), 1, key.length + value.length);
+      else if (key[kindAt(key)] === KIND_TOPIC) this.add(tenantOf(key), key, 1, key.length + value.length);
       return left >= 0;
     });
   }
 
   change(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
-    if (this.rest === undefined || compareKeys(key, this.rest.start) < 0) this.add(tenant, messages, bytes);
+    if (this.rest === undefined || compareKeys(key, this.rest.start) < 0)
+      this.add(tenant, key, messages, bytes);
   }
 
-  private add(tenant: string, messages: number, bytes: number): void {
+  private add(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
+    if (messages > 0) this.prefixes?.add(tenant, key, kindAt(key) + 1);
     let totals = this.byTenant.get(tenant);
     if (totals === undefined) this.byTenant.set(tenant, (totals = { messages: 0, bytes: 0 }));
     totals.messages += messages;

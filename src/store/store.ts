@@ -3,8 +3,9 @@ import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
 import type { QueueSettings } from '../base/queue-policy.js';
 import { isInboxRequest, OP, type Op, type Status } from '../contract/contract.js';
+import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import { BACKEND_STATE } from '../contract/store-proxy.js';
-import type { StoredClients } from '../contract/stored-clients.js';
+import type { ClientCounters } from '../contract/stored-clients.js';
 import type { Marks } from '../contract/stores.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
 import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
@@ -86,7 +87,9 @@ export interface StoreRangesOptions {
   readonly hashKeys: HashKeys;
   readonly onSessionEnded?: InboxServiceOptions['onSessionEnded'];
   /** The shared filter of the clients that have stored state. It is omitted in a cluster. */
-  readonly stored?: StoredClients | undefined;
+  readonly stored?: ClientCounters | undefined;
+  /** The shared filter of the retained topics. It is omitted in a cluster. */
+  readonly retainedPrefixes?: RetainedPrefixes | undefined;
   readonly mqttPeers: readonly number[];
   /** The match thread to which stored filters are announced, or undefined if there is none. */
   readonly matchPeer: number | undefined;
@@ -175,6 +178,7 @@ export class StoreRanges {
       clock: env.clock,
       writeBarrier: this.writeBarrier,
       limits: limits.retain,
+      prefixes: options.retainedPrefixes,
     });
     this.raft = new RaftStore({
       engine,
@@ -224,7 +228,8 @@ export class StoreRanges {
 
   private coprocessorOf(service: number, range: number): Coprocessor {
     if (service === SERVICE.SESSIONS) return new InboxCoprocessor(range, this.inbox.memory, this.inbox);
-    if (service === SERVICE.RETAINED) return new RetainCoprocessor(range, this.options.env.clock);
+    if (service === SERVICE.RETAINED)
+      return new RetainCoprocessor(range, this.options.env.clock, this.options.retainedPrefixes);
     if (service === SERVICE.MAP) return new MapCoprocessor(range);
     const name = `0x${service.toString(16)}`;
     throw new ShoalError(

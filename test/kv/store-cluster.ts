@@ -1,3 +1,4 @@
+import type { ClientCounters } from '../../src/contract/stored-clients.js';
 import type { ClusterView } from '../../src/kv/balance/cluster-view.js';
 import { OwnStatus } from '../../src/kv/balance/own-status.js';
 import { TENANT_SERVICES } from '../../src/kv/keys.js';
@@ -56,10 +57,10 @@ export class StoreCluster {
   }
 
   /** One more store, which has nothing yet. */
-  add(): StoreHarness {
+  add(stored?: ClientCounters): StoreHarness {
     const index = this.stores.length;
     const store = new StoreHarness(
-      { engine: new FullEngine(), network: this.networkOf(index) },
+      { engine: new FullEngine(), network: { ...this.networkOf(index), stored } },
       this.stores[0]?.nowMs,
       1000 * (index + 1),
     );

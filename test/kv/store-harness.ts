@@ -28,7 +28,10 @@ export interface HarnessOptions {
   readonly chunkSessions?: number;
   readonly journalLimits?: Partial<JournalLimits>;
   /** Sends to the other stores of a cluster. Without it, the store is alone. */
-  readonly network?: Pick<StoreRangesOptions, 'sendFrame' | 'writeBarrierWire' | 'tuning' | 'clusterView'>;
+  readonly network?: Pick<
+    StoreRangesOptions,
+    'sendFrame' | 'writeBarrierWire' | 'tuning' | 'clusterView' | 'stored'
+  >;
 }
 
 export const TENANT = 'acme';

@@ -16,11 +16,6 @@ import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import type { FillingQueue } from '../../src/contract/events.js';
 import { HOST_PEER } from '../../src/contract/hosts.js';
-import {
-  forgetStoredClients,
-  StoredClients,
-  storedClientsMemory,
-} from '../../src/contract/stored-clients.js';
 import type { FrameSender } from '../../src/kv/coprocessor/frame-batch.js';
 import type { KvWriter } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
@@ -32,6 +27,14 @@ import type { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js'
 import type { Features, Limits } from '../../src/mqtt/mqtt.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
+import {
+  forgetShard,
+  forgetStore,
+  type StandaloneMemory,
+  standaloneMemory,
+  tablesOfShard,
+  tablesOfStore,
+} from '../../src/node/threads/standalone-memory.js';
 import { markRings } from '../../src/node/threads/store-mesh.js';
 import type { GuardedIntercept } from '../../src/plugin/guard.js';
 import {
@@ -83,6 +86,8 @@ export interface BrokerOptions {
   readonly ringBytes?: number;
   /** The first shard's links to other nodes. */
   readonly remote?: Remote;
+  /** Gives the shards no tables in shared memory, so that they ask the directory and the store. `remote` implies it. */
+  readonly isInCluster?: boolean;
   /** Starts the store without ranges, as in a cluster. `found` then bootstraps them. */
   readonly isWithoutRanges?: boolean;
   /** Without it, the store has no disk into which backlogs could grow. */
@@ -152,8 +157,7 @@ export class Broker {
   private readonly storedUsage = new StoredUsage(report => this.usage.fromThread('store', report, false));
   private readonly count: number;
   private readonly admission: SharedArrayBuffer;
-  /** Records which clients have a stored session. A single node does not ask the store about the others. */
-  private readonly stored = storedClientsMemory();
+  private readonly standalone: StandaloneMemory;
   private readonly dead = new Set<number>();
   /** Frames to threads that stand still. */
   private readonly held = new Map<number, { readonly from: number; readonly bytes: Buffer }[]>();
@@ -172,6 +176,7 @@ export class Broker {
     this.wallMs = options.wallMs ?? this.wallMs;
     this.count = options.shards ?? 1;
     this.admission = admissionMemory(this.count);
+    this.standalone = standaloneMemory(this.count, 1, 1);
     this.engine = options.left?.engine ?? new FillableEngine();
     this.random = this.storeRandom = options.left?.random ?? 1;
     const hasQueueLimits = QUEUE_LIMITS.some(key => options.limits?.[key] !== undefined);
@@ -254,7 +259,9 @@ export class Broker {
         },
       },
       remote: shard === 0 ? this.options.remote : undefined,
-      stored: this.options.remote ? undefined : new StoredClients(this.stored, hashKeys(HASH_SEED)),
+      ...(!this.options.remote &&
+        !this.options.isInCluster &&
+        tablesOfShard(this.standalone, hashKeys(HASH_SEED), shard)),
       counters: new CounterBlock(),
       keys: this.options.keys ?? hashKeys(HASH_SEED),
       authenticator: this.options.authenticator ?? acceptAll,
@@ -307,7 +314,7 @@ export class Broker {
       nowMs: () => Math.floor(this.wallMs),
       limits: { inbox: this.limits, retain: { messagesMax, bytesMax } },
       hashKeys: hashKeys(HASH_SEED),
-      stored: new StoredClients(this.stored, hashKeys(HASH_SEED)),
+      ...tablesOfStore(this.standalone, hashKeys(HASH_SEED), 0),
       mqttPeers: this.mqttPeers,
       matchPeer: this.matchPeer,
       send: this.sendOf(this.storePeer),
@@ -329,6 +336,7 @@ export class Broker {
   private begin(): void {
     this.pump();
     this.store.tick();
+    this.store.retain.countTenants();
     this.pump();
   }
 
@@ -338,6 +346,11 @@ export class Broker {
     for (const service of TENANT_SERVICES)
       raft.bootstrap(firstRange(wholeService(service), raft.id, { u32: () => service }));
     this.advance(TICK_MS);
+  }
+
+  /** The number of connections that have a client id or wait for one. The directory counts each id once. */
+  get claims(): number {
+    return this.shards.reduce((sum, { standaloneIds }) => sum + (standaloneIds?.size ?? 0), this.dict.size);
   }
 
   /** Persistent sessions that a connection has. */
@@ -455,7 +468,8 @@ export class Broker {
   /** A successor takes its place; all others are told. */
   replace(peer: number): void {
     this.pump(); // The frames in the rings are lost.
-    if (peer === this.storePeer) forgetStoredClients(this.stored);
+    if (peer === this.storePeer) forgetStore(this.standalone, 0);
+    if (peer <= this.count) forgetShard(this.standalone, peer - 1);
     this.dead.delete(peer);
     if (peer === this.matchPeer) this.routesService = this.openRoutes();
     else if (peer === this.storePeer) this.store = this.openStore();
@@ -528,7 +542,7 @@ export class Broker {
       expect(shard.broker.pendingCount, 'messages of the broker left').toBe(0);
       expect(shard.groupMoves.count, 'messages that still move').toBe(0);
     }
-    expect(this.dict.size, 'client ids still owned').toBe(0);
+    expect(this.claims, 'client ids still owned').toBe(0);
     expect(this.attached, 'sessions still attached').toBe(0);
     expect(this.errors).toEqual([]);
   }

@@ -17,6 +17,7 @@ describe('when the thread of inboxes dies', () => {
     const publisher = broker.connect();
     publisher.publish('kept', 'before', { qos: 1 });
     persistent.receive();
+    broker.advance(100); // The store writes the acknowledgement.
     const bystanders = [broker.connect(), broker.connect({ shard: 1 })];
     for (const bystander of bystanders) bystander.subscribe('free', { qos: 1 });
     broker.kill(broker.storePeer);
@@ -46,7 +47,7 @@ describe('when the thread of inboxes dies', () => {
     broker.pump();
     broker.replace(broker.storePeer);
     socket.take('connack', { reasonCode: 0x88 });
-    expect(broker.dict.size).toBe(0);
+    expect(broker.claims).toBe(0);
     broker.connect(KEEP);
   });
 

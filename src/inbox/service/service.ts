@@ -6,7 +6,7 @@ import type { QueueSettings } from '../../base/queue-policy.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
-import type { StoredClients } from '../../contract/stored-clients.js';
+import type { ClientCounters } from '../../contract/stored-clients.js';
 import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
@@ -71,7 +71,7 @@ export interface InboxServiceOptions
   /** Returns the statuses of all stores. */
   readonly clusterView?: () => ClusterView | undefined;
   /** The shared filter that tells mqtt threads which clients have nothing stored. It is omitted in a cluster. */
-  readonly stored?: StoredClients | undefined;
+  readonly stored?: ClientCounters | undefined;
   /**
    * Returns the cluster's time, for stored timestamps. It may jump when the node joins, so time-outs use `monotonicMs`.
    */
@@ -310,6 +310,7 @@ export class InboxService implements ApplyListener {
     this.requests.fanout.turned();
     if (!this.hasStarted && this.proposer.directory.ranges.length > 0) this.begin();
     this.catchUp();
+    if (options.stored !== undefined) this.checkCounters(options.stored);
     pullServer.follow();
     attachments.follow();
     this.dispatcher.settled(sessions, options.engine);
@@ -348,8 +349,18 @@ export class InboxService implements ApplyListener {
     this.readBarrier.after(() => {
       this.isCaughtUp = true;
       this.memory.refresh(this.options.engine);
-      this.options.stored?.complete();
     }, Number.POSITIVE_INFINITY);
+  }
+
+  /**
+   * Says whether this store has counted all clients of its ranges. A range that is moving here may have acknowledged
+   * sessions that this replica has not applied, and that its previous store forgets when the move ends.
+   */
+  private checkCounters(counters: ClientCounters): void {
+    const { replicas } = this.proposer.directory;
+    counters.isComplete = counters.isComplete
+      ? replicas.every(({ raft }) => raft.isSoleVoter)
+      : this.isComplete && replicas.every(({ isAloneAndIdle }) => isAloneAndIdle);
   }
 
   /** True if the service needs another turn even if no frame arrives. */

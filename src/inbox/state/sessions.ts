@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
-import type { StoredClients } from '../../contract/stored-clients.js';
+import type { ClientCounters } from '../../contract/stored-clients.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { prefixEnd, tenantOf } from '../../kv/keys.js';
@@ -56,13 +56,13 @@ export class Sessions {
   count = 0;
   messages = 0;
   private readonly hashKeys: HashKeys;
-  private readonly stored: StoredClients | undefined;
+  private readonly stored: ClientCounters | undefined;
   private dirty: Session[] = [];
   /** The number of sessions that were loaded since the cache was last trimmed. */
   private loaded = 0;
 
-  /** `onCleared` is called after `clear`. `stored` is given only to the only store of a node without a cluster. */
-  constructor(journal: QueueJournal, hashKeys: HashKeys, onCleared: () => void, stored?: StoredClients) {
+  /** `onCleared` is called after `clear`. `stored` is given only to the stores of a node without a cluster. */
+  constructor(journal: QueueJournal, hashKeys: HashKeys, onCleared: () => void, stored?: ClientCounters) {
     this.journal = journal;
     this.tallies = new Tallies(journal);
     this.hashKeys = hashKeys;

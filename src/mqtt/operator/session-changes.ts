@@ -12,7 +12,6 @@ import {
   writeAttachment,
   writeDetach,
 } from '../../contract/inbox.js';
-import { writeOwnership } from '../../contract/session-dict.js';
 import { OPTION, type Subscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
@@ -98,13 +97,10 @@ export async function withClientId<T>(
   const ownership = { tenant, clientId, connection: shard.connections.nextId() };
   shard.closingSessions.begin(ownership.connection);
   try {
-    const isClaimed = await call(
-      shard,
-      shard.links.main,
-      OP.DICT_CLAIM,
-      frame => writeOwnership(frame, ownership),
-      accept,
-    );
+    const isClaimed = await new Promise<boolean>(resolve => {
+      shard.clientIds.claim(ownership, { onClaimed: resolve, onClaimLost: () => resolve(false) });
+      shard.endTurn();
+    });
     if (isClaimed) return await change();
     return { kind: 'conflict', message: 'the client is just connecting; try again' };
   } finally {

@@ -65,6 +65,8 @@ export class FrameDispatcher {
         return this.router.cache.onChanged(callId, reader);
       case OP.SHARD_SHARED:
         return this.router.shared.onOffer(peer, callId, reader);
+      case OP.SHARD_EVICT:
+        return this.shard.standaloneIds!.onEvict(peer, callId, reader);
       case OP.DICT_KICK:
         return this.onKick(peer, callId, reader);
       case OP.DICT_PROBE:

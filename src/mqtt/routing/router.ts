@@ -11,6 +11,7 @@ import {
 import { OP, STATUS } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { SET_BY, writeRetain } from '../../contract/retain.js';
+import type { RetainedPrefixes } from '../../contract/retained-prefixes.js';
 import { writePackets, writePublish } from '../../contract/shard.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import { LevelHashes } from '../../topic/fingerprint.js';
@@ -78,6 +79,8 @@ export class Router {
   egress: Egress | null = null;
   /** Null outside a cluster. */
   fence: Fence | null = null;
+  /** Undefined in a cluster. */
+  retainedPrefixes: RetainedPrefixes | undefined;
   /** The number of messages that were sent to a store. */
   storeCalls = 0;
   /** The wills that were sent to the retained store and are not dispatched yet. The next flush takes them. */
@@ -369,6 +372,7 @@ export class Router {
     const { name, retainStore, account } = publication.topic!.tenant;
     const message = publication.toMessage(this.message);
     message.origin = null;
+    if (message.payload.length > 0) this.retainedPrefixes?.add(name, message.topic);
     writeRetain(
       this.caller.begin(OP.RETAIN_SET, call),
       name,

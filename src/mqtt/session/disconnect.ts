@@ -2,7 +2,7 @@ import { DISCONNECTS, DROP, DROPS, OWN_SESSIONS, SESSIONS, WILLS } from '../../b
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
-import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
+import type { Ownership } from '../../contract/session-dict.js';
 import { originOf } from '../auth/will-rights.js';
 import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
@@ -74,10 +74,9 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   if (!isReleased) shard.closingSessions.begin(connection.id);
 }
 
-/** Releases a client id in the session directory. Nothing of the connection's session may be left on the shard. */
+/** Releases a client id. Nothing of the connection's session may be left on the shard. */
 export function releaseClientId(shard: Shard, ownership: Ownership): void {
-  writeOwnership(shard.caller.begin(OP.DICT_RELEASE, null), ownership);
-  shard.caller.send(shard.links.main);
+  shard.clientIds.release(ownership);
   shard.closingSessions.end(ownership.connection);
 }
 

@@ -12,7 +12,7 @@ import {
   writeWill,
 } from '../../contract/inbox.js';
 import { writeMessage } from '../../contract/message.js';
-import { type Ownership, writeOwnership } from '../../contract/session-dict.js';
+import type { Ownership } from '../../contract/session-dict.js';
 import type { Subscription as StoredSubscription } from '../../contract/subscription.js';
 import { writeWillOrigin } from '../../contract/will.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
@@ -32,6 +32,7 @@ import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { NONE } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
 import { BridgeSession } from './bridge-session.js';
+import type { Claimant } from './client-ids.js';
 import { DirectSession } from './direct-session.js';
 import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
 import { InboxConsumer } from './inbox-consumer.js';
@@ -61,7 +62,7 @@ export interface OpeningHandshake {
  * any shard), attaches the stored session, and adds the routes of the stored subscriptions. Each step starts the next
  * unless the connection has ended. The object is garbage after CONNACK.
  */
-export class SessionOpener {
+export class SessionOpener implements Claimant {
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
   private packet: ConnectPacket;
@@ -152,23 +153,25 @@ export class SessionOpener {
     const { shard } = this.connection;
     if (this.handshake.isOver) return;
     this.claimed = this.isAwaitingReply = true;
-    const call = callback(
-      status => (status === STATUS.OK ? this.attachInbox() : this.onSuperseded()),
-      () => {
-        this.isAwaitingReply = false;
-        this.handshake.refuse(REASON.serverUnavailable, 'the session directory is unavailable');
-      },
-    );
-    const writer = shard.caller.begin(OP.DICT_CLAIM, call);
-    writeOwnership(writer, this.ownership);
+    shard.clientIds.claim(this.ownership, this);
+  }
+
+  onClaimed(isGranted: boolean): void {
+    if (isGranted) this.attachInbox();
+    else this.onSuperseded();
+  }
+
+  onClaimLost(): void {
+    this.isAwaitingReply = false;
+    this.handshake.refuse(REASON.serverUnavailable, 'the session directory is unavailable');
+  }
+
+  /** The inbox stores the will of a persistent session. Any other will goes with the claim, to be backed up on another node. */
+  writeWill(writer: ByteWriter): void {
     const { will } = this.packet;
-    // The inbox stores the will of a persistent session. Any other will goes with the claim, to be backed up on another
-    // node.
-    if (will !== null && this.expirySeconds === 0 && shard.router.egress !== null) {
-      writeMessage(writer, willToStoredMessage(will));
-      this.writeOrigin(writer, will);
-    }
-    shard.caller.send(shard.links.main);
+    if (will === null || this.expirySeconds > 0) return;
+    writeMessage(writer, willToStoredMessage(will));
+    this.writeOrigin(writer, will);
   }
 
   private writeOrigin(writer: ByteWriter, will: Will): void {

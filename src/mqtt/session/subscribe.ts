@@ -298,7 +298,7 @@ export class Subscribing extends Control {
     }
     feed.add(
       this.retained!,
-      granted.filter(getsRetained).map(({ start }) => start),
+      granted.filter(each => getsRetained(each) && mayFindRetained(session, each)).map(({ start }) => start),
     );
   }
 
@@ -344,6 +344,11 @@ export class Subscribing extends Control {
 /** Applies Retain Handling [MQTT-3.3.1-9..11]. Shared subscriptions get no retained messages [4.8.2]. */
 function getsRetained({ request: { retainHandling }, filter, isNew }: Granted): boolean {
   return filter.kind !== 'shared' && (retainHandling === 1 ? isNew : retainHandling !== 2);
+}
+
+/** Only a subscription that is in effect may rely on this, because it gets all later messages live. */
+function mayFindRetained({ router, tenant }: Session, { filter }: Granted): boolean {
+  return router.retainedPrefixes?.mayMatch(tenant.name, filter.filter) ?? true;
 }
 
 /** Subscribes for a client, which gets no SUBACK. `done` receives the reason codes. */

@@ -11,6 +11,7 @@ import type { MemoryWatchInput } from '../process/memory-watch.js';
 import { type LinksControl, type LinksInput, NODE_LINK_BYTES_MAX } from './links.js';
 import type { AdmissionInput } from './mqtt-worker.js';
 import type { ThreadPlan } from './plan.js';
+import type { StandaloneMemory } from './standalone-memory.js';
 import type { Role, Thread } from './threads.js';
 
 export interface ThreadInputsOptions {
@@ -24,8 +25,8 @@ export interface ThreadInputsOptions {
   readonly hashSeed: number;
   /** Omitted if the node has no memory limit. */
   readonly memoryWatch?: MemoryWatchInput | undefined;
-  /** The filter of client ids that have stored sessions. Undefined in a cluster, where the store must be asked. */
-  readonly stored: SharedArrayBuffer | undefined;
+  /** Undefined in a cluster. */
+  readonly standalone: StandaloneMemory | undefined;
   readonly threads: readonly Thread[];
 }
 
@@ -51,7 +52,7 @@ export class ThreadInputs {
   }
 
   of(thread: Thread, { admission, origin, hosts }: ThreadStartState): object {
-    const { config, stores, plan, memory, hashSeed, stored, memoryWatch } = this.options;
+    const { config, stores, plan, memory, hashSeed, standalone, memoryWatch } = this.options;
     const { role, index, peer, linkedAs } = thread;
     const remote = isClustered(config) && linkedAs !== undefined ? this.remoteOf(thread, hosts) : undefined;
     const common = {
@@ -61,7 +62,7 @@ export class ThreadInputs {
       part: memory.part(peer),
       cpu: plan.cpuOf(peer),
       remote,
-      stored,
+      standalone,
       memoryWatch,
     };
     if (role === 'mqtt') return { ...common, admission, hashThreads: plan.hash, links: this.linksOf(index) };

@@ -8,7 +8,6 @@ import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
-import { StoredClients } from '../../contract/stored-clients.js';
 import {
   type AnswerEnvelope,
   type Envelope,
@@ -19,6 +18,7 @@ import {
 import type { LinkPort } from '../../links/io/link-port.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
+import type { ReadScope } from '../../mqtt/mqtt.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
@@ -47,7 +47,7 @@ import { ListenerSet } from './listener-set.js';
 import { ListenerWatch } from './listener-watch.js';
 import type { SharedListener } from './listeners.js';
 import { END_RELOAD, LISTEN, PREPARE_RELOAD, REFUSING, type ReloadEnd } from './mqtt-messages.js';
-import { OwnClients } from './own-clients.js';
+import { type StandaloneMemory, tablesOfShard } from './standalone-memory.js';
 
 /** The start-up input of an mqtt thread. It survives structured cloning, with `port` in the transfer list. */
 export interface MqttWorkerInput {
@@ -55,8 +55,8 @@ export interface MqttWorkerInput {
   readonly part: MeshPart;
   readonly links: Links;
   readonly remote: LinksInput | undefined;
-  /** The memory from `storedClientsMemory`. Undefined in a cluster. */
-  readonly stored: SharedArrayBuffer | undefined;
+  /** Undefined in a cluster. */
+  readonly standalone: StandaloneMemory | undefined;
   /** Memory of this thread's {@link CounterBlock}. */
   readonly metrics: SharedArrayBuffer;
   readonly hashSeed: number;
@@ -165,7 +165,6 @@ class MqttWorker implements ThreadContext {
   private prepared: { readonly config: Config; readonly auth: Auth } | undefined;
   private readonly mesh: Mesh;
   private readonly links: ThreadLinks | undefined;
-  private readonly ownClients: OwnClients | undefined;
   private readonly claims: ClaimBatches | undefined;
   readonly shard: Shard;
   readonly openSinkPool: ThreadContext['openSinkPool'];
@@ -211,8 +210,7 @@ class MqttWorker implements ThreadContext {
       this.shard.onFrame(peer, bytes, start, end),
     );
     if (linkPort !== undefined) this.links = this.openLinks(input, env, linkPort);
-    if (links.isSole) this.ownClients = this.openOwn(links);
-    else this.claims = this.openClaims(links);
+    if (input.standalone === undefined) this.claims = this.openClaims(links);
     const keys = hashKeys(input.hashSeed);
     this.shard = new Shard({
       env,
@@ -220,11 +218,11 @@ class MqttWorker implements ThreadContext {
       features: config.features,
       serverReference: config.shutdown.serverReference,
       links,
-      wire: this.ownClients ?? this.claims!,
+      wire: this.claims ?? this.mesh,
       remote: this.links?.linkSet,
       counters: this.counters,
       keys,
-      stored: input.stored && new StoredClients(input.stored, keys),
+      ...(input.standalone && tablesOfShard(input.standalone, keys, links.shard)),
       authenticator: auth.authenticator,
       authorizer: auth.authorizer,
       observer: auth.observer,
@@ -233,7 +231,7 @@ class MqttWorker implements ThreadContext {
       takeConnect: this.admission.takeConnect,
       sharedUsage: this.admission,
       schedule: () => this.loop.schedule(),
-      reads: { begin: () => this.loop.beginRead(), end: this.endRead, flush: () => this.loop.flush() },
+      reads: this.readScope(),
     });
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.mesh.onDrained = () => this.shard.onDrained();
@@ -281,14 +279,12 @@ class MqttWorker implements ThreadContext {
     return watch;
   }
 
-  private openOwn({ main }: Links): OwnClients {
-    return new OwnClients({
-      wire: this.mesh,
-      main,
-      self: this.mesh.self,
-      onFrame: (peer, bytes, start, end) => this.shard.onFrame(peer, bytes, start, end),
-      schedule: () => this.loop.schedule(),
-    });
+  private readScope(): ReadScope {
+    return {
+      begin: () => this.loop.beginRead(),
+      end: beganMs => this.loop.endRead(beganMs),
+      flush: () => this.loop.flush(),
+    };
   }
 
   private openClaims({ main }: Links): ClaimBatches {
@@ -326,14 +322,7 @@ class MqttWorker implements ThreadContext {
     this.port.postMessage(report);
   }
 
-  private readonly endRead = (beganMs: number): void => {
-    // The directory's answers belong to this turn. Delivered during its flush, they would schedule an empty one.
-    this.ownClients?.turn();
-    this.loop.endRead(beganMs);
-  };
-
   private readonly flushTurn = (): void => {
-    this.ownClients?.turn();
     this.shard.monitor?.events?.flush();
     this.shard.flushTurn();
     this.links?.linkSet.flush();

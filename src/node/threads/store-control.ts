@@ -11,6 +11,7 @@ import type { OpenedStore } from '../cluster/stored-data.js';
 import type { ExtraStore } from '../extra-stores.js';
 import type { MemoryWatchInput } from '../process/memory-watch.js';
 import type { LinksControl, LinksInput, LinksReport } from './links.js';
+import type { StandaloneMemory } from './standalone-memory.js';
 
 /** The start-up input of a match or store thread. It survives structured cloning, with `port` in the transfer list. */
 export interface StoreWorkerInput {
@@ -44,8 +45,8 @@ export interface StoreWorkerInput {
   readonly sharedUsage?: SharedUsageSlot | undefined;
   /** The number of stores that share the node's memory. The default is 1. */
   readonly stores?: number;
-  /** The memory from `storedClientsMemory`. Omitted in a cluster. */
-  readonly stored?: SharedArrayBuffer | undefined;
+  /** Omitted in a cluster. */
+  readonly standalone?: StandaloneMemory | undefined;
   /** The input for links to other nodes. Omitted on a standalone node. */
   readonly remote?: LinksInput | undefined;
   /** Receives {@link StoreControl} messages and sends {@link StoreReport} messages. */

@@ -11,7 +11,6 @@ import type { Question, StoreKind } from '../../clients/questions.js';
 import { isClustered } from '../../config/cluster.js';
 import { memoryBytesOf } from '../../config/memory.js';
 import { OP, type Op } from '../../contract/contract.js';
-import { StoredClients } from '../../contract/stored-clients.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
 import { hasReplicatedData, keySpacesOf } from '../../kv/balance/key-spaces.js';
@@ -42,6 +41,7 @@ import { markRetired } from '../store-folders.js';
 import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
+import { tablesOfStore } from './standalone-memory.js';
 import { StoreAvailability } from './store-availability.js';
 import {
   envOf,
@@ -226,7 +226,7 @@ class StoreWorker {
     const { mesh, env, time, network, kv, modules } = this;
     const { wire, proxy } = network ?? {};
     const { limits, storage } = input.config;
-    const { mqttPeers, matchPeer, stored } = input;
+    const { mqttPeers, matchPeer, standalone } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
     const memoryBytes = Math.min(memoryBytesOf(input.config.node.memoryBytesMax), totalmem());
@@ -244,7 +244,7 @@ class StoreWorker {
         retain: { messagesMax: limits.retainedMessagesMax, bytesMax: limits.retainedBytesMax },
       },
       hashKeys: keys,
-      stored: stored && new StoredClients(stored, keys),
+      ...(standalone && tablesOfStore(standalone, keys, input.index)),
       send: proxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
       congested: proxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
       sendFrame: this.siblings?.frame ?? wire?.frame ?? kv.frame,

@@ -100,7 +100,7 @@ describe('an exchange before CONNACK', () => {
     socket.sendConnect({ clientId: 'c', properties: method });
     socket.peer.cut();
     await broker.settle();
-    expect(broker.dict.size).toBe(0);
+    expect(broker.claims).toBe(0);
   });
 
   it('refuses a client whose authenticator breaks, and serves the next', async () => {

@@ -21,7 +21,7 @@ describe('the input of a client', () => {
   });
 
   it('holds no shared buffer while it waits behind CONNECT', () => {
-    const broker = new Broker();
+    const broker = new Broker({ isInCluster: true });
     const client = broker.socket();
     client.peer.send(
       Buffer.concat([generate({ cmd: 'connect', clientId: 'c' }), generate({ cmd: 'pingreq' })]),

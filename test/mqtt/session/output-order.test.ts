@@ -20,7 +20,8 @@ const DEVICE = { clientId: 'device', clean: false, expiry: 100 };
 const numbered = (prefix: string, count: number) => Array.from({ length: count }, (_, at) => prefix + at);
 
 function open(options: BrokerOptions = {}): void {
-  broker = new Broker(options);
+  // A standalone node would skip the lookups that find nothing, which these tests delay.
+  broker = new Broker({ isInCluster: true, ...options });
   sender = broker.connect({ shard: (options.shards ?? 1) - 1 });
 }
 

@@ -6,12 +6,20 @@ import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
 let broker: Broker;
-const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
+
+const DECIDERS = [
+  { by: 'the mqtt threads', isInCluster: false },
+  { by: 'the session directory', isInCluster: true },
+];
+const opener = (isInCluster: boolean) => (options: BrokerOptions) =>
+  (broker = new Broker({ ...options, isInCluster }));
 
 const SAME = { clientId: 'same', expiry: 1000, clean: false } as const;
 
-describe('a second connection with a client id', () => {
+describe.each(DECIDERS)('a second connection with a client id, decided by $by', ({ isInCluster }) => {
+  const open = opener(isInCluster);
+
   it('ends the first, on whatever shard, and goes on with its session [MQTT-3.1.4-3]', () => {
     open({ shards: 3 });
     let previous = broker.connect(SAME);
@@ -51,7 +59,7 @@ describe('a second connection with a client id', () => {
     second.sendConnect(SAME);
     broker.pump();
     second.expectNothing();
-    expect(broker.dict.size).toBe(1);
+    expect(broker.claims).toBe(isInCluster ? 1 : 2);
     broker.release(broker.storePeer);
     broker.pump();
     second.take('connack', { sessionPresent: true });
@@ -94,143 +102,162 @@ describe('a second connection with a client id', () => {
   });
 });
 
-describe('a client that goes while its CONNECT is under way', () => {
-  const stages: [string, (run: () => void) => void][] = [
-    ['before the directory answers', run => run()],
-    [
-      'while its inbox is attached',
-      run => {
-        broker.hold(broker.storePeer);
-        broker.pump();
-        run();
-        broker.pump();
-        broker.release(broker.storePeer);
-      },
-    ],
-    [
-      'while its routes are added',
-      run => {
-        broker.hold(broker.matchPeer);
-        broker.pump();
-        run();
-        broker.pump();
-        broker.release(broker.matchPeer);
-      },
-    ],
-  ];
-  for (const [name, at] of stages) {
-    for (const clean of [false, true]) {
-      it(`leaves nothing behind: ${name}, ${clean ? 'clean start' : 'resumed'}`, () => {
+describe.each(DECIDERS)(
+  'a client that goes while its CONNECT is under way, decided by $by',
+  ({ isInCluster }) => {
+    const open = opener(isInCluster);
+
+    const stages: [string, (run: () => void) => void][] = [
+      ['before the directory answers', run => run()],
+      [
+        'while its inbox is attached',
+        run => {
+          broker.hold(broker.storePeer);
+          broker.pump();
+          run();
+          broker.pump();
+          broker.release(broker.storePeer);
+        },
+      ],
+      [
+        'while its routes are added',
+        run => {
+          broker.hold(broker.matchPeer);
+          broker.pump();
+          run();
+          broker.pump();
+          broker.release(broker.matchPeer);
+        },
+      ],
+    ];
+    // Without a directory, an id that nobody has is granted at once.
+    for (const [name, at] of stages.slice(isInCluster ? 0 : 1)) {
+      for (const clean of [false, true]) {
+        it(`leaves nothing behind: ${name}, ${clean ? 'clean start' : 'resumed'}`, () => {
+          open({ shards: 2 });
+          const first = broker.connect(SAME);
+          first.subscribe(['t', '$share/g/t'], { qos: 1 });
+          first.cut();
+          const quitter = broker.socket(1);
+          quitter.sendConnect({ ...SAME, clean });
+          at(() => quitter.peer.cut());
+          broker.pump();
+          expect(broker.claims).toBe(0);
+          expect(broker.attached).toBe(0);
+          expect(broker.routesService.size).toBe(0);
+          const isOver = clean && name !== 'before the directory answers';
+          broker.connect().publish('t', 'x', { qos: 1 });
+          const again = broker.connect(SAME);
+          expect(again.receive()).toEqual(isOver ? [] : ['x', 'x']);
+        });
+      }
+    }
+
+    it.each([
+      ['its inbox is being attached', broker => broker.storePeer],
+      ['its routes are being added', broker => broker.matchPeer],
+    ] as [string, (broker: Broker) => number][])(
+      'keeps its client id until what was under way is undone: %s',
+      (_what, peerOf) => {
         open({ shards: 2 });
         const first = broker.connect(SAME);
-        first.subscribe(['t', '$share/g/t'], { qos: 1 });
+        first.subscribe(['t', 'u'], { qos: 1 });
         first.cut();
-        const quitter = broker.socket(1);
-        quitter.sendConnect({ ...SAME, clean });
-        at(() => quitter.peer.cut());
+        expect(broker.claims).toBe(0);
+        const peer = peerOf(broker);
+        broker.hold(peer);
+        const quitter = broker.socket(0);
+        quitter.sendConnect(SAME);
         broker.pump();
-        expect(broker.dict.size).toBe(0);
-        expect(broker.attached).toBe(0);
-        expect(broker.routesService.size).toBe(0);
-        const isOver = clean && name !== 'before the directory answers';
+        quitter.expectNothing();
+        broker.hold(broker.storePeer);
+        quitter.cut();
+        expect(broker.claims, 'the client id is not let go').toBe(1);
+        const next = broker.socket(1);
+        next.sendConnect(SAME);
+        broker.pump();
+        next.expectNothing();
+        expect(broker.attached, 'sessions attached').toBeLessThanOrEqual(1);
+        broker.release(broker.storePeer);
+        broker.release(peer);
+        broker.pump();
+        next.take('connack', { sessionPresent: true });
+        expect(broker.claims).toBe(1);
         broker.connect().publish('t', 'x', { qos: 1 });
-        const again = broker.connect(SAME);
-        expect(again.receive()).toEqual(isOver ? [] : ['x', 'x']);
-      });
-    }
-  }
+        expect(next.receive()).toEqual(['x']);
+      },
+    );
 
-  it.each([
-    ['its inbox is being attached', broker => broker.storePeer],
-    ['its routes are being added', broker => broker.matchPeer],
-  ] as [string, (broker: Broker) => number][])(
-    'keeps its client id until what was under way is undone: %s',
-    (_what, peerOf) => {
+    it('keeps its client id until its inbox is detached for good', () => {
       open({ shards: 2 });
-      const first = broker.connect(SAME);
-      first.subscribe(['t', 'u'], { qos: 1 });
-      first.cut();
-      expect(broker.dict.size).toBe(0);
-      const peer = peerOf(broker);
-      broker.hold(peer);
+      broker.connect(SAME).cut();
+      const { storePeer } = broker;
+      broker.hold(storePeer);
       const quitter = broker.socket(0);
       quitter.sendConnect(SAME);
       broker.pump();
-      quitter.expectNothing();
-      broker.hold(broker.storePeer);
       quitter.cut();
-      expect(broker.dict.size, 'the client id is not let go').toBe(1);
-      const next = broker.socket(1);
-      next.sendConnect(SAME);
+      broker.release(storePeer);
+      for (let turns = 0; turns < 5; turns++) broker.turn(storePeer); // the ATTACH is answered, so DETACH follows
+      broker.hold(storePeer);
       broker.pump();
-      next.expectNothing();
-      expect(broker.attached, 'sessions attached').toBeLessThanOrEqual(1);
+      expect(broker.claims, 'the client id is not let go').toBe(1);
+      broker.release(storePeer);
+      broker.pump();
+      expect(broker.claims).toBe(0);
+    });
+
+    it('takes no client id when it goes during its authentication', async () => {
+      let answer: (decision: AuthDecision) => void = () => {};
+      const authenticate = () => new Promise<AuthDecision>(resolve => (answer = resolve));
+      open({ shards: 2, authenticator: { ...acceptAll, authenticate } });
+      const owner = broker.socket(1);
+      owner.sendConnect(SAME);
+      broker.pump();
+      answer({ kind: 'accept', tenant: 'default', user: '' });
+      await broker.settle();
+      owner.take('connack', { sessionPresent: false });
+      const quitter = broker.socket(0);
+      quitter.sendConnect(SAME);
+      broker.pump();
+      quitter.cut();
+      answer({ kind: 'accept', tenant: 'default', user: '' });
+      await broker.settle();
+      owner.expectNothing();
+      expect(owner.closed, 'who has the client id keeps it').toBe(false);
+      expect(broker.claims).toBe(1);
+    });
+
+    it('ends no session when it goes while it waits for an older connection', () => {
+      open({ shards: 2 });
+      broker.connect(SAME);
+      const quitter = broker.socket(1);
+      quitter.sendConnect({ ...SAME, clean: true });
+      quitter.peer.cut();
+      broker.pump();
+      expect(broker.claims).toBe(0);
+      expect(broker.connect(SAME).connack.sessionPresent).toBe(true);
+    });
+
+    it('is overtaken in order', () => {
+      open({ shards: 2 });
+      broker.hold(broker.storePeer);
+      const sockets = [0, 1, 0, 1].map(shard => broker.socket(shard));
+      for (const socket of sockets) {
+        socket.sendConnect(SAME);
+        broker.pump();
+      }
       broker.release(broker.storePeer);
-      broker.release(peer);
       broker.pump();
-      next.take('connack', { sessionPresent: true });
-      expect(broker.dict.size).toBe(1);
-      broker.connect().publish('t', 'x', { qos: 1 });
-      expect(next.receive()).toEqual(['x']);
-    },
-  );
+      expect(sockets.map(({ closed }) => closed)).toEqual([true, true, true, false]);
+      sockets[3]!.take('connack');
+    });
+  },
+);
 
-  it('keeps its client id until its inbox is detached for good', () => {
-    open({ shards: 2 });
-    broker.connect(SAME).cut();
-    const { storePeer } = broker;
-    broker.hold(storePeer);
-    const quitter = broker.socket(0);
-    quitter.sendConnect(SAME);
-    broker.pump();
-    quitter.cut();
-    broker.release(storePeer);
-    for (let turns = 0; turns < 5; turns++) broker.turn(storePeer); // the ATTACH is answered, so DETACH follows
-    broker.hold(storePeer);
-    broker.pump();
-    expect(broker.dict.size, 'the client id is not let go').toBe(1);
-    broker.release(storePeer);
-    broker.pump();
-    expect(broker.dict.size).toBe(0);
-  });
+describe.each(DECIDERS)('one session, decided by $by', ({ isInCluster }) => {
+  const open = opener(isInCluster);
 
-  it('takes no client id when it goes during its authentication', async () => {
-    let answer: (decision: AuthDecision) => void = () => {};
-    const authenticate = () => new Promise<AuthDecision>(resolve => (answer = resolve));
-    open({ shards: 2, authenticator: { ...acceptAll, authenticate } });
-    const owner = broker.socket(1);
-    owner.sendConnect(SAME);
-    broker.pump();
-    answer({ kind: 'accept', tenant: 'default', user: '' });
-    await broker.settle();
-    owner.take('connack', { sessionPresent: false });
-    const quitter = broker.socket(0);
-    quitter.sendConnect(SAME);
-    broker.pump();
-    quitter.cut();
-    answer({ kind: 'accept', tenant: 'default', user: '' });
-    await broker.settle();
-    owner.expectNothing();
-    expect(owner.closed, 'who has the client id keeps it').toBe(false);
-    expect(broker.dict.size).toBe(1);
-  });
-
-  it('is overtaken in order', () => {
-    open({ shards: 2 });
-    broker.hold(broker.storePeer);
-    const sockets = [0, 1, 0, 1].map(shard => broker.socket(shard));
-    for (const socket of sockets) {
-      socket.sendConnect(SAME);
-      broker.pump();
-    }
-    broker.release(broker.storePeer);
-    broker.pump();
-    expect(sockets.map(({ closed }) => closed)).toEqual([true, true, true, false]);
-    sockets[3]!.take('connack');
-  });
-});
-
-describe('one session', () => {
   it('has one connection at most, and loses nothing, under any schedule of threads (property)', () => {
     const step = fc.record({
       act: fc.constantFrom('connect', 'connect', 'cut', 'publish', 'publish', 'read'),

@@ -1,0 +1,81 @@
+import { hashText } from '../base/hash.js';
+import { type HashKeys, mix } from '../topic/hash.js';
+import { PLUS, POUND, SEPARATOR, TextScratch } from '../topic/level-key.js';
+
+/** With a million retained topics, about one filter in five is a false positive. */
+const BITS = 1 << 23;
+/** The index of the word that is 1 once the store has added the topics that it had at the node's start. */
+const COMPLETE = BITS / 32;
+
+/** Allocates the zeroed memory. A page uses physical memory only once it is written. */
+export function retainedPrefixesMemory(): SharedArrayBuffer {
+  return new SharedArrayBuffer((COMPLETE + 1) * 4);
+}
+
+/**
+ * A filter, in shared memory, of the first levels of the retained topics of a node without a cluster. It spares a SUBSCRIBE
+ * the lookup if no retained topic begins with the levels before its first wildcard.
+ *
+ * An mqtt thread adds a topic before it sends the message to the store, so a subscriber that would have found the message
+ * also finds the topic here. The store adds what it loads and imports. Nothing is ever removed, so the filter stays right
+ * when any thread dies, and only a negative answer is certain.
+ */
+export class RetainedPrefixes {
+  private readonly words: Int32Array;
+  private readonly seed: number;
+
+  constructor(memory: SharedArrayBuffer, keys: HashKeys) {
+    this.words = new Int32Array(memory);
+    this.seed = keys[0]!;
+  }
+
+  get isComplete(): boolean {
+    return Atomics.load(this.words, COMPLETE) === 1;
+  }
+
+  complete(): void {
+    Atomics.store(this.words, COMPLETE, 1);
+  }
+
+  /** Adds the topic from `start` on. A zero byte separates levels too, as it does in the store's keys. */
+  add(tenant: string, topic: Uint8Array, start = 0): void {
+    let hash = hashText(tenant, this.seed);
+    this.set(hash);
+    for (let at = start; at <= topic.length; at++) {
+      const byte = (at < topic.length && topic[at]) || SEPARATOR;
+      hash = extend(hash, byte);
+      if (byte === SEPARATOR) this.set(hash);
+    }
+  }
+
+  /** Returns true if a retained message may match a valid filter, so that the store must be asked. */
+  mayMatch(tenant: string, filter: string): boolean {
+    if (!this.isComplete) return true;
+    const end = TEXT.encode(filter);
+    let hash = hashText(tenant, this.seed);
+    for (let at = 0; at <= end; at++) {
+      const byte = at < end ? TEXT.bytes[at]! : SEPARATOR;
+      if (byte === PLUS || byte === POUND) break;
+      hash = extend(hash, byte);
+    }
+    return this.has(mix(hash) & (BITS - 1));
+  }
+
+  private has(bit: number): boolean {
+    return (Atomics.load(this.words, bit >> 5) & (1 << bit)) !== 0;
+  }
+
+  private set(hash: number): void {
+    const bit = mix(hash) & (BITS - 1);
+    // Most prefixes are there already, and a write would take their cache line from the other cores.
+    if (!this.has(bit)) Atomics.or(this.words, bit >> 5, 1 << bit);
+  }
+}
+
+function extend(hash: number, byte: number): number {
+  const product = Math.imul(hash ^ byte, 0x85ebca6b);
+  return (product << 15) | (product >>> 17);
+}
+
+/** This scratch memory is used within one synchronous call only. */
+const TEXT = new TextScratch();

@@ -1,0 +1,185 @@
+import { assert } from '../../base/assert.js';
+import type { ByteReader } from '../../base/bytes.js';
+import { renewedMap } from '../../base/renewed-map.js';
+import { WaitGroup } from '../../base/wait-group.js';
+import { bucketOf, type ClientPresence } from '../../contract/client-presence.js';
+import { OP, STATUS } from '../../contract/contract.js';
+import { type Eviction, type Ownership, readEviction, writeEviction } from '../../contract/session-dict.js';
+import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
+import { TextScratch } from '../../topic/level-key.js';
+import { type Caller, callback } from '../peers/caller.js';
+import type { Links } from '../peers/thread-peers.js';
+import type { Claimant, ClientIds } from './client-ids.js';
+
+export interface StandaloneIdsOptions {
+  readonly presence: ClientPresence;
+  readonly caller: Caller;
+  readonly links: Pick<Links, 'shard' | 'shards'>;
+  readonly keys: HashKeys;
+  /** Disconnects a connection that has lost its client id, if it is still open. */
+  readonly takeOver: (connection: number) => void;
+  /** Asks for a call of `turn`. */
+  readonly schedule: () => void;
+}
+
+/** A connection's hold on its client id, from the claim until the release. */
+class Claim implements Eviction {
+  readonly tenant: string;
+  readonly clientId: string;
+  readonly connection: number;
+  readonly ticket: number;
+  /** The next claim of this thread in the same bucket. */
+  next: Claim | undefined;
+  /** Null once the claimant has the outcome. */
+  claimant: Claimant | null;
+  /** The newer claims that wait for the release, or null if there are none. */
+  onReleased: (() => void)[] | null = null;
+
+  constructor(ownership: Ownership, ticket: number, claimant: Claimant, next: Claim | undefined) {
+    this.tenant = ownership.tenant;
+    this.clientId = ownership.clientId;
+    this.connection = ownership.connection;
+    this.ticket = ticket;
+    this.next = next;
+    this.claimant = claimant;
+  }
+
+  decide(isGranted: boolean): void {
+    const { claimant } = this;
+    this.claimant = null;
+    claimant?.onClaimed(isGranted);
+  }
+}
+
+/**
+ * Decides the client ids of a standalone node among its mqtt threads, without a directory.
+ *
+ * A thread knows only its own claims, and shows their buckets in shared memory (contract/client-presence.ts). A claim
+ * that is alone in its bucket is granted at once. Any other asks each thread that is in the bucket to evict the id. That
+ * thread refuses if it has a claim with a higher ticket. Otherwise it ends its claims of the id, and answers when they are
+ * released. The claim is granted when all have agreed.
+ *
+ * Of two claims of one id, at least one sees the other's bit. If that is the newer one, it waits for the older one's
+ * release, and if it is the older one, it is refused. A request cannot arrive ahead of an older claim that it should end,
+ * because a thread takes a ticket and records its claim in one step.
+ *
+ * The claims of a thread die with it, as its connections do, and the main thread clears its bits.
+ */
+export class StandaloneIds implements ClientIds {
+  /** The number of claims that are not released. */
+  size = 0;
+  private readonly options: StandaloneIdsOptions;
+  /** The newest claim of each bucket in which this thread's bit is set. */
+  private buckets = new Map<number, Claim>();
+  private claims = 0;
+  /** The steps that wait for the end of the turn, so that no connection opens or closes within the handling of another. */
+  private readonly deferred: (() => void)[] = [];
+
+  constructor(options: StandaloneIdsOptions) {
+    this.options = options;
+  }
+
+  claim(ownership: Ownership, claimant: Claimant): void {
+    const { presence, links } = this.options;
+    const bucket = this.bucketOf(ownership);
+    const claim = new Claim(ownership, presence.takeTicket(), claimant, this.buckets.get(bucket));
+    this.buckets = renewedMap(this.buckets, ++this.claims).set(bucket, claim);
+    this.size++;
+    const isShared = presence.enter(bucket);
+    if (!isShared && claim.next === undefined) return claim.decide(true);
+    const all = new WaitGroup(() => claim.decide(true));
+    const answer = () => {
+      const agreed = all.add();
+      return (isAgreed: boolean) => (isAgreed ? agreed() : claim.decide(false));
+    };
+    if (claim.next !== undefined) this.askSelf(claim, answer());
+    for (let shard = 0; isShared && shard < links.shards.length; shard++)
+      if (shard !== links.shard) this.ask(shard, bucket, claim, answer());
+    all.close();
+  }
+
+  private askSelf(claim: Claim, done: (isAgreed: boolean) => void): void {
+    this.defer(() => this.evict(claim, isAgreed => this.defer(() => done(isAgreed))));
+  }
+
+  private ask(shard: number, bucket: number, claim: Claim, done: (isAgreed: boolean) => void): void {
+    const { presence, caller, links } = this.options;
+    if (!presence.has(bucket, shard)) return done(true);
+    const call = callback(
+      status => done(status === STATUS.OK),
+      // The successor of a dead thread may have granted the id before this thread has heard of the death.
+      () => this.ask(shard, bucket, claim, done),
+    );
+    writeEviction(caller.begin(OP.SHARD_EVICT, call), claim);
+    caller.send(links.shards[shard]!);
+  }
+
+  /** Handles SHARD_EVICT. */
+  onEvict(peer: number, callId: number, body: ByteReader): void {
+    const { caller } = this.options;
+    const incarnation = caller.incarnationOf(peer);
+    this.evict(readEviction(body), isAgreed =>
+      caller.reply(peer, incarnation, callId, isAgreed ? STATUS.OK : STATUS.GONE),
+    );
+  }
+
+  private evict(eviction: Eviction, done: (isAgreed: boolean) => void): void {
+    const { tenant, clientId, ticket } = eviction;
+    const older: Claim[] = [];
+    for (let claim = this.buckets.get(this.bucketOf(eviction)); claim !== undefined; claim = claim.next) {
+      if (claim.clientId !== clientId || claim.tenant !== tenant) continue;
+      if (claim.ticket > ticket) return done(false);
+      if (claim.ticket < ticket) older.push(claim);
+    }
+    const all = new WaitGroup(() => done(true));
+    for (const claim of older) {
+      if ((claim.onReleased ??= []).push(all.add()) > 1) continue;
+      if (claim.claimant === null) this.options.takeOver(claim.connection);
+      else claim.decide(false);
+    }
+    all.close();
+  }
+
+  release(ownership: Ownership): void {
+    const bucket = this.bucketOf(ownership);
+    let previous: Claim | undefined;
+    let claim = this.buckets.get(bucket);
+    for (; claim !== undefined && claim.connection !== ownership.connection; claim = claim.next)
+      previous = claim;
+    assert(claim?.claimant === null, 'a claim is released once, after its outcome');
+    if (previous !== undefined) previous.next = claim.next;
+    else if (claim.next !== undefined) this.buckets.set(bucket, claim.next);
+    else {
+      this.buckets.delete(bucket);
+      this.options.presence.leave(bucket);
+    }
+    this.size--;
+    if (claim.onReleased !== null) for (const done of claim.onReleased) done();
+  }
+
+  /** Takes the deferred steps. Call it at the end of each turn, before the output is written. */
+  turn(): void {
+    const { deferred } = this;
+    if (deferred.length === 0) return;
+    // The loop also takes the steps that are added meanwhile.
+    for (const step of deferred) step();
+    deferred.length = 0;
+  }
+
+  private defer(step: () => void): void {
+    this.deferred.push(step);
+    this.options.schedule();
+  }
+
+  private bucketOf({ tenant, clientId }: Pick<Ownership, 'tenant' | 'clientId'>): number {
+    return bucketOf(mix(this.hashOf(clientId) + mix(this.hashOf(tenant))));
+  }
+
+  private hashOf(text: string): number {
+    const end = TEXT.encode(text);
+    return hashBytes(this.options.keys, TEXT.bytes, 0, end);
+  }
+}
+
+/** This scratch memory is used within one synchronous call only. */
+const TEXT = new TextScratch();

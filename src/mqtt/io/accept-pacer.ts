@@ -21,6 +21,8 @@ const WINDOW_CONNECTIONS = 4;
  * A thread above its share stops watching the socket. It still looks fifty times a second, so that clients get in while
  * all other threads are stuck. libuv has no call that pauses a listener, but `readStop` after `readStart` has that effect
  * on a handle that was opened from a descriptor. On any other handle both calls do nothing.
+ *
+ * Clients that leave at once put each thread above its share for a moment, so full pauses would soon stop all threads.
  */
 export class AcceptPacer {
   private readonly handle: ListeningHandle;
@@ -38,22 +40,35 @@ export class AcceptPacer {
   /** Must be called after each accepted connection has taken its slot. */
   accepted(): void {
     this.batcher.accepted();
-    if (--this.windowLeft <= 0) this.pauseIfAboveShare();
+    if (--this.windowLeft <= 0 && this.pauseIfAboveShare()) this.checkAfter(0, 1);
   }
 
-  private readonly pauseIfAboveShare = (): void => {
+  private pauseIfAboveShare(): boolean {
     this.windowLeft = 0;
-    if (this.slots.isAboveShare !== true) return;
+    if (this.slots.isAboveShare !== true) return false;
     this.batcher.setBatching(false);
     this.handle.readStart();
     this.handle.readStop();
-    this.schedule(this.resume, PAUSE_MS);
+    return true;
+  }
+
+  /** Ends the pause as soon as the thread is back within its share. The checks become rarer as the pause goes on. */
+  private checkAfter(pausedMs: number, waitMs: number): void {
+    if (pausedMs + waitMs >= PAUSE_MS) return this.schedule(this.resume, PAUSE_MS - pausedMs);
+    this.schedule(() => {
+      if (this.slots.isAboveShare) this.checkAfter(pausedMs + waitMs, 2 * waitMs);
+      else this.handle.readStart();
+    }, waitMs);
+  }
+
+  private readonly endWindow = (): void => {
+    if (this.pauseIfAboveShare()) this.schedule(this.resume, PAUSE_MS);
   };
 
   private readonly resume = (): void => {
     this.handle.readStart();
     this.windowLeft = WINDOW_CONNECTIONS;
-    this.schedule(this.pauseIfAboveShare, WINDOW_MS);
+    this.schedule(this.endWindow, WINDOW_MS);
   };
 
   private schedule(work: () => void, afterMs: number): void {

@@ -12,7 +12,10 @@ afterEach(() => vi.useRealTimers());
 describe.each(['handle', 'net'] as const)(
   'a thread above its share of the connections (%s)',
   implementation => {
-    it('leaves new ones in the kernel for a moment, and then takes them itself', async () => {
+    it.each([
+      { when: 'after a pause', isAboveShare: true, pauseMs: 20 },
+      { when: 'as soon as it is back within its share', isAboveShare: false, pauseMs: 1 },
+    ])('leaves new ones in the kernel, and takes them itself $when', async ({ isAboveShare, pauseMs }) => {
       const shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
       const slots = { take: () => 1, release: () => undefined, isAboveShare: true };
       const options = { ...tcpOptions(), slots, fd: await shared.descriptor() };
@@ -21,7 +24,8 @@ describe.each(['handle', 'net'] as const)(
       const clients = await Promise.all([1, 2, 3].map(() => connectBytes({ port: shared.port })));
       for (let turns = 0; turns < 10 || listener.connections === 0; turns++) await new Promise(setImmediate);
       expect(listener.connections).toBe(1);
-      vi.advanceTimersToNextTimer();
+      slots.isAboveShare = isAboveShare;
+      vi.advanceTimersByTime(pauseMs);
       vi.useRealTimers();
       await until(() => listener.connections === 3, 'the other connections');
       for (const { socket } of clients) socket.destroy();

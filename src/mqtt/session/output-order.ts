@@ -120,6 +120,7 @@ export class OutputOrder {
   private readonly waitMs: number;
   /** The number of steps at the head that must give way. */
   private overdue = 0;
+  private isWatched = false;
   private isAdvancing = false;
   private mustAdvance = false;
 
@@ -128,7 +129,12 @@ export class OutputOrder {
     this.session = session;
     this.held = new HeldMessages(session);
     this.waitMs = silenceMsMax > 0 ? Math.min(WAIT_MS_MAX, silenceMsMax / 3) : WAIT_MS_MAX;
-    session.shard.atNextTick(this.tick);
+  }
+
+  /** Starts the time-outs. Most steps end at once, and the tick would keep their order from dying young. */
+  watch(): void {
+    if (!this.isWatched) this.session.shard.atNextTick(this.tick);
+    this.isWatched = true;
   }
 
   /** True if an answer would have to wait. */

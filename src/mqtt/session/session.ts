@@ -107,6 +107,7 @@ export class Session extends Publisher {
   onControl(step: OrderedStep): void {
     if (this.connection.remote.bridge === undefined) (this.outputOrder ??= new OutputOrder(this)).add(step);
     this.submitStep(step);
+    this.outputOrder?.watch();
     if (this.pendingBytes > this.shard.limits.pendingPublishBytesMax) this.connection.pausePublishing();
   }
 

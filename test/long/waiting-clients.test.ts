@@ -8,6 +8,8 @@ import { eventually } from '../e2e/deadline.js';
 import { cases, randomFor } from '../seed.js';
 
 const JOBS = 25;
+/** One WebSocket message must not be much larger than a packet may be. */
+const WRITE_BYTES = 60_000;
 
 describe.each([
   { library: 'auto', transports: TRANSPORTS },
@@ -46,8 +48,7 @@ describe.each([
       ...random.pick([
         { count: 1_100, bytes: 4 },
         { count: 40_000, bytes: 20 },
-        // uWebSockets.js cannot pause, and closes a client that sends 4 MiB at once.
-        { count: library === 'auto' && transport.startsWith('ws') ? 30 : 70, bytes: 100_000 },
+        { count: 70, bytes: 100_000 },
       ]),
       ending: random.pick(['a close', 'silence'] as const),
     }));
@@ -78,9 +79,10 @@ describe.each([
           dup: false,
           retain: false,
         } as const;
-        device.sendBytes(
-          Buffer.concat(Array(count).fill(device.encode({ ...reading, payload: Buffer.alloc(bytes) }))),
-        );
+        const packet = device.encode({ ...reading, payload: Buffer.alloc(bytes) });
+        const flood = Buffer.concat(Array(count).fill(packet));
+        for (let at = 0; at < flood.length; at += WRITE_BYTES)
+          device.sendBytes(flood.subarray(at, at + WRITE_BYTES));
         await device.ping();
         if (ending === 'a close') device.drop();
         let arrived = 0;

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { covers, intersects } from '../plugin/acl.js';
 import { filterFault } from '../plugin/acl-file.js';
 import { RULES_MAX } from '../plugin/chain/topic-rules.js';
-import { isWholeHash, loginFault } from '../plugin/credentials.js';
+import { isWholeHash, storedLoginFault } from '../plugin/credentials.js';
 import type { TopicRule } from '../plugin/plugin.js';
 
 /**
@@ -152,7 +152,7 @@ function clientFault({ clients }: File, { username, clientid }: Client, hash: st
   if (clientid) return 'it is bound to a client id, which a stored user cannot be';
   if (username.includes('/')) return 'a name with "/" would be a user of another tenant';
   if (clients.filter(other => other.username === username).length > 1) return 'the file has the name twice';
-  return isWholeHash(hash) ? loginFault(username) : 'its password has an unknown form';
+  return isWholeHash(hash) ? storedLoginFault(username) : 'its password has an unknown form';
 }
 
 /** Sorts by falling priority, and by name among equals. */

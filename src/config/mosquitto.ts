@@ -34,6 +34,8 @@ const PACKET_BYTES_MAX = 268_435_460;
 /** mosquitto's `message_size_limit` counts only the payload, so the packet gets this space for topic and properties. */
 const HEADER_BYTES = 65_536;
 const FOREVER_SECONDS = 0xffff_ffff;
+/** mosquitto's default of `max_inflight_messages`. With a wider window, a slow device waits long for each answer. */
+const INFLIGHT_DEFAULT = 20;
 
 type Conversion = readonly [key: string, value: (line: Directive) => number | boolean];
 
@@ -96,6 +98,8 @@ export function translate(conf: MosquittoConf, files: AccessFiles): Translation 
     const [value, known] = [convert(line), settings.get(key)];
     settings.set(key, typeof known === 'number' ? Math.min(known, Number(value)) : value);
   }
+  if (!settings.has('limits.inflightOutboundMax'))
+    settings.set('limits.inflightOutboundMax', INFLIGHT_DEFAULT);
   const level = logLevelOf(conf.general);
   if (level !== undefined) settings.set('log.level', level);
   for (const { name, source } of conf.general)

@@ -76,6 +76,10 @@ export function parseAcl(text: string, file: string): Acl {
     if (outcome.note !== undefined) notes.push(`${place}: ${outcome.note}`);
     if (outcome.kind !== 'user' && outcome.rules.some(deniesDelay))
       notes.push(`${place}: the rule ${DELAYED_RULE_NOTE}`);
+    if (outcome.kind === 'pattern' && outcome.rules.some(({ levels }) => levels.includes('%m')))
+      notes.push(
+        `${place}: %m is taken literally, and not as VerneMQ's mountpoint; use tenants, and remove that level`,
+      );
     if (outcome.kind === 'user') section = sectionOf(users, outcome.names);
     else if (outcome.rules.some(isShared)) notes.push(`${place}: ${SHARED_NOTE}`);
     else (outcome.kind === 'topic' ? section : patterns).push(...outcome.rules);

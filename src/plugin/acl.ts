@@ -35,6 +35,11 @@ export class AclAuthorizer implements Authorizer {
     this.takesWider = takesWider;
   }
 
+  /** True if the file has `topic` lines before its first `user` line. */
+  get hasAnonymousRules(): boolean {
+    return this.acl.anonymous.length > 0;
+  }
+
   replace(acl: Acl): void {
     const before = this.acl;
     this.acl = acl;

@@ -59,13 +59,20 @@ export function joinLogin(tenant: string, user: string): string {
 
 /** Why `login` cannot stand in a password file, or undefined when it can. */
 export function loginFault(login: string): string | undefined {
+  if (login.startsWith('#')) return 'a user name cannot begin with #';
+  if (login.includes(':'))
+    return 'a user name in a password file cannot contain ":", but a stored user\'s can';
+  return storedLoginFault(login);
+}
+
+/** Why no user can have this login, or undefined when one can. */
+export function storedLoginFault(login: string): string | undefined {
   if (login === '') return 'the user name is empty';
   if (Buffer.byteLength(login) > LOGIN_BYTES_MAX)
     return `the user name is longer than ${LOGIN_BYTES_MAX} bytes`;
-  if (login.startsWith('#')) return 'a user name cannot begin with #';
   if (login !== login.trim()) return 'a user name cannot begin or end with a blank';
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is refused
-  if (/[:\u0000-\u001f\u007f]/.test(login)) return 'a user name cannot contain ":" or control characters';
+  if (/[\u0000-\u001f\u007f]/.test(login)) return 'a user name cannot contain control characters';
   if (login.startsWith(`${DEFAULT_TENANT}/`))
     return `users of tenant ${DEFAULT_TENANT} are written without it`;
   if (login.endsWith('/') && login.indexOf('/') === login.length - 1)

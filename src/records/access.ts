@@ -1,7 +1,13 @@
 import { mapKeyFault } from '../kv/map/map-codec.js';
 import type { Subject } from '../plugin/chain/stored-rules.js';
 import { readRules } from '../plugin/chain/topic-rules.js';
-import { type Credentials, isWholeHash, joinLogin, loginFault, parseScram } from '../plugin/credentials.js';
+import {
+  type Credentials,
+  isWholeHash,
+  joinLogin,
+  parseScram,
+  storedLoginFault,
+} from '../plugin/credentials.js';
 import { parseForeignHash } from '../plugin/foreign-hashes.js';
 import type { StoredAccess } from '../plugin/io/sources.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
@@ -67,7 +73,7 @@ export function tenantFault(tenant: string): string | undefined {
 export function userFault(tenant: string, name: string): string | undefined {
   if (tenant === DEFAULT_TENANT && name.includes('/'))
     return `a user name of the tenant ${DEFAULT_TENANT} cannot contain "/": name the tenant separately`;
-  return tenantFault(tenant) ?? loginFault(joinLogin(tenant, name));
+  return tenantFault(tenant) ?? storedLoginFault(joinLogin(tenant, name));
 }
 
 /** Says why this user could not be stored, or could not log in. */

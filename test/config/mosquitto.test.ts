@@ -31,6 +31,10 @@ const TLS = 'certfile c.pem; keyfile k.pem';
 const CERTIFICATE = `${TLS}; cafile ca.pem; require_certificate true; crlfile crl.pem`;
 
 describe('a mosquitto.conf', () => {
+  it("keeps mosquitto's window of messages in flight", () => {
+    expect(read('').settings).toMatchObject({ 'limits.inflightOutboundMax': 20 });
+  });
+
   it('becomes listeners, users, rights and limits', () => {
     const text = `
       per_listener_settings false

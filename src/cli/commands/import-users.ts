@@ -10,6 +10,7 @@ import type { ImportOptions } from '../user-files/user-files.js';
 
 const HELP = `
   $ shoalmq users import emqx-export-2026-01-31.tar.gz            # of "emqx ctl data export"
+  $ shoalmq users import /etc/mosquitto/passwd                    # of mosquitto or VerneMQ
   $ shoalmq users import users.csv                                # hashes of bcrypt, argon2id or mosquitto
   $ shoalmq users import users.csv --hash sha256 --salt suffix
   $ shoalmq users import passwords.csv --hash plain --tenant acme
@@ -24,7 +25,7 @@ type Outcome = ResultOf<'POST /api/v1/users/import'>;
 
 export function addUserImportCommand(users: Command): void {
   asking(users.command('import <file>'))
-    .description("add users with their password hashes, from CSV, JSON or EMQX's export")
+    .description("add users with their password hashes, from a password file, CSV, JSON or EMQX's export")
     .option('--tenant <tenant>', 'the tenant of all users; default: that of each row, or "default"')
     .addOption(
       new Option('--hash <algorithm>', 'the algorithm, unless the file names it').choices(ALGORITHMS),

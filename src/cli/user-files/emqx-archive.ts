@@ -3,7 +3,7 @@ import { basename } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { list } from '../../control/finding.js';
 import { mnesiaRecords, type Term } from './mnesia-backup.js';
-import type { Scheme, UserFile, UserRow } from './rows.js';
+import { RULES_LEFT_OUT, type Scheme, type UserFile, type UserRow } from './rows.js';
 
 const UNPACKED_BYTES_MAX = 2 ** 30;
 const TAR = { BLOCK_BYTES: 512, NAME_END: 100, SIZE_START: 124, SIZE_END: 136 } as const;
@@ -12,13 +12,26 @@ const TABLES = ['emqx_authn_mnesia', 'emqx_authn_mnesia_ns'];
 /** The users of other groups may use only one listener or gateway, so an import would widen their access. */
 const GLOBAL_GROUP = 'mqtt:global';
 
+/** The other tables that decide on access. They hold terms that the reader does not know, so their rows are not counted. */
+const OTHER_TABLES = new Map([
+  ['emqx_acl', RULES_LEFT_OUT],
+  [
+    'emqx_authn_scram_mnesia',
+    'SCRAM users, if there are any, are not imported: add them with "shoalmq users set --scram".',
+  ],
+  ['emqx_banned', 'Bans, if there are any, are not imported: see "shoalmq ban --help".'],
+  ['emqx_psk', 'Pre-shared keys, if there are any, are not imported: give their listener a pskFile.'],
+]);
+
 /** Throws if the archive is damaged, or if its users could not log in here. */
 export function readEmqxArchive(archive: Buffer): UserFile {
   const rows: UserRow[] = [];
   const otherGroups = new Set<string>();
+  const warnings: string[] = [];
   let settings = '';
   for (const [file, bytes] of tarFiles(gunzipSync(archive, { maxOutputLength: UNPACKED_BYTES_MAX }))) {
     if (file === 'cluster.hocon') settings += `${bytes}\n`;
+    if (OTHER_TABLES.has(file)) warnings.push(OTHER_TABLES.get(file)!);
     if (!TABLES.includes(file)) continue;
     for (const [key, hash, salt, isSuperuser] of mnesiaRecords(bytes, file)) {
       const [name = '', group = '', tenant = ''] = (key as Term[]).map(String).reverse();
@@ -27,8 +40,9 @@ export function readEmqxArchive(archive: Buffer): UserFile {
       else rows.push({ ...row, salt: salt as Buffer, isSuperuser: isSuperuser === 'true' });
     }
   }
-  const leftOut = `The users of single listeners and gateways are left out: ${list([...otherGroups])}.`;
-  return { rows, scheme: schemeOf(settings), warnings: otherGroups.size === 0 ? [] : [leftOut] };
+  if (otherGroups.size > 0)
+    warnings.push(`The users of single listeners and gateways are left out: ${list([...otherGroups])}.`);
+  return { rows, scheme: schemeOf(settings), warnings };
 }
 
 function* tarFiles(tar: Buffer): Generator<readonly [name: string, bytes: Buffer]> {

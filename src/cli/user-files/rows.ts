@@ -13,6 +13,8 @@ export interface UserRow {
   readonly isSuperuser: boolean;
   /** The reason why the row cannot be read. */
   readonly fault?: string | undefined;
+  /** The reason why a good row cannot become a stored user. The others are imported, with a warning. */
+  readonly leftOut?: string | undefined;
 }
 
 /** The way in which the secrets were made, as the options of `users import` name it. */
@@ -28,6 +30,8 @@ export interface UserFile {
   readonly scheme?: Scheme | undefined;
   readonly warnings: readonly string[];
 }
+
+export const RULES_LEFT_OUT = 'The access rules are not imported: set them with "shoalmq acl set".';
 
 export function fileError(message: string): ShoalError {
   return new ShoalError('SHOAL_AUTH_FILE', message, {

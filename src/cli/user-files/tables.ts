@@ -3,7 +3,7 @@ import { isObject } from '../../base/json.js';
 import { UNREADABLE, UNREADABLE_FAULT } from '../../base/written-text.js';
 import { list } from '../../control/finding.js';
 import { type CsvRow, csvRows } from './csv.js';
-import { fileError, type UserFile, type UserRow } from './rows.js';
+import { fileError, RULES_LEFT_OUT, type UserFile, type UserRow } from './rows.js';
 
 /** The headings of each column, in lower case and with letters only. */
 const HEADINGS = {
@@ -21,7 +21,10 @@ const SEPARATORS = [',', ';', '\t', '|'];
 const HEADER_LINE_MAX = 50;
 /** A spreadsheet turns a long number, such as an IMEI, into `8.67E+14`. */
 const ROUNDED = /^\d([.,]\d+)?E\+\d+$/i;
+/** The forms in which SQL clients export a missing value. */
+const NULL = /^(NULL|\\N|[(<[](null|NULL)[)>\]])$/;
 const FALSE = /^(|0|f.*|no?|nein|null)$/i;
+const NO_PASSWORD = 'the password is NULL';
 const EMQX4_SALT_BYTES = 4;
 
 function columnOf(heading: string): Column | undefined {
@@ -69,7 +72,14 @@ export function readCsv(text: string): UserFile {
       if (columns.includes('name') && columns.includes('secret')) return readBelow(row, [...rows]);
     }
   }
-  throw fileError('the file has no header with the columns user_id and password_hash');
+  throw fileError(
+    'the file has no header with the columns user_id and password_hash, and no lines of the form NAME:HASH',
+  );
+}
+
+/** A user or a tenant may really be called `null`, and so may a password. */
+function isNull(cell: string, column: Column | undefined): boolean {
+  return NULL.test(cell) || (column === 'salt' && cell === 'null');
 }
 
 function readBelow(header: CsvRow, below: readonly CsvRow[]): UserFile {
@@ -79,7 +89,12 @@ function readBelow(header: CsvRow, below: readonly CsvRow[]): UserFile {
   const rows = below
     .filter(({ cells }) => cells.join() !== headerText)
     .map(({ line, cells, hasOpenQuote }) => {
-      const row = rowOf(`line ${line}`, columns, cells);
+      const values = cells.map((cell, at) => (isNull(cell.trim(), columns[at]) ? '' : cell));
+      const hasNoPassword = isNull(cells[columns.indexOf('secret')]?.trim() ?? '', 'secret');
+      const row = {
+        ...rowOf(`line ${line}`, columns, values),
+        leftOut: hasNoPassword ? NO_PASSWORD : undefined,
+      };
       if (hasOpenQuote) return { ...row, fault: 'a quote is not closed' };
       if (cells.slice(width).every(cell => cell.trim() === '')) return row;
       return {
@@ -92,14 +107,19 @@ function readBelow(header: CsvRow, below: readonly CsvRow[]): UserFile {
 
 export function readJson(text: string): UserFile {
   const json = parseJson(text);
-  if (isObject(json) && Array.isArray(json.auth_mnesia)) return readEmqx4(json.auth_mnesia.map(fieldsOf));
+  if (isObject(json) && Array.isArray(json.auth_mnesia))
+    return readEmqx4(json.auth_mnesia.map(fieldsOf), json.acl_mnesia);
   if (!Array.isArray(json)) throw fileError('the file is neither a list of users nor an export of EMQX 4');
   const entries = json.map(fieldsOf);
   const rows = entries.map((fields, at) => {
     const place = `entry ${at + 1}`;
     const columns = columnsOf(Object.keys(fields), place);
     const values = Object.values(fields).map(value => value ?? '');
-    const row = rowOf(place, columns, values.map(String));
+    const hasNoPassword = Object.values(fields)[columns.indexOf('secret')] === null;
+    const row = {
+      ...rowOf(place, columns, values.map(String)),
+      leftOut: hasNoPassword ? NO_PASSWORD : undefined,
+    };
     const isText = (column: Column | undefined, index: number) =>
       column === undefined || column === 'isSuperuser' || typeof values[index] === 'string';
     return columns.every(isText) ? row : { ...row, fault: 'a value is not a text in quotes' };
@@ -123,7 +143,7 @@ function fieldsOf(entry: unknown): Record<string, unknown> {
 }
 
 /** EMQX 4 exports the salt and the hash as one value in Base64. A hash alone has a multiple of eight digits. */
-function readEmqx4(entries: readonly Record<string, unknown>[]): UserFile {
+function readEmqx4(entries: readonly Record<string, unknown>[], rules: unknown): UserFile {
   const rows = entries.map(({ login, type, password }, at): UserRow => {
     const stored = Buffer.from(String(password ?? ''), 'base64');
     const saltBytes = /^([\da-f]{8})+$/.test(stored.toString('latin1')) ? 0 : EMQX4_SALT_BYTES;
@@ -134,8 +154,12 @@ function readEmqx4(entries: readonly Record<string, unknown>[]): UserFile {
       salt: stored.subarray(0, saltBytes),
       tenant: '',
       isSuperuser: false,
-      fault: type === 'username' ? undefined : 'stored users log in by user name, and not by client id',
+      leftOut: type === 'username' ? undefined : 'stored users log in by user name, and not by client id',
     };
   });
-  return { rows, scheme: { salt: 'prefix' }, warnings: [] };
+  return {
+    rows,
+    scheme: { salt: 'prefix' },
+    warnings: Array.isArray(rules) && rules.length > 0 ? [RULES_LEFT_OUT] : [],
+  };
 }

@@ -6,6 +6,7 @@ import { clean, list } from '../../control/finding.js';
 import { splitLogin } from '../../plugin/credentials.js';
 import { newUserFault, type User, userId } from '../../records/access.js';
 import { readEmqxArchive } from './emqx-archive.js';
+import { readPasswordFile } from './password-file.js';
 import { fileError, type Scheme, type UserFile, type UserRow } from './rows.js';
 import { secretOfRow } from './secrets.js';
 import { readCsv, readJson } from './tables.js';
@@ -31,8 +32,10 @@ export async function readUsers(path: string, options: ImportOptions): Promise<I
     .catch((error: Error) => {
       throw error instanceof ShoalError ? error : fileError(`${path} cannot be imported: ${error.message}`);
     });
-  if (file.rows.length === 0) throw fileError(`${path} has no users`);
-  const checked = check(file.rows, { ...file.scheme, ...options });
+  const rows = file.rows.filter(({ leftOut, fault }) => leftOut === undefined || fault !== undefined);
+  const leftOut = leftOutOf(file.rows);
+  if (rows.length === 0) throw fileError([`${path} has no users`, ...leftOut].join('. '));
+  const checked = check(rows, { ...file.scheme, ...options });
   const { secretOf } = await import('../../plugin/io/password-edit.js');
   const users = await Promise.all(
     checked.map(async ({ tenant, name, secret: { kind, text } }) => ({
@@ -41,7 +44,14 @@ export async function readUsers(path: string, options: ImportOptions): Promise<I
       hash: kind === 'hash' ? text : await secretOf(text, 'argon2'),
     })),
   );
-  return { users, warnings: [...file.warnings, ...warningsOf(file.rows, options)] };
+  return { users, warnings: [...file.warnings, ...leftOut, ...warningsOf(rows, options)] };
+}
+
+function leftOutOf(rows: readonly UserRow[]): string[] {
+  return [...new Set(rows.flatMap(({ leftOut }) => leftOut ?? []))].map(why => {
+    const names = rows.filter(({ leftOut }) => leftOut === why).map(({ name }) => name);
+    return clean(`Left out, because ${why}: ${list(names)}.`);
+  });
 }
 
 function* warningsOf(rows: readonly UserRow[], options: ImportOptions): Generator<string> {
@@ -59,7 +69,7 @@ function parse(bytes: Buffer): UserFile {
   if (magic.startsWith(GZIP)) return readEmqxArchive(bytes);
   if (WORKBOOKS.includes(magic)) throw fileError('the file is a workbook: save it as "CSV UTF-8"');
   const text = writtenText(bytes);
-  return JSON_START.test(text) ? readJson(text) : readCsv(text);
+  return readPasswordFile(text) ?? (JSON_START.test(text) ? readJson(text) : readCsv(text));
 }
 
 function check(rows: readonly UserRow[], options: ImportOptions) {

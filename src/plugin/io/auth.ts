@@ -51,6 +51,7 @@ export async function openAuth(
     const byListener = new Map<string, Access>();
     for (const [name, own] of settings.byListener ?? [])
       byListener.set(name, await openAccess(own, hooks, sources));
+    await warnOfVoidRules([...(settings.byListener?.values() ?? [auth])], sources);
     return {
       ...(await openAccess(auth, hooks, sources)),
       byListener,
@@ -67,6 +68,30 @@ export async function openAuth(
     await sources.close();
     throw error;
   }
+}
+
+/** VerneMQ's file looks like mosquitto's, but its rules before the first `user` line apply to all clients. */
+async function warnOfVoidRules(inForce: readonly AccessSettings[], sources: Sources): Promise<void> {
+  const filesOf = ({ aclFile, rights = [] }: AccessSettings) =>
+    [aclFile ?? [], rights.flatMap(link => (link.kind === 'aclFile' ? link.file : []))].flat();
+  const reached = new Set(inForce.filter(mayAdmitAnonymous).flatMap(filesOf));
+  for (const settings of inForce)
+    for (const file of filesOf(settings)) {
+      if (reached.has(file)) continue;
+      reached.add(file);
+      const takesWider = file === settings.aclFile && settings.widerSubscriptions === 'filter';
+      if ((await sources.aclFile(file, takesWider)).hasAnonymousRules)
+        sources.env.log.warn({ file }, VOID_RULES);
+    }
+}
+
+const VOID_RULES =
+  'the "topic" lines before the first "user" line of the ACL file have no effect, because they are for anonymous clients and none is admitted; to apply them to all clients, as VerneMQ does, write "pattern" instead of "topic"';
+
+/** A plugin, a token and a server may admit a client without naming a user. */
+function mayAdmitAnonymous({ anonymous, passwordFile, plugin, login = [] }: AccessSettings): boolean {
+  if (plugin !== undefined || login.some(({ kind }) => ['plugin', 'jwt', 'http'].includes(kind))) return true;
+  return anonymous ?? (passwordFile === undefined && login.length === 0);
 }
 
 const ONE_SOURCE = 'Take that key out of the configuration, or the hook out of the plugin.';

@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { type ImportOptions, readUsers } from '../../../src/cli/user-files/user-files.js';
@@ -72,6 +73,53 @@ describe('a file of users', () => {
     await expect(read(`tenant,${HEADER}acme,ann,${SHA256},c`, options)).rejects.toThrow(words);
   });
 
+  it.each(['NULL', '"NULL"', '\\N', '(null)', '[NULL]'])(
+    'has no value where an SQL export has %s',
+    async text => {
+      const content = `user_id,password,salt,tenant,is_superuser\nnull,abc,${text},${text},${text}\nbob,${text},,,`;
+      const { users, warnings } = await read(content, { hash: 'plain' });
+      expect(users).toMatchObject([{ tenant: 'default', name: 'null' }]);
+      expect([admits(users[0].hash, 'abc'), warnings]).toEqual([
+        true,
+        ['Left out, because the password is NULL: bob.'],
+      ]);
+      const [{ hash }] = (await read(`${HEADER}ann,${SHA256},${text}`)).users;
+      expect(admits(hash, 'abc')).toBe(true);
+    },
+  );
+
+  it('may have names that no password file can hold', async () => {
+    const { users } = await read(`${HEADER}02:00:00:12:34:56,${SHA256},c\n#7,${SHA256},c`);
+    expect(users.map(({ name }) => name)).toEqual(['02:00:00:12:34:56', '#7']);
+  });
+
+  it('may be a password file, of which SCRAM keys are left out and a bad line is named', async () => {
+    const hash = `$6$${btoa('salt')}$${createHash('sha512').update('abcsalt').digest('base64')}`;
+    const content = `# users\r\n[ann]:${hash} # first\r\n\r\nacme/bob:${hash}\r\ncy:SCRAM-SHA-256$1:YQ==$YQ==:YQ==\r\n`;
+    const { users, warnings } = await read(content, {});
+    expect(users).toEqual([
+      { tenant: 'default', name: '[ann]', hash },
+      { tenant: 'acme', name: 'bob', hash },
+    ]);
+    expect([admits(hash, 'abc'), warnings[0]]).toEqual([true, expect.stringMatching(/SCRAM.*: cy\.$/)]);
+    await expect(read(`${content}dan:secret`, {})).rejects.toThrow(/^line 6: .*NAME:HASH$/);
+  });
+
+  it('names the logins by client id and the rules of an export of EMQX 4, and has the other users', async () => {
+    const entry = (login: string, type: string) => ({ login, type, password: btoa(MD5) });
+    const exportOf = (...auth_mnesia: object[]) => JSON.stringify({ auth_mnesia, acl_mnesia: [{}] });
+    expect(
+      await read(exportOf(entry('ann', 'username'), entry('c7', 'clientid')), { hash: 'md5' }),
+    ).toMatchObject({
+      users: [{ name: 'ann' }],
+      warnings: [
+        expect.stringContaining('rules are not imported'),
+        expect.stringMatching(/client id: c7\.$/),
+      ],
+    });
+    await expect(read(exportOf(entry('c7', 'clientid')))).rejects.toThrow(/no users.*client id/);
+  });
+
   it('warns that a slash puts a user into another tenant', async () => {
     expect(await read(`${HEADER}site/pump,${SHA256},c`)).toMatchObject({
       users: [{ tenant: 'site', name: 'pump' }],
@@ -117,7 +165,7 @@ describe('the route', () => {
 
   it('stores nobody if one user is bad, or if an older node could not verify the hashes', async () => {
     const records = new Records(undefined, SILENT);
-    for (const bad of [user('a'), user('b:'), user('€'.repeat(300)), user('b', 'x')])
+    for (const bad of [user('a'), user('b\n'), user('€'.repeat(300)), user('b', 'x')])
       expect(await send(records, [user('a'), bad])).toBe(400);
     expect(await send(records, [user('a')], false)).toBe(409);
     expect(records.stored.size).toBe(0);

@@ -207,3 +207,16 @@ describe('setPassword and deletePassword', () => {
     expect(readFileSync(other, 'utf8')).toBe('not a password file\n');
   });
 });
+
+it.each<[AuthSettings['auth'], string, RegExp]>([
+  [{ login: [{ kind: 'users' }] }, 'topic read news/#', /^the "topic" lines .* write "pattern"/],
+  [{ anonymous: false }, 'topic read news/#', /^the "topic" lines/],
+  [{ login: [{ kind: 'users' }], anonymous: true }, 'topic read news/#', /^$/],
+  [{}, 'topic read news/#', /^$/],
+  [{ anonymous: false }, 'pattern read news/#', /^$/],
+  [{}, 'pattern read %m/%u/#', /line 1: %m is taken literally/],
+])('warns of the rules of VerneMQ that have no effect with %j: %s', async (auth, rule, warning) => {
+  const file = write('vmq.acl', `${rule}\n`);
+  for (const source of [{ aclFile: file }, { rights: [{ kind: 'aclFile' as const, file }] }])
+    await using({ ...auth, ...source }, () => expect(entries.splice(0).join()).toMatch(warning));
+});

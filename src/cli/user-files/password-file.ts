@@ -1,0 +1,25 @@
+/** Reads a password file of mosquitto, VerneMQ or ShoalMQ, which has one `NAME:HASH` in each line. */
+import { NO_BYTES } from '../../base/bytes.js';
+import { UNREADABLE, UNREADABLE_FAULT } from '../../base/written-text.js';
+import { SCRAM_METHOD } from '../../plugin/credentials.js';
+import type { UserFile, UserRow } from './rows.js';
+
+const LINE = new RegExp(`^(.*?):((?:\\$[a-z\\d]+|${SCRAM_METHOD})\\$\\S*)(?:\\s+#.*)?$`);
+
+/** Returns undefined if the first entry is not of that form. */
+export function readPasswordFile(text: string): UserFile | undefined {
+  const lines = text
+    .split(/\r\n?|\n/)
+    .map((line, at) => ({ line: line.trim(), place: `line ${at + 1}` }))
+    .filter(({ line }) => line !== '' && !line.startsWith('#'));
+  if (!LINE.test(lines[0]?.line ?? '')) return undefined;
+  const rows = lines.map(({ line, place }): UserRow => {
+    const [, name = '', secret = ''] = LINE.exec(line) ?? [];
+    const row = { place, name, secret, salt: NO_BYTES, tenant: '', isSuperuser: false };
+    if (secret === '') return { ...row, fault: 'the line is not of the form NAME:HASH' };
+    if (name.includes(UNREADABLE)) return { ...row, fault: `the name ${UNREADABLE_FAULT}` };
+    if (!secret.startsWith(SCRAM_METHOD)) return row;
+    return { ...row, leftOut: 'SCRAM keys need "shoalmq users set --scram"' };
+  });
+  return { rows, warnings: [] };
+}

@@ -16,7 +16,7 @@
  * | process/ | logging, systemd, the limit of open files, the watches of disk and memory, the persistent clock, V8's collector |
  * | bundle.js, prepare.js | scripts that build and pack the npm package |
  *
- * The main thread holds the data directory's lock and runs the session directory, the cluster membership, the metrics
+ * The main thread holds the data directory's lock and runs a cluster's session directory and membership, the metrics
  * and the features. It has mesh index 0, followed by the mqtt, match and apply threads. A node starts from the bottom:
  * stores, cluster, mqtt threads, listeners. It stops from the top: it transfers its leaderships, disconnects its
  * clients and then leaves the cluster.

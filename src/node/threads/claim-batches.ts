@@ -22,8 +22,9 @@ export const PACE_MS = 8;
 export const UNPACED_BATCHES = 64;
 
 /**
- * In a cluster, gathers an mqtt thread's frames for the session directory while clients keep arriving. libuv accepts one connection in
- * a turn, so each claim would otherwise travel alone: to the main thread, to the registrar, and as a read to the store.
+ * Gathers an mqtt thread's frames for the session directory of a cluster while clients keep arriving. libuv accepts one
+ * connection in a turn, so each claim would otherwise travel alone: to the main thread, to the registrar, and as a read to
+ * the store.
  *
  * The thread takes another turn at once, and sends the batch when turns add no more frames. It sleeps on a batch only if
  * that closely follows another one. The clients of a batch also subscribe together, and so share the rounds of all nodes

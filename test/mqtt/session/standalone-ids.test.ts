@@ -1,6 +1,6 @@
 import { Worker } from 'node:worker_threads';
 import fc from 'fast-check';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { ByteReader } from '../../../src/base/bytes.js';
 import { ClientPresence, clientPresenceMemory } from '../../../src/contract/client-presence.js';
 import { OP } from '../../../src/contract/contract.js';
@@ -21,7 +21,8 @@ interface Client {
   readonly connection: number;
   readonly shard: number;
   state: 'waiting' | 'granted' | 'ending' | 'released';
-  wasEvicted: boolean;
+  wasGranted?: boolean;
+  wasEvicted?: boolean;
 }
 
 /** The frames from one thread to another. A restart of either replaces it. */
@@ -87,24 +88,35 @@ class Node {
 
   private evicted(client: Client): void {
     expect(this.isNewest(client), 'the newest connection of an id is ended').toBe(false);
-    expect(client.wasEvicted, 'a connection is ended twice').toBe(false);
+    expect(client.state).not.toBe('released');
     client.wasEvicted = true;
     client.state = 'ending';
   }
 
   connect(shard: number, clientId: string, tenant = 'a'): Client {
     const connection = this.clients.length;
-    const client: Client = { tenant, clientId, connection, shard, state: 'waiting', wasEvicted: false };
+    const client: Client = { tenant, clientId, connection, shard, state: 'waiting' };
     this.clients.push(client);
     const onClaimed = (isGranted: boolean) => {
       expect(client.state).toBe('waiting');
       if (!isGranted) return this.evicted(client);
-      const owners = this.rivalsOf(client).filter(({ state }) => state === 'granted' || state === 'ending');
-      expect(owners.filter(one => one.connection < connection || one.state === 'granted')).toEqual([]);
+      expect(this.rivalsOf(client).filter(one => one.wasGranted && one.state !== 'released')).toEqual([]);
+      client.wasGranted = true;
       client.state = 'granted';
     };
     this.threads[shard]!.ids.claim(client, { onClaimed, onClaimLost: () => expect.unreachable() });
     return client;
+  }
+
+  /** Connects a client whose thread stands still between taking its ticket and entering its bucket. */
+  connectPreempted(shard: number, clientId: string, meanwhile: () => void): Client {
+    const spy = vi.spyOn(ClientPresence.prototype, 'enter');
+    spy.mockImplementationOnce(function (this: ClientPresence, bucket) {
+      spy.mockRestore();
+      meanwhile();
+      return this.enter(bucket);
+    });
+    return this.connect(shard, clientId);
   }
 
   release(client: Client): void {
@@ -182,22 +194,21 @@ describe('the client ids of a standalone node', () => {
     const older = node.connect(0, 'c');
     node.restart(1);
     const newer = node.connect(1, 'c');
+    node.tell(0, 1);
+    expect(older.state).toBe('waiting');
     node.settle();
     expect([older.wasEvicted, newer.state]).toEqual([true, 'granted']);
   });
 
+  it('are refused if a newer claim was granted before the older one became visible', () => {
+    const node = new Node(2, DISTINCT);
+    const older = node.connectPreempted(0, 'c', () => expect(node.connect(1, 'c').state).toBe('granted'));
+    node.settle();
+    expect([older.wasEvicted, node.clients[1]!.state]).toEqual([true, 'granted']);
+  });
+
   it('have one owner at a time, and the newest in the end, whatever the threads do (property)', () => {
-    const acts = [
-      'connect',
-      'connect',
-      'step',
-      'step',
-      'step',
-      'step',
-      'release',
-      'restart',
-      'tell',
-    ] as const;
+    const acts = ['connect', 'race', 'step', 'step', 'step', 'step', 'release', 'restart', 'tell'] as const;
     const step = fc.tuple(fc.constantFrom(...acts), fc.nat(2), fc.nat(2));
     const shape = fc.constantFrom([0, 0, 0], [0, 1, 1], [0, 1, 2], [3, 8, 10]);
     const keys = fc.constantFrom(DISTINCT, COLLIDING);
@@ -208,6 +219,8 @@ describe('the client ids of a standalone node', () => {
           const [shard, peer] = [used[one]!, used[other]!];
           const open = node.clients.filter(({ state }) => state === 'granted' || state === 'ending');
           if (act === 'connect') node.connect(shard, 'c', other === 2 ? 'b' : 'a');
+          else if (act === 'race' && shard !== peer)
+            node.connectPreempted(shard, 'c', () => node.connect(peer, 'c'));
           else if (act === 'step') node.step(shard, peer);
           else if (act === 'tell') node.tell(shard, peer);
           else if (act === 'restart' && other === 0) node.restart(shard);

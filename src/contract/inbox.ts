@@ -51,7 +51,7 @@
  *            Message, u32 n, n × Target, u32 g, g × (text key of a shared group, u32 draw),
  *            [u53 deduplication id (contract/will.ts) or 0, n × text key of the Target's shared group,
  *            [spans (contract/spans.ts)]]
- *   reply:   u8 STATUS, then `Inserted`
+ *   reply:   u8 STATUS, then `Inserted` for each message, [TAKES_BURSTS]
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
  *   to one stored member of each group.
  * - A source is a publisher with a persistent session. Once another connection owns that session nothing is inserted,
@@ -60,6 +60,8 @@
  *   message, or a will, twice.
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
  *   cannot hear a refusal (inbox/service/waiting-inserts.ts). Empty lists of targets and groups may be omitted before it.
+ * - The Message may be a burst (inbox-messages.ts) while the store's replies end with TAKES_BURSTS. If no session matches
+ *   a burst, the reply has only one `Inserted`.
  *
  * INBOX_HAS_ROOM
  *   request: tenant, client id

@@ -21,12 +21,11 @@ export const BURST_BYTES_MAX = 16 * 1024;
 const PLAIN_PUBLISH = 0x30;
 
 /**
- * Returns whether a topic's receivers can take bursts. A store takes only single messages. A shared group chooses a
- * member for each message, so it takes a burst apart. It must be the only receiver, at QoS 0, and no offer may keep a
- * message.
+ * Returns whether a topic's receivers can take bursts. A shared group chooses a member for each message, so it takes a
+ * burst apart. It must be the only receiver, at QoS 0, and no offer may keep a message.
  */
 export function allowsBursts(
-  { shards, hosts, spans, groups }: Receivers,
+  { shards, hosts, groups }: Receivers,
   subscribers: readonly Subscription[],
   qos: number,
 ): boolean {
@@ -35,7 +34,7 @@ export function allowsBursts(
     const receivers = groups.length + subscribers.length + shards.length + hosts.length;
     return qos === 0 && receivers === 1 && !groups[0]!.isOnOtherShard;
   }
-  return qos === 0 || spans === null;
+  return true;
 }
 
 /** Returns whether a message can begin a burst: it has no RETAIN, DUP or properties, and can be passed on unchanged. */

@@ -157,7 +157,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     connectNet(port, '127.0.0.1')
       .on('error', () => {})
       .resume()
-      .end('\x10\x0c\0\x04MQTT');
+      .write('\x10\x0c\0\x04MQTT');
     await until(() => failed.mock.lastCall?.[0] === 2, 'the failed handshake');
     expect(succeeded).toHaveBeenCalledOnce();
   });

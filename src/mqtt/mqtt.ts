@@ -103,6 +103,7 @@ export interface Limits {
   readonly packetBytesMax: number;
   readonly connectBytesMax: number;
   readonly connectTimeoutMs: number;
+  readonly idleProbeSeconds: number;
   readonly keepAliveSecondsMax: number;
   readonly keepAliveSecondsDefault: number;
   readonly clientIdBytesMax: number;

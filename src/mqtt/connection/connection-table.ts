@@ -5,7 +5,7 @@ import { closeIfExpired, recheck } from '../auth/recheck.js';
 import type { WillPolicy } from '../session/disconnect.js';
 import type { Shard } from '../shard.js';
 import { Connection } from './connection.js';
-import { KeepAlive, type KeepAliveLimits } from './keep-alive.js';
+import { KeepAlive } from './keep-alive.js';
 import type { Peer } from './transport.js';
 
 /** Each connection is checked once in this many ticks. */
@@ -134,7 +134,7 @@ export class ConnectionTable {
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
     } else if (connection.readAhead !== null || (connection.isPaused && silentMs > LONG_PAUSE_MS))
       connection.checkPause(session, nowMs);
-    else if (this.keepAlive.hasExpired(connection, nowMs, limits as typeof limits & KeepAliveLimits))
+    else if (this.keepAlive.hasExpired(connection, nowMs, limits.idleProbeSeconds))
       connection.onKeepAliveTimeout();
   }
 

@@ -1,9 +1,5 @@
 import type { Connection } from './connection.js';
 
-export interface KeepAliveLimits {
-  readonly idleProbeSeconds: number;
-}
-
 /**
  * Decides when a silent client is dead. The agreed keep-alive alone does that, so a device may switch its radio off for
  * as long. Only a client without one is probed.
@@ -13,11 +9,7 @@ export class KeepAlive {
   private readonly overdue = new WeakMap<Connection, { bytes: number; lastReceivedMs: number }>();
 
   /** Must be called about once a second for a connection that has a session and is being read. */
-  hasExpired(
-    connection: Connection,
-    nowMs: number,
-    { idleProbeSeconds: probeSeconds }: KeepAliveLimits,
-  ): boolean {
+  hasExpired(connection: Connection, nowMs: number, probeSeconds: number): boolean {
     const { silenceMsMax, remote } = connection;
     const silentMs = nowMs - connection.lastReceivedMs;
     if (silenceMsMax === 0) {

@@ -39,7 +39,8 @@ describe.each([
   }
 
   const depthOf = async (name: string) => (await api.send(`GET /api/v1/queues/${name}`)).body.depth;
-  const dropped = () => broker.metric('shoalmq_drops_total', /publisher_waiting/);
+  /** The waiting readings are released at once, which may be more than the watcher's buffer takes. */
+  const dropped = () => broker.metric('shoalmq_drops_total', /publisher_waiting|slow_consumer/);
 
   describe.each(transports)('on %s', transport => {
     const random = randomFor(`${library} ${transport}`);
@@ -59,7 +60,7 @@ describe.each([
         const [queue, id, before] = [await fullQueue(), unique('device'), await dropped()];
         const watcher = await connect(broker, { version: 5 });
         await watcher.subscribe([`${id}/state`, `${id}/reading`], { qos: 1 });
-        const will = { topic: `${id}/state`, payload: Buffer.from('offline') };
+        const will = { topic: `${id}/state`, payload: Buffer.from('offline'), qos: 1 as const };
         const device = await connect(broker, {
           transport,
           version,
@@ -87,9 +88,7 @@ describe.each([
         if (ending === 'a close') device.drop();
         let arrived = 0;
         while ((await watcher.receive()).topic !== will.topic) arrived++;
-        const slow = await broker.metric('shoalmq_drops_total', /slow_consumer/);
-        expect(arrived + (await dropped()) - before).toBeGreaterThanOrEqual(count - slow);
-        expect(arrived + (await dropped()) - before).toBeLessThanOrEqual(count);
+        expect(arrived + (await dropped()) - before).toBe(count);
       },
     );
 

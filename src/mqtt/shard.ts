@@ -190,7 +190,7 @@ export class Shard {
     this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());
     this.broker = new BrokerPublisher(this.router);
     this.slowMembers = new SlowMembers(this.router);
-    this.tenants = new ShardTenants(this, options.tenants);
+    this.tenants = new ShardTenants(this, options.keys, options.tenants);
   }
 
   private openStandaloneIds(presence: ClientPresence): StandaloneIds {

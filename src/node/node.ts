@@ -59,6 +59,7 @@ import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admissio
 import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
+import { admissionTablesMemory } from '../tenants/admissions.js';
 import type { AdminListener } from './admin-port.js';
 import { QuorumWatch } from './cluster/quorum-watch.js';
 import { ControlPlane } from './control-plane.js';
@@ -200,7 +201,12 @@ class Node {
     this.applyThreads = apply;
     const { mqtt, match } = plan;
     const { connectionsMax } = config.limits;
-    this.admission = { memory: admissionMemory(mqtt), connectionsMax, isLimitedByOpenFiles: false };
+    this.admission = {
+      memory: admissionMemory(mqtt),
+      tenantsMemory: admissionTablesMemory(mqtt),
+      connectionsMax,
+      isLimitedByOpenFiles: false,
+    };
     if (!isClustered(config))
       this.standalone = standaloneMemory(mqtt, stores.length + extra.length, stores.length);
     const threads = 1 + mqtt + match + apply;

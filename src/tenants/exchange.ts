@@ -1,8 +1,10 @@
+import { HELD_AMOUNTS } from './admissions.js';
 import {
   addFigures,
   FIGURES_LENGTH,
   type Figures,
   NO_FIGURES,
+  trimFigures,
   type UsageReport,
   type UsageRow,
 } from './tenants.js';
@@ -13,7 +15,7 @@ export interface NodeReport extends UsageReport {
 }
 
 export interface ExchangeOptions {
-  /** Sends an mqtt thread the sums of all other sources. */
+  /** Sends an mqtt thread the sums of all other sources, without the amounts that it reads in shared memory. */
   readonly toThread: (thread: string, rows: readonly UsageRow[]) => void;
   /** Sends a report to a node, in order. Returns false if the link is full. */
   readonly toNode: (host: number, report: NodeReport) => boolean;
@@ -66,10 +68,16 @@ function put(map: Map<string, Figures>, tenant: string, figures: Figures): void 
   else map.set(tenant, figures);
 }
 
+function heldPartOf(figures: Figures): Figures {
+  return trimFigures(figures.map((figure, at) => (HELD_AMOUNTS.includes(at) ? figure : 0)));
+}
+
 /** Sums the reports of a node's threads and of the other nodes, and passes the changes on at each `flush`. */
 export class UsageExchange {
   private readonly options: ExchangeOptions;
   private readonly local = new Ledger<string>();
+  /** The part of `local` that the mqtt threads read from each other (admissions.ts). */
+  private readonly held = new Ledger<string>();
   private readonly remote = new Ledger<number>();
   /** The mqtt threads, each with whether it needs all figures. */
   private readonly threads = new Map<string, boolean>();
@@ -101,7 +109,16 @@ export class UsageExchange {
 
   fromThread(thread: string, report: UsageReport, isMqtt: boolean): void {
     this.local.take(thread, report);
-    if (isMqtt && report.isFirst) this.threads.set(thread, true);
+    if (!isMqtt) return;
+    const rows = report.rows.map(([tenant, figures]): UsageRow => [tenant, heldPartOf(figures)]);
+    this.held.take(thread, { ...report, rows });
+    if (report.isFirst) this.threads.set(thread, true);
+  }
+
+  private elsewhere(thread: string, tenant: string): Figures {
+    const { local, held } = this;
+    const heldByOthers = addFigures(held.sumOf(tenant), held.figuresOf(thread, tenant), -1);
+    return addFigures(this.ofCluster(tenant), addFigures(local.figuresOf(thread, tenant), heldByOthers), -1);
   }
 
   /** Begins the exchange with a node. It is asked for all figures, because it may not have noticed a partition. */
@@ -128,16 +145,14 @@ export class UsageExchange {
     for (const [thread, needsAll] of threads) {
       const rows = Array.from(
         needsAll ? this.tenants : changed,
-        (tenant): UsageRow => [
-          tenant,
-          addFigures(this.ofCluster(tenant), local.figuresOf(thread, tenant), -1),
-        ],
+        (tenant): UsageRow => [tenant, this.elsewhere(thread, tenant)],
       );
       if (rows.length > 0) options.toThread(thread, rows);
       threads.set(thread, false);
     }
     const isSent = this.reportToNodes();
     local.changed.clear();
+    this.held.changed.clear();
     remote.changed.clear();
     return isSent;
   }

@@ -7,13 +7,13 @@
  * | settings.ts | the limits, features and quotas that a tenant can have, and their validation |
  * | queue-quota.ts | what counts against the quota of queued bytes, and the room that it leaves for backlogs |
  * | shared-rate.ts | token buckets, and one thread's share of a rate |
- * | recent-admissions.ts | covers the time until a store reports what a thread has admitted |
+ * | admissions.ts | what the mqtt threads of a node have admitted, in shared memory |
  * | exchange.ts | the main thread's sums, and the reports between threads and nodes |
  *
  * The settings are a record (records/tenants.ts), and mqtt/tenants/ enforces them.
  *
- * **No thread asks for permission.** Each mqtt thread decides alone, from its own usage and from the latest sum of
- * everybody else's. Threads and stores report changed figures to their main thread, which sends the node's sum to the
+ * **No thread asks for permission.** Each mqtt thread decides alone, from the admissions of its node and from the latest
+ * sum of everybody else's usage. Threads and stores report changed figures to their main thread, which sends the node's sum to the
  * other nodes, and tells each mqtt thread the sum of all other sources. Every figure is an integer that can be added,
  * so one sum serves any number of sources. Stored data is reported by the leader of its range, and so counts once.
  *
@@ -21,7 +21,8 @@
  * - A report holds absolute figures, so a repeated report changes nothing.
  * - A thread or node that has ended counts no more. Each side of a partition therefore has the whole quota.
  * - A tenant whose figures do not change causes no reports.
- * - An amount exceeds its quota only by what other threads admit while their reports are under way.
+ * - An amount exceeds its quota only by what other nodes admit while their reports are under way, and by one for
+ *   each further thread that admits at the same instant.
  */
 
 /** The resources that a tenant holds. */

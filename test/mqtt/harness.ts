@@ -49,6 +49,7 @@ import { RoutesService } from '../../src/routes/service.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 import { StoreRanges } from '../../src/store/store.js';
 import { StoredUsage } from '../../src/store/stored-usage.js';
+import { admissionTablesMemory } from '../../src/tenants/admissions.js';
 import { UsageExchange } from '../../src/tenants/exchange.js';
 import { type HashKeys, hashKeys } from '../../src/topic/hash.js';
 import { InlineMesh } from '../rings/inline-mesh.js';
@@ -154,6 +155,7 @@ export class Broker {
     toThread: (shard, rows) => this.shards[Number(shard)].tenants.setOthers(rows),
     toNode: () => true,
   });
+  private tenantsMemory: SharedArrayBuffer | undefined;
   private readonly storedUsage = new StoredUsage(report => this.usage.fromThread('store', report, false));
   private readonly count: number;
   private readonly admission: SharedArrayBuffer;
@@ -270,6 +272,7 @@ export class Broker {
       intercept: this.options.intercept ?? null,
       tenants: {
         hooks: this.options.tenantHooks,
+        memory: (this.tenantsMemory ??= admissionTablesMemory(this.mqttPeers.length)),
         report: report => this.usage.fromThread(`${shard}`, report, true),
       },
       takeConnect: new Admission(

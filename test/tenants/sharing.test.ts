@@ -2,7 +2,6 @@ import { describe, expect, it } from 'vitest';
 import { configSchema } from '../../src/config/schema.js';
 import { nodeReport } from '../../src/ops/tenants/feature.js';
 import { UsageExchange } from '../../src/tenants/exchange.js';
-import { RecentAdmissions } from '../../src/tenants/recent-admissions.js';
 import { changeSettings, NO_SETTINGS, SETTINGS } from '../../src/tenants/settings.js';
 import { SharedRate } from '../../src/tenants/shared-rate.js';
 import { cases, randomFor } from '../seed.js';
@@ -50,15 +49,6 @@ describe('a shared rate', () => {
   });
 });
 
-describe('recent admissions', () => {
-  it('count once, whether or not the store has reported them, and are forgotten', () => {
-    const recent = new RecentAdmissions();
-    for (let i = 0; i < 3; i++) recent.add(10, 0);
-    expect([10, 12, 13, 20].map(reported => recent.estimate(reported, 500))).toEqual([13, 13, 13, 20]);
-    expect(recent.estimate(4, 2_000)).toBe(4);
-  });
-});
-
 describe('the exchange of usage', () => {
   function twoNodes() {
     const told = [new Map(), new Map()];
@@ -88,14 +78,14 @@ describe('the exchange of usage', () => {
     return { nodes, told, link, flush, report };
   }
 
-  it("tells each thread everybody else's usage, forgets a restarted thread's, and is silent without changes", () => {
+  it("tells each thread the connections of other nodes, forgets a restarted thread's, and is silent without changes", () => {
     const { nodes, told, link, flush, report } = twoNodes();
     report(0, 'x', 1);
     report(0, 'y', 2);
     report(1, 'x', 4);
     expect([...told[0], ...told[1]]).toEqual([
-      ['x acme', [6]],
-      ['y acme', [5]],
+      ['x acme', [4]],
+      ['y acme', [4]],
       ['x acme', [3]],
     ]);
     nodes[0].fromThread('y', { rows: [], isFirst: true }, true);
@@ -104,6 +94,15 @@ describe('the exchange of usage', () => {
     const { reports } = link;
     flush();
     expect(link.reports).toBe(reports);
+  });
+
+  it('tells a thread the rates of the others of its node, and the subscriptions of its stores', () => {
+    const { nodes, told, flush } = twoNodes();
+    nodes[0].fromThread('x', { rows: [['acme', [1, 0, 10, 0, 0, 0, 100]]], isFirst: true }, true);
+    nodes[0].fromThread('y', { rows: [['acme', [2, 0, 20, 0, 0, 0, 200]]], isFirst: true }, true);
+    nodes[0].fromThread('store', { rows: [['acme', [0, 4, 40]]], isFirst: true }, false);
+    flush();
+    expect(told[0].get('x acme')).toEqual([0, 4, 40, 0, 0, 0, 200]);
   });
 
   it('recovers from a full link, and from a partition that only one side has noticed', () => {

@@ -1,5 +1,5 @@
+import { type AdmissionTables, HELD_AMOUNTS, TenantAdmissions } from '../../tenants/admissions.js';
 import { countedBytesOf, noRoomOf } from '../../tenants/queue-quota.js';
-import { RecentAdmissions } from '../../tenants/recent-admissions.js';
 import { NO_SETTINGS, quotaKey, type Settings } from '../../tenants/settings.js';
 import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
 import {
@@ -30,6 +30,7 @@ export function quotaReached(resource: Resource): string {
 export interface AccountOwner {
   /** The accounts that need ticks, because their figures change or their clients wait. */
   readonly active: Set<TenantAccount>;
+  readonly tables: AdmissionTables;
   nowMs(): number;
 }
 
@@ -45,7 +46,7 @@ export class TenantAccount {
   rates: readonly (SharedRate | null)[] = NO_RATES;
   /** The clients that wait to be read, and those that wait to be written to, longest first. */
   waiting: { readonly readers: Set<Throttle>; readonly writers: Set<Throttle> } | null = null;
-  /** The sum of the figures of all other threads, stores and nodes. */
+  /** The sum of the figures of all other threads, stores and nodes, without the amounts that `admissions` has. */
   others = NO_FIGURES;
   /** The figures of this shard's last report. */
   reported = NO_FIGURES;
@@ -55,7 +56,8 @@ export class TenantAccount {
   private readonly used = RATES.map(() => 0);
   /** True if other threads should learn of a change before the period ends. */
   private isUrgent = false;
-  private recent: Map<number, RecentAdmissions> | null = null;
+  /** Null until the tenant has a quota of an amount. */
+  private admissions: TenantAdmissions | null = null;
 
   constructor(name: string, owner: AccountOwner) {
     this.name = name;
@@ -70,6 +72,15 @@ export class TenantAccount {
       return quota === undefined ? null : new SharedRate(quota, this.demandFor(rate), this.owner.nowMs());
     });
     this.rates = rates.some(rate => rate !== null) ? rates : NO_RATES;
+    if (this.admissions !== null || AMOUNT_QUOTAS.every(key => policy.quotas[key] === undefined)) return;
+    this.admissions = new TenantAdmissions(this.owner.tables, this.name);
+    for (const amount of HELD_AMOUNTS) this.admissions.setHeld(amount, this.own[amount]!);
+  }
+
+  /** Must be called when the shard forgets the tenant. */
+  release(): void {
+    this.admissions?.release();
+    this.admissions = null;
   }
 
   /** Takes the sum of the figures of all other threads, stores and nodes. */
@@ -90,7 +101,7 @@ export class TenantAccount {
 
   // -- Amounts -----------------------------------------------------------------------------------------------
 
-  /** Returns the amount that the stores and the other threads have reported, as far as it counts against its quota. */
+  /** Returns the amount that the stores and the other nodes have reported, as far as it counts against its quota. */
   ofOthers(amount: number): number {
     return amount === AMOUNT.QUEUED_BYTES ? countedBytesOf(this.others) : (this.others[amount] ?? 0);
   }
@@ -105,8 +116,7 @@ export class TenantAccount {
     const quota = this.policy.quotas[AMOUNT_QUOTAS[amount]!];
     if (quota === undefined) return true;
     const reported = given ?? this.ofOthers(amount);
-    const elsewhere = this.recent?.get(amount)?.estimate(reported, this.owner.nowMs()) ?? reported;
-    return this.own[amount]! + elsewhere < quota;
+    return (this.admissions?.total(amount, reported, this.owner.nowMs()) ?? reported) < quota;
   }
 
   /** Like `hasRoomFor`, and counts a refusal. */
@@ -116,9 +126,10 @@ export class TenantAccount {
     return false;
   }
 
-  /** Changes an amount that this shard holds. */
+  /** Changes one of HELD_AMOUNTS. */
   add(amount: number, change: number): void {
     this.own[amount]! += change;
+    this.admissions?.setHeld(amount, this.own[amount]!);
     this.isUrgent ||= this.policy.quotas[AMOUNT_QUOTAS[amount]!] !== undefined;
     this.owner.active.add(this);
   }
@@ -127,9 +138,7 @@ export class TenantAccount {
   admitStored(amount: number, reported = this.ofOthers(amount)): boolean {
     if (this.policy.quotas[AMOUNT_QUOTAS[amount]!] === undefined) return true;
     if (!this.admits(amount, reported)) return false;
-    const recent = (this.recent ??= new Map()).get(amount) ?? new RecentAdmissions();
-    this.recent.set(amount, recent);
-    recent.add(reported, this.owner.nowMs());
+    this.admissions?.addStored(amount, reported, this.owner.nowMs());
     return true;
   }
 

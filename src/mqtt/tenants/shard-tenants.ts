@@ -2,6 +2,7 @@ import { LimitedLog } from '../../base/limited-log.js';
 import type { Hooks, Identity, Redirection } from '../../plugin/plugin.js';
 import { prefixOf, type RecordChange, readRecord } from '../../records/records.js';
 import { TENANT, type TenantRecord } from '../../records/tenants.js';
+import { AdmissionTables, admissionTablesMemory } from '../../tenants/admissions.js';
 import { changeSettings, NO_SETTINGS, type Settings } from '../../tenants/settings.js';
 import {
   AMOUNT,
@@ -13,6 +14,7 @@ import {
   type UsageReport,
   type UsageRow,
 } from '../../tenants/tenants.js';
+import type { HashKeys } from '../../topic/hash.js';
 import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { Session } from '../session/session.js';
@@ -26,6 +28,8 @@ export type TenantHooks = Pick<Hooks, 'tenants' | 'balancer'>;
 
 export interface TenantOptions {
   readonly hooks?: TenantHooks | undefined;
+  /** The memory from `admissionTablesMemory`. A node with one mqtt thread needs none. */
+  readonly memory?: SharedArrayBuffer;
   /** Hands the shard's usage to the main thread. */
   readonly report?: (report: UsageReport) => void;
 }
@@ -51,6 +55,7 @@ export class ShardTenants implements AccountOwner {
   /** The policy of connections before their login, and of tenants without settings. */
   nodePolicy: Policy;
   readonly active = new Set<TenantAccount>();
+  readonly tables: AdmissionTables;
   private readonly shard: Shard;
   report: TenantOptions['report'];
   private hooks: TenantHooks;
@@ -69,8 +74,13 @@ export class ShardTenants implements AccountOwner {
   private releasedTotals = NO_FIGURES;
   private hasReported = false;
 
-  constructor(shard: Shard, { hooks = {}, report }: TenantOptions = {}) {
+  constructor(
+    shard: Shard,
+    keys: HashKeys,
+    { hooks = {}, memory = admissionTablesMemory(1), report }: TenantOptions = {},
+  ) {
     this.shard = shard;
+    this.tables = new AdmissionTables(memory, shard.links.shard, keys);
     this.hooks = hooks;
     this.report = report;
     this.faults = new LimitedLog(
@@ -275,6 +285,7 @@ export class ShardTenants implements AccountOwner {
       router.release(tenant);
       if (account === null) continue;
       tenant.account = null;
+      account.release();
       this.accounts.delete(name);
       this.setOthers([[name, account.others]]);
       this.releasedTotals = addFigures(this.releasedTotals, account.reported);

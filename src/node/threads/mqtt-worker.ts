@@ -78,6 +78,8 @@ export interface MqttWorkerInput {
 export interface AdmissionInput {
   /** The memory from `admissionMemory`. */
   readonly memory: SharedArrayBuffer;
+  /** The memory from `admissionTablesMemory`. */
+  readonly tenantsMemory: SharedArrayBuffer;
   /** The effective limit: `limits.connectionsMax`, or less if the limit of open files requires it. */
   readonly connectionsMax: number;
   readonly isLimitedByOpenFiles: boolean;
@@ -227,7 +229,7 @@ class MqttWorker implements ThreadContext {
       authorizer: auth.authorizer,
       observer: auth.observer,
       intercept: auth.intercept,
-      tenants: { hooks: auth.tenantHooks },
+      tenants: { hooks: auth.tenantHooks, memory: input.admission.tenantsMemory },
       takeConnect: this.admission.takeConnect,
       sharedUsage: this.admission,
       schedule: () => this.loop.schedule(),

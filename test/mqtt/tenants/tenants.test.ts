@@ -49,6 +49,59 @@ function flood(client: TestClient, count: number, payloadBytes = 1): void {
   broker.pump();
 }
 
+describe.each([1, 2, 5, 11])('a quota on %i mqtt threads', shards => {
+  const DEVICES = Array.from({ length: 10 }, (_, at) => at);
+  /** Returns how many of 22 clients, which are dealt out to the threads before any report, `join` accepts. */
+  const accepted = (join: (options: ConnectOptions) => boolean) =>
+    Array.from({ length: 22 }, (_, at) => join({ shard: at % shards, clientId: `d${at}` })).filter(Boolean)
+      .length;
+
+  it.each([
+    ['connectionsMax', {}],
+    ['persistentSessionsMax', STORED],
+  ])('admits exactly %s clients', (quota, session) => {
+    start({ quotas: { [quota]: 10 } }, { shards });
+    expect(accepted(options => connackOf({ ...options, ...session }).reasonCode === 0)).toBe(10);
+  });
+
+  it.each([
+    ['clean', {}],
+    ['persistent', STORED],
+  ])('admits exactly subscriptionsMax filters of %s sessions', (_, session) => {
+    start({ quotas: { subscriptionsMax: 10 } }, { shards });
+    expect(accepted(options => broker.connect({ ...options, ...session }).subscribe(['t'])[0] === 0)).toBe(
+      10,
+    );
+  });
+
+  it.each(['is taken over', 'has just ended'])(
+    'does not count the old connection of a client, which %s',
+    old => {
+      start({ quotas: { connectionsMax: 10, subscriptionsMax: 10 } }, { shards });
+      const join = (at: number, round: number) => {
+        const client = broker.connect({ shard: (at + round) % shards, clientId: `d${at}` });
+        expect(client.subscribe(['t'])).toEqual([0]);
+        return client;
+      };
+      const clients = DEVICES.map(at => join(at, 0));
+      broker.advance(1_000);
+      for (const at of DEVICES) {
+        if (old === 'has just ended') clients[at]!.cut();
+        join(at, 1);
+      }
+      expect(connackOf()).toMatchObject(naming('connectionsMax'));
+    },
+  );
+
+  it('counts the clients that were there before it', () => {
+    start(undefined, { shards });
+    for (const at of DEVICES) broker.connect({ shard: at % shards, clientId: `d${at}` });
+    configure({ quotas: { connectionsMax: 11 } });
+    broker.connect({ clientId: 'last' });
+    expect(connackOf()).toMatchObject(naming('connectionsMax'));
+  });
+});
+
 describe('quotas of amounts', () => {
   it('count the connections of all threads, spare other tenants, and let a client replace its own connection', () => {
     start({ quotas: { connectionsMax: 2 } }, { shards: 2 });

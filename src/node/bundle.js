@@ -33,6 +33,26 @@ const compiledMaps = {
       : null,
 };
 
+/**
+ * Saves memory in each worker thread. An `import` of a built-in module evaluates all its lazy exports, and so loads modules
+ * that nothing uses. The entry of mqtt-packet loads its parser with a package of streams. Each import is replaced within
+ * its line, so the source maps stay valid.
+ */
+const leanImports = {
+  name: 'lean-imports',
+  renderChunk: code => ({
+    code: code
+      .replace(
+        /^import (\{[^}]*\}) from ("node:[\w/]+");$/gm,
+        (_, names, id) => `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${id});`,
+      )
+      .replace(/^import \{ ((?:(?:generate|writeToStream)(?:, )?)+) \} from "mqtt-packet";$/gm, (_, names) =>
+        names.replace(/(\w+)(?:, )?/g, 'import $1 from "mqtt-packet/$1.js";'),
+      ),
+    map: null,
+  }),
+};
+
 rmSync('dist/bundle', { recursive: true, force: true });
 for (const [folder, names] of Object.entries(ENTRIES)) {
   const input = names.map(name => `dist/${folder}/${name}.js`);
@@ -40,7 +60,7 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     input,
     platform: 'node',
     external,
-    plugins: [compiledMaps],
+    plugins: folder === 'workers' ? [compiledMaps, leanImports] : [compiledMaps],
     checks: { ineffectiveDynamicImport: false },
   });
   const { output } = await bundle.write({

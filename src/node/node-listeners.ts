@@ -1,11 +1,10 @@
-import { isMainThread } from 'node:worker_threads';
 import type { Log } from '../base/env.js';
 import type { Closable } from '../base/scope.js';
 import type { Config } from '../config/config.js';
-import { type ListenerSettings, listenersOf } from '../config/listeners.js';
+import { listenersOf } from '../config/listeners.js';
 import type { Threads, WorkerThread } from '../control/threads.js';
 import { listenerMemory } from '../mqtt/connection/listener-slots.js';
-import { openSharedPort, openSharedSocket, type SharedPort } from '../mqtt/io/shared-port.js';
+import { choosePath, type ListenerPath, OWN_PATH } from './listener-paths.js';
 import { connectionsThatFit } from './process/file-limit.js';
 import { messageBytesFor, type SharedListener, webSocketsOf } from './threads/listeners.js';
 import { LISTEN } from './threads/mqtt-messages.js';
@@ -16,10 +15,8 @@ const BATCH_FDS_MAX = 15;
 /** The duplicates of one listener take at most this part of the free descriptors. */
 const BATCH_FDS_SHARE = 1 / 1024;
 
-interface Entry {
+interface Entry extends Pick<ListenerPath, 'socket' | 'isOnOneThread'> {
   shared: SharedListener;
-  /** Undefined where the threads share the port by themselves, as uWebSockets.js does. */
-  readonly socket: SharedPort | undefined;
   /** The largest WebSocket message, which is fixed when the listener opens. Undefined for other kinds. */
   readonly messageBytesMax: number | undefined;
 }
@@ -47,7 +44,7 @@ export class NodeListeners implements Closable {
     this.mqttThreads = mqttThreads;
     this.freeDescriptors = connectionsThatFit(mqttFiles);
     const fitting = Math.floor((this.freeDescriptors * BATCH_FDS_SHARE) / mqttThreads);
-    this.batchFds = isMainThread ? Math.min(BATCH_FDS_MAX, fitting) : 0;
+    this.batchFds = Math.min(BATCH_FDS_MAX, fitting);
   }
 
   /** Returns how many connections fit under the limit of open files beside the listeners of a configuration. */
@@ -63,42 +60,33 @@ export class NodeListeners implements Closable {
       const webSockets = webSocketsOf(settings, config.limits);
       if (webSockets !== undefined) this.log.info({ listener: name, ...webSockets }, 'WebSockets are served');
       const library = webSockets?.library;
-      const socket = await this.socketOf(settings, library);
-      const { host, port } = socket ?? (settings as Exclude<ListenerSettings, { kind: 'unix' }>);
+      const node = { internalBindings: true, threads: this.mqttThreads };
+      const { socket, isOnOneThread, ...path } =
+        library === 'uWebSockets.js' ? OWN_PATH : await choosePath(settings, node, this.log);
+      const { host, port } =
+        socket ?? (settings.kind === 'unix' ? { host: settings.socketFile, port: 0 } : settings);
       const memory = listenerMemory(this.threads.mqtt.length);
       this.entries.set(name, {
-        shared: { name, kind, host, port, memory, fd: -1, isBound: socket !== undefined, library },
+        shared: { name, kind, host, port, memory, fd: -1, isBound: socket !== undefined, library, ...path },
         socket,
+        isOnOneThread,
         messageBytesMax: 'path' in settings ? messageBytesFor(config.limits) : undefined,
       });
     }
     return added.map(({ name }) => name);
   }
 
-  private async socketOf(
-    settings: ListenerSettings,
-    library: SharedListener['library'],
-  ): Promise<SharedPort | undefined> {
-    const { name } = settings;
-    if (settings.kind === 'unix')
-      return openSharedSocket(name, settings.socketFile, Number.parseInt(settings.socketMode, 8));
-    // A node that is embedded in a worker duplicates as few descriptors as it can; see `openSharedPort`.
-    if (!isMainThread && this.mqttThreads === 1) return undefined;
-    return library === 'uWebSockets.js' ? undefined : openSharedPort(name, settings.host, settings.port);
-  }
-
   /** Lets a thread accept on the named listeners. They open one by one, so that a failure leaves no descriptor unowned. */
   async listen(thread: WorkerThread, names: readonly string[] = [...this.entries.keys()]): Promise<void> {
     for (const name of names) {
       const entry = this.entries.get(name)!;
-      const { shared, socket } = entry;
+      const { shared, socket, isOnOneThread } = entry;
+      if (isOnOneThread && thread !== this.threads.mqtt[0]) continue;
       const duplicates = socket ? Array.from({ length: this.batchFds }, () => socket.descriptor()) : [];
       const batchFds = await Promise.all(duplicates);
       const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd, batchFds };
-      const { port, fd } = await this.threads.ask(thread, LISTEN, listener);
-      // The descriptor of a lone thread ends with it, so its replacement binds the port again.
-      if (!shared.isBound)
-        entry.shared = { ...shared, port, fd: this.mqttThreads > 1 ? fd : -1, isBound: true };
+      const { port } = await this.threads.ask(thread, LISTEN, listener);
+      if (!shared.isBound) entry.shared = { ...shared, port, isBound: true };
     }
   }
 

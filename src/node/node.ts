@@ -7,7 +7,8 @@
  * | modules.ts | the modules that this node runs (`services.*`), and the configuration of each store group |
  * | extra-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
- * | node-listeners.ts, reload.ts | the sockets of the listeners; the reload of the configuration |
+ * | node-listeners.ts, listener-paths.ts | the sockets of the listeners; their fast and slower paths |
+ * | reload.ts | the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, the files of keys and certificates |

@@ -595,11 +595,11 @@ export function transportContract(name: string, harness: TransportHarness): void
     it.runIf(harness.sharesDescriptor)('shares a port, each listener with its own descriptor', async () => {
       const shared = (await openSharedPort('test', '127.0.0.1', 0))!;
       try {
-        const settings = async () => ({ port: shared.port, fd: await shared.descriptor() });
-        const first = await listen(await settings());
-        const second = await listen(await settings());
+        const fds = [await shared.descriptor(), await shared.descriptor()];
+        expect(new Set(fds).size).toBe(2);
+        const first = await listen({ port: shared.port, fd: fds[0] });
+        const second = await listen({ port: shared.port, fd: fds[1] });
         expect([first.port, second.port]).toEqual([shared.port, shared.port]);
-        expect(new Set([first.fd, second.fd]).size).toBe(2);
         for (let i = 0; i < 10; i++) await connect(shared.port);
         await until(() => first.connections + second.connections === 10, 'ten connections');
         await first.destroy();

@@ -109,7 +109,6 @@ export function writeBreaker({ countsFiles = true } = {}): WriteBreaker {
     return `
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
-import { LmdbEngine } from ${JSON.stringify(engine.href)};
 let left = Number(fs.readFileSync(${JSON.stringify(order)}, 'utf8'));
 const counted = (owner, name) => {
   const write = owner[name];
@@ -119,9 +118,11 @@ const counted = (owner, name) => {
     return result;
   };
 };
-counted(LmdbEngine.prototype, 'write');
 if (${countsFiles}) for (const name of ['renameSync', 'rmSync']) counted(fs, name);
 syncBuiltinESMExports();
+// The workers' files read the functions of fs once, when they are loaded.
+const { LmdbEngine } = await import(${JSON.stringify(engine.href)});
+counted(LmdbEngine.prototype, 'write');
 `;
   });
   return {

@@ -142,11 +142,6 @@ export interface Listener {
   readonly host: string;
   /** The port really bound, also when 0 was asked for. */
   readonly port: number;
-  /**
-   * The listening socket's descriptor, for `fd` of further listeners on the same port in other threads of this
-   * process; -1 where there is none to share (WS and WSS: just listen on the same port again).
-   */
-  readonly fd: number;
   /** Connections open now, handshakes in progress included. */
   readonly connections: number;
   readonly counters: ListenerCounters;

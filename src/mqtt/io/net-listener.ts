@@ -1,4 +1,5 @@
 /** The part that `tcp-net.ts`, `tls.ts` and `ws-node.ts` share: a `net.Server`, its connections, and their bounds. */
+import { rm } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
 import { plainAddress } from '../../base/ip.js';
 import { listenError } from '../../base/listen-error.js';
@@ -14,6 +15,7 @@ import { AcceptPacer } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
 import { ProxyHeaderParser, type ProxySource, proxiedCertificate } from './proxy-protocol.js';
+import { listenOnFile } from './socket-file.js';
 import type { TcpListenOptions } from './tcp/tcp.js';
 
 /** The facts about a connection that are known before it becomes a peer. */
@@ -42,6 +44,8 @@ export class NetListener implements Listener, NetPeerOwner {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   #port: number;
+  /** The socket file that this listener has created. */
+  #ownFile: string | undefined = undefined;
   #pacer: AcceptPacer | undefined = undefined;
   #closed: Promise<void> | undefined = undefined;
   #destroyed: Promise<void> | undefined = undefined;
@@ -61,20 +65,28 @@ export class NetListener implements Listener, NetPeerOwner {
     return this.#port;
   }
 
-  get fd(): number {
-    return this.#handle?.fd ?? -1;
-  }
-
-  get #handle(): (ListeningHandle & { fd?: number }) | null | undefined {
-    return (this.#server as unknown as { _handle?: ListeningHandle | null })._handle;
-  }
-
   get connections(): number {
     return this.#sockets.size;
   }
 
   async listen(): Promise<void> {
-    const { host, port, backlog, fd } = this.#options;
+    const { backlog, fd, socketFile } = this.#options;
+    if (fd === undefined && socketFile !== undefined) {
+      await listenOnFile('unix', this.#server, socketFile, backlog);
+      this.#ownFile = socketFile.path;
+    } else await this.#listenOnPort();
+    // Later errors are failed accepts; libuv goes on accepting after them.
+    this.#server.on('error', () => this.counters.acceptErrors++);
+    // Only a descriptor of a shared port can be paced, and a node without internal bindings has none.
+    const handle =
+      fd === undefined ? undefined : (this.#server as { _handle?: ListeningHandle | null })._handle;
+    if (typeof handle?.readStop === 'function') this.#pacer = new AcceptPacer(handle, this.#options);
+    const bound = this.#server.address();
+    if (bound !== null && typeof bound === 'object') this.#port = bound.port;
+  }
+
+  async #listenOnPort(): Promise<void> {
+    const { host, port, backlog, fd, reusePort } = this.#options;
     const address = fd === undefined && (await resolveHost(this.transport, host, port));
     await new Promise<void>((resolve, reject) => {
       const failed = (error: NodeJS.ErrnoException): void => {
@@ -85,15 +97,13 @@ export class NetListener implements Listener, NetPeerOwner {
         this.#server.off('error', failed);
         resolve();
       };
-      if (address) this.#server.listen({ host: address, port, backlog, exclusive: true }, listening);
+      if (address)
+        this.#server.listen(
+          { host: address, port, backlog, exclusive: true, ...(reusePort && { reusePort }) },
+          listening,
+        );
       else this.#server.listen({ fd, backlog, exclusive: true }, listening);
     });
-    // Later errors are failed accepts; libuv goes on accepting after them.
-    this.#server.on('error', () => this.counters.acceptErrors++);
-    const handle = this.#handle;
-    if (typeof handle?.readStop === 'function') this.#pacer = new AcceptPacer(handle, this.#options);
-    const bound = this.#server.address();
-    if (bound !== null && typeof bound === 'object') this.#port = bound.port;
   }
 
   close(): Promise<void> {
@@ -101,7 +111,8 @@ export class NetListener implements Listener, NetPeerOwner {
     this.#closed ??= new Promise(resolve => {
       this.#pacer?.close();
       this.#server.close();
-      setImmediate(resolve);
+      if (this.#ownFile === undefined) setImmediate(resolve);
+      else rm(this.#ownFile, () => setImmediate(resolve));
     });
     return this.#closed;
   }

@@ -15,18 +15,16 @@
  * costs a few hundred bytes for each duplicate.
  *
  * This needs the same internal bindings as `tcp-handle.ts`. `openSharedPort` tries them once per port, and returns
- * undefined if they do not work. Threads must then share the first listener's `Listener.fd`, with the drawback
- * described above.
+ * undefined if they do not work. node/listener-paths.ts then takes a slower path.
  */
 import { closeSync } from 'node:fs';
-import { chmod, lstat, mkdtemp, rm } from 'node:fs/promises';
-import { connect } from 'node:net';
+import { chmod, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { getSystemErrorName } from 'node:util';
-import { ShoalError } from '../../base/errors.js';
 import { listenError } from '../../base/listen-error.js';
 import { resolveHost } from './listening.js';
+import { removeStaleSocket, type SocketFile, socketFileError } from './socket-file.js';
 import {
   internalBinding,
   loadTcpBinding,
@@ -36,6 +34,8 @@ import {
 } from './tcp/tcp-binding.js';
 
 const PASS_TIMEOUT_MS = 2_000;
+/** A container with a read-only root can still write here. */
+const SHARED_MEMORY = '/dev/shm';
 
 interface PipeHandle {
   onread: () => void;
@@ -101,7 +101,7 @@ export class SharedPort {
 
 /**
  * Binds a port for several threads. Returns undefined if this Node's internals do not allow that, and throws
- * SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. Avoid it outside the main thread: at a worker's exit Node closes the
+ * SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. Only the main thread may call it: at a worker's exit Node closes the
  * abandoned handles, whose descriptors may mean other files by then.
  */
 export async function openSharedPort(
@@ -135,21 +135,16 @@ export async function openSharedPort(
 }
 
 /**
- * Binds a Unix socket for several threads. Its file is removed when the result is closed. A socket file that a killed
- * process has left is replaced, and any other file is not. Throws SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED.
+ * Binds a Unix socket for several threads. Its file is removed when the result is closed. In all else it is like
+ * `openSharedPort`.
  */
-export async function openSharedSocket(what: string, path: string, mode: number): Promise<SharedPort> {
-  const failure = (why: string) =>
-    new ShoalError('SHOAL_LISTEN_FAILED', `${what}: cannot listen on ${path} (${why})`, {
-      remedy: 'Name a socketFile that does not exist, in a folder to which this user can write.',
-    });
-  if ((await lstat(path).catch(() => undefined))?.isSocket()) {
-    if (!(await isAbandoned(path)))
-      throw new ShoalError('SHOAL_LISTEN_IN_USE', `${what}: ${path} is in use by another program`);
-    await rm(path, { force: true }).catch(() => undefined);
-  }
+export async function openSharedSocket(
+  what: string,
+  { path, mode }: SocketFile,
+): Promise<SharedPort | undefined> {
+  await removeStaleSocket(what, path);
   const passage = loadTcpBinding() && (await openPassage());
-  if (passage === undefined) throw failure('this Node.js cannot share a Unix socket between threads');
+  if (passage === undefined) return undefined;
   const { Pipe, constants } = internalBinding('pipe_wrap') as unknown as PipeBinding;
   const socket = new Pipe(constants.SERVER);
   const shared = new SharedPort(path, 0, socket, passage);
@@ -159,17 +154,7 @@ export async function openSharedSocket(what: string, path: string, mode: number)
     status === 0 ? await chmod(path, mode).catch(({ code }) => String(code)) : getSystemErrorName(status);
   if (fault === undefined) return shared;
   await shared.close();
-  throw failure(fault);
-}
-
-function isAbandoned(path: string): Promise<boolean> {
-  return new Promise(resolve => {
-    const probe = connect(path, () => {
-      probe.destroy();
-      resolve(false);
-    });
-    probe.once('error', ({ code }: NodeJS.ErrnoException) => resolve(code === 'ECONNREFUSED'));
-  });
+  throw socketFileError(what, path, fault);
 }
 
 /** A Unix socket from this thread to itself, through which a descriptor comes out duplicated. */
@@ -217,12 +202,14 @@ class DescriptorPassage {
 async function openPassage(): Promise<DescriptorPassage | undefined> {
   const binding = internalBinding('pipe_wrap') as unknown as PipeBinding | undefined;
   if (typeof binding?.Pipe !== 'function' || typeof binding.PipeConnectWrap !== 'function') return undefined;
-  const directory = await mkdtemp(join(tmpdir(), 'shoalmq-'));
-  try {
-    return await connectPassage(binding, join(directory, 'passage'));
-  } finally {
-    await rm(directory, { recursive: true, force: true });
+  for (const parent of [tmpdir(), SHARED_MEMORY]) {
+    const directory = await mkdtemp(join(parent, 'shoalmq-')).catch(() => undefined);
+    if (directory === undefined) continue;
+    const passage = await connectPassage(binding, join(directory, 'passage')).catch(() => undefined);
+    await rm(directory, { recursive: true, force: true }).catch(() => undefined);
+    if (passage !== undefined) return passage;
   }
+  return undefined;
 }
 
 function connectPassage(binding: PipeBinding, path: string): Promise<DescriptorPassage | undefined> {

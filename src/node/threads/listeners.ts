@@ -12,7 +12,8 @@ import {
 } from '../../config/listeners.js';
 import { memoryBytesOf } from '../../config/memory.js';
 import type { Accept, Listener } from '../../mqtt/connection/transport.js';
-import { listenTcp, type TcpListenOptions } from '../../mqtt/io/tcp/tcp.js';
+import type { SocketFile } from '../../mqtt/io/socket-file.js';
+import { listenTcp, type TcpImplementation, type TcpListenOptions } from '../../mqtt/io/tcp/tcp.js';
 import { listenTls } from '../../mqtt/io/tls/tls.js';
 import type { TlsOptions } from '../../mqtt/io/tls/tls-context.js';
 import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls/tls-files.js';
@@ -59,6 +60,8 @@ export interface SharedListener extends OpenListener {
   readonly batchFds?: readonly number[];
   /** True if the main thread or another mqtt thread has the port already. */
   readonly isBound: boolean;
+  readonly implementation: TcpImplementation;
+  readonly reusePort: boolean;
   /** The main thread chooses the library once, because the threads of a port must all have the same. */
   readonly library?: WebSocketLibrary | undefined;
 }
@@ -87,7 +90,7 @@ export function messageBytesFor({ packetBytesMax, connectBytesMax }: Config['lim
 export async function openListener(
   settings: ListenerSettings,
   { limits, node }: Config,
-  { host, port, fd, batchFds, isBound, library }: SharedListener,
+  { host, port, fd, batchFds, isBound, library, implementation, reusePort }: SharedListener,
   accept: Accept,
   about: Pick<TcpListenOptions, 'slots' | 'onRejected' | 'handshakeTimeoutMs'> &
     Pick<TlsOptions, 'resumption'>,
@@ -97,15 +100,18 @@ export async function openListener(
     port,
     fd: fd < 0 ? undefined : fd,
     batchFds,
+    reusePort,
     ...about,
     endTimeoutMs: END_TIMEOUT_MS,
     backlog: settings.backlog,
     proxyProtocol: settings.proxyProtocol,
     proxyCertificatesFrom: proxiesOf(settings).flatMap(text => parseRange(text) ?? []),
   };
-  if (settings.kind === 'unix') return listenTcp(common, accept, 'net');
-  if (settings.kind === 'tcp') return listenTcp(common, accept);
-  if (settings.kind === 'tls') return listenTls({ ...common, ...(await tlsOptions(settings)) }, accept);
+  if (settings.kind === 'unix')
+    return listenTcp({ ...common, socketFile: socketFileOf(settings) }, accept, 'net');
+  if (settings.kind === 'tcp') return listenTcp(common, accept, implementation);
+  if (settings.kind === 'tls')
+    return listenTls({ ...common, ...(await tlsOptions(settings)) }, accept, implementation);
   const secure = settings.kind === 'wss' ? await tlsOptions(settings) : WITHOUT_TLS;
   return listenWs(
     {
@@ -123,6 +129,13 @@ export async function openListener(
     accept,
     library,
   );
+}
+
+export function socketFileOf({
+  socketFile,
+  socketMode,
+}: Extract<ListenerSettings, { kind: 'unix' }>): SocketFile {
+  return { path: socketFile, mode: Number.parseInt(socketMode, 8) };
 }
 
 async function tlsOptions(settings: TlsListenerSettings) {

@@ -4,7 +4,7 @@ import { threadMessage } from '../../control/worker.js';
 import type { SharedListener } from './listeners.js';
 import type { AdmissionInput } from './mqtt-worker.js';
 
-export const LISTEN = threadMessage<SharedListener, { readonly port: number; readonly fd: number }>('listen');
+export const LISTEN = threadMessage<SharedListener, { readonly port: number }>('listen');
 /** Opens the hooks of this configuration, and uses it for the listeners that are added before `END_RELOAD`. */
 export const PREPARE_RELOAD = threadMessage<Config>('prepare-reload');
 /** Puts the prepared configuration in force with these limits, or discards it. */

@@ -367,10 +367,10 @@ class MqttWorker implements ThreadContext {
     }
   };
 
-  private async listen(shared: SharedListener): Promise<{ port: number; fd: number }> {
+  private async listen(shared: SharedListener): Promise<{ port: number }> {
     const { config = this.config, auth = this.auth } = this.prepared ?? {};
-    const { port, fd } = await this.listeners.open(shared, config, auth);
-    return { port, fd };
+    const { port } = await this.listeners.open(shared, config, auth);
+    return { port };
   }
 
   private async prepareReload(config: Config): Promise<void> {

@@ -140,16 +140,17 @@ function hasKnownShape(binding: Record<string, unknown>): boolean {
 
 /** `process.binding` without the warning that `--pending-deprecation` would print: users can do nothing about it. */
 export function internalBinding(name: string): RawBinding | undefined {
-  const host = process as unknown as { binding?: (name: string) => RawBinding; noDeprecation?: boolean };
+  const host = process as unknown as { binding?: (name: string) => RawBinding };
   if (typeof host.binding !== 'function') return undefined;
-  const before = host.noDeprecation;
-  host.noDeprecation = true;
+  // `--no-deprecation` makes the property read-only, and then there is no warning anyway.
+  const before = Object.getOwnPropertyDescriptor(host, 'noDeprecation');
+  const isSet = Reflect.set(host, 'noDeprecation', true);
   try {
     return host.binding(name);
   } catch {
     return undefined;
   } finally {
-    if (before === undefined) delete host.noDeprecation;
-    else host.noDeprecation = before;
+    if (before === undefined) Reflect.deleteProperty(host, 'noDeprecation');
+    else if (isSet) Reflect.defineProperty(host, 'noDeprecation', before);
   }
 }

@@ -59,10 +59,6 @@ export class HandleListener implements Listener {
     return 'tcp';
   }
 
-  get fd(): number {
-    return this.#handle.fd;
-  }
-
   connection(status: number, client: TcpHandle | undefined): void {
     if (status !== 0 || client === undefined) {
       this.counters.acceptErrors++;

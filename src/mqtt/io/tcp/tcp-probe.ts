@@ -1,5 +1,5 @@
-/** Decides whether `tcp-handle.ts` and `tls-handle.ts` work in this Node, by using them. */
-import { connect, type Socket } from 'node:net';
+/** Decides whether `tcp-handle.ts` works in this Node, by using it. The probe reuses its buffers, because malloc would keep them. */
+import { connect, type OnReadOpts, type Socket } from 'node:net';
 import { ReceiveMemory } from '../../connection/receive-memory.js';
 import { type Accept, type ConnectionSlots, type Listener, SLOT } from '../../connection/transport.js';
 import type { TcpListenOptions } from './tcp.js';
@@ -13,25 +13,31 @@ const ONE_SLOT: ConnectionSlots = { take: () => SLOT.ADMITTED, release: () => {}
 const PROBE_BYTES = 8 * 1024 * 1024;
 /** The period of the probe's bytes is prime, so that a lost or swapped chunk shifts it. */
 const PATTERN_BYTES = 251;
+const READ_BYTES = 64 * 1024;
 
 /**
  * True when a loopback listener on Node's own handle accepts a connection, echoes eight MiB both ways, and
  * closes in order. That takes about 15 ms. Never throws.
  */
 export function probeTcpHandle(): Promise<boolean> {
-  return probeHandle(listenTcpHandle, port => connect(port, '127.0.0.1'), PROBE_BYTES);
+  return probeHandle(
+    listenTcpHandle,
+    (port, onread) => connect({ port, host: '127.0.0.1', onread }),
+    PROBE_BYTES,
+  );
 }
 
-/** Runs that probe on the listener that `listen` opens, with the client that `dial` connects, and `length` bytes. */
+/** Runs that probe on the listener that `listen` opens, with the client that `dial` connects, and `length` bytes. The client may ignore `onread`. */
 export async function probeHandle(
   listen: (options: TcpListenOptions, accept: Accept) => Promise<Listener>,
-  dial: (port: number) => Socket,
+  dial: (port: number, onread: OnReadOpts) => Socket,
   length: number,
 ): Promise<boolean> {
   if (loadTcpBinding() === undefined) return false;
   let listener: Listener | undefined;
   try {
     let closedInOrder = false;
+    const memory = new ReceiveMemory();
     listener = await listen(
       {
         host: '127.0.0.1',
@@ -43,11 +49,15 @@ export async function probeHandle(
         proxyProtocol: false,
       },
       peer => ({
-        memory: new ReceiveMemory(),
+        memory,
         onData: (bytes, start, end) => {
           const middle = (start + end) >> 1;
           peer.write(bytes.subarray(start, middle));
-          if (peer.writev!([bytes.subarray(middle, end - 1), bytes.subarray(end - 1, end)]) > 0) peer.pause();
+          if (peer.writev!([bytes.subarray(middle, end - 1), bytes.subarray(end - 1, end)]) > 0) {
+            peer.pause();
+            memory.keep();
+          }
+          memory.endTurn();
         },
         onGathering: gatherer => gatherer.deliverGathered(),
         onDrain: () => peer.resume(),
@@ -56,7 +66,8 @@ export async function probeHandle(
         },
       }),
     );
-    const echoed = await echoThrough(dial(listener.port), length);
+    const { port } = listener;
+    const echoed = await echoThrough(onread => dial(port, onread), length);
     await listener.destroy();
     return echoed && closedInOrder;
   } catch {
@@ -65,7 +76,7 @@ export async function probeHandle(
   }
 }
 
-function echoThrough(socket: Socket, length: number): Promise<boolean> {
+function echoThrough(dial: (onread: OnReadOpts) => Socket, length: number): Promise<boolean> {
   return new Promise(resolve => {
     let receivedBytes = 0;
     let intact = true;
@@ -75,15 +86,19 @@ function echoThrough(socket: Socket, length: number): Promise<boolean> {
       resolve(result);
     };
     const timer = setTimeout(finish, PROBE_TIMEOUT_MS, false);
-    socket.on('error', () => finish(false));
-    socket.on('data', (chunk: Buffer) => {
+    const receive = (chunk: Buffer): boolean => {
       timer.refresh();
       // A sample of each chunk tells whether bytes were lost or swapped.
       intact &&= chunk[0] === receivedBytes % PATTERN_BYTES;
       receivedBytes += chunk.length;
       intact &&= chunk.at(-1) === (receivedBytes - 1) % PATTERN_BYTES;
       if (receivedBytes === length) socket.end();
-    });
+      return true;
+    };
+    const buffer = Buffer.allocUnsafeSlow(READ_BYTES);
+    const socket = dial({ buffer, callback: bytes => receive(buffer.subarray(0, bytes)) });
+    socket.on('error', () => finish(false));
+    socket.on('data', receive);
     socket.on('end', () => finish(intact && receivedBytes === length));
     const period = Uint8Array.from({ length: PATTERN_BYTES }, (_, at) => at);
     socket.write(Buffer.alloc(length, period));

@@ -27,13 +27,16 @@
 import type { AddressRange } from '../../../records/address.js';
 import type { Accept, Listener, ListenerOptions } from '../../connection/transport.js';
 import type { AcceptOptions } from '../accept-pacer.js';
-import { listenTcpHandle } from './tcp-handle.js';
+import type { SocketFile } from '../socket-file.js';
 import { listenTcpNet } from './tcp-net.js';
-import { probeTcpHandle } from './tcp-probe.js';
 
 export interface TcpListenOptions extends ListenerOptions, AcceptOptions {
   /** Accept on this listening (or bound) socket of this process instead of opening one; see `shared-port.ts`. */
   readonly fd?: number | undefined;
+  /** Without `fd`, binds a port that other threads bind too. Only `node:net` supports this and `socketFile`. */
+  readonly reusePort?: boolean;
+  /** Without `fd`, listens on a Unix socket in place of the port. */
+  readonly socketFile?: SocketFile;
   /** Each connection begins with a PROXY protocol header, version 1 or 2; without one it is closed. */
   readonly proxyProtocol: boolean;
   /** The proxies whose headers may name a client's certificate. */
@@ -42,18 +45,15 @@ export interface TcpListenOptions extends ListenerOptions, AcceptOptions {
   readonly handshakeTimeoutMs: () => number;
 }
 
-/** `auto` chooses by a probe that runs once per thread. */
-export type TcpImplementation = 'auto' | 'handle' | 'net';
-
-let probed: Promise<boolean> | undefined;
+export type TcpImplementation = 'handle' | 'net';
 
 /** Accepts TCP connections in this thread. Throws SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
 export async function listenTcp(
   options: TcpListenOptions,
   accept: Accept,
-  implementation: TcpImplementation = 'auto',
+  implementation: TcpImplementation = 'handle',
 ): Promise<Listener> {
-  probed ??= implementation === 'auto' ? probeTcpHandle() : undefined;
-  const useHandle = implementation === 'auto' ? await probed : implementation === 'handle';
-  return useHandle ? listenTcpHandle(options, accept) : listenTcpNet(options, accept);
+  if (implementation === 'net') return listenTcpNet(options, accept);
+  // The import loads the bindings.
+  return (await import('./tcp-handle.js')).listenTcpHandle(options, accept);
 }

@@ -12,19 +12,15 @@
  * | tls-slices.ts | how much a connection encrypts at once, and thus the size of its records |
  * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
  * | tls-pacer.ts | the queue before the handshake, and the limit on handshakes in progress |
- * | tls-handle.ts, tls-stream.ts, tls-binding.ts | the listener and connection on Node's handles |
+ * | tls-handle.ts, tls-stream.ts, tls-binding.ts, tls-probe.ts | the listener and connection on Node's handles, and their probe |
  */
-import { connect } from 'node:tls';
 import type { Accept, Listener } from '../../connection/transport.js';
 import { NetListener } from '../net-listener.js';
 import { NetPeer } from '../net-peer.js';
 import type { TcpImplementation, TcpListenOptions } from '../tcp/tcp.js';
-import { probeHandle } from '../tcp/tcp-probe.js';
-import { loadTlsBinding } from './tls-binding.js';
 import type { TlsOptions } from './tls-context.js';
-import { checkTlsFiles, type TlsFiles } from './tls-files.js';
+import type { TlsFiles } from './tls-files.js';
 import { TlsGate } from './tls-gate.js';
-import { listenTlsHandle } from './tls-handle.js';
 import { TlsSlices } from './tls-slices.js';
 
 export interface TlsListenOptions extends TcpListenOptions, TlsOptions {}
@@ -46,41 +42,15 @@ class TlsListener extends NetListener {
   }
 }
 
-/** The probe sends many records, so that writes queue and input arrives during a pause. */
-const PROBE_BYTES = 256 * 1024;
-
-let probed: Promise<boolean> | undefined;
-
-/** Returns true if a loopback listener on Node's handles, with this certificate, works. Never throws. */
-export async function probeTlsHandle(tls: TlsFiles): Promise<boolean> {
-  if (loadTlsBinding() === undefined) return false;
-  return probeHandle(
-    (options, accept) => listenTlsHandle({ ...options, tls, requestClientCertificate: 'off' }, accept),
-    // The probe talks to itself and sends no secret, and the certificate need not name the loopback address.
-    port => connect({ port, host: '127.0.0.1', rejectUnauthorized: false }),
-    PROBE_BYTES,
-  );
-}
-
 /** Accepts TLS connections in this thread. Throws SHOAL_TLS_CERTIFICATE, SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
 export async function listenTls(
   options: TlsListenOptions,
   accept: Accept,
-  implementation: TcpImplementation = 'auto',
+  implementation: TcpImplementation = 'handle',
 ): Promise<Listener> {
   // Node's handle takes its callback for pre-shared keys under a private symbol.
-  if (options.tls.pskFile !== undefined) return listenOnGate(options, accept);
-  if (implementation === 'auto' && probed === undefined) {
-    // A bad certificate must not count as a failed probe.
-    await checkTlsFiles(options.tls);
-    probed ??= probeTlsHandle(options.tls);
-  }
-  if (implementation === 'auto' ? await probed : implementation === 'handle')
-    return listenTlsHandle(options, accept);
-  return listenOnGate(options, accept);
-}
-
-async function listenOnGate(options: TlsListenOptions, accept: Accept): Promise<Listener> {
+  if (implementation === 'handle' && options.tls.pskFile === undefined)
+    return (await import('./tls-handle.js')).listenTlsHandle(options, accept);
   const listener = new TlsListener(options, await TlsGate.open(options), accept);
   await listener.listen();
   return listener;

@@ -212,10 +212,6 @@ class NativeListener implements Listener, WsPeerOwner {
     return this.#port;
   }
 
-  get fd(): number {
-    return -1;
-  }
-
   async listen(): Promise<void> {
     const { host, port, exclusive } = this.options;
     const address = await resolveHost(this.transport, host, port);

@@ -239,10 +239,6 @@ class NodeListener implements Listener, WsPeerOwner {
     return this.#net.port;
   }
 
-  get fd(): number {
-    return this.#net.fd;
-  }
-
   get connections(): number {
     return this.#net.connections;
   }

@@ -475,10 +475,12 @@ export const configSchema = z.strictObject({
         600_000,
         'time for an orderly stop; then the process kills itself (exit code 137)',
       ),
-      publishWills: flag(
-        false,
-        'publish the wills of clients that a stop of the server disconnects; otherwise these clients have a minute after the next start to come back',
-      ),
+      publishWills: z
+        .boolean()
+        .optional()
+        .describe(
+          'true publishes the wills of clients that a stop disconnects at once; otherwise these clients have a minute to come back, and false drops the unretained wills of clean sessions',
+        ),
       serverReference: text
         .optional()
         .describe(

@@ -11,8 +11,9 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  *   the id in the meantime, and nothing of this claim then remains.
  *
  * DICT_RELEASE
- *   request (no reply): Ownership
+ *   request (no reply): Ownership, [u8 1]
  * - It is ignored if another connection has claimed the id since.
+ * - The last byte says that the will of the claim is to be published unless the client returns within STOP_GRACE_MS.
  *
  * DICT_KICK
  *   push to the previous owner: u32 connection, u8 KICK
@@ -40,6 +41,8 @@ export interface Ownership {
   connection: number;
   /** The cluster time of the CONNECT. Without it, or with 0, a claim counts from its arrival. */
   connectedMs?: number;
+  /** It may be true only in a release. */
+  defersWill?: boolean;
 }
 
 export interface Eviction {
@@ -48,6 +51,12 @@ export interface Eviction {
   /** The position of the claim among all claims of the node. */
   readonly ticket: number;
 }
+
+/**
+ * Clients have this long to reconnect after an orderly stop, and again after a single node restarts, before their wills
+ * fire.
+ */
+export const STOP_GRACE_MS = 60_000;
 
 /** The reasons for which a connection can be kicked. */
 export const KICK = {
@@ -59,12 +68,13 @@ export const KICK = {
 
 export function writeOwnership(
   writer: ByteWriter,
-  { tenant, clientId, connection, connectedMs = 0 }: Ownership,
+  { tenant, clientId, connection, connectedMs = 0, defersWill }: Ownership,
 ): void {
   writer.text(tenant).text(clientId).u32(connection).u53(connectedMs);
+  if (defersWill) writer.u8(1);
 }
 
-export function readOwnership(reader: ByteReader): Required<Ownership> {
+export function readOwnership(reader: ByteReader): Ownership & { connectedMs: number } {
   return {
     tenant: reader.text(),
     clientId: reader.text(),

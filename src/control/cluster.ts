@@ -36,6 +36,8 @@ export interface ClusterPart {
   refresh?(event: HostEvent): void;
   /** Called when certificates or keys have changed on disk. */
   onCredentialsRenewed?(): void;
+  /** Lets the part hand its state to other hosts before this node leaves. */
+  beforeLeaving?(timeoutMs: number): Promise<void>;
   /** Called when this node has left the cluster or was evicted. */
   leftCluster?(): void;
 }

@@ -18,6 +18,8 @@ export interface DictHost {
   readonly takesWills: boolean;
   /** True if the host has clients and understands CHECK, which release 0.4.0 does not. */
   readonly answersChecks?: boolean;
+  /** True if the host keeps deferred wills, which release 0.5.0 does not. */
+  readonly defersWills?: boolean;
 }
 
 /**
@@ -158,6 +160,11 @@ export class HostLinks {
     let count = 0;
     for (const { queued, inFlight } of this.busy) count += queued.length + (inFlight?.length ?? 0);
     return count;
+  }
+
+  /** Returns whether a message of some kind is queued or in flight. */
+  hasPending(isWanted: (message: DictMessage) => boolean): boolean {
+    return [...this.busy].some(({ queued, inFlight }) => queued.some(isWanted) || inFlight?.some(isWanted));
   }
 
   /** Opens and closes links to match the other hosts of the view. */

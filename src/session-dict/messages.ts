@@ -13,6 +13,7 @@ import { VarintReader, VarintWriter } from '../base/varint.js';
  * | CLAIM | owner → registrar | key, claim, age in ms | A new connection waits for GRANTED. |
  * | REGISTER | owner → registrar | key, claim, age in ms | The connection is already open. |
  * | WILL | owner → backup | key, will (contract/message.ts), connection's age | Sets the will. An empty one deletes it. |
+ * | WILL with a claim | any → registrar | the same, and as the claim the ms until it is due | Hands over a deferred will (deferred-wills.ts). |
  * | RELEASE | owner → registrar | key, claim | The connection has ended. |
  * | GRANTED | registrar → owner | claim | All other connections with the id are closed. |
  * | CLOSE | registrar → owner | key, claim, close id | The id's connections up to this claim must end. |

@@ -55,6 +55,10 @@ export class OwnWills {
     this.added.push(key);
   }
 
+  get(key: string): { readonly message: string; readonly sinceMs: number } | undefined {
+    return this.wills.get(key);
+  }
+
   /** Removes a will that this host has published or discarded, and deletes the backup's copy. */
   remove(key: string): void {
     const will = this.wills.get(key);

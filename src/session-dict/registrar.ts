@@ -50,6 +50,11 @@ export class Registrar {
     return { registrations: this.entries.size, closes: this.closes.size };
   }
 
+  /** Returns whether a client id has a connection on any host. */
+  isOwned(key: string): boolean {
+    return this.entries.get(key)?.owner?.isClosed === false;
+  }
+
   /** Handles CLAIM, REGISTER or RELEASE from an owner. */
   onOwnerMessage(inbound: InboundLink, { kind, key, claim, value }: DictMessage): void {
     const known = this.entries.get(key);

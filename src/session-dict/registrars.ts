@@ -1,6 +1,7 @@
 import type { Clock, Log } from '../base/env.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { isNewer } from '../contract/fence.js';
+import { type DeferredWill, DeferredWills } from './deferred-wills.js';
 import { type DictHost, HostLinks, InboundLink, OutboundLink, type SendBatch } from './links.js';
 import { type DictMessage, MESSAGE } from './messages.js';
 import { Registrar } from './registrar.js';
@@ -41,11 +42,15 @@ export class Registrars {
   private readonly links: HostLinks;
   private readonly local = new Registrar((host, message) => this.reply(host, message));
   readonly willBackup: WillBackup;
+  readonly deferredWills: DeferredWills;
   private readonly selfLink: OutboundLink;
   private readonly selfInbound: InboundLink;
   /** The ids of all hosts in the view. The list is empty while this host is alone. */
   private ids: readonly number[] = [];
   private willBackups: readonly number[] = [];
+  /** The other hosts that keep deferred wills. */
+  private deferringHosts: readonly number[] = [];
+  private isStopping = false;
   /** Messages that may not have reached a registrar before it left the view. */
   private orphans: readonly DictMessage[] = [];
   /** Messages from this host to itself. They are handled after the current event, like remote ones. */
@@ -57,7 +62,9 @@ export class Registrars {
     this.events = events;
     this.selfLink = new OutboundLink(self, 0);
     this.selfInbound = new InboundLink(self, 0);
-    this.willBackup = new WillBackup(new WillQuota(willBytesMax, clock, log));
+    const quota = new WillQuota(willBytesMax, clock, log);
+    this.willBackup = new WillBackup(quota);
+    this.deferredWills = new DeferredWills(quota);
     const sendAndDrain: SendBatch = (host, batch, done) =>
       sendBatch(host, batch, response => {
         done(response);
@@ -75,6 +82,8 @@ export class Registrars {
       onLinkClosed: (link, unconfirmed, unsent) => {
         const { host } = link;
         if (this.links.linkTo(host) === undefined) this.orphans = this.orphans.concat(unconfirmed, unsent);
+        for (const message of [...unconfirmed, ...unsent])
+          if (isDeferred(message)) this.keepWill(message, false);
         for (const { kind, key } of unsent) if (kind === MESSAGE.WILL) events.onWillUnsent(link, key);
         this.local.resendCloses(host);
         events.onMoved();
@@ -93,7 +102,8 @@ export class Registrars {
   }
 
   counts(): Readonly<Record<string, number>> {
-    return { ...this.local.counts(), messages: this.links.pending, willCopies: this.willBackup.size };
+    const willCopies = this.willBackup.size + this.deferredWills.size;
+    return { ...this.local.counts(), messages: this.links.pending, willCopies };
   }
 
   get isFull(): boolean {
@@ -105,6 +115,8 @@ export class Registrars {
     const ids = others.length === 0 ? [] : [this.cluster.self, ...others.map(({ id }) => id)];
     this.ids = ids;
     this.willBackups = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
+    this.deferringHosts = others.filter(({ defersWills }) => defersWills).map(({ id }) => id);
+    this.deferredWills.recheckAll();
     this.links.hosts(others);
     this.forwardOrphans();
     this.links.probeAll();
@@ -173,13 +185,46 @@ export class Registrars {
   }
 
   private onOwnerMessage(inbound: InboundLink, message: DictMessage): void {
+    if (isDeferred(message)) {
+      this.keepWill(message, !this.isStopping);
+      return;
+    }
     if (message.kind === MESSAGE.WILL) {
       this.willBackup.onWill(inbound, message);
       return;
     }
     this.local.onOwnerMessage(inbound, message);
-    if (message.kind !== MESSAGE.RELEASE)
-      this.willBackup.onConnected(inbound.host, message.key, message.value);
+    if (message.kind === MESSAGE.RELEASE) return;
+    this.willBackup.onConnected(inbound.host, message.key, message.value);
+    this.deferredWills.onConnected(message.key, message.value);
+  }
+
+  private keepWill({ key, will, value: sinceMs, claim: waitMs }: DictMessage, isPlaced: boolean): void {
+    if (this.local.isOwned(key) || this.events.isHere(key)) return;
+    this.deferredWills.keep(key, { message: will!, sinceMs, dueMs: this.nowMs + waitMs }, isPlaced);
+  }
+
+  /** Sends up to `count` deferred wills to the hosts that are to keep them. */
+  placeWills(count: number): void {
+    const { deferringHosts, deferredWills, cluster } = this;
+    if (!deferredWills.hasUnplaced) return;
+    const hosts = this.isStopping ? deferringHosts : [cluster.self, ...deferringHosts];
+    deferredWills.place(count, (key, { message, sinceMs, dueMs }: DeferredWill) => {
+      const link = this.links.linkTo(rendezvousPick(key, hosts) ?? cluster.self);
+      if (link === undefined) return false;
+      const claim = Math.max(1, Math.ceil(dueMs - this.nowMs));
+      this.enqueue(link, { kind: MESSAGE.WILL, key, claim, value: sinceMs, will: message });
+      return true;
+    });
+    if (deferredWills.hasUnplaced) this.wake();
+  }
+
+  /** Makes the other hosts keep all deferred wills from now on. Returns true when they have confirmed them. */
+  handOver(): boolean {
+    if (!this.isStopping) this.deferredWills.recheckAll();
+    this.isStopping = true;
+    this.wake();
+    return !this.deferredWills.hasUnplaced && !this.links.hasPending(isDeferred);
   }
 
   /** Notifies a host that was wrongly declared dead that the wills of its clients were published. */
@@ -213,6 +258,7 @@ export class Registrars {
   /** Records that a client has connected to this host, which cancels its will from another host. */
   onConnectedHere(key: string, sinceMs: number): void {
     this.willBackup.onConnected(this.cluster.self, key, sinceMs);
+    this.deferredWills.onConnected(key, Number.POSITIVE_INFINITY);
   }
 
   tick(): void {
@@ -230,4 +276,8 @@ export class Registrars {
   flush(): void {
     this.links.flush(this.nowMs);
   }
+}
+
+function isDeferred({ kind, claim }: DictMessage): boolean {
+  return kind === MESSAGE.WILL && claim > 0;
 }

@@ -3,7 +3,7 @@ import { renewedMap } from '../base/renewed-map.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS, type Status } from '../contract/contract.js';
 import { isNewer } from '../contract/fence.js';
-import { KICK, type Ownership, readOwnership } from '../contract/session-dict.js';
+import { KICK, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
 import type { DictHost, OutboundLink } from './links.js';
 import { type DictMessage, MESSAGE } from './messages.js';
 import { OwnWills } from './own-wills.js';
@@ -28,6 +28,7 @@ import { WillQuota } from './will-quota.js';
  * | links.ts, messages.ts | messages between hosts, delivered once and in order |
  * | service.ts, streams.ts | the RPC service and the streams that carry those messages |
  * | own-wills.ts, will-backup.ts | wills without a stored session: this node's own, and copies from other nodes |
+ * | deferred-wills.ts | such wills of clients that a stop has disconnected, until they had time to return |
  * | will-checks.ts | asks all hosts whether a newer connection has superseded a will |
  * | pending-wills.ts, will-quota.ts | wills of dead nodes that are being published; the memory limit for wills |
  *
@@ -218,7 +219,8 @@ export class SessionDict {
       else if (op === OP.DICT_CHECK) this.checkWill(key, connectedMs, peer, callId);
       else {
         const owner = this.entries.get(key);
-        if (owner?.peer === peer && owner.connection === connection) this.release(key, owner);
+        if (owner?.peer === peer && owner.connection === connection)
+          this.release(key, owner, reader.remaining > 0);
       }
     }
     this.registrars?.drainLocal();
@@ -227,7 +229,7 @@ export class SessionDict {
   private claim(
     key: string,
     peer: number,
-    { connection, connectedMs }: Required<Ownership>,
+    { connection, connectedMs }: ReturnType<typeof readOwnership>,
     callId: number,
     will: string,
   ): void {
@@ -291,7 +293,16 @@ export class SessionDict {
   }
 
   /** Removes the entry of a connection that has ended. */
-  private release(key: string, owner: Owner): void {
+  private release(key: string, owner: Owner, defersWill = false): void {
+    const will = defersWill ? this.wills?.get(key) : undefined;
+    if (will !== undefined) {
+      const { deferredWills, nowMs } = this.registrars!;
+      deferredWills.keep(
+        key,
+        { message: will.message, sinceMs: will.sinceMs, dueMs: nowMs + STOP_GRACE_MS },
+        false,
+      );
+    }
     this.waiting.delete(owner.claim);
     this.entries.delete(key);
     this.wills?.remove(key);
@@ -370,6 +381,11 @@ export class SessionDict {
   /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
   gone(host: number, isDead: boolean): void {
     this.registrars?.gone(host, isDead);
+  }
+
+  /** Hands the deferred wills to other hosts, because this one stops. Call it until it returns true. */
+  handOver(): boolean {
+    return this.registrars?.handOver() ?? true;
   }
 
   /** Leaves the cluster for good. From now on, claims are decided on this node alone. */
@@ -522,6 +538,7 @@ export class SessionDict {
     if (!registrars.isFull) {
       if (this.isMoving && this.cursor === undefined) this.moveWaitingClaims(registrars);
       if (this.isMoving && this.sweep(registrars)) this.isMoving = false;
+      registrars.placeWills(ENTRIES_PER_TURN);
       const areWillsChecked = this.wills!.turn(ENTRIES_PER_TURN);
       if (this.isMoving || !areWillsChecked) registrars.wake();
     }
@@ -530,6 +547,9 @@ export class SessionDict {
       this.claimForWill(key, message, isRetry),
     );
     if (isMore && count > 0) registrars.wake();
+    registrars.deferredWills.takeDue(registrars.nowMs, this.pendingWills!.capacity, (key, message) =>
+      this.claimForWill(key, message, false),
+    );
     this.willChecks!.turn();
     registrars.drainLocal();
     registrars.flush();

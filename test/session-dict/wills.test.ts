@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { KICK, writeOwnership } from '../../src/contract/session-dict.js';
+import { KICK, STOP_GRACE_MS, writeOwnership } from '../../src/contract/session-dict.js';
 import {
   type DictMessage,
   decodeBatch,
@@ -13,6 +13,8 @@ import {
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 
 const [SELF, OTHER, THIRD] = [1, 2, 3];
+/** A node of release 0.5.0. */
+const OLD = 9;
 const THREAD = 1;
 const GRACE_MS = 3_000;
 const WILL_BYTES_MAX = 1_048_576;
@@ -52,7 +54,7 @@ class Node {
   }
 
   sees(...others: number[]): void {
-    this.dict.hosts(others.map(id => ({ id, takesWills: true })));
+    this.dict.hosts(others.map(id => ({ id, takesWills: true, defersWills: id !== OLD })));
     this.run();
   }
 
@@ -105,8 +107,10 @@ class Node {
     });
   }
 
-  release(clientId: string, connection: number): void {
-    this.frame(OP.DICT_RELEASE, 0, writer => writeOwnership(writer, { tenant: 't', clientId, connection }));
+  release(clientId: string, connection: number, defersWill = false): void {
+    this.frame(OP.DICT_RELEASE, 0, writer =>
+      writeOwnership(writer, { tenant: 't', clientId, connection, defersWill }),
+    );
   }
 
   /** Delivers a batch from another node. */
@@ -120,7 +124,7 @@ class Node {
   }
 
   backUp(from: number, clientId: string, will: string, epoch = 1): void {
-    this.receive(from, [{ kind: MESSAGE.WILL, key: `t\0${clientId}`, will }], epoch);
+    this.receive(from, [{ kind: MESSAGE.WILL, key: `t\0${clientId}`, will, claim: 0 }], epoch);
   }
 
   loses(host: number, others: readonly number[], isDead = true): void {
@@ -324,5 +328,73 @@ describe('copies of the wills of other nodes', () => {
     for (let at = 0; at < 100; at++) node.backUp(OTHER, `small ${at}`, 'off');
     expect(node.dict.counts().willCopies).toBe(willCopies! + 100);
     expect(node.warnings).toHaveLength(1);
+  });
+});
+
+describe('deferred wills', () => {
+  const defer = (node: Node, clientId: string) =>
+    node.receive(OTHER, [
+      {
+        kind: MESSAGE.WILL,
+        key: `t\0${clientId}`,
+        will: `${clientId} is off`,
+        claim: STOP_GRACE_MS,
+        value: 0,
+      },
+    ]);
+  const handedOver = ({ sent }: Node) =>
+    sent
+      .filter(({ kind, claim }) => kind === MESSAGE.WILL && claim > 0)
+      .map(({ host, will, claim }) => [host, will, claim]);
+
+  it('are published after a minute, except for the clients that have been back', () => {
+    const node = new Node(OTHER, OLD);
+    node.receive(OLD, [{ kind: MESSAGE.CLAIM, key: 't\0early' }]);
+    for (const clientId of ['gone', 'early', 'here', 'there']) defer(node, clientId);
+    node.loses(OTHER, [OLD], false);
+    node.claim('here', 1);
+    node.release('here', 1);
+    node.receive(OLD, [
+      { kind: MESSAGE.CLAIM, key: 't\0there' },
+      { kind: MESSAGE.RELEASE, key: 't\0there' },
+      { kind: MESSAGE.RELEASE, key: 't\0early' },
+    ]);
+    node.run(STOP_GRACE_MS - 100);
+    expect(node.takePublished()).toEqual([]);
+    node.run(1_000);
+    expect(node.takePublished()).toEqual(['gone is off']);
+    expect(node.dict.counts()).toMatchObject({ willCopies: 0, pendingWills: 0, entries: 0 });
+  });
+
+  it('go to a node that can keep them when the node that has them stops, with the time that is left', () => {
+    const node = new Node(OTHER, OLD);
+    defer(node, 'kept');
+    node.claim('own', 1, 'own is off');
+    node.claim('left', 2, 'left is off');
+    node.run(10_000);
+    node.silent.add(OTHER);
+    node.release('own', 1, true);
+    node.release('left', 2);
+    expect(node.dict.handOver()).toBe(false);
+    node.run();
+    expect(node.dict.handOver()).toBe(false);
+    node.silent.clear();
+    for (const repeat of node.repeats.splice(0)) repeat();
+    node.run();
+    expect(node.dict.handOver()).toBe(true);
+    expect(handedOver(node).sort()).toEqual([
+      [OTHER, 'kept is off', STOP_GRACE_MS - 10_000],
+      [OTHER, 'own is off', STOP_GRACE_MS],
+    ]);
+  });
+
+  it('are not sent to older nodes, and do not hold up the stop then', () => {
+    const node = new Node(OLD);
+    node.claim('own', 1, 'own is off');
+    node.release('own', 1, true);
+    node.dict.handOver();
+    node.run();
+    expect(node.dict.handOver()).toBe(true);
+    expect(handedOver(node)).toEqual([]);
   });
 });

@@ -16,6 +16,7 @@ import {
 import { Message, readMessage, remainingSeconds } from '../../contract/message.js';
 import { PHASE, readPlacement } from '../../contract/placement.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
+import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import { readDeduplicationId } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
@@ -32,11 +33,6 @@ import type { Sessions } from './sessions.js';
 const CLEARED_MAX = 16;
 /** An ATTACH looks for expired messages in a queue of at most this length. */
 const SCANNED_MAX = 256;
-/**
- * Clients have this long to reconnect after an orderly stop, and again after a single node restarts, before their wills
- * fire.
- */
-export const STOP_GRACE_MS = 60_000;
 
 /** The first byte of the output of an ATTACH command. */
 export const ATTACH = {

@@ -21,7 +21,9 @@ export type WillPolicy =
    * The server ends the connection through no fault of the client. A stored will is published only if the client does
    * not return.
    */
-  | 'defer-will';
+  | 'defer-will'
+  /** The same holds for the will of a clean session, which another node of the cluster keeps meanwhile. */
+  | 'defer-any-will';
 
 /** Handles a client's DISCONNECT. The will is discarded unless the reason code asks for it to be published. */
 export function onDisconnect(session: Session, packet: DisconnectPacket): void {
@@ -59,9 +61,11 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   if (session.opened && session.connection.remote.bridge !== undefined)
     shard.counters.values[OWN_SESSIONS]! -= 1;
   let isReleased = false;
+  const defersWill =
+    willPolicy === 'defer-any-will' && session.will?.retain === false && session.stamp !== null;
   const all = new WaitGroup(() => {
     isReleased = true;
-    releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id });
+    releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id, defersWill });
   });
   removeSession(session);
   const [detached, delivered] = [all.add(), all.add()];
@@ -110,10 +114,10 @@ function decideWill(
   const { shard, will, inboxConsumer, tenant, clientId } = session;
   if (will === null || willPolicy === 'drop-will') return proceed(WILL.DISCARD);
   const persists = inboxConsumer !== null && session.expirySeconds > 0;
-  const isPutOff = willPolicy === 'defer-will';
+  const isPutOff = willPolicy !== 'keep-will';
   if (persists && (will.delaySeconds > 0 || isPutOff) && shard.willRights.mayWait(session, will))
     return proceed(isPutOff ? WILL.DEFER : WILL.KEEP);
-  // A will cannot be put off without a stored session, so a retained will, whose effect lasts, is published now.
+  // Without a stored session a will is put off only in memory, so a retained will, whose effect lasts, is published now.
   if (isPutOff && !persists && !will.retain) return proceed(WILL.DISCARD);
   shard.willRights.judge(session, will, decision => {
     const { stamp } = session;

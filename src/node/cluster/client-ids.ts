@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { getHeapStatistics } from 'node:v8';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
@@ -11,6 +12,7 @@ import { BatchStreams, batchHandlers } from '../../session-dict/streams.js';
 import type { HostEvent } from '../../underlay/underlay.js';
 
 const TICK_MS = 100;
+const HAND_OVER_POLL_MS = 10;
 const AGENT = `rpc.${dictService.name}`;
 /** Wills may take 1/8 of the main thread's heap limit. */
 const WILL_HEAP_DIVISOR = 8;
@@ -57,7 +59,7 @@ export class ClientIds implements ClusterPart, Closable {
     const handlers = batchHandlers(batch => dict.receive(batch));
     const attributes = {
       level: String(BATCH_VERSION),
-      ...(publishers.length > 0 && { wills: 'yes', checks: 'yes' }),
+      ...(publishers.length > 0 && { wills: 'yes', checks: 'yes', defers: 'yes' }),
     };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));
     this.updateHosts();
@@ -82,9 +84,17 @@ export class ClientIds implements ClusterPart, Closable {
         id: host,
         takesWills: attributes.wills !== undefined,
         answersChecks: attributes.checks !== undefined,
+        defersWills: attributes.defers !== undefined,
       }));
     this.streams?.keepOnly(others.map(({ id }) => id));
     this.dict.hosts(others);
+  }
+
+  /** Waits until the other hosts have the deferred wills. The threads' last releases may still be in their rings. */
+  async beforeLeaving(timeoutMs: number): Promise<void> {
+    const endMs = performance.now() + timeoutMs;
+    do await sleep(HAND_OVER_POLL_MS);
+    while (!this.dict.handOver() && performance.now() < endMs);
   }
 
   /** Leaves the cluster. From now on, client ids are unique on this node only. */

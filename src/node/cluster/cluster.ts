@@ -220,6 +220,7 @@ export class Cluster implements ClusterState, Closable {
 
   private async leaveGracefully(timeoutMs: number): Promise<void> {
     await this.handOver();
+    await Promise.all(this.parts.map(part => part.beforeLeaving?.(timeoutMs / 3)));
     this.detachFromCluster();
     await this.services?.drain(Math.min(DRAIN_MS_MAX, timeoutMs / 3));
     const cancelTimeout = new AbortController();

@@ -400,7 +400,9 @@ class MqttWorker implements ThreadContext {
   }
 
   get willPolicy(): WillPolicy {
-    return this.config.shutdown.publishWills ? 'keep-will' : 'defer-will';
+    const { publishWills } = this.config.shutdown;
+    if (publishWills === undefined) return 'defer-any-will';
+    return publishWills ? 'keep-will' : 'defer-will';
   }
 
   private async drain(): Promise<void> {

@@ -13,6 +13,7 @@ import {
   splitBody,
   withoutGroup,
 } from '../../contract/queue-entry.js';
+import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import {
   type ImportStatus,
   RECORD,
@@ -33,7 +34,6 @@ import {
   writeQueueExport,
   writeSessionExport,
 } from '../../inbox/state/import.js';
-import { STOP_GRACE_MS } from '../../inbox/state/lifecycle.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';

@@ -1,4 +1,4 @@
-import { STOP_GRACE_MS } from '../../../src/inbox/state/lifecycle.js';
+import { STOP_GRACE_MS } from '../../../src/contract/session-dict.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { LAN } from '../network.js';
 import type { RunSettings } from '../playable.js';

@@ -156,7 +156,8 @@ export class OutputOrder {
       return this.held.takeStored(delivery, publication);
     // A retained message waits for its SUBACK, unless that waits for a message behind this one.
     const isEarly = retainedFeed?.requestOf(publication)?.step.isAnswered === false;
-    return isEarly && this.steps.at(0)?.awaitsInbox === false ? 'wait' : 'send';
+    const first = this.steps.at(0);
+    return isEarly && first !== undefined && !(first.isAnswered && first.awaitsInbox) ? 'wait' : 'send';
   }
 
   private readonly tick = (): void => {

@@ -119,6 +119,17 @@ describe('the answers to later packets', () => {
     expect(broker.asked.get(OP.RETAIN_LOOKUP)).toBe(2);
   });
 
+  it('keep their order when a later SUBSCRIBE moves a topic into the inbox', () => {
+    open();
+    retain(['b'], 1);
+    const device = broker.connect(DEVICE);
+    device.subscribe('a');
+    device.sendSubscribe('b', { qos: 1 });
+    device.sendSubscribe(['b', 'a'], { qos: 2 });
+    broker.pump();
+    expect(seen(device)).toEqual(['suback', 'b', 'suback', 'b']);
+  });
+
   it('follow the first window of a resumed queue, and wait for no acknowledgement', () => {
     open();
     leaveQueue(['a', 'b', 'c']);

@@ -85,8 +85,7 @@ export class Classes<R> {
 
   /** Records a change of a filter's ordinary receivers. The objects in `after` may be kept, and must not change. */
   setOrdinary(tenant: string, filter: string, before: readonly R[], after: readonly R[]): void {
-    const oldKey = this.keyOf(tenant, before);
-    const key = this.keyOf(tenant, after);
+    const [oldKey, key] = [this.keyOf(tenant, before), this.keyOf(tenant, after)];
     if (key === oldKey) return;
     const old = this.ordinary.get(oldKey);
     assert((old !== undefined) === before.length > 0, 'the receivers of a filter have a class');

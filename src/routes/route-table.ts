@@ -3,8 +3,6 @@ import { ROUTE_RESULT, type Route } from '../contract/routes.js';
 import type { Classes } from './classes.js';
 import type { FilterState } from './origin.js';
 
-const NO_ROUTES: readonly Route[] = [];
-
 /** Holds the routes of one tenant, and keeps the classes of its filters current. */
 export class RouteTable {
   private readonly tenant: string;
@@ -34,9 +32,9 @@ export class RouteTable {
     this.touched = at;
     if (previous?.wants === route.wants && previous.members === route.members) return ROUTE_RESULT.OK;
     const before = ordinaryBeside(route, at);
-    if (previous !== undefined) at.replace(previous, keptAs(route));
+    if (previous !== undefined) at.replace(previous, route);
     else {
-      at.add(keptAs(route));
+      at.add(route);
       this.size++;
     }
     this.reclassify(route, at, before);
@@ -88,8 +86,8 @@ export class RouteTable {
   /** Returns all routes for which `wanted` returns true. */
   select(wanted: (route: Route) => boolean): Route[] {
     const out: Route[] = [];
-    for (const [filter, routes] of this.filters)
-      for (const route of routes.list()) if (wanted(route)) out.push({ ...route, filter });
+    for (const routes of this.filters.values())
+      for (const route of routes.list()) if (wanted(route)) out.push(route);
     return out;
   }
 }
@@ -98,24 +96,13 @@ function isGroup({ group }: Route): boolean {
   return group !== '';
 }
 
-/** The ordinary routes of all filters, which do not name their filter. There is one for each thread and WANTS. */
-const ORDINARY = new Map<number, Route>();
-
-/** Returns the form in which a route is kept. */
-function keptAs(route: Route): Route {
-  if (isGroup(route)) return route;
-  const { shard, wants } = route;
-  const key = (shard << 8) | wants;
-  let kept = ORDINARY.get(key);
-  if (kept === undefined)
-    ORDINARY.set(key, (kept = { filter: '', group: '', ordered: false, shard, wants, members: 0 }));
-  return kept;
-}
-
-/** Returns a filter's ordinary routes, or nothing if `changed` is not ordinary. */
-function ordinaryBeside(changed: Route, at: FilterRoutes): readonly Route[] {
-  if (isGroup(changed) || at.size === at.groupRoutes) return NO_ROUTES;
-  return at.groupRoutes === 0 ? at.list() : at.list().filter(route => !isGroup(route));
+/** Returns copies of a filter's ordinary routes that do not name it, or nothing if `changed` is not ordinary. */
+function ordinaryBeside(changed: Route, at: FilterRoutes): Route[] {
+  const copies: Route[] = [];
+  if (isGroup(changed)) return copies;
+  for (const { group, shard, wants } of at.list())
+    if (group === '') copies.push({ filter: '', group, ordered: false, shard, wants, members: 0 });
+  return copies;
 }
 
 /** The routes of one filter. Most filters have a single route, so the map is created only for a second one. */
@@ -180,8 +167,8 @@ class FilterRoutes implements FilterState {
 
   replace(previous: Route, by: Route): void {
     this.count(previous, by.members - previous.members);
-    if (this.many === null) this.one = by;
-    else this.many.set(keyOf(by), by);
+    previous.wants = by.wants;
+    previous.members = by.members;
   }
 
   /** Removes a route that `find` has returned. */

@@ -181,7 +181,12 @@ export const LIMITS = {
   sharedGroupMembersMax: fixed(whole(10_000, 1, 1_000_000, 'members of one shared subscription')),
   authVerificationsMax: fixed(whole(2, 1, 64, 'passwords verified at the same time, per mqtt thread')),
   authQueueMax: fixed(
-    whole(32_768, 1, 1_000_000, 'clients that wait for a verification before others are refused as busy'),
+    whole(
+      32_768,
+      1,
+      1_000_000,
+      'clients that wait for a verification before others are refused as busy, per mqtt thread',
+    ),
   ),
   authCacheEntriesMax: fixed(
     whole(16_384, 0, 1_000_000, 'users whose verified password is remembered, per mqtt thread'),

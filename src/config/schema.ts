@@ -340,6 +340,10 @@ export const configSchema = z.strictObject({
         .describe(
           'memory near which the node slows down publishers and refuses connections; auto is the limit of its container',
         ),
+      internalBindings: z
+        .boolean()
+        .default(true)
+        .describe('use the faster, undocumented interfaces of Node.js for sockets where they work'),
     })
     .prefault({}),
   threads: z

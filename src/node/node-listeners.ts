@@ -60,7 +60,7 @@ export class NodeListeners implements Closable {
       const webSockets = webSocketsOf(settings, config.limits);
       if (webSockets !== undefined) this.log.info({ listener: name, ...webSockets }, 'WebSockets are served');
       const library = webSockets?.library;
-      const node = { internalBindings: true, threads: this.mqttThreads };
+      const node = { internalBindings: config.node.internalBindings, threads: this.mqttThreads };
       const { socket, isOnOneThread, ...path } =
         library === 'uWebSockets.js' ? OWN_PATH : await choosePath(settings, node, this.log);
       const { host, port } =

@@ -66,6 +66,13 @@ async function serve(set: Settings, env: Record<string, string>): Promise<string
   return broker.log();
 }
 
+it('node.internalBindings: false uses none of them', async () => {
+  const log = await serve({ 'node.internalBindings': false }, withOption(`--require ${refusing}`));
+  expect(log).not.toContain('a binding was asked for');
+  expect(log).toMatch(/"listener":"tcp".*slower path through node:net: node.internalBindings is false/);
+  expect(log).toMatch(/"listener":"local".*one mqtt thread serves all clients/);
+});
+
 it('a Node.js that refuses its bindings serves all the same', async () => {
   const log = await serve({}, withOption(`--require ${refusing}`));
   expect(log).toMatch(/"level":40.*"listener":"tls".*slower path through node:net/);

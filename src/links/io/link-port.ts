@@ -40,6 +40,8 @@ export interface LinkPortOptions {
   readonly security: LinkSecurity;
   /** Links are made between ports of one realm only; at most 32 bytes. */
   readonly realm?: string;
+  /** False if the handles of accepted sockets must not be touched, which costs an allocation for each read. */
+  readonly internalBindings?: boolean;
 }
 
 /**
@@ -52,6 +54,7 @@ export class LinkPort implements Dialer, Closable {
   readonly prover: KeyProver;
   private readonly server: Server;
   private readonly sockets: Set<Socket>;
+  private readonly internalBindings: boolean;
   private tls: StreamSecurity | undefined;
   private linkSet: LinkSet | undefined;
 
@@ -61,19 +64,27 @@ export class LinkPort implements Dialer, Closable {
     port: number,
     tls: StreamSecurity | undefined,
     prover: KeyProver,
+    internalBindings: boolean,
   ) {
     this.server = server;
     this.sockets = sockets;
     this.port = port;
     this.tls = tls;
     this.prover = prover;
+    this.internalBindings = internalBindings;
     server.on(tls === undefined ? 'connection' : 'secureConnection', (socket: Socket) => this.accept(socket));
     server.on('tlsClientError', (error: Error) =>
       this.linkSet?.onRefused(`TLS: ${error.message}`, undefined),
     );
   }
 
-  static async listen({ host, port, security, realm }: LinkPortOptions): Promise<LinkPort> {
+  static async listen({
+    host,
+    port,
+    security,
+    realm,
+    internalBindings = true,
+  }: LinkPortOptions): Promise<LinkPort> {
     const prover = new KeyProver(security.keys, realm);
     const tls = security.tls === undefined ? undefined : streamSecurity(security.tls);
     const server =
@@ -85,7 +96,7 @@ export class LinkPort implements Dialer, Closable {
       sockets.add(socket);
       socket.once('close', () => sockets.delete(socket));
     });
-    return new LinkPort(server, sockets, await bind(server, host, port), tls, prover);
+    return new LinkPort(server, sockets, await bind(server, host, port), tls, prover, internalBindings);
   }
 
   /** Hands future connections to the link set. Connections that arrive earlier are closed. */
@@ -95,7 +106,7 @@ export class LinkPort implements Dialer, Closable {
 
   private accept(socket: Socket): void {
     const connection = new SocketConnection(onread =>
-      this.tls === undefined ? reopen(socket, onread) : socket,
+      this.tls === undefined && this.internalBindings ? reopen(socket, onread) : socket.resume(),
     );
     if (this.linkSet === undefined) connection.destroy();
     else connection.handler = this.linkSet.accept(connection);

@@ -41,9 +41,10 @@ const TICKS_BETWEEN_REPORTS = 10;
 /** Binds a thread's link port: the first free port above the RPC port, so that firewall rules can predict it. */
 export function listenForLinks(config: Config, group = ''): Promise<LinkPort> {
   const { host, port } = config.cluster;
+  const { internalBindings } = config.node;
   // On loopback any port is used: nodes on one machine have adjacent cluster ports and need no firewall.
   const first = isLoopback(host) ? 0 : port + PORTS_BEFORE;
-  return LinkPort.listen({ host, port: first, security: securityOf(config), realm: group });
+  return LinkPort.listen({ host, port: first, security: securityOf(config), realm: group, internalBindings });
 }
 
 function securityOf(config: Config): LinkSecurity {

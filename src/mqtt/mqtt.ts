@@ -22,9 +22,10 @@
  * has nothing pending and the topic is routed, the message is dispatched and acknowledged within that call, and the
  * object is reused. Otherwise it is kept: `Publisher` dispatches its messages in order as their topics become routed,
  * and acknowledges them in order as their `waits` reach 0. A wait is a frame whose reply must come first: INBOX_INSERT,
- * RETAIN_SET at QoS 1 and 2, or an offer to a shared group on another shard. SHARD_PUBLISH is awaited only if the
- * publisher could be told of a full queue; otherwise it is enough that the frame is on the ring, in order, because only
- * transient sessions depend on it. Consecutive packets to one topic take this path as one burst (publish/burst.ts).
+ * RETAIN_SET at QoS 1 and 2, or an offer to a shared group on another shard. Another shard is awaited only if it is
+ * behind, or if the publisher could be told of a full queue (peers/forwarded.ts); otherwise it is enough that the frame
+ * is on the ring, in order, because only transient sessions depend on it.
+ * Consecutive packets to one topic take this path as one burst (publish/burst.ts).
  *
  * **Order.** SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`. A step begins when the messages
  * before it are dispatched, and later messages wait until it ends after its SUBACK. A will waits in the same way. While

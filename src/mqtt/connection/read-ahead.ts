@@ -6,7 +6,7 @@
  * | the kept packets | while the client advances | once it is stalled |
  * | --- | --- | --- |
  * | fill half of the bound | the rest stays in the kernel | further QoS 0 messages are dropped and counted |
- * | fill the bound | | the rest stays in the kernel, and the keep-alive ends the connection |
+ * | fill the bound | | the rest stays in the kernel, and the keep-alive or `limits.idleProbeSeconds` ends the connection |
  * | end with DISCONNECT or a close | they are handled first | they are dropped and counted, and the connection ends |
  *
  * A client is not disconnected as soon as it reaches the bound, because it would send the same messages again.
@@ -141,11 +141,17 @@ export class ReadAhead {
       this.isReading = true;
       this.heardMs = nowMs;
       connection.peer!.resume();
-    } else if (waitedMs > silenceMsMax) {
+    } else if (waitedMs > this.unreadMsMax) {
       // The client would send again what a full queue has stored already.
       session.router.gates.settle(session);
       if (this.isStalled) connection.fail(REASON.quotaExceeded, '4.13', UNHEARD);
     }
+  }
+
+  /** A socket that is not read hides its close, so a client without a keep-alive gets the time after which it is probed. */
+  private get unreadMsMax(): number {
+    const probeMs = 1000 * this.session.shard.limits.idleProbeSeconds;
+    return this.connection.silenceMsMax || probeMs || Number.POSITIVE_INFINITY;
   }
 
   private get stallMs(): number {

@@ -178,6 +178,26 @@ it('a client beyond the bound is disconnected after its keep-alive, and only its
   expect(watcher.payloads()).toEqual(['will']);
 });
 
+it.each([
+  [10, true],
+  [0, false],
+])(
+  'with idleProbeSeconds %i, such a client without a keep-alive is disconnected: %s',
+  async (idleProbeSeconds, isClosed) => {
+    const { device, end } = open(
+      { ...PAUSES['a full queue'], options: { limits: { idleProbeSeconds } } },
+      5,
+      0,
+    );
+    for (let n = 0; n < 20; n++) device.sendPublish('reading', LARGE, { qos: 1 });
+    broker.advance(8000);
+    expect(device.closed).toBe(false);
+    broker.advance(5000);
+    expect(device.closed).toBe(isClosed);
+    await finish(end);
+  },
+);
+
 it('a message that sets a topic alias is not dropped', async () => {
   const { watcher, device, end } = open(PAUSES['a full queue'], 5, 60);
   broker.advance(3000);

@@ -1,7 +1,14 @@
 /** Follows each remedy that the log, the alarms and Explain give about a full queue, and sees the loss end. */
+
 import { afterEach, expect, it } from 'vitest';
 import { DROP } from '../../src/base/metrics.js';
+import { BRIDGE_ID_PREFIX } from '../../src/contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../src/contract/dead-letters.js';
+import { QUEUE_ID_PREFIX } from '../../src/contract/queues.js';
 import { Forecaster } from '../../src/mqtt/operator/forecast.js';
+import { append, countFull, editQueue } from '../../src/mqtt/operator/stored-queues.js';
+import { letterBytesMaxOf } from '../../src/tenants/queue-quota.js';
+import { message } from '../kv/store-harness.js';
 import { Broker, type BrokerOptions } from '../mqtt/harness.js';
 
 const PAYLOAD = 'x'.repeat(10_000);
@@ -122,4 +129,65 @@ it.each(ROWS)('a %s session: %s (%s)', (kind, remedy, bound, { limits = {}, free
   broker.advance(1000);
   expect(explain().verdict).not.toBe('no');
   expect([publish(), publish(), publish()]).toEqual([1, 1, 1]);
+});
+
+interface OwnRow {
+  /** The limit of bytes that the bridge or the queue has, or `limits.deadLetterBytesMax`. */
+  bytesMax: number;
+  quota?: number;
+  free?: number;
+}
+
+const LETTERS = `${DEAD_LETTERS_ID_PREFIX}cloud`;
+const OWN_ROWS: [clientId: string, remedy: string, before: OwnRow, after: Partial<OwnRow>][] = [
+  [
+    `${BRIDGE_ID_PREFIX}cloud`,
+    "raise the bridge's queueMessagesMax and queueBytesMax",
+    { bytesMax: 50_000 },
+    { bytesMax: 500_000 },
+  ],
+  [
+    `${QUEUE_ID_PREFIX}crew`,
+    "raise the queue's messagesMax and bytesMax",
+    { bytesMax: 50_000 },
+    { bytesMax: 500_000 },
+  ],
+  [`${BRIDGE_ID_PREFIX}cloud`, DISK, { bytesMax: 50_000, free: 400_000 }, { free: 2 ** 30 }],
+  [`${QUEUE_ID_PREFIX}crew`, DISK, { bytesMax: 50_000, free: 400_000 }, { free: 2 ** 30 }],
+  [LETTERS, 'raise limits.deadLetterBytesMax', { bytesMax: 50_000 }, { bytesMax: 500_000 }],
+  [LETTERS, QUOTA, { bytesMax: 500_000, quota: 200_000 }, { quota: 4_000_000 }],
+];
+
+it.each(OWN_ROWS)("the broker's own session %s: %s", async (clientId, remedy, before, after) => {
+  broker = new Broker({ freeDiskBytes: () => freeBytes });
+  const [shard] = broker.shards;
+  const session = { tenant: 'default', clientId };
+  const settled = async <T>(promise: Promise<T>): Promise<T> => {
+    for (let round = 0; round < 4; round++) await broker.settle();
+    broker.advance(1000);
+    return promise;
+  };
+  /** Gives the session its limits as its bridge, its queue or its source of dead letters does. */
+  const configure = ({ bytesMax, quota, free }: OwnRow) => {
+    freeBytes = free ?? 2 ** 30;
+    broker.limits.deadLetterBytesMax = bytesMax;
+    setTenant({ quotas: { queuedBytesMax: quota } });
+    const limits =
+      clientId === LETTERS
+        ? { queueBytesMax: letterBytesMaxOf(bytesMax, quota), queueDropPolicy: 'oldest' }
+        : { queueBytesMax: bytesMax, queueDropPolicy: 'newest', mayGrow: free !== undefined };
+    return settled(
+      editQueue(shard, { ...session, expirySeconds: 1000, limits: { queueMessagesMax: 1000, ...limits } }),
+    );
+  };
+  const add = () => settled(append(shard, session, message('t', PAYLOAD), []));
+  const given: string[] = [];
+  shard.router.dropLog!.report = queue => given.push(queue.remedy);
+  await configure(before);
+  for (let sent = 0; (await add()) === 'queued'; sent++) expect(sent).toBeLessThan(50);
+  countFull(shard, session);
+  expect(given).toEqual([expect.stringContaining(remedy)]);
+
+  await configure({ ...before, ...after });
+  expect([await add(), await add(), await add()]).toEqual(['queued', 'queued', 'queued']);
 });

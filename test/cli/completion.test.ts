@@ -31,7 +31,7 @@ const CASES = [
   ["shoalmq cluster ''", 'members doctor evict leave help'],
   [
     'shoalmq start --set log.level=warn --set node.',
-    'node.name= node.dataDir= node.zone= node.memoryBytesMax=',
+    'node.name= node.dataDir= node.zone= node.memoryBytesMax= node.internalBindings=',
   ],
   ['shoalmq cluster evict b --y', '--yes'],
   ["shoalmq completion ''", 'bash zsh fish'],

@@ -14,7 +14,7 @@ describe.each(['handle', 'net', 'unix'] as const)('a listener with three duplica
   async function listen() {
     const folder = mkdtempSync(join(tmpdir(), 'shoalmq-'));
     const shared = await (kind === 'unix'
-      ? openSharedSocket('unix', join(folder, 'socket'), 0o600)
+      ? openSharedSocket('unix', { path: join(folder, 'socket'), mode: 0o600 })
       : openSharedPort('tcp', '127.0.0.1', 0));
     const [fd, ...batchFds] = await Promise.all([0, 1, 2, 3].map(() => shared.descriptor()));
     const options = { ...tcpOptions(), fd, batchFds };

@@ -1,6 +1,7 @@
 import { afterEach, expect, it, vi } from 'vitest';
 import { ReceiveMemory } from '../../../../src/mqtt/connection/receive-memory.js';
 import type { Listener } from '../../../../src/mqtt/connection/transport.js';
+import { SILENT } from '../../../api/calls.js';
 import { connectBytes } from '../byte-client.js';
 import { tcpOptions } from '../options.js';
 
@@ -16,18 +17,26 @@ afterEach(async () => {
   listener = undefined;
 });
 
-/** Opens an echo by `listenTcp` as a new thread would, and returns what it was built on. */
+/** Opens an echo on the path that a new node would choose, and returns what it was built on. */
 async function implementationOf(binding: Binding | undefined): Promise<string> {
   host.binding = binding as Binding;
   vi.resetModules();
+  const { choosePath } = await import('../../../../src/node/listener-paths.js');
+  const settings = { name: 'tcp', kind: 'tcp', host: '127.0.0.1', port: 0 };
+  const path = await choosePath(settings, { internalBindings: true, threads: 1 }, SILENT);
+  await path.socket?.close();
   const { listenTcp } = await import('../../../../src/mqtt/io/tcp/tcp.js');
-  listener = await listenTcp(tcpOptions(), peer => ({
-    memory: new ReceiveMemory(),
-    onData: (bytes, start, end) => peer.write(bytes.subarray(start, end)),
-    onGathering: () => {},
-    onDrain: () => {},
-    onClose: () => {},
-  }));
+  listener = await listenTcp(
+    tcpOptions(),
+    peer => ({
+      memory: new ReceiveMemory(),
+      onData: (bytes, start, end) => peer.write(bytes.subarray(start, end)),
+      onGathering: () => {},
+      onDrain: () => {},
+      onClose: () => {},
+    }),
+    path.implementation,
+  );
   const client = await connectBytes({ port: listener.port });
   client.send(Buffer.from('hello'));
   await client.untilReceived(5);

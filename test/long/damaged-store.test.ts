@@ -30,7 +30,7 @@ it('a node exits when it finds damage, a salvage brings back all else, and an em
   expect(broker.log()).toMatch(/shoalmq: SHOAL_STORAGE_CORRUPT: .*shoalmq storage salvage/);
 
   expect((await run('storage', 'salvage', 'saved')).stdout).toMatch(
-    /retained message \w+\/bad is lost\nsaved has 1 session and 1 retained/,
+    /retained message \w+\/bad is lost\n.*the node has crashed.*\nsaved has 1 session and 1 retained/,
   );
   renameSync(join(broker.dataDir, 'data'), join(broker.dataDir, 'damaged'));
   await broker.launch();

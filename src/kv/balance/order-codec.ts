@@ -22,13 +22,13 @@ export type Order =
   /**
    * Makes a stopping store give up leadership and accept no ranges. The sender repeats it until the answer is `done`.
    */
-  | { readonly kind: 'drain' }
+  | { readonly kind: 'stopping' }
   /**
    * Starts or cancels an operator's drain. With `for-good` the node will not return, so it gives up its votes.
    * Leadership is transferred at once, and the sender repeats the order until the answer is `done`. The balancers move
    * the replicas.
    */
-  | { readonly kind: 'empty'; readonly wanted: DrainMode }
+  | { readonly kind: 'drain'; readonly wanted: DrainMode }
   /** Pauses the optimising balancers for {@link STAND_BACK_MS} while an operator moves ranges by hand. */
   | { readonly kind: 'stand-back' }
   /** Asks for the state of this store's balancers. */
@@ -88,12 +88,16 @@ const WHY_LENGTH_MAX = 1_000;
 const BALANCERS_MAX = 64;
 export const TENANTS_MAX = 20;
 
+/** Nodes of all releases know these two orders by other names. */
+const WIRE_KINDS = { stopping: 'drain', drain: 'empty' } as const;
+
 /** Encodes an order into a new buffer. */
 export function encodeOrder(order: Order): Uint8Array {
   if (order.kind === 'recreate')
     return bytesOf({ ...order, start: hexOf(order.start), end: hexOf(order.end) });
   const key = order.kind === 'split' && order.key !== undefined ? hexOf(order.key) : null;
-  return bytesOf({ ...order, key });
+  const kind = order.kind === 'stopping' || order.kind === 'drain' ? WIRE_KINDS[order.kind] : order.kind;
+  return bytesOf({ ...order, kind, key });
 }
 
 /** Decodes an order. It returns undefined for malformed or unknown orders, and never throws. */
@@ -101,13 +105,14 @@ export function decodeOrder(bytes: Uint8Array): Order | undefined {
   const found = objectOf(bytes);
   const { kind, range, to, from, key, forced, wanted, start, end } = found ?? {};
   switch (kind) {
-    case 'drain':
+    case WIRE_KINDS.stopping:
+      return { kind: 'stopping' };
     case 'stand-back':
     case 'balancers':
       return { kind };
-    case 'empty': {
+    case WIRE_KINDS.drain: {
       const mode = DRAIN_MODES.find(word => word === wanted);
-      return mode === undefined ? undefined : { kind, wanted: mode };
+      return mode === undefined ? undefined : { kind: 'drain', wanted: mode };
     }
     case 'recreate':
       return isHex(start) && isHex(end) && start < end

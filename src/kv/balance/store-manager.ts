@@ -201,11 +201,11 @@ export class StoreManager {
       const why = 'the store does not know that order: its node may run another version';
       return encodeAnswer({ kind: 'refused', why, leader: 0 });
     }
-    if (order.kind === 'drain') {
+    if (order.kind === 'stopping') {
       this.status = { ...this.status, services: this.status.draining ? this.status.services : [] };
       return encodeAnswer(this.handOver());
     }
-    if (order.kind === 'empty') return encodeAnswer(this.empty(order.wanted));
+    if (order.kind === 'drain') return encodeAnswer(this.drain(order.wanted));
     if (order.kind === 'balancers')
       return encodeAnswer({ kind: 'balancers', balancers: this.balancerReports() });
     const { store, env, loadOf } = this.options;
@@ -225,7 +225,7 @@ export class StoreManager {
     return encodeAnswer(answer);
   }
 
-  private empty(wanted: DrainMode): OrderAnswer {
+  private drain(wanted: DrainMode): OrderAnswer {
     const draining = wanted !== 'no';
     const services = wanted === 'for-good' ? [] : this.options.status.services;
     this.status = { ...this.status, draining, services };

@@ -10,16 +10,16 @@ export interface AttemptAnswer {
   readonly outcome: Outcome;
   readonly output: Uint8Array;
   /** Range locations with which the client can correct its cache. */
-  readonly places: readonly RangeLocation[];
+  readonly locations: readonly RangeLocation[];
 }
 
 /** An answer lists at most this many locations, such as both halves of a split or the target of a merge. */
-const PLACES_MAX = 16;
+const LOCATIONS_MAX = 16;
 const STORES_MAX = 128;
 /** The minimum encoded sizes of an attempt, an answer and a location. */
 const ATTEMPT_BYTES_MIN = 7;
 const ANSWER_BYTES_MIN = 4;
-const PLACE_BYTES_MIN = 9;
+const LOCATION_BYTES_MIN = 9;
 
 /** Appends an attempt to a batch. A batch is a plain sequence of attempts that all belong to one session. */
 export function writeAttempt(
@@ -51,10 +51,10 @@ export function readAttempt(reader: VarintReader, session: number): Attempt | un
 /** Appends an answer to a batch. */
 export function writeAnswer(
   writer: VarintWriter,
-  { sequence, outcome, output, places }: AttemptAnswer,
+  { sequence, outcome, output, locations }: AttemptAnswer,
 ): void {
-  writer.number(sequence).byte(outcome).blob(output).number(places.length);
-  for (const { range, epoch, boundary, genesis, pristine, term, leader, stores } of places) {
+  writer.number(sequence).byte(outcome).blob(output).number(locations.length);
+  for (const { range, epoch, boundary, genesis, pristine, term, leader, stores } of locations) {
     writer.number(range).number(epoch).blob(boundary.start).blob(boundary.end).number(genesis);
     writer
       .byte(pristine ? 1 : 0)
@@ -74,15 +74,15 @@ export function readAnswer(reader: VarintReader): AttemptAnswer | undefined {
   const sequence = reader.number();
   const outcome = reader.byte() as Outcome;
   const output = reader.blob();
-  const count = reader.count(PLACE_BYTES_MIN);
-  if (outcome > OUTCOME.FORGOTTEN || count > PLACES_MAX) reader.broken = true;
-  const places: RangeLocation[] = [];
-  for (let at = 0; at < count && !reader.broken; at++) places.push(readPlace(reader));
-  return reader.broken ? undefined : { sequence, outcome, output, places };
+  const count = reader.count(LOCATION_BYTES_MIN);
+  if (outcome > OUTCOME.FORGOTTEN || count > LOCATIONS_MAX) reader.broken = true;
+  const locations: RangeLocation[] = [];
+  for (let at = 0; at < count && !reader.broken; at++) locations.push(readLocation(reader));
+  return reader.broken ? undefined : { sequence, outcome, output, locations };
 }
 
-function readPlace(reader: VarintReader): RangeLocation {
-  const place = {
+function readLocation(reader: VarintReader): RangeLocation {
+  const location = {
     range: reader.number(),
     epoch: reader.number(),
     boundary: { start: new Uint8Array(reader.blob()), end: new Uint8Array(reader.blob()) },
@@ -92,9 +92,9 @@ function readPlace(reader: VarintReader): RangeLocation {
     leader: reader.number(),
   };
   const count = reader.count(1);
-  if (count > STORES_MAX || Buffer.compare(place.boundary.start, place.boundary.end) >= 0)
+  if (count > STORES_MAX || Buffer.compare(location.boundary.start, location.boundary.end) >= 0)
     reader.broken = true;
   const stores: number[] = [];
   for (let at = 0; at < count && !reader.broken; at++) stores.push(reader.number());
-  return { ...place, stores };
+  return { ...location, stores };
 }

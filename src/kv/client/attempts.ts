@@ -76,7 +76,7 @@ export class Attempts implements RangeSink {
     if (this.underWay >= ATTEMPTS_MAX) return answer(caller, sequence, OUTCOME.OVERLOADED);
     const descriptor = replica?.descriptor;
     if (descriptor === undefined || descriptor.epoch !== epoch) {
-      answer(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.placesAround(range));
+      answer(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.locationsAround(range));
       return;
     }
     this.underWay++;
@@ -116,7 +116,7 @@ export class Attempts implements RangeSink {
     if (ofSession.size === 0) this.commands.delete(session);
     this.underWay--;
     if (outcome === OUTCOME.DONE) answer(caller, sequence, outcome, bytes.subarray(start, end));
-    else answer(caller, sequence, outcome, NO_BYTES, this.placesFor(outcome, range));
+    else answer(caller, sequence, outcome, NO_BYTES, this.locationsFor(outcome, range));
   }
 
   readable(range: number, context: number): void {
@@ -133,14 +133,14 @@ export class Attempts implements RangeSink {
     const input = this.input.over(body, 0, body.length);
     const isRead = this.store!.query(range, epoch, input, this.output.reset());
     if (isRead) answer(caller, sequence, OUTCOME.DONE, this.output.view());
-    else answer(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.placesAround(range));
+    else answer(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.locationsAround(range));
   }
 
   readRefused(range: number, context: number, reason: RefusalReason | 'wrong-range'): void {
     const query = this.take(context);
     if (query === undefined) return;
     const outcome = outcomeOf(reason);
-    answer(query.caller, query.attempt.sequence, outcome, NO_BYTES, this.placesFor(outcome, range));
+    answer(query.caller, query.attempt.sequence, outcome, NO_BYTES, this.locationsFor(outcome, range));
   }
 
   changed(): void {
@@ -157,35 +157,35 @@ export class Attempts implements RangeSink {
 
   // -- Locations -----------------------------------------------------------------------------------------------
 
-  private placesFor(outcome: Outcome, range: number): readonly RangeLocation[] {
-    if (outcome === OUTCOME.WRONG_RANGE || outcome === OUTCOME.MERGING) return this.placesAround(range);
-    return outcome === OUTCOME.NOT_LEADER ? this.placeOf(range) : [];
+  private locationsFor(outcome: Outcome, range: number): readonly RangeLocation[] {
+    if (outcome === OUTCOME.WRONG_RANGE || outcome === OUTCOME.MERGING) return this.locationsAround(range);
+    return outcome === OUTCOME.NOT_LEADER ? this.locationOf(range) : [];
   }
 
-  private placeOf(range: number): RangeLocation[] {
+  private locationOf(range: number): RangeLocation[] {
     const replica = this.store!.replica(range);
     const descriptor = replica?.descriptor;
     if (replica === undefined || descriptor === undefined) return [];
-    return [placeOf(descriptor, replica.raft.term, replica.leaderStore)];
+    return [locationOf(descriptor, replica.raft.term, replica.leaderStore)];
   }
 
   /**
    * Returns the local location of a range and of the neighbours that may have split off, or of the range that absorbed
    * it.
    */
-  private placesAround(range: number): readonly RangeLocation[] {
-    const places = this.placeOf(range);
-    const own = places[0];
+  private locationsAround(range: number): readonly RangeLocation[] {
+    const locations = this.locationOf(range);
+    const own = locations[0];
     for (const { rangeId, descriptor } of this.store!.replicas) {
-      if (descriptor === undefined || rangeId === range || places.length > NEIGHBOURS_MAX) continue;
+      if (descriptor === undefined || rangeId === range || locations.length > NEIGHBOURS_MAX) continue;
       const isNear =
         own === undefined
           ? descriptor.absorbed.some(absorbed => absorbed.range === range)
           : Buffer.compare(own.boundary.end, descriptor.boundary.start) === 0 ||
             Buffer.compare(descriptor.boundary.end, own.boundary.start) === 0;
-      if (isNear) places.push(...this.placeOf(rangeId));
+      if (isNear) locations.push(...this.locationOf(rangeId));
     }
-    return places;
+    return locations;
   }
 }
 
@@ -194,9 +194,9 @@ function answer(
   sequence: number,
   outcome: Outcome,
   output: Uint8Array = NO_BYTES,
-  places: readonly RangeLocation[] = [],
+  locations: readonly RangeLocation[] = [],
 ): void {
-  caller.answer({ sequence, outcome, output, places });
+  caller.answer({ sequence, outcome, output, locations });
 }
 
 /** Maps a refused read to an outcome. A read has no effect, so the client can always retry it. */
@@ -205,7 +205,7 @@ function outcomeOf(reason: RefusalReason | 'wrong-range'): Outcome {
   return reason === 'overloaded' ? OUTCOME.OVERLOADED : OUTCOME.NOT_LEADER;
 }
 
-export function placeOf(descriptor: Descriptor, term: number, leader: number): RangeLocation {
+export function locationOf(descriptor: Descriptor, term: number, leader: number): RangeLocation {
   const { id: range, epoch, boundary, genesis, pristine, members } = descriptor;
   const stores = members.filter(({ role }) => role !== ROLE.LEAVING).map(({ store }) => store);
   return { range, epoch, boundary, genesis, pristine, term, leader, stores };

@@ -150,15 +150,15 @@ export class KvClient {
     return true;
   }
 
-  /** Handles a store's answer. `outcome` is one of OUTCOME, and `places` are corrections for the range cache. */
+  /** Handles a store's answer. `outcome` is one of OUTCOME, and `locations` are corrections for the range cache. */
   answered(
     store: number,
     sequence: number,
     outcome: Outcome,
     output: Uint8Array,
-    places: readonly RangeLocation[] = [],
+    locations: readonly RangeLocation[] = [],
   ): void {
-    for (const place of places) this.ranges.correct(place);
+    for (const location of locations) this.ranges.correct(location);
     const call = this.calls.get(sequence);
     // A rejection of an abandoned attempt says nothing about later attempts, but a success always counts.
     const isCurrent = call?.asked === store;
@@ -240,12 +240,13 @@ export class KvClient {
   }
 
   private attempt(call: Call): void {
-    const place = this.ranges.find(call.key);
+    const location = this.ranges.find(call.key);
     // If no leader is known, try the members in turn, because one of them may know it.
-    const store = place === undefined ? 0 : place.leader || place.stores[call.tries % place.stores.length]!;
-    if (place !== undefined && store !== 0) {
+    const store =
+      location === undefined ? 0 : location.leader || location.stores[call.tries % location.stores.length]!;
+    if (location !== undefined && store !== 0) {
       if (call.tries > 0 && !call.isUncertain) this.renumber(call);
-      const { range, epoch } = place;
+      const { range, epoch } = location;
       const { ask, sequence, body } = call;
       while (!this.calls.has(this.lowest)) this.lowest++;
       const { session, lowest } = this;

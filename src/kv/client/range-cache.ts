@@ -21,7 +21,7 @@ export interface RangeLocation {
 
 /** The locations that overlap an interval, in key order, and whether they cover it without gaps. */
 export interface Cover {
-  readonly places: readonly RangeLocation[];
+  readonly locations: readonly RangeLocation[];
   readonly isWhole: boolean;
 }
 
@@ -38,7 +38,7 @@ export class RangeCache {
   /** The corrections by range id, oldest first. There are at most {@link CORRECTIONS_MAX}. */
   private readonly corrections = new Map<number, RangeLocation>();
   /** The effective locations, sorted and without overlaps. */
-  private places: readonly RangeLocation[] = [];
+  private locations: readonly RangeLocation[] = [];
   private isStale = false;
   private changes = 0;
 
@@ -56,26 +56,27 @@ export class RangeCache {
   /** Loads the newest of the given locations of each range, or the first of several that are equally new. */
   load(locations: Iterable<RangeLocation>): void {
     this.published = new Map();
-    for (const place of locations) {
-      const known = this.published.get(place.range);
-      if (known === undefined || isNewer(place, known)) this.published.set(place.range, place);
+    for (const location of locations) {
+      const known = this.published.get(location.range);
+      if (known === undefined || isNewer(location, known)) this.published.set(location.range, location);
     }
     // A key space that no live store holds may be replaced by a new one, which its corrections must not hide.
     const geneses = new Set(Array.from(this.published.values(), ({ genesis }) => genesis));
-    for (const [range, place] of this.corrections) {
+    for (const [range, location] of this.corrections) {
       const published = this.published.get(range);
-      const isObsolete = published === undefined ? !geneses.has(place.genesis) : !isNewer(place, published);
+      const isObsolete =
+        published === undefined ? !geneses.has(location.genesis) : !isNewer(location, published);
       if (isObsolete) this.corrections.delete(range);
     }
     this.isStale = true;
   }
 
   /** Applies a location that a store has reported. It returns false if the known location is at least as new. */
-  correct(place: RangeLocation): boolean {
-    const known = this.corrections.get(place.range) ?? this.published.get(place.range);
-    if (known !== undefined && !isNewer(place, known)) return false;
-    this.corrections.delete(place.range);
-    this.corrections.set(place.range, place);
+  correct(location: RangeLocation): boolean {
+    const known = this.corrections.get(location.range) ?? this.published.get(location.range);
+    if (known !== undefined && !isNewer(location, known)) return false;
+    this.corrections.delete(location.range);
+    this.corrections.set(location.range, location);
     if (this.corrections.size > CORRECTIONS_MAX)
       this.corrections.delete(this.corrections.keys().next().value!);
     this.isStale = true;
@@ -86,30 +87,30 @@ export class RangeCache {
   find(key: Uint8Array): RangeLocation | undefined {
     this.settle();
     const at = this.at(key);
-    const place = this.places[at];
-    return place !== undefined && Buffer.compare(key, place.boundary.end) < 0 ? place : undefined;
+    const location = this.locations[at];
+    return location !== undefined && Buffer.compare(key, location.boundary.end) < 0 ? location : undefined;
   }
 
   /** Returns the locations that overlap an interval, in key order. */
   within({ start, end }: Boundary): Cover {
     this.settle();
-    const places: RangeLocation[] = [];
+    const locations: RangeLocation[] = [];
     let covered = start;
     let isWhole = true;
-    for (let at = Math.max(this.at(start), 0); at < this.places.length; at++) {
-      const place = this.places[at]!;
-      if (Buffer.compare(place.boundary.start, end) >= 0) break;
-      if (Buffer.compare(place.boundary.end, start) <= 0) continue;
-      if (Buffer.compare(place.boundary.start, covered) > 0) isWhole = false;
-      covered = place.boundary.end;
-      places.push(place);
+    for (let at = Math.max(this.at(start), 0); at < this.locations.length; at++) {
+      const location = this.locations[at]!;
+      if (Buffer.compare(location.boundary.start, end) >= 0) break;
+      if (Buffer.compare(location.boundary.end, start) <= 0) continue;
+      if (Buffer.compare(location.boundary.start, covered) > 0) isWhole = false;
+      covered = location.boundary.end;
+      locations.push(location);
     }
-    return { places, isWhole: isWhole && Buffer.compare(covered, end) >= 0 };
+    return { locations, isWhole: isWhole && Buffer.compare(covered, end) >= 0 };
   }
 
   /** Returns the index of the last location that starts at or before `key`, or -1 if there is none. */
   private at(key: Uint8Array): number {
-    return partitionPoint(this.places, ({ boundary }) => Buffer.compare(boundary.start, key) <= 0) - 1;
+    return partitionPoint(this.locations, ({ boundary }) => Buffer.compare(boundary.start, key) <= 0) - 1;
   }
 
   /** Recomputes the effective locations if anything has changed since the last lookup. */
@@ -117,18 +118,21 @@ export class RangeCache {
     if (!this.isStale) return;
     this.isStale = false;
     const known = [...new Map([...this.published, ...this.corrections]).values()].sort(byPrecedence);
-    const placed: RangeLocation[] = [];
-    for (const place of known) {
-      const at = indexFor(placed, place);
-      const before = placed[at - 1];
-      const behind = placed[at];
-      if (before !== undefined && Buffer.compare(before.boundary.end, place.boundary.start) > 0) continue;
-      if (behind !== undefined && Buffer.compare(place.boundary.end, behind.boundary.start) > 0) continue;
-      placed.splice(at, 0, place);
+    const sorted: RangeLocation[] = [];
+    for (const location of known) {
+      const at = indexFor(sorted, location);
+      const before = sorted[at - 1];
+      const behind = sorted[at];
+      if (before !== undefined && Buffer.compare(before.boundary.end, location.boundary.start) > 0) continue;
+      if (behind !== undefined && Buffer.compare(location.boundary.end, behind.boundary.start) > 0) continue;
+      sorted.splice(at, 0, location);
     }
-    if (placed.length === this.places.length && placed.every((place, at) => isSame(place, this.places[at]!)))
+    if (
+      sorted.length === this.locations.length &&
+      sorted.every((location, at) => isSame(location, this.locations[at]!))
+    )
       return;
-    this.places = placed;
+    this.locations = sorted;
     this.changes++;
   }
 }
@@ -172,8 +176,11 @@ function byPrecedence(one: RangeLocation, other: RangeLocation): number {
   return other.epoch - one.epoch || other.term - one.term || one.range - other.range;
 }
 
-function indexFor(placed: readonly RangeLocation[], place: RangeLocation): number {
-  return partitionPoint(placed, ({ boundary }) => Buffer.compare(boundary.start, place.boundary.start) < 0);
+function indexFor(sorted: readonly RangeLocation[], location: RangeLocation): number {
+  return partitionPoint(
+    sorted,
+    ({ boundary }) => Buffer.compare(boundary.start, location.boundary.start) < 0,
+  );
 }
 
 function isSame(one: RangeLocation, other: RangeLocation): boolean {

@@ -17,7 +17,7 @@ export interface AnswerSink {
     sequence: number,
     outcome: Outcome,
     output: Uint8Array,
-    places: AttemptAnswer['places'],
+    locations: AttemptAnswer['locations'],
   ): void;
   lost(store: number, mayHaveArrived: (sequence: number) => boolean): void;
 }
@@ -128,8 +128,8 @@ export class StoreCalls implements ClientWire {
         return;
       }
       link.open--;
-      const { sequence, outcome, output, places } = answer;
-      this.sink?.answered(link.store, sequence, outcome, output, places);
+      const { sequence, outcome, output, locations } = answer;
+      this.sink?.answered(link.store, sequence, outcome, output, locations);
     }
   }
 

@@ -2,7 +2,7 @@ import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { partitionPoint } from '../../base/search.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { ClusterView } from '../balance/cluster-view.js';
-import { placeOf } from '../client/attempts.js';
+import { locationOf } from '../client/attempts.js';
 import { locationsIn, RangeCache, type RangeLocation } from '../client/range-cache.js';
 import { compareKeys } from '../keys.js';
 import { type Boundary, overlap, wholeService } from '../kv.js';
@@ -130,13 +130,13 @@ export class RangeDirectory {
   private list(): readonly RangeLocation[] {
     this.local = undefined;
     const own = this.replicas.map(({ descriptor, raft, leaderStore }) => ({
-      ...placeOf(descriptor!, raft.term, leaderStore),
+      ...locationOf(descriptor!, raft.term, leaderStore),
       version: descriptor!.version,
     }));
     if (this.view !== undefined) {
       this.cache.load([...own, ...this.published]);
-      const { places } = this.cache.within(this.all);
-      if (this.noteVersion(places) >= RANGE_VERSION_MIN) return withGaps(places, this.all);
+      const { locations } = this.cache.within(this.all);
+      if (this.noteVersion(locations) >= RANGE_VERSION_MIN) return withGaps(locations, this.all);
     }
     return this.isAllLocal && this.noteVersion(own) >= RANGE_VERSION_MIN ? own : [];
   }

@@ -159,7 +159,7 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     if (this.isSending) return;
     this.isSending = true;
     this.sentMs = nowMs;
-    const order = encodeOrder({ kind: 'empty', wanted });
+    const order = encodeOrder({ kind: 'drain', wanted });
     const answers = await Promise.all(
       this.context.groups.all.flatMap(relay => relay.ownStores.map(store => relay.steer(store, order))),
     );

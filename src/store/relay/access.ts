@@ -103,8 +103,8 @@ export class KvAccess implements Closable {
     this.calls = new StoreCalls(rpc.client(kvService), session, queueMicrotask);
     this.client = new KvClient(session, this.route, this.calls, env);
     this.calls.sink = {
-      answered: (store, sequence, outcome, output, places) => {
-        this.client.answered(store, sequence, outcome, output, places);
+      answered: (store, sequence, outcome, output, locations) => {
+        this.client.answered(store, sequence, outcome, output, locations);
         this.arm();
       },
       lost: (store, hasBegun) => {

@@ -331,7 +331,7 @@ export class KvRelay implements Closable {
     const waitMs = Math.max(0, endMs - this.env.clock.monotonicMs());
     const timeout = sleep(waitMs, undefined, { signal: cancelTimeout.signal }).catch(() => undefined);
     while (this.env.clock.monotonicMs() < endMs) {
-      const result = await Promise.race([this.steer(store, DRAIN), timeout]);
+      const result = await Promise.race([this.steer(store, STOPPING), timeout]);
       // Repeating the order helps only while a transfer is in progress.
       if (result?.kind !== 'ok' || decodeAnswer(result.value)?.kind !== 'begun') break;
       await sleep(DRAIN_POLL_MS);
@@ -349,7 +349,7 @@ const NO_STORE = Promise.resolve(
   rpcFailure('server-not-found', 'this node is in no cluster, and has no such store'),
 );
 
-const DRAIN = encodeOrder({ kind: 'drain' });
+const STOPPING = encodeOrder({ kind: 'stopping' });
 const DRAIN_POLL_MS = 50;
 
 const NONE: ReadonlySet<number> = new Set();

@@ -29,8 +29,8 @@ const order: fc.Arbitrary<Order> = fc.oneof(
     .map(start => ({ kind: 'recreate' as const, start, end: Uint8Array.of(...start, 0) })),
   fc.record({ kind: fc.constant('move' as const), range: id, from: id, to: id }),
   fc.record({ kind: fc.constant('recover' as const), range: id, forced: fc.boolean() }),
-  fc.record({ kind: fc.constant('empty' as const), wanted: fc.constantFrom(...DRAIN_MODES) }),
-  fc.record({ kind: fc.constantFrom('drain' as const, 'stand-back' as const, 'balancers' as const) }),
+  fc.record({ kind: fc.constant('drain' as const), wanted: fc.constantFrom(...DRAIN_MODES) }),
+  fc.record({ kind: fc.constantFrom('stopping' as const, 'stand-back' as const, 'balancers' as const) }),
 );
 
 const answer: fc.Arbitrary<OrderAnswer> = fc.oneof(
@@ -66,6 +66,14 @@ describe('orders and answers', () => {
         expect(decodeAnswer(encodeAnswer(other))).toEqual(other);
       }),
     );
+  });
+
+  it.each<[Order, string]>([
+    [{ kind: 'stopping' }, '{"kind":"drain","key":null}'],
+    [{ kind: 'drain', wanted: 'yes' }, '{"kind":"empty","wanted":"yes","key":null}'],
+  ])('keep the bytes of earlier releases for %j', (one, bytes) => {
+    expect(Buffer.from(encodeOrder(one)).toString()).toBe(bytes);
+    expect(decodeOrder(Buffer.from(bytes))).toEqual(one);
   });
 
   it('decode to nothing if they are damaged or unknown', () => {
@@ -210,7 +218,7 @@ describe('an order', () => {
     expect(world.why(lead, { kind: 'move', range: RANGE, from: world.idOf(lead), to: 99 })).toMatch(
       /no store is known as 2r/,
     );
-    world.managers[3]!.order(encodeOrder({ kind: 'drain' }));
+    world.managers[3]!.order(encodeOrder({ kind: 'stopping' }));
     expect(move(other, 3)).toMatch(/apply-0@d does not take ranges of this service/);
     world.look();
     world.lose(3);
@@ -245,32 +253,32 @@ describe('an order', () => {
     );
   });
 
-  it('to drain transfers all leaderships at once, and accepts no more ranges', () => {
-    expect(world.order(lead, { kind: 'drain' })).toEqual({ kind: 'begun' });
+  it('of a stopping node transfers all leaderships at once, and accepts no more ranges', () => {
+    expect(world.order(lead, { kind: 'stopping' })).toEqual({ kind: 'begun' });
     world.cluster.until(() => world.leader(RANGE) !== lead && world.leader(RANGE) >= 0);
-    expect(world.order(lead, { kind: 'drain' })).toEqual({ kind: 'done' });
+    expect(world.order(lead, { kind: 'stopping' })).toEqual({ kind: 'done' });
     const [status] = world.managers[other]!.statuses.view().stores.filter(
       ({ store }) => store === world.idOf(lead),
     );
     expect(status).toMatchObject({ services: [], alive: true, draining: false });
   });
 
-  it('to empty a store moves leadership at once and the vote later, until it is cancelled', () => {
+  it('to drain a store moves leadership at once and the vote later, until it is cancelled', () => {
     const statusOfLeader = () =>
       world.managers[other]!.statuses.view().stores.find(({ store }) => store === world.idOf(lead));
-    expect(world.order(lead, { kind: 'empty', wanted: 'yes' })).toEqual({ kind: 'begun' });
+    expect(world.order(lead, { kind: 'drain', wanted: 'yes' })).toEqual({ kind: 'begun' });
     world.cluster.until(() => world.leader(RANGE) !== lead && world.leader(RANGE) >= 0);
-    expect(world.order(lead, { kind: 'empty', wanted: 'yes' })).toEqual({ kind: 'done' });
+    expect(world.order(lead, { kind: 'drain', wanted: 'yes' })).toEqual({ kind: 'done' });
     expect(statusOfLeader()).toMatchObject({ draining: true, services: [0x72] });
     for (const manager of world.managers) manager.isSettled = true;
     world.cluster.until(() => {
       world.look();
       return world.cluster.hosts[lead]!.store.replica(RANGE) === undefined;
     });
-    expect(world.order(lead, { kind: 'empty', wanted: 'for-good' })).toEqual({ kind: 'done' });
+    expect(world.order(lead, { kind: 'drain', wanted: 'for-good' })).toEqual({ kind: 'done' });
     world.look();
     expect(statusOfLeader()).toMatchObject({ draining: true, services: [] });
-    expect(world.order(lead, { kind: 'empty', wanted: 'no' })).toEqual({ kind: 'done' });
+    expect(world.order(lead, { kind: 'drain', wanted: 'no' })).toEqual({ kind: 'done' });
     world.look();
     expect(statusOfLeader()).toMatchObject({ draining: false, services: [0x72] });
   });

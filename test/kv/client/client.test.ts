@@ -9,7 +9,7 @@ import { between } from '../balance/model.js';
 const NOTHING = new Uint8Array();
 const KEY = Buffer.from('ab');
 
-function place(more: Partial<RangeLocation> = {}): RangeLocation {
+function location(more: Partial<RangeLocation> = {}): RangeLocation {
   const boundary = between('a', 'b');
   return {
     range: 1,
@@ -37,7 +37,7 @@ class Fixture {
   readonly client: KvClient;
 
   constructor(draw: () => number = () => 0, callsMax = 100) {
-    this.route.correct(place());
+    this.route.correct(location());
     this.client = new KvClient(
       9,
       this.route,
@@ -100,13 +100,13 @@ describe('KvClient', () => {
   it('follows a correction, under the same number', () => {
     const fixture = new Fixture();
     fixture.ask();
-    const places = [place({ term: 2, leader: 3 })];
-    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING, places);
+    const locations = [location({ term: 2, leader: 3 })];
+    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING, locations);
     fixture.pass();
     expect(fixture.last()).toMatchObject({ store: 3, attempt: { sequence: 2 } });
     const halves = [
-      place({ boundary: between('a', 'aa'), epoch: 2, term: 2, leader: 3 }),
-      place({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 2 }),
+      location({ boundary: between('a', 'aa'), epoch: 2, term: 2, leader: 3 }),
+      location({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 2 }),
     ];
     fixture.client.answered(3, 2, OUTCOME.WRONG_RANGE, NOTHING, halves);
     fixture.pass();
@@ -187,12 +187,12 @@ describe('KvClient', () => {
 
   it('waits for a route, and goes on as soon as there is one', () => {
     const fixture = new Fixture();
-    fixture.route.correct(place({ boundary: between('a', 'aa'), epoch: 2 }));
+    fixture.route.correct(location({ boundary: between('a', 'aa'), epoch: 2 }));
     fixture.ask();
     expect(fixture.sent.length).toBe(0);
     fixture.pass(300);
     fixture.route.correct(
-      place({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 0, stores: [5] }),
+      location({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 0, stores: [5] }),
     );
     fixture.client.rangesChanged();
     fixture.pass(300);
@@ -208,11 +208,11 @@ describe('KvClient', () => {
     }
     fixture.client.answered(1, fixture.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
     const sent = fixture.sent.length;
-    fixture.route.correct(place({ term: 2, stores: [1, 2] }));
+    fixture.route.correct(location({ term: 2, stores: [1, 2] }));
     fixture.client.rangesChanged();
     fixture.pass(fixture.nowMs + 1);
     expect(fixture.sent.length).toBe(sent);
-    fixture.route.correct(place({ term: 3, leader: 2 }));
+    fixture.route.correct(location({ term: 3, leader: 2 }));
     fixture.client.rangesChanged();
     fixture.pass(fixture.nowMs + 1);
     expect(fixture.last()).toMatchObject({ store: 2, attempt: { sequence: 12 } });

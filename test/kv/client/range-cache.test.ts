@@ -6,7 +6,12 @@ import { between, Model } from '../balance/model.js';
 
 const key = (text: string) => Buffer.from(text);
 
-function place(range: number, start: string, end: string, more: Partial<RangeLocation> = {}): RangeLocation {
+function location(
+  range: number,
+  start: string,
+  end: string,
+  more: Partial<RangeLocation> = {},
+): RangeLocation {
   const boundary = between(start, end);
   return {
     range,
@@ -41,7 +46,7 @@ describe('RangeCache', () => {
     const route = new RangeCache();
     route.update(model.view());
     const { version } = route;
-    expect(route.correct(place(range.id, 'a', 'b', { term: 2, leader: 3 }))).toBe(true);
+    expect(route.correct(location(range.id, 'a', 'b', { term: 2, leader: 3 }))).toBe(true);
     expect(route.find(key('aa'))?.leader).toBe(3);
     expect(route.version).toBe(version + 1);
     route.update(model.view());
@@ -50,43 +55,43 @@ describe('RangeCache', () => {
     range.leader = 2;
     route.update(model.view());
     expect(route.find(key('aa'))?.leader).toBe(2);
-    expect(route.correct(place(range.id, 'a', 'b', { term: 2, leader: 3 }))).toBe(false);
+    expect(route.correct(location(range.id, 'a', 'b', { term: 2, leader: 3 }))).toBe(false);
   });
 
   it('follows a split of which only one half is known yet, and never gives a key to the old range again', () => {
     const route = new RangeCache();
-    route.correct(place(1, 'a', 'b'));
-    route.correct(place(1, 'a', 'am', { epoch: 2 }));
+    route.correct(location(1, 'a', 'b'));
+    route.correct(location(1, 'a', 'am', { epoch: 2 }));
     expect(route.find(key('an'))).toBeUndefined();
     expect(route.within(between('a', 'b'))).toMatchObject({ isWhole: false });
-    route.correct(place(2, 'am', 'b', { epoch: 2 }));
+    route.correct(location(2, 'am', 'b', { epoch: 2 }));
     expect(route.find(key('an'))?.range).toBe(2);
     expect(route.within(between('a', 'b'))).toMatchObject({ isWhole: true });
-    expect(route.correct(place(1, 'a', 'b'))).toBe(false);
+    expect(route.correct(location(1, 'a', 'b'))).toBe(false);
   });
 
   it('follows a merge although the status of the upper range is still there', () => {
     const route = new RangeCache();
-    route.correct(place(1, 'a', 'am', { epoch: 2 }));
-    route.correct(place(2, 'am', 'b', { epoch: 2 }));
-    route.correct(place(1, 'a', 'b', { epoch: 3 }));
-    expect(route.within(between('a', 'b')).places.map(({ range }) => range)).toEqual([1]);
+    route.correct(location(1, 'a', 'am', { epoch: 2 }));
+    route.correct(location(2, 'am', 'b', { epoch: 2 }));
+    route.correct(location(1, 'a', 'b', { epoch: 3 }));
+    expect(route.within(between('a', 'b')).locations.map(({ range }) => range)).toEqual([1]);
     expect(route.find(key('an'))?.range).toBe(1);
   });
 
   it('prefers the key space that holds data, then the one of the lower genesis', () => {
     const route = new RangeCache();
-    route.correct(place(1, 'a', 'b', { genesis: 9 }));
-    route.correct(place(2, 'a', 'b', { genesis: 3, pristine: true, epoch: 8 }));
+    route.correct(location(1, 'a', 'b', { genesis: 9 }));
+    route.correct(location(2, 'a', 'b', { genesis: 3, pristine: true, epoch: 8 }));
     expect(route.find(key('aa'))?.range).toBe(1);
-    route.correct(place(2, 'a', 'b', { genesis: 3, epoch: 9 }));
+    route.correct(location(2, 'a', 'b', { genesis: 3, epoch: 9 }));
     expect(route.find(key('aa'))?.range).toBe(2);
   });
 
   it('prefers a location with a leader to one that only has a later term', () => {
     const route = new RangeCache();
-    route.correct(place(1, 'a', 'b', { term: 4, leader: 2 }));
-    expect(route.correct(place(1, 'a', 'b', { term: 5, leader: 0 }))).toBe(false);
+    route.correct(location(1, 'a', 'b', { term: 4, leader: 2 }));
+    expect(route.correct(location(1, 'a', 'b', { term: 5, leader: 0 }))).toBe(false);
     expect(route.find(key('aa'))?.leader).toBe(2);
   });
 
@@ -94,7 +99,7 @@ describe('RangeCache', () => {
     const route = new RangeCache();
     const name = (at: number) =>
       String.fromCharCode(97 + Math.floor(at / 676), 97 + (Math.floor(at / 26) % 26), 97 + (at % 26));
-    for (let i = 0; i <= CORRECTIONS_MAX; i++) route.correct(place(i + 1, name(i), name(i + 1)));
+    for (let i = 0; i <= CORRECTIONS_MAX; i++) route.correct(location(i + 1, name(i), name(i + 1)));
     expect(route.find(key(name(0)))).toBeUndefined();
     expect(route.find(key(name(1)))?.range).toBe(2);
     expect(route.find(key(name(CORRECTIONS_MAX)))?.range).toBe(CORRECTIONS_MAX + 1);
@@ -104,7 +109,7 @@ describe('RangeCache', () => {
     const history = fc.array(fc.tuple(fc.boolean(), fc.nat(1000), fc.nat(25)), { maxLength: 12 });
     fc.assert(
       fc.property(history, fc.infiniteStream(fc.nat()), (steps, chance) => {
-        let now: RangeLocation[] = [place(1, 'a', 'b')];
+        let now: RangeLocation[] = [location(1, 'a', 'b')];
         const all: RangeLocation[] = [...now];
         let ids = 1;
         for (const [splits, which, at] of steps) {
@@ -135,7 +140,7 @@ describe('RangeCache', () => {
         while (left.length > 0) route.correct(left.splice(draw.next().value! % left.length, 1)[0]!);
         const cover = route.within(between('a', 'b'));
         expect(cover.isWhole).toBe(true);
-        expect(cover.places).toEqual(now);
+        expect(cover.locations).toEqual(now);
         for (const one of now) expect(route.find(one.boundary.start)).toEqual(one);
       }),
       { numRuns: cases(60) },

@@ -31,7 +31,7 @@ const attempt: fc.Arbitrary<Attempt> = fc
     body: bytes,
   })
   .map(one => ({ ...one, lowest: Math.min(one.lowest, one.sequence) }));
-const place = fc.record({
+const location = fc.record({
   range: id,
   epoch: id,
   boundary: fc
@@ -47,7 +47,7 @@ const answer: fc.Arbitrary<AttemptAnswer> = fc.record({
   sequence: id,
   outcome: fc.integer({ min: 0, max: OUTCOME.FORGOTTEN }),
   output: bytes,
-  places: fc.array(place, { maxLength: 3 }),
+  locations: fc.array(location, { maxLength: 3 }),
 });
 
 describe('attempts and answers', () => {
@@ -110,7 +110,7 @@ class HeldStore {
 
   answer(at: number, outcome: number = OUTCOME.DONE): void {
     const { attempt: one, caller } = this.held[at]!;
-    caller.answer({ sequence: one.sequence, outcome, output: one.body, places: [] });
+    caller.answer({ sequence: one.sequence, outcome, output: one.body, locations: [] });
   }
 }
 

@@ -64,9 +64,15 @@ it('sends a batch that keeps growing when it has reached its age', () => {
 
 it('sends a lone claim at once, and those that follow it closely together', () => {
   const { thread, claim, wake } = open();
-  expect([claim(0), claim(1), claim(2), claim(3), wake()]).toEqual([1, 1, 1, 1, 4]);
-  expect([claim(thread.nowMs + 1), claim(thread.nowMs + 1), wake()]).toEqual([4, 4, 6]);
-  expect(claim(thread.nowMs + PACE_MS)).toBe(7);
+  expect(claim(0), 'the first claim leaves at once').toBe(1);
+  for (const nowMs of [1, 2, 3]) expect(claim(nowMs), 'a claim that follows closely waits').toBe(1);
+  expect(wake(), 'the three waiting claims leave together').toBe(4);
+
+  for (const nowMs of [thread.nowMs + 1, thread.nowMs + 2])
+    expect(claim(nowMs), 'a claim that follows a batch waits too').toBe(4);
+  expect(wake(), 'the two waiting claims leave together').toBe(6);
+
+  expect(claim(thread.nowMs + PACE_MS), 'a claim after a pause leaves at once').toBe(7);
 });
 
 it('rarely holds up a program that connects one client after the other', () => {

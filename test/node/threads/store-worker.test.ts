@@ -236,7 +236,9 @@ describe('store workers', () => {
     expect([published.text(), published.u8()]).toEqual([storeKey(store), 1]);
     const told = decodeStore(Buffer.from(published.blob()));
     expect(told).toMatchObject({ name: 'apply-0@node-a', host: 1, services: [] });
-    const answer = await node.ask(APPLY, OP.KV_STEER, writer => writer.raw(encodeOrder({ kind: 'drain' })));
+    const answer = await node.ask(APPLY, OP.KV_STEER, writer =>
+      writer.raw(encodeOrder({ kind: 'stopping' })),
+    );
     expect(answer.u8()).toBe(STATUS.OK);
     expect(decodeAnswer(answer.raw(answer.remaining))).toEqual({ kind: 'done' });
     await node.stop();

@@ -77,7 +77,7 @@ export class RangeClient implements Process {
     const parcel = payload as Parcel;
     if (parcel.kind === 'gossip') this.#gossip.hear(parcel.entries);
     else if (parcel.kind === 'answer') {
-      const { sequence, outcome, output, places } = parcel.answer;
+      const { sequence, outcome, output, locations } = parcel.answer;
       // An attempt that timed out stands for a broken stream, so its answer is dropped.
       if (this.#timeouts.get(sequence)?.store !== parcel.store) return;
       this.#timeouts.delete(sequence);
@@ -86,7 +86,7 @@ export class RangeClient implements Process {
       // remembers.
       if (isOpen && outcome === OUTCOME.FORGOTTEN)
         fail(`a range has forgotten number ${sequence}, which has no answer`);
-      this.#client.answered(parcel.store, sequence, outcome, output, places);
+      this.#client.answered(parcel.store, sequence, outcome, output, locations);
     }
   }
 

@@ -240,7 +240,7 @@ describe('orders', () => {
         const found = orders(one);
         return found.length > 0 && found;
       }, DEADLINE_MS);
-      expect(decodeOrder(order!.body)).toEqual({ kind: 'drain' });
+      expect(decodeOrder(order!.body)).toEqual({ kind: 'stopping' });
       one.say(
         APPLY,
         OP.REPLY,

@@ -116,7 +116,7 @@ describe('a store thread by itself', () => {
       kind: 'refused',
       why: expect.stringContaining('holds too little'),
     });
-    expect(answer(encodeOrder({ kind: 'drain' }))).toEqual({ kind: 'done' });
+    expect(answer(encodeOrder({ kind: 'stopping' }))).toEqual({ kind: 'done' });
     expect(answer(Buffer.from('noise'))).toMatchObject({ kind: 'refused' });
   });
 });

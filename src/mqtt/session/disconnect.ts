@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { DISCONNECTS, DROP, DROPS, OWN_SESSIONS, SESSIONS, WILLS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
@@ -90,6 +91,7 @@ export function releaseClientId(shard: Shard, ownership: Ownership): void {
  */
 function removeSession(session: Session): void {
   const { shard, inboxConsumer } = session;
+  assert(!session.ended, 'a session ends once');
   session.ended = true;
   shard.sessions.remove(session);
   session.published?.clear();
@@ -97,10 +99,13 @@ function removeSession(session: Session): void {
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   const unconfirmed = session.queuedCount + session.inflightOut.countUnconfirmed();
   const redeliveries = takeRedeliveries(session);
+  assert(redeliveries.length <= unconfirmed, 'only an unconfirmed message moves to another member');
   shard.counters.values[DROPS + DROP.SESSION_GONE]! += unconfirmed - redeliveries.length;
   shard.groupMoves.move(session, redeliveries);
   shard.router.gates.onEnded(session);
   session.outputOrder?.release();
+  assert(session.subscriptions.size === 0, 'an ended session has no subscriptions');
+  assert(session.queuedCount === 0, 'an ended session holds none of the queue budget');
   inboxConsumer?.flushFinished();
   if (session.pendingCount > 0 && !session.supportsReasonCodes) inboxConsumer?.reportEnd();
 }

@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { Fifo } from '../../base/fifo.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { matches } from '../../topic/topic.js';
@@ -135,6 +136,10 @@ export class HeldMessages {
         behindWindow.push(held);
       else this.send(held);
     }
+    assert(
+      messages.length + behindWindow.length > 0 || this.bytes + this.queuedCount + this.storedCount === 0,
+      'only held messages are counted',
+    );
     const count = started.length;
     while (started.length > 0 && !holdsAcknowledged(started.at(0)!.request)) {
       const start = started.shift()!;

@@ -23,6 +23,7 @@ export class InflightIn {
 
   /** Restores the QoS 2 packet ids that an earlier connection left unreleased. */
   restore(packetIds: readonly number[]): void {
+    assert(this.open === 0 && this.received === null, 'packet ids are restored before the first message');
     if (packetIds.length === 0) return;
     this.received = new Set(packetIds);
     this.restored = new Set(packetIds);

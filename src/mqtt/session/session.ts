@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
@@ -116,6 +117,7 @@ export class Session extends Publisher {
    * failed.
    */
   publishWill(will: Publication, done: () => void): void {
+    assert(this.ended && this.finalMessage === null, 'a will is the one final message of an ended session');
     const { topicBytes } = will;
     will.topic = this.router.topicOf(this.tenant, topicBytes, 0, topicBytes.length);
     will.packetId = 1; // A packet id makes `acknowledge` handle the will at any QoS.
@@ -129,6 +131,7 @@ export class Session extends Publisher {
    * refuses messages from a detached connection.
    */
   whenPublished(done: () => void): void {
+    assert(this.ended && this.finalMessage === null, 'a session is detached once, after its end');
     const publication = this.inboxConsumer === null ? undefined : this.lastUnacknowledged;
     if (publication === undefined) done();
     else this.finalMessage = { publication, done };

@@ -5,11 +5,12 @@ import { expect, it } from 'vitest';
 import { routeTable } from '../src/api/table.js';
 import { ByteReader } from '../src/base/bytes.js';
 import { ERRORS } from '../src/base/errors.js';
-import { CounterBlock, METRICS } from '../src/base/metrics.js';
+import { CounterBlock } from '../src/base/metrics.js';
 import { commandLine } from '../src/cli/command-line.js';
 import { configMarkdown } from '../src/config/keys.js';
 import { Message, readMessage } from '../src/contract/message.js';
 import { readPublishTenant } from '../src/contract/shard.js';
+import { type CollectedMetric, collectFamilies } from '../src/control/metrics.js';
 import { listenerMetrics } from '../src/node/metrics/listeners.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
 import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
@@ -82,24 +83,19 @@ interface Member {
 }
 
 function metrics(): string {
-  const item = ({ name, help }: { name: string; help: string }, labels = '') =>
-    `- \`${name}${labels && `{${labels}}`}\`: ${help}`;
-  const items = (families: readonly { name: string; help: string }[], labels = '') =>
-    families.map(family => item(family, labels));
+  const item = ({ name, labelNames, help }: CollectedMetric) =>
+    `- \`${name}${labelNames.length > 0 ? `{${labelNames.join(',')}}` : ''}\`: ${help}`;
   const sections = {
-    Node: [
-      item(releaseMetric()),
-      ...METRICS.map(family => item(family, family.labels.map(({ name }) => name).join(','))),
-    ],
-    Listeners: items(listenerMetrics(NOBODY, NOBODY), 'listener'),
-    Tenants: items(tenantMetrics(NOBODY, NOBODY, 0), 'tenant'),
-    Queues: items(queueMetrics(NOBODY), 'tenant,queue'),
-    'Bridges and sinks': items(bridgeMetrics(NOBODY), 'bridge'),
-    'Dead letters': items(deadLetterMetrics(NOBODY), 'tenant,source'),
-    Cluster: items([clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(family => family(NOBODY))),
+    Node: [releaseMetric(), ...collectFamilies(NOBODY)],
+    Listeners: listenerMetrics(NOBODY, NOBODY),
+    Tenants: tenantMetrics(NOBODY, NOBODY, 0),
+    Queues: queueMetrics(NOBODY),
+    'Bridges and sinks': bridgeMetrics(NOBODY),
+    'Dead letters': deadLetterMetrics(NOBODY),
+    Cluster: [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(families => families(NOBODY)),
   };
   return Object.entries(sections)
-    .map(([title, lines]) => `## ${title}\n\n${lines.join('\n')}`)
+    .map(([title, families]) => `## ${title}\n\n${families.map(item).join('\n')}`)
     .join('\n\n');
 }
 

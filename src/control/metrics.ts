@@ -12,11 +12,13 @@ export interface Sample {
   readonly value: number;
 }
 
-/** The interface that a prom-client registry requires of a metric. */
+/** The interface that a prom-client registry requires of a metric, and the labels that docs/metrics.md lists. */
 export interface CollectedMetric {
   readonly name: string;
   readonly help: string;
   readonly type: string;
+  /** The names of the labels of each sample, apart from `thread` and a histogram's `le`. */
+  readonly labelNames: readonly string[];
   get(): Promise<{ name: string; help: string; type: string; values: Sample[]; aggregator: string }>;
 }
 
@@ -29,6 +31,7 @@ export function collectFamilies(threads: () => readonly ThreadCounters[]): Colle
       name,
       help,
       type,
+      labelNames: family.labels.map(label => label.name),
       get: async () => {
         const values = threads().flatMap(counters =>
           type === 'histogram' ? histogramSamples(family, counters) : samples(combinations, counters),
@@ -85,18 +88,22 @@ function histogramSamples({ name, base, bounds }: MetricFamily, { thread, block 
   ];
 }
 
-export type Values = readonly (readonly [labels: Readonly<Record<string, string>>, value: number])[];
+export type Values<Label extends string = never> = readonly (readonly [
+  labels: Readonly<Record<Label, string>>,
+  value: number,
+])[];
 
 /** Creates a metric family whose values are read at each scrape. */
-export function collected(
+export function collected<Label extends string = never>(
   type: 'counter' | 'gauge',
   name: string,
   help: string,
-  read: () => Values,
+  labelNames: readonly Label[],
+  read: () => Values<NoInfer<Label>>,
 ): CollectedMetric {
   const get = async () => {
     const values: Sample[] = read().map(([labels, value]) => ({ labels, value }));
     return { name, help, type, values, aggregator: 'sum' };
   };
-  return { name, help, type, get };
+  return { name, help, type, labelNames, get };
 }

@@ -1,8 +1,10 @@
 /** Three unequal nodes behave as one broker. No test here causes a fault, so all share one cluster. */
+import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { clusterOf, expectPrograms } from '../model/model.js';
 import { cases } from '../seed.js';
 import { ApiClient } from './api-client.js';
+import { get } from './broker.js';
 import { type ConnectOptions, connect, sleep, type TestClient, unique, VERSIONS } from './client/client.js';
 import { clientsSuite } from './clients-suite.js';
 import { PRODUCTION_TIMING, useCluster } from './cluster-host.js';
@@ -334,4 +336,16 @@ it('a trace follows a message from its publisher to its subscriber, on other nod
     { kind: 'in', node: hosts[2].name, topic, payloadBase64: btoa('on'), address: '127.0.0.1' },
     { kind: 'out', node: hosts[1].name, topic, payloadBase64: btoa('on') },
   ]);
+});
+
+it('each series of a node has the labels that docs/metrics.md lists', async () => {
+  const items = readFileSync('docs/metrics.md', 'utf8').matchAll(/^- `(\w+)(?:\{(.*?)\})?`/gm);
+  const series = (name: string, labels: string[]) => `${name}{${labels.sort()}}`;
+  const listed = new Set(Array.from(items, ([, name, labels]) => series(name!, labels?.split(',') ?? [])));
+  const { body } = await get(hosts[0]!.broker.metricsPort, '/metrics');
+  const served = Array.from(body.matchAll(/^(shoalmq_\w+?)(?:_bucket|_sum|_count)?(?:\{(.*)\})? /gm), found =>
+    series(found[1]!, found[2]?.match(/\b(?!thread=|le=)\w+(?==")/g) ?? []),
+  );
+  expect(served).toContain('shoalmq_cluster_hosts{state}');
+  expect(served.filter(one => !listed.has(one))).toEqual([]);
 });

@@ -6,31 +6,40 @@ import type { NodeListeners } from '../node-listeners.js';
 
 /** Returns the metrics that have the name of a listener as their label. They are sums over all threads. */
 export function listenerMetrics(listeners: NodeListeners, config: Config): CollectedMetric[] {
-  const counts = (count: keyof ListenerCounts) => (): Values =>
+  const counts = (count: keyof ListenerCounts) => (): Values<'listener'> =>
     listeners.all.map(({ name, memory }) => [{ listener: name }, listenerCounts(memory)[count]]);
-  const limits = (): Values =>
+  const limits = (): Values<'listener'> =>
     listeners.all.flatMap(({ name }) => {
       const limit = config.listeners[name]?.connectionsMax;
       return limit === undefined ? [] : [[{ listener: name }, limit] as const];
     });
   return [
-    collected('gauge', 'shoalmq_listener_connections', 'Open connections of a listener.', counts('open')),
+    collected(
+      'gauge',
+      'shoalmq_listener_connections',
+      'Open connections of a listener.',
+      ['listener'],
+      counts('open'),
+    ),
     collected(
       'gauge',
       'shoalmq_listener_connections_max',
       'The connectionsMax of a listener that has one.',
+      ['listener'],
       limits,
     ),
     collected(
       'counter',
       'shoalmq_listener_admitted_total',
       'Connections within the limits.',
+      ['listener'],
       counts('admitted'),
     ),
     collected(
       'counter',
       'shoalmq_listener_refused_total',
       'Connections above the limit of the listener or of the node.',
+      ['listener'],
       counts('refused'),
     ),
   ];

@@ -25,7 +25,9 @@ export interface MetricsServerOptions {
 /** Reports the release, so that a dashboard can tell nodes of different releases apart. */
 export function releaseMetric(): CollectedMetric {
   const help = 'Always 1, with the release of ShoalMQ as a label.';
-  return collected('gauge', 'shoalmq_build_info', help, () => [[{ version: packageVersion() }, 1]]);
+  return collected('gauge', 'shoalmq_build_info', help, ['version'], () => [
+    [{ version: packageVersion() }, 1],
+  ]);
 }
 
 const PROCESS_LOOP_PRECISION_MS = 100;

@@ -8,6 +8,8 @@ import type { BridgeControl } from './feature.js';
 const BACKLOG_MS_MAX = 2_000;
 const DIRECTIONS = ['in', 'out'] as const;
 
+type Drops = Values<'direction' | 'reason'>;
+
 /** Returns the `shoalmq_bridge_*` metrics. Only the node that runs a bridge has its series, but every node has those of a removed one. */
 export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
   let reading: Promise<readonly BridgeRow[]> | undefined;
@@ -22,42 +24,60 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
     );
     return reading;
   };
-  const family = (type: 'counter' | 'gauge', short: string, help: string, of: (row: BridgeRow) => Values) => {
+  const family = <Label extends string = never>(
+    type: 'counter' | 'gauge',
+    short: string,
+    help: string,
+    ownLabels: readonly Label[],
+    of: (row: BridgeRow) => Values<NoInfer<Label>>,
+  ): CollectedMetric => {
     const name = `shoalmq_bridge_${short}`;
-    const named = (row: BridgeRow): Values =>
+    const labelNames = ['bridge' as const, ...ownLabels];
+    const named = (row: BridgeRow): Values<Label | 'bridge'> =>
       of(row).map(([labels, value]) => [{ bridge: row.name, ...labels }, value]);
     const get = async () => {
       const rows = await read();
-      return collected(type, name, help, () => rows.flatMap(named)).get();
+      return collected(type, name, help, labelNames, () => rows.flatMap(named)).get();
     };
-    return { name, help, type, get };
+    return { name, help, type, labelNames, get };
   };
   const one = (value: number | undefined): Values => (value === undefined ? [] : [[{}, value]]);
   return [
-    family('gauge', 'connected', '1 while the bridge is connected.', row =>
+    family('gauge', 'connected', '1 while the bridge is connected.', [], row =>
       one(Number(row.state === 'connected')),
     ),
-    family('counter', 'connects_total', 'Connections to the target.', row => one(row.connects)),
-    family('counter', 'messages_total', 'Messages passed on.', row =>
+    family('counter', 'connects_total', 'Connections to the target.', [], row => one(row.connects)),
+    family('counter', 'messages_total', 'Messages passed on.', ['direction'], row =>
       DIRECTIONS.map(direction => [{ direction }, row[direction].forwarded]),
     ),
-    family('counter', 'drops_total', 'Messages not passed on.', row => [
+    family('counter', 'drops_total', 'Messages not passed on.', ['direction', 'reason'], row => [
       ...DIRECTIONS.flatMap(
-        (direction): Values =>
+        (direction): Drops =>
           BRIDGE_DROPS.map(reason => [{ direction, reason }, row[direction].dropped[reason]]),
       ),
-      ...one(row.backlog?.dropped).map(([, value]): Values[number] => [
+      ...one(row.backlog?.dropped).map(([, value]): Drops[number] => [
         { direction: 'out', reason: 'queue_full' },
         value,
       ]),
     ]),
-    family('gauge', 'rejection_lag_seconds', 'How far rejected records have put a sink behind, or 0.', row =>
-      one((row.rejectionLagMs ?? 0) / 1_000),
+    family(
+      'gauge',
+      'rejection_lag_seconds',
+      'How far rejected records have put a sink behind, or 0.',
+      [],
+      row => one((row.rejectionLagMs ?? 0) / 1_000),
     ),
-    collected('gauge', 'shoalmq_bridge_leftover_messages', 'Messages in the queue of a removed bridge.', () =>
-      bridges.leftovers.map(({ tenant, name, backlog }) => [{ tenant, bridge: name }, backlog.messages]),
+    collected(
+      'gauge',
+      'shoalmq_bridge_leftover_messages',
+      'Messages in the queue of a removed bridge.',
+      ['tenant', 'bridge'],
+      () =>
+        bridges.leftovers.map(({ tenant, name, backlog }) => [{ tenant, bridge: name }, backlog.messages]),
     ),
-    family('gauge', 'backlog_messages', 'Messages in the outgoing queue.', row => one(row.backlog?.messages)),
-    family('gauge', 'backlog_bytes', 'Bytes in the outgoing queue.', row => one(row.backlog?.bytes)),
+    family('gauge', 'backlog_messages', 'Messages in the outgoing queue.', [], row =>
+      one(row.backlog?.messages),
+    ),
+    family('gauge', 'backlog_bytes', 'Bytes in the outgoing queue.', [], row => one(row.backlog?.bytes)),
   ];
 }

@@ -5,6 +5,7 @@ import { reportLetters, type SourceRow } from './report.js';
 
 /** A scrape waits this long for the stores, and then leaves the series out. */
 const READ_MS_MAX = 2_000;
+const LABEL_NAMES = ['tenant', 'source'] as const;
 
 /** Returns the `shoalmq_dead_letters_*` metrics, with a series for each source that has dead letters. */
 export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[] {
@@ -18,11 +19,11 @@ export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[]
     const type = short.endsWith('_total') ? 'counter' : 'gauge';
     const get = async () => {
       const rows = await (reading ??= readRows().finally(() => (reading = undefined)));
-      return collected(type, name, help, () =>
+      return collected(type, name, help, LABEL_NAMES, () =>
         rows.map(row => [{ tenant: row.tenant, source: row.source }, of(row)]),
       ).get();
     };
-    return { name, help, type, get };
+    return { name, help, type, labelNames: LABEL_NAMES, get };
   };
   return [
     family('messages', 'Dead letters that are kept.', row => row.messages),

@@ -14,14 +14,20 @@ export function clusterMetrics(sources: ClusterState): CollectedMetric[] {
   ];
 }
 
-function family(type: 'counter' | 'gauge', short: string, help: string, read: () => Values): CollectedMetric {
-  return collected(type, `shoalmq_cluster_${short}`, help, read);
+function family<Label extends string = never>(
+  type: 'counter' | 'gauge',
+  short: string,
+  help: string,
+  labelNames: readonly Label[],
+  read: () => Values<NoInfer<Label>>,
+): CollectedMetric {
+  return collected(type, `shoalmq_cluster_${short}`, help, labelNames, read);
 }
 
 /** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
 function indexMetric({ links }: ClusterState): CollectedMetric {
   const help = 'For each node that lacks subscriptions of this node: seconds since it last confirmed any.';
-  return collected('gauge', 'shoalmq_index_behind', help, () =>
+  return collected('gauge', 'shoalmq_index_behind', help, ['host'], () =>
     links().laggards.map(({ host, sinceMs }) => [{ host }, (Date.now() - sinceMs) / 1000]),
   );
 }
@@ -29,13 +35,14 @@ function indexMetric({ links }: ClusterState): CollectedMetric {
 function viewMetrics(cluster: ClusterState): CollectedMetric[] {
   const { machine, events } = cluster;
   return [
-    family('gauge', 'member', '1 in the cluster; 0 after leaving or being evicted.', () => [
+    family('gauge', 'member', '1 in the cluster; 0 after leaving or being evicted.', [], () => [
       [{}, cluster.standing === 'member' ? 1 : 0],
     ]),
     family(
       'gauge',
       'hosts',
       'Hosts by state as this node sees them, including itself. Lost hosts are still contacted.',
+      ['state'],
       () => {
         const hosts = hostsInView(machine, cluster.standing);
         const suspects = hosts.filter(({ state }) => state === 'suspect').length;
@@ -46,19 +53,20 @@ function viewMetrics(cluster: ClusterState): CollectedMetric[] {
         ];
       },
     ),
-    family('gauge', 'view_fingerprint', 'The same on all hosts once they see the same hosts.', () => [
+    family('gauge', 'view_fingerprint', 'The same on all hosts once they see the same hosts.', [], () => [
       [{}, fingerprint(hostsInView(machine, cluster.standing).map(({ record }) => record.id))],
     ]),
-    family('gauge', 'health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', () => [
+    family('gauge', 'health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', [], () => [
       [{}, machine.healthScore()],
     ]),
     family(
       'gauge',
       'incarnation',
       'Incarnation number: how often this host has had to reissue its record.',
+      [],
       () => [[{}, machine.self.incarnation]],
     ),
-    family('counter', 'events_total', 'Changes of the view since the start.', () =>
+    family('counter', 'events_total', 'Changes of the view since the start.', ['event'], () =>
       [...events].map(([event, count]) => [{ event }, count] as const),
     ),
   ];
@@ -70,6 +78,7 @@ function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
       'gauge',
       'seeds',
       'Addresses of seeds by whether they ever answered; names that do not resolve.',
+      ['state'],
       () => {
         const states = machine.seedStates();
         const answered = states.filter(({ answeredMs }) => answeredMs > 0).length;
@@ -85,7 +94,7 @@ function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
 
 function protocolMetrics({ machine: { counters } }: ClusterState): CollectedMetric[] {
   const count = (short: string, help: string, read: () => number) =>
-    family('counter', short, help, () => [[{}, read()]]);
+    family('counter', short, help, [], () => [[{}, read()]]);
   return [
     count('probes_total', 'Probes started.', () => counters.probes),
     count('probe_failures_total', 'Probes without any answer.', () => counters.probeFailures),
@@ -98,11 +107,11 @@ function protocolMetrics({ machine: { counters } }: ClusterState): CollectedMetr
     count('refutations_total', 'Rumours about this host that it refuted.', () => counters.refutations),
     count('failures_total', 'Hosts that were declared failed.', () => counters.failures),
     count('heals_total', 'Lost hosts that were found again.', () => counters.heals),
-    family('counter', 'rumours_total', 'Rumours sent and received.', () => [
+    family('counter', 'rumours_total', 'Rumours sent and received.', ['direction'], () => [
       [{ direction: 'out' }, counters.rumoursSent],
       [{ direction: 'in' }, counters.rumoursHeard],
     ]),
-    family('counter', 'joins_total', 'Join requests sent and received.', () => [
+    family('counter', 'joins_total', 'Join requests sent and received.', ['direction'], () => [
       [{ direction: 'out' }, counters.joinsSent],
       [{ direction: 'in' }, counters.joinsHeard],
     ]),
@@ -115,16 +124,23 @@ function protocolMetrics({ machine: { counters } }: ClusterState): CollectedMetr
 function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
   const { counters } = driver;
   return [
-    family('counter', 'packets_total', 'Packets of the cluster; datagrams are UDP, streams TCP.', () => [
-      [{ path: 'datagram', direction: 'in' }, counters.datagramsIn],
-      [{ path: 'datagram', direction: 'out' }, counters.datagramsOut],
-      [{ path: 'stream', direction: 'in' }, counters.streamPacketsIn],
-      [{ path: 'stream', direction: 'out' }, counters.streamPacketsOut],
-    ]),
+    family(
+      'counter',
+      'packets_total',
+      'Packets of the cluster; datagrams are UDP, streams TCP.',
+      ['path', 'direction'],
+      () => [
+        [{ path: 'datagram', direction: 'in' }, counters.datagramsIn],
+        [{ path: 'datagram', direction: 'out' }, counters.datagramsOut],
+        [{ path: 'stream', direction: 'in' }, counters.streamPacketsIn],
+        [{ path: 'stream', direction: 'out' }, counters.streamPacketsOut],
+      ],
+    ),
     family(
       'counter',
       'packet_bytes_total',
       'Bytes of cluster packets, without IP, UDP and TCP headers.',
+      ['path', 'direction'],
       () => [
         [{ path: 'datagram', direction: 'in' }, counters.datagramBytesIn],
         [{ path: 'datagram', direction: 'out' }, counters.datagramBytesOut],
@@ -132,26 +148,39 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
         [{ path: 'stream', direction: 'out' }, counters.streamBytesOut],
       ],
     ),
-    family('counter', 'refused_packets_total', 'Packets that were dropped unread.', () => [
+    family('counter', 'refused_packets_total', 'Packets that were dropped unread.', ['reason'], () => [
       [{ reason: 'key' }, counters.refusedKey],
       [{ reason: 'replay' }, counters.refusedReplay],
       [{ reason: 'stale' }, counters.refusedStale],
       [{ reason: 'malformed' }, counters.refusedMalformed + counters.undecodable],
     ]),
-    family('gauge', 'refused_senders', 'Addresses whose packets were refused, the last 256 of them.', () => {
-      const refusals = machine.refusals();
-      return (['environment', 'key', 'replay', 'malformed', 'evicted'] as const).map(
-        reason => [{ reason }, refusals.filter(({ why }) => why === reason).length] as const,
-      );
-    }),
-    family('counter', 'unreachable_total', 'Packets that the network reported as undeliverable.', () => [
-      [{ path: 'datagram' }, counters.unreachableDatagram],
-      [{ path: 'stream' }, counters.unreachableStream],
-    ]),
+    family(
+      'gauge',
+      'refused_senders',
+      'Addresses whose packets were refused, the last 256 of them.',
+      ['reason'],
+      () => {
+        const refusals = machine.refusals();
+        return (['environment', 'key', 'replay', 'malformed', 'evicted'] as const).map(
+          reason => [{ reason }, refusals.filter(({ why }) => why === reason).length] as const,
+        );
+      },
+    ),
+    family(
+      'counter',
+      'unreachable_total',
+      'Packets that the network reported as undeliverable.',
+      ['path'],
+      () => [
+        [{ path: 'datagram' }, counters.unreachableDatagram],
+        [{ path: 'stream' }, counters.unreachableStream],
+      ],
+    ),
     family(
       'counter',
       'oversize_total',
       'Messages too large for a datagram: promoted to a stream, or dropped if too large for that too.',
+      ['outcome'],
       () => [
         [{ outcome: 'promoted' }, counters.promoted],
         [{ outcome: 'dropped' }, counters.tooLarge],
@@ -162,18 +191,25 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
 
 function connectionMetrics({ driver }: ClusterState): CollectedMetric[] {
   return [
-    family('counter', 'refused_connections_total', 'Incoming connections that were refused.', () => {
-      const stats = driver.stats();
-      return [
-        [{ reason: 'tls' }, stats?.tlsFailed ?? 0],
-        [{ reason: 'crowded' }, stats?.inboundCrowdedOut ?? 0],
-        [{ reason: 'no_packet' }, stats?.inboundDropped ?? 0],
-      ];
-    }),
+    family(
+      'counter',
+      'refused_connections_total',
+      'Incoming connections that were refused.',
+      ['reason'],
+      () => {
+        const stats = driver.stats();
+        return [
+          [{ reason: 'tls' }, stats?.tlsFailed ?? 0],
+          [{ reason: 'crowded' }, stats?.inboundCrowdedOut ?? 0],
+          [{ reason: 'no_packet' }, stats?.inboundDropped ?? 0],
+        ];
+      },
+    ),
     family(
       'counter',
       'send_failures_total',
       'Packets that could not be sent, and names that did not resolve.',
+      ['reason'],
       () => {
         const stats = driver.stats();
         return [
@@ -183,7 +219,7 @@ function connectionMetrics({ driver }: ClusterState): CollectedMetric[] {
         ];
       },
     ),
-    family('gauge', 'streams', 'Open connections of the cluster.', () => {
+    family('gauge', 'streams', 'Open connections of the cluster.', ['direction'], () => {
       const stats = driver.stats();
       return [
         [{ direction: 'in' }, stats?.inboundNow ?? 0],

@@ -12,7 +12,7 @@ export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[]
     help: string,
     read: (server: RpcHost['server']) => number,
   ) =>
-    collected(type, `shoalmq_rpc_${short}`, help, () => {
+    collected(type, `shoalmq_rpc_${short}`, help, [], () => {
       const host = hostOf();
       return [[{}, host === undefined ? 0 : read(host.server)]];
     });
@@ -26,16 +26,26 @@ export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[]
     server('gauge', 'calls_running', 'Calls from other nodes that run here.', found => found.callsRunning),
     server('counter', 'calls_total', 'Calls from other nodes.', ({ counters }) => counters.calls),
     server('counter', 'accepted_total', 'Connections accepted.', ({ counters }) => counters.accepted),
-    collected('counter', 'shoalmq_rpc_refused_connections_total', 'Connections closed by this node.', () => {
-      const counters = hostOf()?.server.counters;
-      return [
-        [{ reason: 'limit' }, counters?.refusedAtLimit ?? 0],
-        [{ reason: 'tls' }, counters?.tlsFailed ?? 0],
-        [{ reason: 'crowded' }, counters?.crowdedOut ?? 0],
-      ];
-    }),
-    collected('gauge', 'shoalmq_rpc_servers', 'Servers of services that this node serves or calls.', () =>
-      servers(hostOf()),
+    collected(
+      'counter',
+      'shoalmq_rpc_refused_connections_total',
+      'Connections closed by this node.',
+      ['reason'],
+      () => {
+        const counters = hostOf()?.server.counters;
+        return [
+          [{ reason: 'limit' }, counters?.refusedAtLimit ?? 0],
+          [{ reason: 'tls' }, counters?.tlsFailed ?? 0],
+          [{ reason: 'crowded' }, counters?.crowdedOut ?? 0],
+        ];
+      },
+    ),
+    collected(
+      'gauge',
+      'shoalmq_rpc_servers',
+      'Servers of services that this node serves or calls.',
+      ['state'],
+      () => servers(hostOf()),
     ),
   ];
 }
@@ -43,7 +53,7 @@ export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[]
 /** Returns the `shoalmq_overlay_*` metrics of agents (groups of hosts) and their messages. */
 export function overlayMetrics(overlay: Overlay): CollectedMetric[] {
   const one = (type: 'counter' | 'gauge', short: string, help: string, read: () => number) =>
-    collected(type, `shoalmq_overlay_${short}`, help, () => [[{}, read()]]);
+    collected(type, `shoalmq_overlay_${short}`, help, [], () => [[{}, read()]]);
   return [
     one(
       'gauge',
@@ -73,7 +83,7 @@ export function overlayMetrics(overlay: Overlay): CollectedMetric[] {
   ];
 }
 
-function servers(host: RpcHost | undefined): Values {
+function servers(host: RpcHost | undefined): Values<'state'> {
   const rpc = host?.rpc;
   const states = (rpc?.services() ?? []).flatMap(name => rpc!.view(name).servers()).map(serverState);
   return SERVER_STATES.map(state => [{ state }, states.filter(found => found === state).length] as const);

@@ -5,6 +5,7 @@ import { type QueueRow, readSessions, rowOf } from './report.js';
 
 /** A scrape waits this long for the stores, and then leaves the depths out. */
 const DEPTH_MS_MAX = 2_000;
+const LABEL_NAMES = ['tenant', 'queue'] as const;
 
 /** Returns the `shoalmq_queue_*` metrics. Only the node that runs a queue has its series. */
 export function queueMetrics(queues: QueueControl): CollectedMetric[] {
@@ -26,11 +27,11 @@ export function queueMetrics(queues: QueueControl): CollectedMetric[] {
       // The families of one scrape share one request to the stores.
       const rows = await (reading ??= readRows().finally(() => (reading = undefined)));
       const known = rows.filter(row => of(row) !== undefined);
-      return collected(type, name, help, () =>
+      return collected(type, name, help, LABEL_NAMES, () =>
         known.map(row => [{ tenant: row.tenant, queue: row.name }, of(row)!]),
       ).get();
     };
-    return { name, help, type, get };
+    return { name, help, type, labelNames: LABEL_NAMES, get };
   };
   return [
     family('running', '1 while the queue hands out jobs.', row => Number(row.state === 'running')),

@@ -16,21 +16,27 @@ const REPORT_TIMEOUT_MS = 1_000;
 
 /** Returns the `shoalmq_kv_*` metrics: the replicated storage as this node sees it, summed over all groups. */
 export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetric[] {
-  const gauge = (short: string, help: string, read: Parameters<typeof collected>[3]) =>
-    collected('gauge', `shoalmq_kv_${short}`, help, read);
   const ranges = () => groups.map(kv => rangesReport(kv.statuses.view()).ranges);
   const dropped = (direction: 'in' | 'out') =>
     [{ direction }, groups.reduce((sum, kv) => sum + kv.dropped[direction], 0)] as const;
   return [
-    gauge('stores', 'Stores of the cluster as this node sees them.', () => {
-      const stores = groups.flatMap(kv => storesReport(kv.statuses.view(), kv.ownStores, 0).stores);
-      return STORE_STATES.map(
-        state => [{ state }, stores.filter(store => store.state === state).length] as const,
-      );
-    }),
-    gauge(
-      'ranges',
+    collected(
+      'gauge',
+      'shoalmq_kv_stores',
+      'Stores of the cluster as this node sees them.',
+      ['state'],
+      () => {
+        const stores = groups.flatMap(kv => storesReport(kv.statuses.view(), kv.ownStores, 0).stores);
+        return STORE_STATES.map(
+          state => [{ state }, stores.filter(store => store.state === state).length] as const,
+        );
+      },
+    ),
+    collected(
+      'gauge',
+      'shoalmq_kv_ranges',
       'Replicated ranges by state, as this node sees them; alert on no_quorum and no_leader.',
+      ['service', 'state'],
       () => {
         const rows = ranges().flat();
         return servicesOf(rows).flatMap(service =>
@@ -41,9 +47,11 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
         );
       },
     ),
-    gauge(
-      'key_spaces',
+    collected(
+      'gauge',
+      'shoalmq_kv_key_spaces',
       'Separately bootstrapped key spaces of a service that hold data; more than 1 needs an operator.',
+      ['service'],
       () => {
         const all = ranges();
         return servicesOf(all.flat()).map(
@@ -55,6 +63,7 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
       'counter',
       'shoalmq_kv_relay_dropped_total',
       'Frames between stores that the main thread dropped under congestion; they are sent again.',
+      ['direction'],
       () => [dropped('out'), dropped('in')],
     ),
     balancerMetric(
@@ -98,7 +107,7 @@ function balancerMetric(
     });
     return { name, help, type: 'counter' as const, values, aggregator: 'sum' as const };
   };
-  return { name, help, type: 'counter', get };
+  return { name, help, type: 'counter', labelNames: ['balancer'], get };
 }
 
 async function reportsOf(kv: KvMetricsSource, store: number): Promise<readonly BalancerReport[]> {

@@ -51,15 +51,20 @@ export function tenantMetrics(
     return (rows = rowsOf(usage.ofNode, shown));
   };
   const family = (type: 'gauge' | 'counter', [name, at, help]: readonly [string, number, string]) =>
-    collected(type, `shoalmq_tenant_${name}`, `${help}, by tenant.`, () =>
+    collected(type, `shoalmq_tenant_${name}`, `${help}, by tenant.`, ['tenant'], () =>
       Array.from(read(), ([tenant, figures]) => [{ tenant }, figures[at] ?? 0]),
     );
-  const quotas = collected('gauge', 'shoalmq_tenant_quota', 'The stored quotas, for the whole cluster.', () =>
-    [...read().keys()].flatMap(tenant =>
-      Object.entries(records.get(TENANT, tenant)?.quotas ?? {}).map(
-        ([quota, value]) => [{ tenant, quota }, value] as const,
+  const quotas = collected(
+    'gauge',
+    'shoalmq_tenant_quota',
+    'The stored quotas, for the whole cluster.',
+    ['tenant', 'quota'],
+    () =>
+      [...read().keys()].flatMap(tenant =>
+        Object.entries(records.get(TENANT, tenant)?.quotas ?? {}).map(
+          ([quota, value]) => [{ tenant, quota }, value] as const,
+        ),
       ),
-    ),
   );
   return [...GAUGES.map(one => family('gauge', one)), ...COUNTERS.map(one => family('counter', one)), quotas];
 }

@@ -138,7 +138,7 @@ function markdownCells({ default: initial, type, meaning, isLive }: Row): string
     .replace('true | false', 'boolean')
     .replace('a list, each', 'list:')
     .replace(/ \| |, or /g, ', ');
-  return [initial && `\`${initial}\``, takes, `${meaning} (${isLive ? 'reload' : 'restart'})`]
+  return [initial && `\`${initial}\``, takes, isLive ? `${meaning} (reload)` : meaning]
     .map(cell => cell.replaceAll('|', '\\|'))
     .join(' | ');
 }

@@ -39,7 +39,7 @@ const LOST_HOSTS_MAX = 1_024;
 
 /**
  * Asks all hosts whether a will's client has been accepted again (contract/fence.ts). The registrar cannot tell: it may
- * be the very host that the newer connection did not wait for. One round runs at a time, for all wills that have gathered.
+ * be the host that the newer connection did not wait for. One round runs at a time, for all wills that have gathered.
  *
  * | hosts that answer a round | its wills, unless a host has a newer connection |
  * | --- | --- |

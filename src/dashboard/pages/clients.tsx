@@ -135,7 +135,7 @@ function NoMatch({ by, text }: { readonly by: string; readonly text: string }): 
   if (longestPart !== text && (isAboutId || by === 'userContains'))
     return (
       <Empty title="The search has no wildcards">
-        No name has the very characters <Name text={text} />.{' '}
+        No name has exactly the characters <Name text={text} />.{' '}
         <Link to="clients" params={{ by: isAboutId ? 'contains' : by, text: longestPart }}>
           Search for names that contain <Name text={longestPart} />
         </Link>

@@ -140,7 +140,7 @@ describe('canPassThrough', () => {
     expect(canPassThrough(viewOf(4, long), 4, 0, 0)).toBe(true);
   });
 
-  it('where it holds, our own encoding is the very same bytes', () => {
+  it('where it holds, our own encoding has the same bytes', () => {
     fc.assert(
       fc.property(
         versions.chain(version => fc.tuple(fc.constant(version), publishPacket(version))),

@@ -38,7 +38,7 @@ describe('outbox', () => {
     expect(sinks[49]!.text).toBe('onetwo');
   });
 
-  it('sends long extents that touch each other as the very bytes that they are', () => {
+  it('sends long extents that touch each other without copying their bytes', () => {
     const slab = Buffer.from('abcdefghi'.repeat(2000));
     const outbox = new Outbox(() => {});
     const sink = new Sink();

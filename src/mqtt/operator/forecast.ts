@@ -17,7 +17,7 @@ import { denialOf, mayReceive, subscriptionsTo } from '../auth/read-acl.js';
 import { plainPublishLength } from '../codec/publish-encoder.js';
 import { sentLength } from '../connection/sender.js';
 import { delayOf } from '../publish/delayed-publish.js';
-import { costOf } from '../publish/publication.js';
+import { costOf } from '../publish/message-content.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Filter } from '../routing/local-routes.js';
 import { canDeliverNow } from '../session/publish-out.js';

@@ -50,8 +50,6 @@ function publishJudged(
     if (--open === 0) reply(status);
   };
   const publisher = new ReportingPublisher(router, publication => {
-    // A step of the publisher has no topic.
-    if (publication.topic === null) return;
     if (mustBeRepeated(publication)) status = STATUS.UNAVAILABLE;
     else router.counters.values[DELAYED_PUBLISHED]! += 1;
     settle();

@@ -6,6 +6,7 @@ import type { Router } from '../routing/router.js';
 import type { Topic } from '../tenant.js';
 import { Publication } from './publication.js';
 import type { Gate } from './queue-gates.js';
+import { Step } from './step.js';
 
 /** The origin of a message, as far as routing needs to know it. */
 export interface Source {
@@ -45,23 +46,6 @@ export interface Source {
   readonly isExemptFromQuota?: boolean;
 }
 
-/**
- * An operation that is ordered among the messages of a source, such as a SUBSCRIBE or UNSUBSCRIBE. It begins when all
- * earlier messages are dispatched, and later messages are dispatched when it has ended. Steps do not wait for each
- * other, unless `followsSteps` says so.
- */
-export abstract class Step extends Publication {
-  hasStarted = false;
-
-  /** True if the step begins only when all earlier steps have ended. */
-  get followsSteps(): boolean {
-    return false;
-  }
-
-  /** Starts the operation, which must call `Publisher.end` when it is done, possibly at once. */
-  abstract begin(): void;
-}
-
 /** Takes the place of a finished message in a queue, so that its bytes are freed before the queue is shifted. */
 const FINISHED = new Publication();
 
@@ -87,7 +71,7 @@ class Marker extends Step {
  */
 export abstract class Publisher implements Source {
   readonly router: Router;
-  private queue: Publication[] = [];
+  private queue: (Publication | Step)[] = [];
   private head = 0;
   private next = 0;
   /** The receivers of the queued messages before this position have been looked up or asked for. */
@@ -188,8 +172,9 @@ export abstract class Publisher implements Source {
   }
 
   submitStep(step: Step): void {
-    step.waits = 1;
-    this.keep(step);
+    this.queue.push(step);
+    this.heldCount++;
+    this.heldBytes += step.costBytes;
     this.advance();
   }
 
@@ -200,28 +185,33 @@ export abstract class Publisher implements Source {
   }
 
   private begin(step: Step): void {
-    if (step.hasStarted) return;
-    step.hasStarted = true;
+    if (step.state !== 'queued') return;
+    step.state = 'running';
     this.stepsUnderWay++;
     step.begin();
   }
 
   end(step: Step): void {
-    step.waits = 0;
+    step.state = 'ended';
     this.stepsUnderWay--;
     this.advance();
   }
 
   /** Begins all queued steps at once, in order, because the connection is closing. */
   beginSteps(): void {
-    for (const publication of this.queue.slice(this.next))
-      if (publication instanceof Step) this.begin(publication);
+    for (const entry of this.queue.slice(this.next)) if (entry instanceof Step) this.begin(entry);
   }
 
   /** Makes the pending messages hold no more memory than `pendingBytes` counts. Call it about once a second. */
   compactPending(): void {
     if (this.heldCount === 0) return;
-    for (let at = this.head; at < this.queue.length; at++) this.queue[at]!.leaveSharedBuffer();
+    for (let at = this.head; at < this.queue.length; at++) this.messageAt(at)?.leaveSharedBuffer();
+  }
+
+  /** Returns the message at a position of the queue, or undefined if that is a step. */
+  private messageAt(at: number): Publication | undefined {
+    const entry = this.queue[at];
+    return entry instanceof Publication ? entry : undefined;
   }
 
   private keep(publication: Publication): void {
@@ -237,11 +227,15 @@ export abstract class Publisher implements Source {
     this.advancing = true;
     while (this.next < this.queue.length) {
       const publication = this.queue[this.next]!;
+      if (publication instanceof Step) {
+        if (this.mustWait(publication)) break;
+        this.next++;
+        this.begin(publication);
+        continue;
+      }
       const { topic } = publication;
       if (topic === null) {
-        if (publication instanceof Step && this.mustWait(publication)) break;
-        this.next++; // The entry is a refused message or a step.
-        if (publication instanceof Step) this.begin(publication);
+        this.next++; // The message was refused.
         continue;
       }
       if (this.stepsUnderWay > 0) break;
@@ -265,7 +259,7 @@ export abstract class Publisher implements Source {
   private mustWait(step: Step): boolean {
     // A deferred insert is dispatched, and that of a will may wait for as long as there is no majority.
     if (step instanceof Marker) return false;
-    return this.deferredCount > 0 || (this.stepsUnderWay > 0 && step.followsSteps && !step.hasStarted);
+    return this.deferredCount > 0 || (this.stepsUnderWay > 0 && step.followsSteps && step.state === 'queued');
   }
 
   /** Waits for the receivers of the next message, and asks for those of all later ones meanwhile. */
@@ -275,7 +269,7 @@ export abstract class Publisher implements Source {
     // Without the table each message would be a question of its own, and they would delay its loading.
     if (!cache.isLoaded) return;
     for (this.asked = Math.max(this.asked, this.next + 1); this.asked < this.queue.length; this.asked++) {
-      const { topic } = this.queue[this.asked]!;
+      const topic = this.messageAt(this.asked)?.topic ?? null;
       if (topic !== null && !cache.isRouted(topic)) cache.ask(topic);
     }
   }
@@ -301,7 +295,8 @@ export abstract class Publisher implements Source {
   protected failUnstored(): number {
     let count = 0;
     for (let at = this.head; at < this.queue.length; at++) {
-      const publication = this.queue[at]!;
+      const publication = this.messageAt(at);
+      if (publication === undefined) continue;
       const isHeld = at >= this.next || publication.deferredInsert !== null;
       if (!isHeld || publication.qos === 0 || publication.isWill) continue;
       publication.failure = STATUS.UNAVAILABLE;
@@ -313,18 +308,21 @@ export abstract class Publisher implements Source {
 
   /** Returns the last pending message that needs an acknowledgement. */
   protected get lastUnacknowledged(): Publication | undefined {
-    return this.queue.findLast((publication, at) => at >= this.head && publication.packetId !== 0);
+    for (let at = this.queue.length - 1; at >= this.head; at--) {
+      const publication = this.messageAt(at);
+      if (publication !== undefined && publication.packetId !== 0) return publication;
+    }
+    return undefined;
   }
 
   /** Sends the deferred inserts in order, and stops at the first message that still awaits a reply. */
   private insertDeferred(): void {
     for (let at = this.head; at < this.next && this.deferredCount > 0; at++) {
-      const publication = this.queue[at]!;
-      const { deferredInsert } = publication;
-      if (deferredInsert === null) continue;
+      const publication = this.messageAt(at);
+      if (!publication?.deferredInsert) continue;
       if (publication.waits > 0) return;
       this.deferredCount--;
-      this.router.insertDeferred(publication, deferredInsert);
+      this.router.insertDeferred(publication, publication.deferredInsert);
     }
   }
 
@@ -332,13 +330,14 @@ export abstract class Publisher implements Source {
     const { queue } = this;
     const before = this.head;
     while (this.head < this.next) {
-      const publication = queue[this.head]!;
-      if (!isFinished(publication)) break;
+      const entry = queue[this.head]!;
+      if (entry instanceof Step ? entry.state !== 'ended' : !isFinished(entry)) break;
       queue[this.head++] = FINISHED;
-      this.heldCount -= publication.count;
-      this.heldBytes -= publication.costBytes;
-      this.acknowledge(publication);
-      if (publication.loan !== null) publication.loan.open--;
+      this.heldBytes -= entry.costBytes;
+      this.heldCount -= entry instanceof Step ? 1 : entry.count;
+      if (entry instanceof Step) continue;
+      this.acknowledge(entry);
+      if (entry.loan !== null) entry.loan.open--;
     }
     if (this.head === before) return;
     if (this.head === queue.length) {

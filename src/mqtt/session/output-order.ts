@@ -1,6 +1,6 @@
 import { Fifo } from '../../base/fifo.js';
 import type { Publication } from '../publish/publication.js';
-import { Step } from '../publish/publisher.js';
+import { Step } from '../publish/step.js';
 import { HeldMessages, type Verdict } from './held-messages.js';
 import { isWindowFull } from './publish-out.js';
 import type { Session } from './session.js';
@@ -57,7 +57,7 @@ export abstract class OrderedStep extends Step {
 
   /** Ends the step if it has begun, is ready and has left the order. */
   endIfDone(): void {
-    if (this.isOrdered || !this.isReady || !this.hasStarted || this.waits === 0) return;
+    if (this.isOrdered || !this.isReady || this.state !== 'running') return;
     this.answerOnce();
     this.session.end(this);
   }

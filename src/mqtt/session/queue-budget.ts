@@ -9,7 +9,8 @@
  */
 import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';
 import type { Limits } from '../mqtt.js';
-import { costOf, type Publication } from '../publish/publication.js';
+import { costOf } from '../publish/message-content.js';
+import type { Publication } from '../publish/publication.js';
 import { countQueueDrop } from './drop-log.js';
 import type { QueuedMessage, SendQueue } from './queue.js';
 

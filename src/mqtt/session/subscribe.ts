@@ -80,7 +80,7 @@ abstract class Control extends OrderedStep {
 
   constructor(session: Session, bytes: number) {
     super(session);
-    this.payloadEnd = bytes; // This counts the packet in `pendingBytes`.
+    this.costBytes += bytes;
     session.connection.controlBegan();
   }
 

@@ -7,7 +7,8 @@ import { SET_BY } from '../../contract/retain.js';
 import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../contract/will.js';
 import type { WillMessage } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
-import { type Publisher, Step } from '../publish/publisher.js';
+import type { Publisher } from '../publish/publisher.js';
+import { Step } from '../publish/step.js';
 import { countRefusal, failureOfWill } from '../publish/store-calls.js';
 
 export interface Will extends WillMessage {

@@ -273,7 +273,9 @@ describe('files', () => {
       .filter(path => {
         const name = path.slice(path.lastIndexOf('/') + 1);
         const isKebab =
-          /^[a-z][a-z\d]*(-[a-z\d]+)*(\.(fuzz|prop))?(\.(test|bench|contract|config))?\.tsx?$/.test(name);
+          /^[a-z][a-z\d]*(-[a-z\d]+)*(\.(fuzz|prop))?(\.(test|bench|contract|config|deploy))?\.tsx?$/.test(
+            name,
+          );
         return !isKebab || /^(index|utils?|helpers?)\.ts$/.test(name);
       });
     expect(faults).toEqual([]);

@@ -2,10 +2,18 @@
 # Without authentication it serves only its own loopback. docs/install.md has a command that serves other machines.
 FROM node:24-trixie-slim AS build
 WORKDIR /build
-COPY package.json package-lock.json tsconfig.json ./
+COPY package.json package-lock.json ./
+RUN npm ci --ignore-scripts
+COPY tsconfig.json ./
 COPY src src
 COPY workers workers
-RUN npm ci && npm prune --omit=dev
+RUN npm run build
+# The packages bring binaries for other systems, C libraries and versions of Node.js. Only debuggers read source maps.
+RUN npm prune --omit=dev --ignore-scripts \
+ && abi=$(node -p process.versions.modules) && arch=$(node -p process.arch) \
+ && find node_modules -type f -name 'uws_*.node' ! -name "uws_linux_${arch}_$abi.node" -delete \
+ && find node_modules -type f -name 'node.abi*.node' ! -name "node.abi$abi.*" -delete \
+ && find node_modules dist -type f \( -name '*musl.node' -o -name '*.map' -o -name .tsbuildinfo \) -delete
 
 FROM node:24-trixie-slim
 COPY --from=build /build/package.json /opt/shoalmq/
@@ -20,7 +28,9 @@ VOLUME /var/lib/shoalmq
 # Probes come from outside of the container.
 ENV SHOALMQ_NODE__DATADIR=/var/lib/shoalmq SHOALMQ_METRICS__HOST=0.0.0.0
 EXPOSE 1883 8080 8883 8443 9464
+# Swarm replaces an unhealthy container, which does not help a node that drains or waits for others. So this does not ask /readyz.
+# It needs no second Node.js within the container's memory limit.
 HEALTHCHECK --start-period=15m \
-  CMD ["node", "-e", "fetch('http://127.0.0.1:9464/healthz').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))"]
+  CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9464 && printf 'GET /healthz HTTP/1.0\\r\\n\\r\\n' >&3 && grep '^HTTP/1.1 200' <&3"]
 ENTRYPOINT ["shoalmq"]
 CMD ["start"]

@@ -13,6 +13,16 @@ x-node: &node
   stop_grace_period: 30s
   ulimits:
     nofile: 1048576
+  # "up --wait" ends when every node serves its clients and their stored sessions.
+  healthcheck:
+    test:
+      - CMD
+      - bash
+      - -c
+      - exec 3<>/dev/tcp/127.0.0.1/9464 && printf 'GET /readyz?strict=1 HTTP/1.0\r\n\r\n' >&3 && grep '^HTTP/1.1 200' <&3
+    interval: 2s
+    retries: 15
+    start_period: 15m
   environment:
     SHOALMQ_CLUSTER__HOST: 0.0.0.0
     SHOALMQ_CLUSTER__SEEDS: node-1,node-2,node-3

@@ -112,6 +112,7 @@ describe.skipIf(lacksProgram('systemd-notify', 'systemd-analyze', 'perl'))('the 
 interface Container {
   readonly hostname: string;
   readonly ports?: readonly string[];
+  readonly healthcheck?: { readonly test: readonly string[] };
   readonly environment: Readonly<Record<string, string>>;
 }
 
@@ -124,16 +125,17 @@ it('the image is built by its commands, with the licences and without the secret
     .split(/^FROM .*$/m)
     .slice(1) as [string, string];
   const fromCheckout = (stage: string) => [...stage.matchAll(/^COPY (?!--from)(.*) (\S+)$/gm)];
-  for (const [, from, to] of fromCheckout(building))
-    run(directory, `cd checkout && cp -r ${from} ../build/${to}`);
+  for (const line of building.replaceAll('\\\n', '').split('\n')) {
+    const [, from, to] = fromCheckout(line)[0] ?? [];
+    if (from !== undefined) run(directory, `cd checkout && cp -r ${from} ../build/${to}`);
+    if (line.startsWith('RUN ')) run(join(directory, 'build'), line.slice('RUN '.length));
+  }
   for (const [, from] of fromCheckout(image)) run(directory, `cd checkout && cp ${from} ../image`);
   expect(readdirSync(join(directory, 'build'))).not.toContain('cluster.key');
   expect(readdirSync(join(directory, 'image')).sort()).toEqual(['LICENSE', 'notices.txt']);
   const needed = fromCheckout(building + image).flatMap(([, from]) => from!.split(' '));
   const patterns = deployed('Dockerfile.dockerignore').match(/^[^#\n].*/gm);
   expect(patterns).toEqual(['*', ...needed.map(name => `!${name}`)]);
-  const [, command] = /^RUN (.*)$/m.exec(building)!;
-  run(join(directory, 'build'), command!);
   const copied = [...image.matchAll(/^COPY --from=build \/build\/(\S+) \/opt\/shoalmq\/(\S*)$/gm)];
   expect(copied.map(([, from, to]) => to || from)).toEqual(['package.json', 'node_modules', 'dist']);
   run(directory, `mv ${copied.map(([, from]) => `build/${from}`).join(' ')} image`);
@@ -175,11 +177,13 @@ describe.skipIf(noShell)('the containers', () => {
     const names = services.map(({ hostname }) => hostname);
     const takeClients = services.filter(one => one.environment.SHOALMQ_LISTENERS__TCP__HOST !== undefined);
     const [first, second] = takeClients.map(({ hostname }) => hostname);
+    const [, ...serves] = services[0]!.healthcheck!.test;
+    const checks = [health, serves].map(check => check.map(quoted).join(' ')).join(' && ');
     const output = await paste(
       `${containers(services)}
       until on ${first} 'npx shoalmq cluster members --set node.dataDir=${first}/data' | grep '^${names.length} hosts'
       do sleep 0.2; done
-      for name in ${names.join(' ')}; do on $name ${quoted(health.map(quoted).join(' '))} && echo $name is healthy; done
+      for name in ${names.join(' ')}; do on $name ${quoted(checks)} && echo $name is healthy; done
       on ${first} 'mosquitto_pub -h ${second} -q 1 -r -t news -m "from another container"'
       on ${second} 'mosquitto_sub -h ${first} -t news -C 1'
       link=$(on ${first} 'cd ${first}; npx shoalmq dashboard' | grep -o 'http://[^ ]*'); echo $link

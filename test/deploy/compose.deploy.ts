@@ -1,0 +1,42 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, it, onTestFinished } from 'vitest';
+import { parse } from 'yaml';
+import { docker, IMAGE, uniqueName } from './docker.js';
+import { expectData, storeData } from './stored-data.js';
+
+/** Both files publish their first two nodes for clients at these ports. */
+const FIRST = { host: '127.0.0.1', ports: { tcp: 1883, ws: 8080 } };
+const SECOND = { host: '127.0.0.1', ports: { tcp: 1884, ws: 8081 } };
+
+/** Returns `docker compose` for a file. The project and the image have other names, which protects those of a user. */
+function composeOf(file: string): (...args: readonly string[]) => Promise<string> {
+  const folder = mkdtempSync(join(tmpdir(), 'shoalmq-compose-'));
+  const names = Object.keys(parse(readFileSync(file, 'utf8')).services);
+  const services = Object.fromEntries(names.map(name => [name, { image: IMAGE }]));
+  const override = join(folder, 'override.json');
+  writeFileSync(override, JSON.stringify({ services }));
+  const options = [`--project-name=${uniqueName()}`, `--file=${file}`, `--file=${override}`];
+  const compose = (...args: readonly string[]) => docker('compose', ...options, ...args);
+  onTestFinished(async ({ task }) => {
+    if (task.result?.state === 'fail') console.error(await compose('logs'));
+    await compose('down', '--volumes', '--timeout=0');
+    rmSync(folder, { recursive: true });
+  });
+  return compose;
+}
+
+it.each([
+  { file: 'compose.yaml', node: 'node-1' },
+  { file: 'compose.modules.yaml', node: 'front-1' },
+])('$file serves clients once it is up, and keeps its data through down and up', async ({ file, node }) => {
+  const compose = composeOf(`docs/deploy/${file}`);
+  await compose('up', '--wait');
+  // No client waits or tries again.
+  await storeData(FIRST);
+  expect(await compose('exec', '-T', node, 'shoalmq', 'dashboard')).toContain('http://localhost:9465/');
+  await compose('down');
+  await compose('up', '--wait');
+  await expectData(SECOND);
+});

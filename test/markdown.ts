@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname, join } from 'node:path/posix';
 
 const FENCED = /^```(\w*)\n(.*?)^```$/gms;
 

@@ -1,5 +1,5 @@
 import { readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { join } from 'node:path/posix';
 
 /** The folders that builds, benchmarks and tests write to. */
 const OUTPUT = ['native-bench/build', 'perf/results', 'test/results'];

@@ -12,6 +12,9 @@ export const SKIP_NOTICE = 'Tests are skipped';
 /** Only Linux has /proc, which lists the threads, the files and the children of a process. */
 export const HAS_PROC = existsSync('/proc/self/task');
 
+/** Windows has no permission bits and no signals: a process that is sent one ends at once. */
+export const IS_POSIX = process.platform !== 'win32';
+
 /** Debian installs servers where only root's PATH looks. */
 const FOLDERS = [...(process.env.PATH ?? '').split(delimiter), '/usr/sbin', '/sbin'];
 

@@ -1,6 +1,8 @@
 /** The projects that the test commands are made of; docs/testing.md describes both. */
+
 import { availableParallelism } from 'node:os';
-import { dirname, join, relative } from 'node:path';
+import { dirname, join, relative, sep } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { defineConfig, type Plugin } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
@@ -8,8 +10,11 @@ import { HUNG_MS } from './hung.js';
 // `npm test` asks for fewer generated cases by an argument, because the shell of Windows cannot set a variable for one command.
 if (process.argv.includes('--mode=quick')) process.env.SHOALMQ_CASES ??= '0.2';
 
+/** Vite's module ids and glob patterns have forward slashes, also on Windows. */
+const normalized = (path: string) => path.replaceAll(sep, '/');
+
 const COMMON = {
-  root: new URL('..', import.meta.url).pathname,
+  root: fileURLToPath(new URL('..', import.meta.url)),
   setupFiles: ['test/leaks.ts', 'test/setup.ts'],
   pool: 'forks',
   // The projects share the transformed source through this cache.
@@ -83,7 +88,7 @@ const BUILT_PRODUCT: Plugin = {
   resolveId(id, importer) {
     if (importer === undefined || !id.startsWith('.')) return undefined;
     const path = relative(COMMON.root, join(dirname(importer), id));
-    return /^(src|workers)\//.test(path) ? join(COMMON.root, 'dist', path) : undefined;
+    return /^(src|workers)[\\/]/.test(path) ? normalized(join(COMMON.root, 'dist', path)) : undefined;
   },
 };
 
@@ -106,14 +111,14 @@ const project = (name: string, groupOrder: number, options: object) => ({
 });
 
 export default defineConfig({
-  server: { watch: { ignored: [join(COMMON.root, 'dist/**')] } },
+  server: { watch: { ignored: [normalized(join(COMMON.root, 'dist/**'))] } },
   test: {
     root: COMMON.root,
     maxWorkers: 3,
     sequence: { sequencer: InstallsFirst },
     globalSetup: ['test/runner/watch.ts'],
     // Vitest does not see which tests depend on a source file, because they import its build.
-    forceRerunTriggers: [join(COMMON.root, '{src,workers}/**')],
+    forceRerunTriggers: [normalized(join(COMMON.root, '{src,workers}/**'))],
     coverage: {
       include: ['src/**/*.ts'],
       exclude: ['src/schema/gen/**'],

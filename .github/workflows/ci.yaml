@@ -28,3 +28,28 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
+
+  # The two commands of the README on other systems.
+  portable:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [windows-2025, macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - run: npm ci
+      - run: npm test
+      - name: npm start
+        if: ${{ !cancelled() }}
+        shell: bash
+        run: |
+          npm start >start.log 2>&1 &
+          trap 'cat start.log' EXIT
+          curl --fail --silent --show-error --retry 180 --retry-delay 1 --retry-all-errors http://127.0.0.1:9464/readyz

@@ -19,6 +19,7 @@ import { announcedUrl, announceUrl, readToken, renewToken, tokenFile } from '../
 import { loadConfig } from '../../src/config/config.js';
 import { freePort } from '../e2e/broker.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
+import { IS_POSIX } from '../requirements.js';
 import { type Handler, serveHandlers } from './calls.js';
 
 const TOKEN = 'a'.repeat(43);
@@ -193,7 +194,7 @@ describe('the token', () => {
     const next = renewToken(directory);
     expect(next).not.toBe(token);
     expect(readToken(tokenFile(directory))).toBe(next);
-    expect(statSync(tokenFile(directory)).mode & 0o777).toBe(0o600);
+    if (IS_POSIX) expect(statSync(tokenFile(directory)).mode & 0o777).toBe(0o600);
     expect(readdirSync(directory)).toEqual(['admin.token']);
   });
 

@@ -10,7 +10,7 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect } from 'vitest';
-import { HAS_PROC } from '../requirements.js';
+import { HAS_PROC, IS_POSIX } from '../requirements.js';
 import { withSourceFrames } from '../source-frames.js';
 import { type Certificates, makeCertificates, removeCertificates } from './certificates.js';
 import { cutAllClients, sleep } from './client/client.js';
@@ -116,6 +116,9 @@ export interface Exit {
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
 }
+
+/** How a node ends after `stop`. */
+export const STOPPED: Exit = IS_POSIX ? { code: 0, signal: null } : { code: null, signal: 'SIGTERM' };
 
 export class Broker implements Target {
   readonly host = '127.0.0.1';
@@ -320,7 +323,7 @@ export class Broker implements Target {
   /** Sends SIGTERM and returns how the process ended. Kills it at the deadline. */
   async stop(): Promise<Exit> {
     const child = this.process;
-    if (child === undefined) return { code: 0, signal: null };
+    if (child === undefined) return STOPPED;
     child.kill('SIGTERM');
     const guard = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     const exit = await this.exited!;
@@ -415,7 +418,7 @@ export function useBroker(options: BrokerOptions = {}): Broker {
     const exit = await broker.stop();
     const log = broker.log();
     broker.removeFiles();
-    expect(exit, `the broker stops in order on SIGTERM\n${log}`).toEqual({ code: 0, signal: null });
+    expect(exit, `the broker stops in order on SIGTERM\n${log}`).toEqual(STOPPED);
     expectNoError(log);
     if (leak !== undefined) throw leak;
   });

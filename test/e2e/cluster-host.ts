@@ -9,7 +9,8 @@ import type { MembersReport } from '../../src/ops/members/report.js';
 import type { ServicesReport } from '../../src/ops/members/services.js';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
-import { Broker, freePort, runCli, type Settings } from './broker.js';
+import { IS_POSIX } from '../requirements.js';
+import { Broker, freePort, runCli, type Settings, STOPPED } from './broker.js';
 import { cutAllClients } from './client/client.js';
 import type { Transport } from './client/wire.js';
 import { eventually } from './deadline.js';
@@ -245,7 +246,7 @@ export function useCluster(
 export function stopAfterAll(all: () => readonly ClusterHost[]): void {
   afterEach(context => {
     cutAllClients();
-    for (const host of all()) host.signal('SIGCONT');
+    if (IS_POSIX) for (const host of all()) host.signal('SIGCONT');
     if (context.task.result?.state !== 'fail') return;
     for (const { name, broker } of all()) console.error(`log of ${name}:\n${broker.log()}`);
   });
@@ -255,6 +256,6 @@ export function stopAfterAll(all: () => readonly ClusterHost[]): void {
       if (exits[at]!.code !== 0) console.error(`log of ${name}:\n${broker.log()}`);
       broker.removeFiles();
     }
-    expect(exits).toEqual(all().map(() => ({ code: 0, signal: null })));
+    expect(exits).toEqual(all().map(() => STOPPED));
   });
 }

@@ -1,3 +1,4 @@
+import { fileURLToPath } from 'node:url';
 import { expect, it } from 'vitest';
 import { defaultConfig } from '../../src/config/config.js';
 import { planWithStores } from '../../src/node/extra-stores.js';
@@ -9,6 +10,6 @@ it.each([
   const config = defaultConfig();
   config.threads = { ...config.threads, apply: 3 };
   config.storage = { ...config.storage, kind };
-  config.node = { ...config.node, dataDir: new URL('no-such-folder', import.meta.url).pathname };
+  config.node = { ...config.node, dataDir: fileURLToPath(new URL('no-such-folder', import.meta.url)) };
   expect(planWithStores(config, [config]).extra).toHaveLength(count);
 });

@@ -14,6 +14,7 @@ import { FileJournal } from '../../src/records/io/journal.js';
 import { type RecordKind, Records, RecordsError } from '../../src/records/records.js';
 import { type RecordMap, Replication } from '../../src/records/replication.js';
 import { SILENT } from '../api/calls.js';
+import { IS_POSIX } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
 
 const COUNT: RecordKind<number> = {
@@ -37,7 +38,7 @@ describe('the records of a standalone node', () => {
     await Promise.all(['a', 'a', 'b', 'a', 'c\n'].map(id => records.update(COUNT, id, increment)));
     expect(await records.update(COUNT, 'b', () => undefined)).toBe(1);
     expect([...(await open()).list(COUNT)]).toEqual([3, 1]);
-    expect(statSync(file).mode & 0o777).toBe(0o600);
+    if (IS_POSIX) expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
   it('lose only the unfinished change in a crash, and refuse other damage', async () => {

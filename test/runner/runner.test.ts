@@ -49,7 +49,8 @@ it('a later run finds the latest result of each file, and knows whether it still
 
 it('only a command that fails leaves its output', async () => {
   const log = temporaryFile();
-  expect(await runLogged('echo out; echo error >&2; exit 3', log)).toBe(false);
+  const failing = `node -e "console.log('out'); console.error('error'); process.exitCode = 3"`;
+  expect(await runLogged(failing, log)).toBe(false);
   expect(readFileSync(log, 'utf8')).toBe('out\nerror\n');
   expect([await runLogged('echo out', log), existsSync(log)]).toEqual([true, false]);
 });

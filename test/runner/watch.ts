@@ -4,7 +4,8 @@ import type { TestProject } from 'vitest/node';
 
 /** The compiler also emits code that has type errors, and a failed bundler leaves no bundle. So no old code remains. */
 function build(): void {
-  spawnSync('npx tsc; node src/node/bundle.js', { shell: true, stdio: 'inherit' });
+  for (const step of ['npx tsc', 'node src/node/bundle.js'])
+    spawnSync(step, { shell: true, stdio: 'inherit' });
 }
 
 export function setup(project: TestProject): void {

@@ -1,7 +1,7 @@
 import { randomInt } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
-import { join } from 'node:path';
+import { join } from 'node:path/posix';
 
 /** The CPUs that this process may use. */
 export interface CpuShare {

@@ -1,5 +1,6 @@
 import {
   appendFileSync,
+  existsSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
@@ -14,6 +15,7 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../../src/cli/state/backup-file.js';
 import { RECORD, RecordReader, writeRecord } from '../../../src/contract/state.js';
+import { lacks } from '../../requirements.js';
 
 const COUNTS = { retained: 1, sessions: 2, entries: 0 };
 
@@ -68,16 +70,21 @@ describe('a backup file', () => {
     expect(readdirSync(folder)).toEqual([]);
   });
 
-  it('says that the disk is full', async () => {
-    // Every write of a file handle goes to a device that is always full.
-    const full = await open('/dev/full', 'w');
-    const spy = vi.spyOn(Object.getPrototypeOf(full), 'writeFile').mockImplementation(() => full.write('x'));
-    onTestFinished(() => {
-      spy.mockRestore();
-      return full.close();
-    });
-    await expect(write('one')).rejects.toEqual(refusal('SHOAL_STORAGE_FULL', 'not enough disk space'));
-  });
+  it.skipIf(lacks(existsSync('/dev/full') ? undefined : 'it needs /dev/full'))(
+    'says that the disk is full',
+    async () => {
+      // Every write of a file handle goes to a device that is always full.
+      const full = await open('/dev/full', 'w');
+      const spy = vi
+        .spyOn(Object.getPrototypeOf(full), 'writeFile')
+        .mockImplementation(() => full.write('x'));
+      onTestFinished(() => {
+        spy.mockRestore();
+        return full.close();
+      });
+      await expect(write('one')).rejects.toEqual(refusal('SHOAL_STORAGE_FULL', 'not enough disk space'));
+    },
+  );
 
   it('is refused when it was cut short or altered', async () => {
     const torn = refusal('SHOAL_BACKUP_FILE', 'checksum');

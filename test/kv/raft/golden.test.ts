@@ -1,8 +1,9 @@
 import { readdirSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
 import { describe, expect, it } from 'vitest';
 import { playGolden } from './golden.js';
 
-const folder = new URL('../../data/raft/', import.meta.url).pathname;
+const folder = fileURLToPath(new URL('../../data/raft/', import.meta.url));
 
 describe('golden scripts of Raft', () => {
   for (const name of readdirSync(folder).sort()) {

@@ -247,7 +247,7 @@ describe('store workers', () => {
   it('rejects when its database cannot be opened', async () => {
     const { port1, port2 } = new MessageChannel();
     const run = runStoreWorker(
-      inputOf('apply', '/dev/null', { port: port2, part: createMesh(3).part(APPLY) }),
+      inputOf('apply', import.meta.filename, { port: port2, part: createMesh(3).part(APPLY) }),
     );
     await expect(run).rejects.toMatchObject({ code: 'SHOAL_DATA_DIR_UNUSABLE' });
     port1.close();

@@ -43,7 +43,7 @@ groups:
     takesClients: true
     config: {}
     storage:
-      size: 10Gi
+      size: 10Gi # docs/install.md says how to grow it
       className: "" # the cluster's default
     # Threads are planned for the CPU limit, or else for the request.
     resources:

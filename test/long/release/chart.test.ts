@@ -114,6 +114,22 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     api.helm('uninstall', 'shrinking');
   });
 
+  it('remembers the pods of a stopped group, so that it does not start without some of them', () => {
+    api.helm('install', 'stopped', CHART);
+    const upgrade = (set: string) => api.helm('upgrade', 'stopped', CHART, '--set', set);
+    upgrade('groups.node.replicas=0');
+    upgrade('groups.node.replicas=0,image.tag=next');
+    expect(() => upgrade('groups.node.replicas=1')).toThrow('removes stopped-node-1, stopped-node-2,');
+    expect(() => upgrade('groups.node=null')).toThrow(
+      'removes stopped-node-0, stopped-node-1, stopped-node-2,',
+    );
+    upgrade('groups.node.replicas=3');
+    upgrade('groups.node.replicas=1,drained={stopped-node-1,stopped-node-2}');
+    upgrade('groups.node.replicas=0');
+    upgrade('groups.node.replicas=1');
+    api.helm('uninstall', 'stopped');
+  });
+
   const render = (...set: string[]) =>
     api.helm('template', RELEASE, CHART, ...set.flatMap(entry => ['--set', entry]));
   const podOf = (...set: string[]) =>

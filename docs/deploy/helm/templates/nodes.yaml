@@ -42,6 +42,10 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "shoalmq.labels" $root | nindent 4 }}
+  {{- if $of.storage }}
+  annotations:
+    shoalmq/last-replicas: {{ int $of.replicas | default (include "shoalmq.lastReplicas" (lookup "apps/v1" "StatefulSet" $root.Release.Namespace $name)) | quote }}
+  {{- end }}
 spec:
   serviceName: {{ $root.Release.Name }}-nodes
   replicas: {{ $of.replicas }}

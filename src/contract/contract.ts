@@ -22,7 +22,6 @@
  * | ROUTES_LOAD | mqtt → match | | u8 STATUS, the next part of the table (contract/route-table.ts) |
  * | ROUTES_CHANGED | match → each mqtt that has sent ROUTES_LOAD | changes of the table | u8 STATUS |
  * | ROUTES_SYNCED | mqtt → match | | |
- * | ROUTES_UNREGISTERED | the sole mqtt thread → match | u32 number of the routes that it keeps to itself | |
  * | ROUTES_STORED | inbox → match | key space (routes.ts) | |
  * | ROUTES_RANGE | inbox ↔ match | see contract/range-sets.ts | |
  * | ROUTES_CONFIRM | mqtt → match | | u8 STATUS |
@@ -52,7 +51,6 @@ export const OP = {
   /** A store tells a match thread which key space its sessions belong to. There is no reply. */
   ROUTES_STORED: 16,
   ROUTES_LOAD: 17,
-  ROUTES_UNREGISTERED: 18,
 
   INBOX_ATTACH: 20,
   INBOX_DETACH: 21,

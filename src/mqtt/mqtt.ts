@@ -44,7 +44,8 @@
  * subscriptions. `RouteCache` has a copy of the match thread's table, and asks that thread only for a combination of
  * receivers that is new. A `Topic` keeps both results until a table changes, which happens only between two messages.
  * SUBACK waits for the reply to ROUTES_ADD, which waits until every shard has confirmed the change: a PUBLISH sent after
- * a SUBACK finds the subscription on any shard.
+ * a SUBACK finds the subscription on any shard. A standalone node keeps most filters in `ThreadFilters` instead, where
+ * they are in effect at once.
  *
  * **Persistent sessions** are stored in the inbox. QoS 1 and 2 messages reach them only from there, in the order of
  * their sequence numbers, through `InboxConsumer`. The packet id is derived from the sequence number, so a resent
@@ -96,6 +97,7 @@ import type { HashKeys } from '../topic/hash.js';
 import type { Wire } from './peers/caller.js';
 import type { Remote } from './peers/remote.js';
 import type { Links } from './peers/thread-peers.js';
+import type { ThreadFiltersMemory } from './routing/thread-filters.js';
 import type { SharedUsage } from './session/queue-budget.js';
 import type { TenantOptions } from './tenants/shard-tenants.js';
 
@@ -168,6 +170,8 @@ export interface ShardOptions {
   readonly retainedPrefixes?: RetainedPrefixes | undefined;
   /** Shows which threads may have a client id. Left out in a cluster, where the session directory must be asked. */
   readonly presence?: ClientPresence | undefined;
+  /** Shows which threads have a filter. Left out in a cluster, and on a node with one mqtt thread. */
+  readonly threadFilters?: ThreadFiltersMemory | undefined;
   readonly counters: CounterBlock;
   readonly keys: HashKeys;
   readonly authenticator: Authenticator;

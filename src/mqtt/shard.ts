@@ -174,6 +174,7 @@ export class Shard {
       new DeduplicationIds(env.random),
       wallMs,
       limits,
+      options.threadFilters,
     );
     this.router.retainedPrefixes = options.retainedPrefixes;
     if (remote !== undefined) {
@@ -310,7 +311,6 @@ export class Shard {
     }
     this.egress?.tick();
     this.flusher.tick();
-    this.router.routes.reportUnregistered(this.router.subscribers.filterCount);
     this.router.fence?.tick(nowMs);
     this.paused.tick();
     this.outbox.tick();

@@ -2,6 +2,7 @@ import type { Addressee } from '../contract/inbox-messages.js';
 import type { EncodedSpans } from '../contract/spans.js';
 import { OPTION } from '../contract/subscription.js';
 import { DELAYED_PREFIX } from '../topic/delay.js';
+import type { Shape } from '../topic/fingerprint.js';
 import { type HashKeys, hashBytes } from '../topic/hash.js';
 import { DOLLAR } from '../topic/level-key.js';
 import { isLocal, isReserved, type TopicLimits } from '../topic/topic.js';
@@ -150,6 +151,9 @@ export class Topic {
   seenPage = -1;
   receivers = NO_RECEIVERS;
   routesVersion = -1;
+  /** The shards that the match thread has named. `ThreadFilters` adds those that it knows to `receivers`. */
+  registeredShards: readonly number[] = NONE;
+  filtersVersion = -1;
   /** The last question to the match thread that the topic has waited for. */
   question: Question | null = null;
   subscribers = NOBODY;
@@ -195,10 +199,14 @@ export class Tenant {
   noQuorumMs = 0;
   /** True if the last search for idle tenants found the tenant unused, and no topic was looked up since. */
   isIdle = false;
+  /** True once a session has had `$queue/…` as an ordinary filter, because no such queue existed. */
+  hadQueueFilter = false;
   /** True once the router has forgotten this object. */
   isReleased = false;
   /** The routes that this shard has registered with the match thread, by filter or group key. */
   readonly routes = new Map<string, LocalRoute>();
+  /** The shapes that `ThreadFilters` has read for the tenant. Null until it has matched a topic. */
+  shapes: Shape[] | null = null;
   /** Shared groups with members on this shard. */
   readonly groups = new Map<string, LocalGroup>();
 

@@ -82,9 +82,9 @@ export class Members implements QueueMembers {
       if (this.shard.queues?.has(tenant.name)) this.findMembers(tenant);
   }
 
-  private findMembers({ name: tenant, groups, routes }: Tenant): void {
+  private findMembers({ name: tenant, groups, hadQueueFilter }: Tenant): void {
     for (const { members } of groups.values()) for (const one of members) this.onSubscribed(one);
-    if (![...routes.keys()].some(isForQueue)) return;
+    if (!hadQueueFilter) return;
     for (const session of [...this.shard.sessions.from({ tenant, clientId: '' })])
       if (session.tenant.name === tenant) this.renewEarlySubscriptions(session);
   }

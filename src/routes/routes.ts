@@ -27,7 +27,8 @@ import { RouteTable } from './route-table.js';
  * | table-feed.ts | loading the mqtt threads' tables, sending them changes, and awaiting their confirmations |
  *
  * Invariants
- * - The tables hold exactly the routes that the live mqtt threads have reported.
+ * - The tables hold exactly the routes that the live mqtt threads have reported. On a standalone node, they report few
+ *   ordinary filters (mqtt/routing/thread-filters.ts).
  * - Every filter with receivers has their classes in the table. A topic's receivers depend only on its classes, except
  *   for events that concern all topics, after which the mqtt threads forget all answers.
  * - Every change of the table is sent before any reply that depends on it.

@@ -53,8 +53,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
   readonly index: RouteIndex;
   private readonly ownRanges: OwnRanges;
   readonly needsRanges: boolean;
-  /** The number of routes that the sole mqtt thread keeps to itself. It serves only the metrics. */
-  private unregistered = 0;
   private isOpen = false;
   private openSeconds = 0;
   /** The change requests of the current turn, or null if there are none. */
@@ -91,9 +89,9 @@ export class RoutesService implements InterestCaches, RangeIndex {
     return this.isOpen && (this.openSeconds >= STORED_SECONDS_MAX || this.index.stored.isKnown);
   }
 
-  /** The number of routes of this node's threads. */
+  /** The number of routes that this node's threads have registered. */
   get size(): number {
-    return this.index.routes.size + this.unregistered;
+    return this.index.routes.size;
   }
 
   /** Handles a frame from another thread of this node, and copies any bytes that it keeps. */
@@ -114,9 +112,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
         return this.change(peer, op === OP.ROUTES_ADD, callId, body);
       case OP.ROUTES_SYNCED:
         return this.onShardSynced(peer);
-      case OP.ROUTES_UNREGISTERED:
-        this.unregistered = body.u32();
-        return;
       case OP.ROUTES_STORED:
         return this.onStored(peer, body);
       case OP.ROUTES_RANGE:
@@ -263,7 +258,6 @@ export class RoutesService implements InterestCaches, RangeIndex {
     this.feed.peerLost(peer);
     this.parked = this.parked.filter(query => query.peer !== peer);
     this.index.routes.purge(shard);
-    this.unregistered = 0;
     this.onShardSynced(peer);
   }
 }

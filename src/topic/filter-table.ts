@@ -11,13 +11,17 @@ const SHAPES_MAX = 32;
 /** One step of `copyTo` visits this many nodes of a trie. */
 const COPY_NODES = 1024;
 
-/** The elementary changes of a `FilterTable`. Another table with the same keys that receives them stays equal to it. */
-export interface TableChanges {
+/** The elementary changes of a `FilterTable`. */
+export interface TableLog {
   /** Adds or removes a shape. Repeating this change has no effect. */
   setShape(tenant: string, code: number, isPresent: boolean): void;
   /** Adds or removes a value at a filter that is kept as text. Repeating this change has no effect. */
   setText(tenant: string, filter: string, value: number, isPresent: boolean): void;
   setSlot(high: number, low: number, value: number, isPresent: boolean): void;
+}
+
+/** Another table with the same keys that receives these changes stays equal to their source. */
+export interface TableChanges extends TableLog {
   /** Announces the slots of the next part. A table that is being loaded ignores changes of later parts. */
   beginPart(): void;
 }
@@ -28,7 +32,8 @@ class TenantFilters {
   texts: TopicTrie<number> | null = null;
 
   shape(code: number): Shape | undefined {
-    return this.shapes.find(shape => shape.code === code);
+    for (const shape of this.shapes) if (shape.code === code) return shape;
+    return undefined;
   }
 }
 
@@ -45,18 +50,23 @@ export class FilterTable implements TableChanges {
   private readonly keys: HashKeys;
   private readonly slots = new FingerprintSlots();
   private readonly tenants = new Map<string, TenantFilters>();
-  private readonly log: TableChanges | null;
+  private readonly log: TableLog | null;
   private loadedParts = PARTS;
   /** The tenant of the last look-up, which the next one usually shares. */
   private lastName: string | null = null;
   private last: TenantFilters | undefined;
   private readonly hashes: LevelHashes;
+  /** The filter that was read last, with its shape and its levels. A change usually follows a `get` of its filter. */
+  private filter: string | null = null;
+  private filterCode = EXACT;
+  private readonly filterHashes: LevelHashes;
 
   /** `log` receives the changes that `add` and `remove` make. */
-  constructor(keys: HashKeys, log: TableChanges | null = null) {
+  constructor(keys: HashKeys, log: TableLog | null = null) {
     this.keys = keys;
     this.log = log;
     this.hashes = new LevelHashes(keys);
+    this.filterHashes = new LevelHashes(keys);
   }
 
   /** Returns a table that is to be filled by the `copyTo` of another, and by its changes from then on. */
@@ -82,14 +92,13 @@ export class FilterTable implements TableChanges {
 
   /** Adds a value at a valid plain filter, which must not have that value yet. */
   add(tenant: string, filter: string, value: number): void {
-    const end = TEXT.encode(filter);
-    const code = shapeOf(TEXT.bytes, end);
+    const code = this.read(filter);
     const shape = this.filtersOf(tenant)?.shape(code) ?? this.admit(tenant, code);
     if (shape === undefined) {
       this.setText(tenant, filter, value, true);
       return this.log?.setText(tenant, filter, value, true);
     }
-    const { high, low } = this.fingerprint(shape, end);
+    const { high, low } = this.fingerprint(shape);
     shape.values++;
     this.slots.add(high, low, value);
     this.log?.setSlot(high, low, value, true);
@@ -102,10 +111,9 @@ export class FilterTable implements TableChanges {
       this.setText(tenant, filter, value, false);
       return this.log?.setText(tenant, filter, value, false);
     }
-    const end = TEXT.encode(filter);
-    const shape = filters?.shape(shapeOf(TEXT.bytes, end));
+    const shape = filters?.shape(this.read(filter));
     assert(shape !== undefined, 'a filter that is removed has a shape or a text');
-    const { high, low } = this.fingerprint(shape, end);
+    const { high, low } = this.fingerprint(shape);
     this.slots.remove(high, low, value);
     this.log?.setSlot(high, low, value, false);
     if (--shape.values > 0) return;
@@ -119,10 +127,9 @@ export class FilterTable implements TableChanges {
     const filters = this.filtersOf(tenant);
     if (filters === undefined) return;
     if (filters.texts !== null) for (const value of filters.texts.get(filter)) out.push(value);
-    const end = TEXT.encode(filter);
-    const shape = filters.shape(shapeOf(TEXT.bytes, end));
+    const shape = filters.shape(this.read(filter));
     if (shape === undefined) return;
-    const { high, low } = this.fingerprint(shape, end);
+    const { high, low } = this.fingerprint(shape);
     this.slots.find(high, low, out);
   }
 
@@ -135,10 +142,19 @@ export class FilterTable implements TableChanges {
     return this.filtersOf(tenant)!.shape(code);
   }
 
-  /** Computes the fingerprint of the filter in `TEXT`. */
-  private fingerprint(shape: Shape, end: number): LevelHashes {
-    this.hashes.read(TEXT.bytes, end).fingerprint(shape);
-    return this.hashes;
+  /** Hashes the levels of a filter, and returns the code of its shape. */
+  private read(filter: string): number {
+    if (filter === this.filter) return this.filterCode;
+    const end = TEXT.encode(filter);
+    this.filter = filter;
+    this.filterHashes.read(TEXT.bytes, end);
+    return (this.filterCode = shapeOf(TEXT.bytes, end));
+  }
+
+  /** Computes the fingerprint of the filter that was read last. */
+  private fingerprint(shape: Shape): LevelHashes {
+    this.filterHashes.fingerprint(shape);
+    return this.filterHashes;
   }
 
   // -- Topics --------------------------------------------------------------------------------------------------

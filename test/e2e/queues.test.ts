@@ -13,10 +13,14 @@ const ACL =
 const CREW = { filter: 'jobs/#', attemptsMax: 2 };
 
 class Site {
-  readonly broker = new FileBroker({ 'threads.mqtt': 2 });
+  readonly broker: FileBroker;
   private port = 0;
   private base = {};
   writer!: TestClient;
+
+  constructor(threads = 2) {
+    this.broker = new FileBroker({ 'threads.mqtt': threads });
+  }
 
   async start(): Promise<void> {
     const { broker } = this;
@@ -224,6 +228,14 @@ it('a queue keeps jobs for members of every kind, within their rights and its li
   await leaveChangedQueue(site);
   await suspendTenant(site);
   await boundAndDelete(site);
+});
+
+it('an earlier subscription joins its queue on a node with one mqtt thread too', {
+  tags: ['long'],
+}, async () => {
+  const site = new Site(1);
+  await site.start();
+  await declareForEarlyWorker(site);
 });
 
 it('a queue serves a member that may read only its very filter, on a node that stores no sessions of clients', async () => {

@@ -287,7 +287,7 @@ describe('when a persistent publisher goes while its messages wait', () => {
 
 describe('when the match thread dies', () => {
   it('live subscriptions are resent to its successor, topics matched anew, also $-topics', () => {
-    open({ shards: 2 });
+    open({ shards: 2, isInCluster: true });
     const [near, far] = [broker.connect(), broker.connect({ shard: 1 })];
     for (const client of [near, far]) client.subscribe(['t', '$own/t', '$share/g/s'], { qos: 1 });
     const publisher = broker.connect();

@@ -7,6 +7,7 @@ import { groupKey, type ParsedFilter } from '../../topic/topic.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Links } from '../peers/thread-peers.js';
 import type { Tenant } from '../tenant.js';
+import type { ThreadFilters } from './thread-filters.js';
 
 /** A filter without its share prefix. */
 export type Filter = Exclude<ParsedFilter, { kind: 'invalid' }>;
@@ -71,13 +72,14 @@ export class RouteChange {
 
   /** Counts one more subscription to the filter on this shard. `wants` comes from {@link wantsOf}. */
   addSubscription(filter: string, group: string, ordered: boolean, wants: number): void {
-    if (!this.routes.registers(group)) return;
     const { tenant } = this;
+    if (group === '' && !this.routes.registers(tenant, filter)) return;
     const key = group === '' ? filter : groupKey(group, ordered, filter);
     let route = tenant.routes.get(key);
     if (route === undefined) {
       route = new LocalRoute(key, filter, group, ordered);
       tenant.routes.set(key, route);
+      if (group === '') this.routes.ordinaryCount++;
     }
     route.count++;
     this.need(route, wants, group !== '');
@@ -184,35 +186,35 @@ class RouteRequest implements Call {
 /**
  * Registers this shard's routes with the match thread. The changes of a turn share requests, and keep their order.
  *
- * An ordinary route only tells other threads and nodes to send their messages here. The sole mqtt thread therefore
- * registers none, and reports only their number.
+ * An ordinary route only tells other threads and nodes to send their messages here. A standalone node therefore
+ * registers none that its threads find in `ThreadFilters`, and none at all if it has only one.
  */
 export class LocalRoutes {
   readonly caller: Caller;
   readonly routesPeer: number;
-  private reported = 0;
+  /** The number of registered routes that belong to no shared group. */
+  ordinaryCount = 0;
   private readonly shard: number;
   private readonly isSole: boolean;
+  private readonly threadFilters: ThreadFilters | null;
   /** The request that is not sent yet. */
   private open: RouteRequest | null = null;
 
-  constructor(caller: Caller, { routesPeer, shard, isSole = false }: Links) {
+  constructor(
+    caller: Caller,
+    { routesPeer, shard, isSole = false }: Links,
+    threadFilters: ThreadFilters | null,
+  ) {
     this.caller = caller;
     this.routesPeer = routesPeer;
     this.shard = shard;
     this.isSole = isSole;
+    this.threadFilters = threadFilters;
   }
 
-  registers(group: string): boolean {
-    return !this.isSole || group !== '';
-  }
-
-  /** Tells the match thread the number of ordinary filters, if they are not registered and their number has changed. */
-  reportUnregistered(filters: number): void {
-    if (!this.isSole || this.reported === filters) return;
-    this.reported = filters;
-    this.caller.begin(OP.ROUTES_UNREGISTERED, null).u32(this.reported);
-    this.caller.send(this.routesPeer);
+  /** Returns whether an ordinary filter needs a route. */
+  registers(tenant: Tenant, filter: string): boolean {
+    return !this.isSole && this.threadFilters?.covers(tenant, filter) !== true;
   }
 
   change(tenant: Tenant, done: (refused: readonly string[]) => void): RouteChange {
@@ -226,13 +228,13 @@ export class LocalRoutes {
     route.count--;
     if (route.count === 0) {
       tenant.routes.delete(route.key);
+      if (group === '') this.ordinaryCount--;
       this.send(OP.ROUTES_REMOVE, tenant, [this.shardRoute(route)]);
     } else if (group !== '') this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
   }
 
   /** Resends all routes to a restarted match thread, which has lost them. */
   repeatAll(tenants: Iterable<Tenant>): void {
-    this.reported = 0;
     for (const tenant of tenants)
       for (const route of tenant.routes.values()) this.send(OP.ROUTES_ADD, tenant, [this.shardRoute(route)]);
     this.flush(); // ROUTES_SYNCED must follow all of them.

@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import { FilterTable } from '../../topic/filter-table.js';
+import { FilterTable, type TableLog } from '../../topic/filter-table.js';
 import type { LevelHashes } from '../../topic/fingerprint.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { HeldValues } from '../../topic/paged.js';
@@ -75,8 +75,15 @@ export class LocalSubscribers {
   private readonly hashes: LevelHashes;
   private readonly found = new ValueList();
 
-  constructor(keys: HashKeys, hashes: LevelHashes, entriesMax: number, bytesMax: number) {
-    this.table = new FilterTable(keys);
+  /** `log` is told of the first and the last subscription of each filter. */
+  constructor(
+    keys: HashKeys,
+    hashes: LevelHashes,
+    entriesMax: number,
+    bytesMax: number,
+    log: TableLog | null,
+  ) {
+    this.table = new FilterTable(keys, log);
     this.hashes = hashes;
     this.merged = new AgingCache(entriesMax, bytesMax, ({ list }) => {
       list.subscriptions = NONE;
@@ -98,6 +105,17 @@ export class LocalSubscribers {
       this.table.add(session.tenant.name, filter, this.held.hold(subscription));
       this.filterCount++;
     } else this.change(index).members.add(subscription);
+  }
+
+  /** Exchanges two subscriptions of one filter, which stays in the table throughout. */
+  replace(old: Subscription, subscription: Subscription): void {
+    const index = this.indexOf(old.session.tenant, old.filter);
+    assert(index !== 0, 'a subscription that is replaced has a filter');
+    this.version++;
+    if (this.held.get(index) === old) return this.held.set(index, subscription);
+    const { members } = this.change(index);
+    assert(members.delete(old), 'a subscription is replaced once');
+    members.add(subscription);
   }
 
   remove(subscription: Subscription): void {

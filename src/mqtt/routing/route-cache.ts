@@ -15,6 +15,7 @@ import { AgingCache } from './aging-cache.js';
 import type { Waiter } from './cache-lease.js';
 import { bytesOf, receiversOf } from './receivers.js';
 import type { TopicGroup } from './shared-group.js';
+import type { ThreadFilters } from './thread-filters.js';
 
 /** A longer walk over a tenant's unusual filters is left to the match thread, so that it delays no other client. */
 const WALK_NODES_MAX = 256;
@@ -41,6 +42,7 @@ export interface RouteCacheOptions {
   readonly caller: Caller;
   readonly keys: HashKeys;
   readonly hashes: LevelHashes;
+  readonly threadFilters: ThreadFilters | null;
   readonly entriesMax: number;
   readonly bytesMax: number;
 }
@@ -66,6 +68,7 @@ export class RouteCache {
   misses = 0;
   repeats = 0;
   private readonly options: RouteCacheOptions;
+  private readonly threadFilters: ThreadFilters | null;
   /** Null until the first question to the present match thread. */
   private table: FilterTable | null = null;
   private readonly answers: AgingCache<number, Answer>;
@@ -75,6 +78,7 @@ export class RouteCache {
 
   constructor(options: RouteCacheOptions) {
     this.options = options;
+    this.threadFilters = options.threadFilters;
     this.answers = new AgingCache(options.entriesMax, options.bytesMax);
   }
 
@@ -89,7 +93,9 @@ export class RouteCache {
 
   /** Brings a topic's receivers up to date. Returns false if the match thread must be asked for them. */
   isRouted(topic: Topic): boolean {
-    return topic.routesVersion === this.version || this.lookUp(topic);
+    if (topic.routesVersion !== this.version && !this.lookUp(topic)) return false;
+    this.threadFilters?.update(topic);
+    return true;
   }
 
   private lookUp(topic: Topic): boolean {
@@ -120,6 +126,8 @@ export class RouteCache {
     if (topic.routesVersion >= 0) this.repeats++;
     topic.routesVersion = this.version;
     topic.question = null;
+    topic.registeredShards = receivers.shards;
+    topic.filtersVersion = -1;
     topic.receivers = receivers.groups.length === 0 ? receivers : withMatchingGroups(receivers, topic);
   }
 

@@ -6,6 +6,7 @@ import {
   MATCH_CACHE_HITS,
   MATCH_CACHE_MISSES,
   MATCH_INVALIDATIONS,
+  ROUTES,
   SHARD_HOPS,
 } from '../../base/metrics.js';
 import { OP, STATUS } from '../../contract/contract.js';
@@ -41,6 +42,7 @@ import { RecentTopics } from './recent-topics.js';
 import { RouteCache } from './route-cache.js';
 import { SharedRouter } from './shared-router.js';
 import type { Taps } from './taps.js';
+import { ThreadFilters, type ThreadFiltersMemory } from './thread-filters.js';
 
 /**
  * Routes publications. It hands each message to this shard's sessions, other shards and nodes, inboxes, shared groups and the retained store.
@@ -56,6 +58,8 @@ export class Router {
   readonly routes: LocalRoutes;
   readonly shared: SharedRouter;
   readonly subscribers: LocalSubscribers;
+  /** Null in a cluster, and on a node with one mqtt thread. */
+  private readonly threadFilters: ThreadFilters | null;
   readonly cache: RouteCache;
   readonly cacheLease: CacheLease;
   private readonly recent: RecentTopics;
@@ -94,6 +98,7 @@ export class Router {
     deduplicationIds: DeduplicationIds,
     wallMs: () => number,
     { topicCacheEntriesMax, topicCacheBytesMax }: Pick<Limits, 'topicCacheEntriesMax' | 'topicCacheBytesMax'>,
+    filtersMemory: ThreadFiltersMemory | undefined,
   ) {
     this.wallMs = wallMs;
     this.cacheLease = new CacheLease(caller, links.routesPeer);
@@ -107,12 +112,14 @@ export class Router {
     this.keys = keys;
     this.deduplicationIds = deduplicationIds;
     this.recent = new RecentTopics(keys);
-    // Both tables are probed with one pass over a topic, and each has half of the memory for its results.
+    // All tables are probed with one pass over a topic. The next two each have half of the memory for results.
     const hashes = new LevelHashes(keys);
     const [entriesMax, bytesMax] = [topicCacheEntriesMax, topicCacheBytesMax / 2];
-    this.cache = new RouteCache({ links, caller, keys, hashes, entriesMax, bytesMax });
-    this.subscribers = new LocalSubscribers(keys, hashes, entriesMax, bytesMax);
-    this.routes = new LocalRoutes(caller, links);
+    const threadFilters = filtersMemory ? new ThreadFilters(filtersMemory, keys, hashes, links) : null;
+    this.threadFilters = threadFilters;
+    this.cache = new RouteCache({ links, caller, keys, hashes, threadFilters, entriesMax, bytesMax });
+    this.subscribers = new LocalSubscribers(keys, hashes, entriesMax, bytesMax, threadFilters);
+    this.routes = new LocalRoutes(caller, links, threadFilters);
     this.shared = new SharedRouter(this);
   }
 
@@ -174,7 +181,7 @@ export class Router {
     return this.tenants.values();
   }
 
-  /** Updates the metrics of the route cache. */
+  /** Updates the metrics of the routes and their cache. */
   readGauges(): void {
     const { values } = this.counters;
     const { cache } = this;
@@ -182,6 +189,8 @@ export class Router {
     values[MATCH_CACHE_MISSES] = cache.misses;
     values[MATCH_CACHE_ENTRIES] = cache.size;
     values[MATCH_INVALIDATIONS] = cache.repeats;
+    // The match thread counts the registered routes.
+    values[ROUTES] = Math.max(0, this.subscribers.filterCount - this.routes.ordinaryCount);
   }
 
   /** Returns an object for a topic name. Only a valid name may be routed. */
@@ -210,7 +219,7 @@ export class Router {
   /** Hands a message to all of its receivers, and counts the awaited replies in `waits`. The topic must be routed. */
   dispatch(publication: Publication, publisher: Source): void {
     const topic = publication.topic!;
-    const { shards, hosts, spans, groups } = topic.receivers;
+    const { hosts, spans, groups } = topic.receivers;
     const only = publication.onlyGroup;
     if (only !== null) {
       const group = groups.find(({ key }) => key === only);
@@ -231,8 +240,14 @@ export class Router {
       return;
     }
     if (this.taps !== null && !publication.isRemote) this.taps.apply(publication, publisher);
+    const isRetained = publication.retain && publication.deduplicationId === 0;
+    if (isRetained && this.threadFilters !== null) {
+      // A thread that subscribes at this moment either finds the message in the store, or is found by the second look.
+      this.setRetained(publication, publisher);
+      this.threadFilters.update(topic);
+    }
     // The other shards come first, because a local subscriber may take the received packet for itself.
-    if (shards.length > 0) this.forward(publication, topic, publisher);
+    if (topic.receivers.shards.length > 0) this.forward(publication, topic, publisher);
     this.deliverLocals(publication, topic, publisher);
     if (publication.isRemote) {
       publication.dispatched = true;
@@ -243,7 +258,7 @@ export class Router {
     for (const group of this.taps === null ? groups : this.taps.servedGroups(topic, publisher))
       this.shared.deliver(publication, group, publisher);
     publication.dispatched = true;
-    if (publication.retain && publication.deduplicationId === 0) this.setRetained(publication, publisher);
+    if (isRetained && this.threadFilters === null) this.setRetained(publication, publisher);
     // A marked message is never published again, so its insert waits until it is retained and transient receivers have
     // it. A retained will is queued only once the retained store has found that it is not superseded.
     const isFenced = publication.isWill && publication.stamp !== null;

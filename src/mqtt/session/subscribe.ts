@@ -298,7 +298,9 @@ export class Subscribing extends Control {
     }
     feed.add(
       this.retained!,
-      granted.filter(each => getsRetained(each) && mayFindRetained(session, each)).map(({ start }) => start),
+      granted
+        .filter(each => getsRetained(each) && mayFindRetained(session, each.filter.filter))
+        .map(({ start }) => start),
     );
   }
 
@@ -347,8 +349,8 @@ function getsRetained({ request: { retainHandling }, filter, isNew }: Granted): 
 }
 
 /** Only a subscription that is in effect may rely on this, because it gets all later messages live. */
-function mayFindRetained({ router, tenant }: Session, { filter }: Granted): boolean {
-  return router.retainedPrefixes?.mayMatch(tenant.name, filter.filter) ?? true;
+export function mayFindRetained({ router, tenant }: Session, filter: string): boolean {
+  return router.retainedPrefixes?.mayMatch(tenant.name, filter) ?? true;
 }
 
 /** Subscribes for a client, which gets no SUBACK. `done` receives the reason codes. */
@@ -377,7 +379,7 @@ function requestOf(subscription: NewSubscription): SubscriptionRequest {
 }
 
 /** Returns the options of a granted subscription, apart from its QoS. */
-function flagsOf(
+export function flagsOf(
   { isBridge, connection }: Session,
   request: SubscriptionRequest,
   filter: Filter,
@@ -459,11 +461,12 @@ export function attach(
     const key = groupKey(filter.group, filter.ordered, filter.filter);
     group = tenant.groups.get(key) ?? new LocalGroup(key, filter.filter, filter.group, filter.ordered);
     tenant.groups.set(key, group);
-  }
+  } else if (isForQueue(text)) tenant.hadQueueFilter = true;
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
   if (old !== undefined) session.retainedFeed?.prune(old);
   if (group !== null) group.add(subscription);
+  else if (old !== undefined) session.router.subscribers.replace(old, subscription);
   else session.router.subscribers.add(subscription);
   return subscription;
 }
@@ -478,6 +481,7 @@ export function detach(session: Session, text: string): boolean {
   countSubscription(session, -1);
   const filter = parseFilter(text, shard.topicLimits) as Filter;
   unlink(session, old);
+  if (old.group === null) session.router.subscribers.remove(old);
   session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
   if (old.group === null) return true;
   returnUnsent(session, old.group);
@@ -491,17 +495,15 @@ export function drop(session: Session, text: string): void {
   unsubscribeInInbox(session, [text], () => {});
 }
 
+/** Ends a subscription that is replaced or removed. The caller takes an ordinary one out of the shard's index. */
 function unlink(session: Session, subscription: Subscription): void {
   const { tenant } = session;
   const { group } = subscription;
   session.mayHaveOrphans = true;
   session.readAcl?.setExtent(subscription.filter, 'all');
-  if (group !== null) {
-    group.remove(session);
-    if (group.size === 0) tenant.groups.delete(group.key);
-    return;
-  }
-  session.router.subscribers.remove(subscription);
+  if (group === null) return;
+  group.remove(session);
+  if (group.size === 0) tenant.groups.delete(group.key);
 }
 
 /** Returns an empty record of replaced subscriptions, or null for a session that is not stored and needs none. */
@@ -667,7 +669,7 @@ function explanation(
  * Sends SUBACK or UNSUBACK, or closes the connection if the packet exceeds the client's Maximum Packet Size
  * [MQTT-3.1.2-24].
  */
-function answer(session: Session, type: number, bytes: Buffer | null): void {
+export function answer(session: Session, type: number, bytes: Buffer | null): void {
   const { connection } = session;
   if (bytes === null)
     connection.fail(

@@ -7,29 +7,39 @@ import {
   storedClientsMemory,
 } from '../../contract/stored-clients.js';
 import type { ShardOptions } from '../../mqtt/mqtt.js';
+import {
+  forgetThreadFilters,
+  type ThreadFiltersMemory,
+  threadFiltersMemory,
+} from '../../mqtt/routing/thread-filters.js';
 import type { StoreRangesOptions } from '../../store/store.js';
 import type { HashKeys } from '../../topic/hash.js';
 
 /** The tables through which a CONNECT or a SUBSCRIBE on a node without a cluster finds that it needs no other thread. */
 export interface StandaloneMemory {
   readonly presence: SharedArrayBuffer;
+  /** A single mqtt thread has nobody to show its filters to. */
+  readonly threadFilters: ThreadFiltersMemory | undefined;
   /** The filters of stored data do not follow a tenant's move, so a node with several store groups has none. */
   readonly filters: { readonly clients: SharedArrayBuffer; readonly retained: SharedArrayBuffer } | undefined;
 }
 
 export function standaloneMemory(mqttThreads: number, stores: number, groups: number): StandaloneMemory {
   const presence = clientPresenceMemory(mqttThreads);
-  if (groups > 1) return { presence, filters: undefined };
-  return { presence, filters: { clients: storedClientsMemory(stores), retained: retainedPrefixesMemory() } };
+  const threadFilters = mqttThreads > 1 ? threadFiltersMemory() : undefined;
+  const filters =
+    groups > 1 ? undefined : { clients: storedClientsMemory(stores), retained: retainedPrefixesMemory() };
+  return { presence, threadFilters, filters };
 }
 
 export function tablesOfShard(
-  { presence, filters }: StandaloneMemory,
+  { presence, threadFilters, filters }: StandaloneMemory,
   keys: HashKeys,
   shard: number,
-): Pick<ShardOptions, 'presence' | 'stored' | 'retainedPrefixes'> {
+): Pick<ShardOptions, 'presence' | 'threadFilters' | 'stored' | 'retainedPrefixes'> {
   return {
     presence: new ClientPresence(presence, shard),
+    threadFilters,
     stored: filters && new StoredClients(filters.clients, keys),
     retainedPrefixes: filters && new RetainedPrefixes(filters.retained, keys),
   };
@@ -46,9 +56,10 @@ export function tablesOfStore(
   };
 }
 
-/** Frees the client ids of an mqtt thread that has died. Call it before its successor starts. */
-export function forgetShard({ presence }: StandaloneMemory, shard: number): void {
+/** Frees the client ids and the filters of an mqtt thread that has died. Call it before its successor starts. */
+export function forgetShard({ presence, threadFilters }: StandaloneMemory, shard: number): void {
   new ClientPresence(presence, shard).leaveAll();
+  if (threadFilters !== undefined) forgetThreadFilters(threadFilters, shard);
 }
 
 export function forgetStore({ filters }: StandaloneMemory, store: number): void {

@@ -25,7 +25,8 @@ function usedBytes(): number {
 }
 
 let broker: Broker;
-const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
+// A standalone node would keep most filters from the match thread (thread-filters.test.ts).
+const open = (options: BrokerOptions = {}) => (broker = new Broker({ isInCluster: true, ...options }));
 afterEach(() => broker.close());
 
 const router = (): Router => broker.shards[0]!.router;

@@ -198,7 +198,7 @@ describe('routing', () => {
   });
 
   it('delivers nothing to a session before its CONNACK [MQTT-3.2.0-1]', () => {
-    open({ shards: 2 });
+    open({ shards: 2, isInCluster: true });
     const first = broker.connect({ clientId: 'c', expiry: 100, clean: false });
     first.subscribe('t', { qos: 0 });
     first.cut();
@@ -224,7 +224,7 @@ function run(schedule: readonly number[]): void {
   for (const pick of schedule) broker.turn(peers[pick % peers.length]!);
 }
 
-describe('a PUBLISH sent after a SUBACK', () => {
+describe.each([false, true])('a PUBLISH sent after a SUBACK (in a cluster: %s)', isInCluster => {
   const schedule = fc.array(fc.nat(5), { maxLength: 60 });
   const client = fc.record({ shard: fc.nat(2), expiry: fc.constantFrom(undefined, 100) });
 
@@ -244,7 +244,7 @@ describe('a PUBLISH sent after a SUBACK', () => {
         fc.array(client, { minLength: 4, maxLength: 4 }),
         fc.array(round, { maxLength: 6 }),
         (who, rounds) => {
-          open({ shards: 3, pollFramesMax: 1 });
+          open({ shards: 3, pollFramesMax: 1, isInCluster });
           const clients = who.map(options => broker.connect(options));
           let sent = 0;
           for (const { subscriber, publisher, filter, qos, noise, before, after, unsubscribes } of rounds) {
@@ -291,7 +291,7 @@ describe('a PUBLISH sent after a SUBACK', () => {
         fc.array(fc.tuple(act, schedule), { maxLength: 25 }),
         fc.constantFrom(undefined, 100),
         (steps, expiry) => {
-          open({ shards: 3, pollFramesMax: 1 });
+          open({ shards: 3, pollFramesMax: 1, isInCluster });
           const listener: TestClient = broker.connect({ shard: 2, expiry });
           listener.subscribe('o/#', { qos: 1 });
           const changer = broker.connect({ shard: 1 });

@@ -180,7 +180,7 @@ describe('retained messages', () => {
   }
 
   it('do not come behind a newer one that has not reached the store', () => {
-    const publisher = open({ shards: 2 }).connect({ shard: 1 });
+    const publisher = open({ shards: 2, isInCluster: true }).connect({ shard: 1 });
     publisher.publish('r', 'old', { retain: true });
     const client = broker.connect();
     client.subscribe('#', { rh: 2 });
@@ -228,8 +228,13 @@ describe('retained messages', () => {
         },
       );
 
-  it.each([undefined, 100])('come once if they are published during the SUBSCRIBE (expiry %s)', expiry => {
-    open({ shards: 2, pollFramesMax: 1 });
+  it.each([
+    { expiry: undefined, isInCluster: false },
+    { expiry: undefined, isInCluster: true },
+    { expiry: 100, isInCluster: false },
+    { expiry: 100, isInCluster: true },
+  ])('come once if they are published during the SUBSCRIBE (%o)', ({ expiry, isInCluster }) => {
+    open({ shards: 2, pollFramesMax: 1, isInCluster });
     const publishers = [undefined, 100].map(own => broker.connect({ shard: 1, expiry: own }));
     for (let seed = SEED; seed < SEED + cases(40); seed++) {
       const random = new SeededRandom(seed);

@@ -51,8 +51,9 @@ export class RetainedPrefixes {
   /** Returns true if a retained message may match a valid filter, so that the store must be asked. */
   mayMatch(tenant: string, filter: string): boolean {
     if (!this.isComplete) return true;
-    const end = TEXT.encode(filter);
     let hash = hashText(tenant, this.seed);
+    if (!this.has(mix(hash) & (BITS - 1))) return false;
+    const end = TEXT.encode(filter);
     for (let at = 0; at <= end; at++) {
       const byte = at < end ? TEXT.bytes[at]! : SEPARATOR;
       if (byte === PLUS || byte === POUND) break;

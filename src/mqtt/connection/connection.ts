@@ -43,6 +43,7 @@ import { decidePublish, receivePublish, receivePubrel } from '../session/publish
 import { receiveAck, resumeSending } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import { Subscribing, Unsubscribing } from '../session/subscribe.js';
+import { subscribeAtOnce } from '../session/subscribe-at-once.js';
 import type { Shard } from '../shard.js';
 import type { TenantAccount } from '../tenants/account.js';
 import type { Policy } from '../tenants/policy.js';
@@ -250,7 +251,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
       else this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
     } else if (packet.kind === 'subscribe') {
       this.shard.queueMembers?.onSubscribing(session, packet.subscriptions);
-      session.onControl(new Subscribing(session, packet, this.decoder.packetBytes));
+      if (!subscribeAtOnce(session, packet))
+        session.onControl(new Subscribing(session, packet, this.decoder.packetBytes));
     } else if (packet.kind === 'unsubscribe')
       session.onControl(new Unsubscribing(session, packet, this.decoder.packetBytes));
     else if (packet.kind === 'disconnect') onDisconnect(session, packet);

@@ -1,7 +1,6 @@
 import { availableParallelism } from 'node:os';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { NO_LOG } from '../../../src/base/env.js';
 import { defaultConfig } from '../../../src/config/config.js';
 import { MODULE } from '../../../src/contract/hosts.js';
 import { cgroupQuota, cpuShare, parseCpuList } from '../../../src/node/threads/cpus.js';
@@ -141,7 +140,7 @@ describe('the limits of memory and open files', () => {
     const write = (level: string) => (_: object, text: string) =>
       void lines.push(`${level}: ${text.split(':')[0]}`);
     const found = within(16, limits, threads);
-    logPlan(found, { ...NO_LOG, info: write('info'), warn: write('warn') });
+    logPlan(found, { debug() {}, info: write('info'), warn: write('warn'), error: write('error') });
     expect(lines).toEqual(expected);
     expect(found).toMatchObject(threads);
   });

@@ -1,5 +1,7 @@
 /** Decides what a node does to stay within its memory limit. node/process/memory-watch.ts takes the measurements. */
 
+import type { ContainerUsage } from './cgroup.js';
+
 /** Each level includes the measures of the lower ones. */
 export const PRESSURE = {
   NONE: 0,
@@ -21,10 +23,18 @@ const GROWTH_SHARE_OF_REST = 1 / 4;
 const GROWTH_SHARE_MIN = 1 / 32;
 /** Publishers may fill this share of the limit. The rest is for the input that was read before they were paused. */
 const FILLED_SHARE_MAX = 0.95;
+/** A container keeps these bytes and this share free for garbage and for the work in progress, but at most the second share. */
+const RESERVE_BYTES = 24 * 1024 * 1024;
+const RESERVE_SHARE = 1 / 32;
+const RESERVE_SHARE_MAX = 1 / 8;
+/** A container does not count as full while less than this share is in use, and the rest is what malloc keeps for reuse. */
+const FULL_USE_SHARE_MIN = 2 / 3;
+/** Below this share, socket buffers are not what fills a container. */
+const SOCKET_SHARE_MIN = 1 / 32;
 
 export interface MemoryLimit {
   readonly bytes: number;
-  /** False for the limit of a container. Connections and sessions may fill that to the end. */
+  /** False for the limit of a container. Connections and sessions may fill that up to its reserve. */
   readonly isConfigured: boolean;
 }
 
@@ -37,13 +47,62 @@ export interface MemoryUsage {
   readonly bufferBytes: number;
   /** The part of the buffers that the last seconds have added. */
   readonly grownBytes: number;
+  /** The kernel's buffers of sockets, which are part of `residentBytes` and `stateBytes`. Only a container counts them. */
+  readonly socketBytes?: number;
+}
+
+/** The results of one measurement. */
+export interface MemoryVerdict {
+  /** The limit that is nearer, which is the node's or its container's, and the memory that counts against it. */
+  readonly limitBytes: number;
+  readonly usedBytes: number;
+  readonly pressure: number;
+  /** The memory that publishers may still fill. */
+  readonly freeBytes: number;
+  /** True if the container has reached its reserve, so that connections must be refused at once. */
+  readonly isFull: boolean;
+  /** True if half of the reserve is gone too, so that not even a handshake or a refusal can be afforded. */
+  readonly isExhausted: boolean;
+}
+
+/** Compares the process with the node's limit, and all that its container cannot reclaim with the container's. */
+export function verdictOf(usage: MemoryUsage, limit: MemoryLimit, container?: ContainerUsage): MemoryVerdict {
+  const own = verdictAgainst(usage, limit);
+  if (container === undefined) return own;
+  const { limitBytes, usedBytes, socketBytes } = container;
+  const stateBytes = usage.stateBytes + Math.max(socketBytes, usedBytes - usage.residentBytes);
+  const whole = verdictAgainst(
+    { ...usage, residentBytes: usedBytes, stateBytes, socketBytes },
+    { bytes: limitBytes, isConfigured: limit.isConfigured && limit.bytes >= limitBytes },
+  );
+  const reserveBytes = reserveOf(limitBytes);
+  const isFull = limitBytes - usedBytes < reserveBytes && whole.usedBytes >= limitBytes * FULL_USE_SHARE_MIN;
+  return {
+    ...(whole.usedBytes / limitBytes >= own.usedBytes / limit.bytes ? whole : own),
+    pressure: isFull ? PRESSURE.NO_CONNECTIONS : Math.max(own.pressure, whole.pressure),
+    freeBytes: Math.min(own.freeBytes, isFull ? limitBytes * FILLED_SHARE_MAX - usedBytes : whole.freeBytes),
+    isFull,
+    isExhausted: isFull && limitBytes - usedBytes < reserveBytes / 2,
+  };
+}
+
+function verdictAgainst(usage: MemoryUsage, limit: MemoryLimit): MemoryVerdict {
+  const usedBytes = usedBytesOf(usage);
+  const pressure = pressureOf(usage, limit);
+  const filledBytes = pressure >= PRESSURE.SLOW_PUBLISHERS ? usage.residentBytes : usedBytes;
+  const freeBytes = limit.bytes * FILLED_SHARE_MAX - filledBytes;
+  return { limitBytes: limit.bytes, usedBytes, pressure, freeBytes, isFull: false, isExhausted: false };
+}
+
+function reserveOf(limitBytes: number): number {
+  return Math.min(RESERVE_BYTES + limitBytes * RESERVE_SHARE, limitBytes * RESERVE_SHARE_MAX);
 }
 
 /**
  * Returns the memory that counts against the limit. The resident size alone would keep a node throttled for good, because
  * malloc keeps freed buffers for reuse. Such memory therefore counts only up to the size of the buffers that still exist.
  */
-export function usedBytesOf({ residentBytes, stateBytes, bufferBytes }: MemoryUsage): number {
+function usedBytesOf({ residentBytes, stateBytes, bufferBytes }: MemoryUsage): number {
   return Math.min(residentBytes, stateBytes + 2 * bufferBytes);
 }
 
@@ -55,7 +114,7 @@ export function pressureOf(usage: MemoryUsage, limit: MemoryLimit): number {
 function pressureOfUse(usage: MemoryUsage, { bytes, isConfigured }: MemoryLimit): number {
   const level = levelAt(usedBytesOf(usage) / bytes);
   if (level === PRESSURE.NO_CONNECTIONS && isConfigured) return level;
-  return usage.bufferBytes >= bytes * BUFFER_SHARE_MIN ? level : PRESSURE.NONE;
+  return usage.bufferBytes + (usage.socketBytes ?? 0) >= bytes * BUFFER_SHARE_MIN ? level : PRESSURE.NONE;
 }
 
 /**
@@ -72,19 +131,35 @@ function levelAt(share: number): number {
   return SHARES.findLastIndex(from => share >= from);
 }
 
-/** Returns the memory that publishers may still fill. */
-export function freeBytesOf(usage: MemoryUsage, limit: MemoryLimit): number {
-  const isShort = pressureOf(usage, limit) >= PRESSURE.SLOW_PUBLISHERS;
-  return limit.bytes * FILLED_SHARE_MAX - (isShort ? usage.residentBytes : usedBytesOf(usage));
+/** Returns the bytes by which socket buffers may still grow, or Infinity if they do not press on the container's limit. */
+export function socketRoomOf({ limitBytes, usedBytes, socketBytes }: ContainerUsage): number {
+  const isPressing =
+    levelAt(usedBytes / limitBytes) >= PRESSURE.SLOW_PUBLISHERS &&
+    socketBytes >= limitBytes * SOCKET_SHARE_MIN;
+  if (!isPressing) return Number.POSITIVE_INFINITY;
+  return Math.max(0, limitBytes * SHARES[PRESSURE.NO_BUFFERING]! - usedBytes);
+}
+
+/**
+ * Returns the socket buffers that must be freed by closing connections. There are none unless the container has reached
+ * its reserve, and the buffers take more than is left. Half of them go at most, because the next measurement decides anew.
+ */
+export function excessSocketBytesOf({ limitBytes, usedBytes, socketBytes }: ContainerUsage): number {
+  const leftBytes = limitBytes - usedBytes;
+  const reserveBytes = reserveOf(limitBytes);
+  if (leftBytes >= reserveBytes || socketBytes < Math.max(leftBytes, limitBytes * SOCKET_SHARE_MIN)) return 0;
+  return Math.min(1.5 * reserveBytes - leftBytes, socketBytes / 2);
 }
 
 /** One thread's view of the node's memory. */
 export interface MemoryGauge {
-  /** The results of `pressureOf` and `freeBytesOf` at the last measurement. */
+  /** The results of the last measurement. */
   readonly pressure: number;
   readonly freeBytes: number;
+  /** Undefined if no control group limits the process. */
+  readonly container?: ContainerUsage | undefined;
   /** Called after each measurement. */
   onMeasured: (() => void) | undefined;
-  /** Measures again, which reads a file of /proc and may collect garbage. */
+  /** Measures again, which reads a few files of the kernel and may collect garbage. */
   measure(): void;
 }

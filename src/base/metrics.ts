@@ -383,6 +383,12 @@ export const MEMORY_PRESSURE = gauge(
   'memory_pressure',
   'Highest level of the last second; 1: no reading ahead, 2: publishers slowed, 3: no buffering for blocked sockets, 4: connections refused.',
 );
+export const MEMORY_SOCKET_BYTES = gauge('memory_socket_bytes', 'Socket buffers that the container counts.');
+export const MEMORY_SUSPENDED = gauge(
+  'memory_suspended_connections',
+  'Readers whose output waits because of those buffers.',
+);
+export const MEMORY_DISCONNECTS = counter('memory_disconnects_total', 'Connections closed to free them.');
 export const KERNEL_THREAD = gauge(
   'kernel_thread_id',
   'Number of this thread in top -H and /proc; 0: not known.',

@@ -1,4 +1,5 @@
 import { totalmem } from 'node:os';
+import { limitingCgroups } from '../base/io/resident-memory.js';
 import type { MemoryLimit } from '../base/memory-pressure.js';
 
 /** The value of `node.memoryBytesMax`. */
@@ -10,6 +11,8 @@ export function memoryBytesOf(setting: Setting): number {
   return Math.min(
     // A control group without a limit reports a huge number.
     container > 0 && container <= totalmem() ? container : Number.POSITIVE_INFINITY,
+    // Node.js does not look at the ancestors of the process's group.
+    ...limitingCgroups().map(({ limitBytes }) => limitBytes),
     typeof setting === 'number' ? setting : Number.POSITIVE_INFINITY,
   );
 }

@@ -22,7 +22,8 @@ import { InputPacer } from './connection/input-pacer.js';
 import { Outbox } from './connection/outbox.js';
 import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
-import type { Accept, Gatherer, OnRejected } from './connection/transport.js';
+import { SocketGuard } from './connection/socket-guard.js';
+import type { Accept, Gatherer, OnRejected, SocketTable } from './connection/transport.js';
 import type { ShardMonitor } from './monitor/shard-monitor.js';
 import type { Features, Limits, ReadScope, ShardOptions } from './mqtt.js';
 import { DisconnectLog } from './operator/disconnect-log.js';
@@ -56,6 +57,8 @@ import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 
 /** `ByteWriter.text` writes the length in this many bytes. */
 const TEXT_LENGTH_BYTES = 4;
+/** All threads together write at most this share of a container's memory between two measurements. */
+const UNMEASURED_OUTPUT_SHARE = 1 / 64;
 
 /**
  * The state of one mqtt thread: its connections, its sessions, and the objects that they share. The thread drives it by
@@ -76,6 +79,8 @@ export class Shard {
   memoryPressure: number = PRESSURE.NONE;
   /** Null if the node has no memory limit. */
   inputPacer: InputPacer | null = null;
+  /** Null unless a control group limits the node's memory. */
+  private socketGuard: SocketGuard | null = null;
   /** Null on a standalone node, whose records are always current. */
   recordsGate: RecordsGate | null = null;
   readonly links: Links;
@@ -251,7 +256,15 @@ export class Shard {
     gauge.onMeasured = () => {
       this.memoryPressure = gauge.pressure;
       this.mayReadAhead = gauge.pressure < PRESSURE.NO_READ_AHEAD;
+      this.socketGuard?.onMeasured(gauge.container);
     };
+  }
+
+  /** Makes this thread keep its socket buffers within a container of `limitBytes`. `gauge` is that of `limitMemory`. */
+  guardSockets(gauge: MemoryGauge, limitBytes: number, readSockets: () => SocketTable): void {
+    this.socketGuard = new SocketGuard(this, readSockets);
+    const stepBytes = (limitBytes * UNMEASURED_OUTPUT_SHARE) / this.links.shards.length;
+    this.outbox.useMeter({ stepBytes, measure: () => gauge.measure() });
   }
 
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) => {
@@ -314,6 +327,7 @@ export class Shard {
     this.router.fence?.tick(nowMs);
     this.paused.tick();
     this.outbox.tick();
+    this.socketGuard?.tick();
     this.inputPacer?.tick();
     for (const run of this.dueAtTick.splice(0)) run();
     this.slowMembers.tick();

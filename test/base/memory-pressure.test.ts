@@ -1,5 +1,11 @@
 import { expect, it } from 'vitest';
-import { PRESSURE, pressureOf } from '../../src/base/memory-pressure.js';
+import {
+  excessSocketBytesOf,
+  PRESSURE,
+  pressureOf,
+  socketRoomOf,
+  verdictOf,
+} from '../../src/base/memory-pressure.js';
 
 const MIB = 2 ** 20;
 const { NONE, NO_READ_AHEAD, SLOW_PUBLISHERS, NO_BUFFERING, NO_CONNECTIONS } = PRESSURE;
@@ -38,3 +44,58 @@ it('counts all resident memory while buffers grow quickly, but then only slows d
     SLOW_PUBLISHERS,
   ]);
 });
+
+/** Takes MiB. The container has 256, and its process 10 in buffers. */
+function inContainer(resident: number, state: number, used: number, sockets: number, configured?: number) {
+  const usage = {
+    residentBytes: resident * MIB,
+    stateBytes: state * MIB,
+    bufferBytes: 10 * MIB,
+    grownBytes: 0,
+  };
+  const limit = { bytes: (configured ?? 256) * MIB, isConfigured: configured !== undefined };
+  return verdictOf(usage, limit, {
+    limitBytes: 256 * MIB,
+    usedBytes: used * MIB,
+    socketBytes: sockets * MIB,
+  });
+}
+
+it.each([
+  ['it has room', 120, 110, 130, 5, NONE, false],
+  ['socket buffers take much', 120, 110, 185, 60, SLOW_PUBLISHERS, false],
+  ['socket buffers take the rest', 121, 110, 254, 130, NO_CONNECTIONS, true],
+  ['connections take much', 200, 190, 220, 0, NONE, false],
+  ['connections reach the reserve', 205, 190, 226, 0, NO_CONNECTIONS, false],
+  ['another process takes the rest', 120, 110, 245, 0, NO_CONNECTIONS, true],
+  ['malloc keeps what the messages took', 230, 110, 235, 0, NONE, false],
+])('judges a container when %s', (_, resident, state, used, sockets, pressure, isExhausted) => {
+  expect(inContainer(resident, state, used, sockets)).toMatchObject({ pressure, isExhausted });
+});
+
+it('counts only the process against a setting below the limit of its container, and reports the nearer limit', () => {
+  const figuresAt = (used: number) => {
+    const { limitBytes, usedBytes, pressure } = inContainer(90, 80, used, 0, 128);
+    return [limitBytes / MIB, usedBytes / MIB, pressure];
+  };
+  expect([figuresAt(150), figuresAt(200)]).toEqual([
+    [128, 90, NONE],
+    [256, 200, NONE],
+  ]);
+});
+
+it.each([
+  [170, 60, Number.POSITIVE_INFINITY, 0],
+  [200, 7, Number.POSITIVE_INFINITY, 0],
+  [190, 60, 15, 0],
+  [220, 100, 0, 0],
+  [230, 20, 0, 0],
+  [230, 100, 0, 22],
+  [250, 10, 0, 5],
+])(
+  'with %i of 256 MiB used and %i in sockets, lets those grow by %d and frees %i',
+  (used, sockets, room, excess) => {
+    const usage = { limitBytes: 256 * MIB, usedBytes: used * MIB, socketBytes: sockets * MIB };
+    expect([Math.round(socketRoomOf(usage) / MIB), excessSocketBytesOf(usage) / MIB]).toEqual([room, excess]);
+  },
+);

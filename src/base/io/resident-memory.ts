@@ -1,4 +1,6 @@
 import { readFileSync } from 'node:fs';
+import { totalmem } from 'node:os';
+import { type Cgroup, type ContainerUsage, findCgroups, readContainerUsage } from '../cgroup.js';
 
 /**
  * Returns the anonymous resident memory of the process. The whole resident size, which is all that other systems than
@@ -10,5 +12,27 @@ export function anonymousBytes(): number {
   } catch {
     // On Linux `rss` reads a file too, and would throw in a process that has run out of descriptors.
     return process.platform === 'linux' ? process.resourceUsage().maxRSS * 1024 : process.memoryUsage.rss();
+  }
+}
+
+let cgroups: readonly Cgroup[] | undefined;
+
+/** Returns the control groups that limit the memory of this process. Other systems than Linux have none. */
+export function limitingCgroups(): readonly Cgroup[] {
+  return (cgroups ??= process.platform === 'linux' ? findCgroups(readText, totalmem()) : []);
+}
+
+/** Measures the one among `groups` that has the least memory left. */
+export function containerUsage(groups: readonly Cgroup[], connections: number): ContainerUsage | undefined {
+  return groups
+    .flatMap(group => readContainerUsage(group, readText, connections) ?? [])
+    .sort((one, other) => one.limitBytes - one.usedBytes - (other.limitBytes - other.usedBytes))[0];
+}
+
+function readText(path: string): string | undefined {
+  try {
+    return readFileSync(path, 'utf8');
+  } catch {
+    return undefined;
   }
 }

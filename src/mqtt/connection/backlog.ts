@@ -18,8 +18,8 @@ const steps: number[] = [];
 
 /**
  * The output of one connection that its transport has not been given yet, because the socket is blocked, the transport
- * takes only slices, or other connections come first. The object exists only while there is such output, or a write
- * is unfinished.
+ * takes only slices, or other connections come first. The object exists only while there is such output, a write
+ * is unfinished, or the output is suspended.
  *
  * Large ranges are shared with other connections, and the connection's own packet ids are put in only as they are
  * written. Small ranges are copied into chunks, so that they keep no slab alive. The transport has one write at a time,
@@ -29,6 +29,8 @@ export class Backlog {
   readonly peer: Peer;
   /** True from an unfinished write until the transport has drained. */
   isBlocked = false;
+  /** True while nothing is written, because the kernel's buffers must not grow (socket-guard.ts). */
+  isSuspended = false;
   /** True while the backlog waits in the outbox for its turn. */
   isQueued = false;
   /** True if it has waited there since it was last made due. Its length is then not the client's fault alone. */
@@ -60,6 +62,11 @@ export class Backlog {
 
   get bytes(): number {
     return this.endPosition - this.position;
+  }
+
+  /** True if the output waits for the client. */
+  get isStopped(): boolean {
+    return this.isBlocked || this.isSuspended;
   }
 
   /** The memory that counts against the connection's limit. Output that is due counts as written. */

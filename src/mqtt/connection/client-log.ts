@@ -76,6 +76,14 @@ export class ClientLog {
     this.warnings.write(fieldsOf, 'a SUBSCRIBE names a queue that does not exist');
   }
 
+  /** Logs a reader whose output is suspended, because the kernel keeps `socketBytes` for it. */
+  suspended(connection: Connection, socketBytes: number): void {
+    this.warnings.write(
+      () => ({ socketBytes, ...nameOf(connection) }),
+      'socket buffers fill the memory, so the output to a client that is behind waits, and its QoS 0 messages may be dropped; make the client read faster, or give the node more memory',
+    );
+  }
+
   lifecycle(connection: Connection, what: string): void {
     if (this.log.isLevelEnabled?.('debug') !== false) this.log.debug(nameOf(connection), what);
   }

@@ -51,6 +51,10 @@ export class ConnectionTable {
     return this.byId.get(id);
   }
 
+  all(): Iterable<Connection> {
+    return this.byId.values();
+  }
+
   /** Returns a connection id that is not in use. */
   nextId(): number {
     return (this.lastId = (this.lastId % 0xffff_ffff) + 1);

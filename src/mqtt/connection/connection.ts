@@ -439,7 +439,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** Returns the bytes of output at which deliveries stop. */
   private get bufferBytesMax(): number {
-    if (this.backlog?.isBlocked && this.shard.memoryPressure >= PRESSURE.NO_BUFFERING) return 0;
+    if (this.backlog?.isStopped && this.shard.memoryPressure >= PRESSURE.NO_BUFFERING) return 0;
     return this.policy.limits.connectionBufferBytesMax;
   }
 
@@ -451,6 +451,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** The bytes of earlier turns that the kernel has not taken. */
   get unsentBytes(): number {
     return this.backlog === null ? 0 : this.backlog.bytes + this.remote.pendingBytes;
+  }
+
+  /** The bytes that the kernel has taken, before any encryption and framing. */
+  get writtenBytes(): number {
+    return this.sentBytes - this.unsentBytes - (this.tail === null ? 0 : this.tail.total);
   }
 
   onBlocked(): void {

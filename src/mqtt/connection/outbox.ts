@@ -50,6 +50,13 @@ export interface Writer {
   onWritable(): void;
 }
 
+/** Measures the memory whenever `stepBytes` have been written, because one turn can fill the kernel's buffers. */
+export interface OutputMeter {
+  readonly stepBytes: number;
+  /** Runs between the writes of two writers. It may suspend writers, but must not append output. */
+  measure(): void;
+}
+
 export class Outbox {
   readonly memory = new OutputMemory();
   /** Holds this turn's input, which most of the output refers to. */
@@ -77,6 +84,9 @@ export class Outbox {
   /** The closed writers that still have a backlog, with the ticks that each has left. */
   private readonly ending = new Map<Writer, number>();
   private readonly schedule: () => void;
+  private meter: OutputMeter | null = null;
+  /** The value of `bytes` at the meter's last measurement. */
+  private meteredBytes = 0;
 
   /** `schedule` asks for `flush` at the end of the turn. */
   constructor(schedule: () => void) {
@@ -171,6 +181,7 @@ export class Outbox {
       dirty[i] = null;
       this.writeOne(writer);
       writer.tail = null;
+      if (this.meter !== null) this.measureIfDue(this.meter);
     }
     for (let i = Math.min(this.extentCount, REUSED_EXTENTS); i > 0; ) this.reused[--i]!.clear();
     root.nextBuffer = root.next = this.joinedTail = null;
@@ -228,7 +239,7 @@ export class Outbox {
     this.resume(writer, backlog);
     backlog.keep(count);
     // Output that is not shared must leave faster than it is copied, or waiting would fill the memory.
-    if (!backlog.isBlocked) this.budgetBytes += 8 * (this.memory.keptBytes - keptBytes);
+    if (!backlog.isStopped) this.budgetBytes += 8 * (this.memory.keptBytes - keptBytes);
   }
 
   private openBacklog(writer: Writer, peer: Peer): Backlog {
@@ -250,13 +261,14 @@ export class Outbox {
       if (writer.backlog?.isQueued !== true) continue;
       writer.backlog.isQueued = false;
       this.resume(writer, writer.backlog);
+      if (this.meter !== null) this.measureIfDue(this.meter);
     }
     if (queued.length > 0) this.schedule();
   }
 
   /** Writes a backlog as far as the socket and the budget allow. */
   private resume(writer: Writer, backlog: Backlog): void {
-    while (!backlog.isBlocked) {
+    while (!backlog.isStopped) {
       if (backlog.bytes === 0) return this.closeBacklog(writer, backlog);
       if (this.budgetBytes <= 0 && backlog.bytes > WRITE_BYTES_MIN && !backlog.isDue) {
         if (!backlog.isQueued) this.queued.push(writer);
@@ -299,6 +311,33 @@ export class Outbox {
     return true;
   }
 
+  // -- the kernel's memory -----------------------------------------------------------------------------------
+
+  useMeter(meter: OutputMeter): void {
+    this.meter = meter;
+  }
+
+  private measureIfDue(meter: OutputMeter): void {
+    if (this.bytes - this.meteredBytes < meter.stepBytes) return;
+    this.meteredBytes = this.bytes;
+    meter.measure();
+  }
+
+  /** Keeps an open writer's output in its backlog until `unsuspend`. If it is closed meanwhile, its socket is reset. */
+  suspend(writer: Writer): void {
+    (writer.backlog ?? this.openBacklog(writer, writer.peer!)).isSuspended = true;
+  }
+
+  /** Lets a suspended writer's output go on at the end of the turn. */
+  unsuspend(writer: Writer): void {
+    const { backlog } = writer;
+    if (backlog?.isSuspended !== true) return;
+    backlog.isSuspended = false;
+    if (!backlog.isQueued) this.queued.push(writer);
+    backlog.isQueued = true;
+    this.schedule();
+  }
+
   // -- closing -----------------------------------------------------------------------------------------------
 
   /** Writes one connection's output now instead of at the end of the turn, because it is about to be closed. */
@@ -316,6 +355,12 @@ export class Outbox {
   /** Ends the peer of a closed writer after its backlog. A transport that copies still gets that in slices. */
   end(writer: Writer, peer: Peer, hasLeft: boolean): void {
     const { backlog } = writer;
+    if (backlog?.isSuspended) {
+      this.dropBacklog(writer);
+      if (peer.reset === undefined) peer.destroy();
+      else peer.reset();
+      return;
+    }
     if (backlog !== null && backlog.bytes > 0 && peer.sliceBytes !== undefined) {
       peer.pause();
       this.ending.set(writer, ENDING_TICKS);

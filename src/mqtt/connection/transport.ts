@@ -8,8 +8,8 @@
  * - **Ownership of bytes.** Bytes given to `onData` belong to the receiver: the transport has copied them into the
  *   receiver's memory, or will never write into that buffer again. The buffer may hold other bytes as well. Bytes given
  *   to `write` must not change until they are written; one buffer may be shared between any number of peers.
- * - **Re-entrancy.** `write`, `pause`, `resume`, `end` and `destroy` may be called from within any of the handler's
- *   methods. `onData`, `onDrain` and `onClose` are never called from within those five or from within the acceptor:
+ * - **Re-entrancy.** `write`, `pause`, `resume`, `end`, `destroy` and `reset` may be called from within any of the handler's
+ *   methods. `onData`, `onDrain` and `onClose` are never called from within those six or from within the acceptor:
  *   they come in a later microtask or event of the loop. Only `end(true)` may call `onClose` at once.
  * - **Closing.** `onClose` is called exactly once for each accepted peer, whichever side closed and for whatever
  *   reason. Afterwards nothing more is called, and every method of the peer does nothing.
@@ -44,6 +44,18 @@ export function certificateNaming(commonName: string): PeerCertificate {
 }
 
 export const SLICE_BYTES_MIN = 1000;
+
+/** The bytes that the kernel keeps for a socket: output that the client has not acknowledged, and unread input. */
+export interface SocketQueues {
+  readonly sendBytes: number;
+  readonly receiveBytes: number;
+}
+
+/** The queues of the kernel's TCP sockets at one moment. */
+export interface SocketTable {
+  /** Returns undefined if both queues are empty. The port 0 finds the longest send queue to the address. */
+  find(localPort: number, address: string, port: number): SocketQueues | undefined;
+}
 
 /** The socket of one accepted connection. */
 export interface Peer {
@@ -99,6 +111,13 @@ export interface Peer {
   end(hasLeft?: boolean): void;
   /** Closes at once; pending bytes are dropped. */
   destroy(): void;
+  /**
+   * Destroys the socket together with the output that the kernel has taken, which it would otherwise keep for minutes.
+   * uWebSockets.js cannot do that.
+   */
+  reset?(): void;
+  /** Returns the queues of this peer's socket, or undefined if they are empty. */
+  queuesIn?(sockets: SocketTable): SocketQueues | undefined;
 }
 
 /** Why a peer is gone, for logs and counters; `undefined` in `onClose` means an orderly close by either side. */

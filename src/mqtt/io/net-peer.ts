@@ -5,7 +5,14 @@
 
 import type { Socket } from 'node:net';
 import { plainAddress } from '../../base/ip.js';
-import type { CloseCause, Peer, PeerCertificate, PeerHandler } from '../connection/transport.js';
+import type {
+  CloseCause,
+  Peer,
+  PeerCertificate,
+  PeerHandler,
+  SocketQueues,
+  SocketTable,
+} from '../connection/transport.js';
 import { httpErrorFor } from './http-visitor.js';
 import type { Origin } from './net-listener.js';
 import type { TlsSlices } from './tls/tls-slices.js';
@@ -145,6 +152,15 @@ export class NetPeer implements Peer {
     else this.#socket.destroy();
   }
 
+  reset(): void {
+    if (this.#open) resetSocket(this.#raw);
+    this.destroy();
+  }
+
+  queuesIn(sockets: SocketTable): SocketQueues | undefined {
+    return queuesOfSocket(this.#raw, sockets);
+  }
+
   received(chunk: Buffer): void {
     if (!this.#open || (this.#isNew && this.#rejectsHttp(chunk))) return;
     this.#handler!.onData(chunk, 0, chunk.length);
@@ -209,6 +225,19 @@ export function probeSocket(socket: Socket, seconds: number): void {
   if (probed.has(socket) || socket.destroyed) return;
   probed.add(socket);
   socket.setKeepAlive(true, seconds * 1000);
+}
+
+/** Implements `Peer.queuesIn`. A Unix socket has no ports, and is not in the table. */
+export function queuesOfSocket(socket: Socket, sockets: SocketTable): SocketQueues | undefined {
+  const { localPort, remoteAddress, remotePort } = socket;
+  return localPort && remoteAddress && remotePort
+    ? sockets.find(localPort, remoteAddress, remotePort)
+    : undefined;
+}
+
+/** Resets a TCP socket, unless it is closing already. */
+export function resetSocket(socket: Socket): void {
+  if (socket.writable && socket.remotePort !== undefined) socket.resetAndDestroy();
 }
 
 function onData(this: PeerSocket, chunk: Buffer): void {

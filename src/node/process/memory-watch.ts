@@ -1,6 +1,7 @@
 /**
  * Measures a node's memory against its limit. Each thread publishes its own usage in shared memory, adds up that of all,
- * and so finds the pressure (base/memory-pressure.ts) without waiting for another thread.
+ * and so finds the pressure (base/memory-pressure.ts) without waiting for another thread. In a container it also reads
+ * what the kernel charges to the control group (base/cgroup.ts).
  *
  * V8 lets the dead buffers of each thread grow by 64 MB before it collects them, and an idle thread never collects. Malloc
  * then keeps that memory, so a thread collects by itself well before the limit.
@@ -8,23 +9,23 @@
 
 import { getHeapStatistics } from 'node:v8';
 import { threadId } from 'node:worker_threads';
+import type { Cgroup, ContainerUsage } from '../../base/cgroup.js';
 import { everyTick } from '../../base/io/every-tick.js';
-import { anonymousBytes } from '../../base/io/resident-memory.js';
+import { anonymousBytes, containerUsage, limitingCgroups } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
-  freeBytesOf,
   type MemoryGauge,
   type MemoryLimit,
   type MemoryUsage,
   PRESSURE,
-  pressureOf,
-  usedBytesOf,
+  verdictOf,
 } from '../../base/memory-pressure.js';
 import {
   CONNECTIONS,
   type CounterBlock,
   MEMORY_LIMIT_BYTES,
   MEMORY_PRESSURE,
+  MEMORY_SOCKET_BYTES,
   MEMORY_USED_BYTES,
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
@@ -36,6 +37,8 @@ const KIB = 1024;
 const IDLE_MS = 100;
 const BUSY_MS = 10;
 const BUSY_BYTES = 256 * KIB;
+/** It does so too while a container that is half full changes by this share of its limit. */
+const BUSY_SHARE = 1 / 256;
 /** The native memory of a thread and of a TLS connection, which V8 does not report. */
 const THREAD_BYTES = 8 * KIB * KIB;
 const TLS_BYTES = 24 * KIB;
@@ -54,15 +57,17 @@ const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
 const REFUSE_AFTER_MS = 1000;
 
-/** The shared words hold the highest pressure since the last report, and then two sizes in KiB for each thread. */
+/** The shared words hold the highest pressure since the last report, and then each thread's two sizes in KiB and its connections. */
 const PEAK = 0;
 const STATE = 1;
 const BUFFERS = 2;
-const THREAD_WORDS = 2;
+const SOCKETS = 3;
+const THREAD_WORDS = 3;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
   readonly limit: MemoryLimit;
+  readonly cgroups: readonly Cgroup[];
   readonly words: Int32Array;
   /** An embedded broker runs workers in its main thread, whose heap must count once. */
   readonly mainThreadId: number;
@@ -74,12 +79,14 @@ export interface MemoryWatchInput {
 export function memoryWatchInput(limit: MemoryLimit, threads: number, meshBytes: number): MemoryWatchInput {
   const words = new Int32Array(new SharedArrayBuffer(4 * (1 + THREAD_WORDS * threads)));
   const garbageBytesMax = (limit.bytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, threads);
-  return { limit, words, mainThreadId: threadId, meshBytes, garbageBytesMax };
+  return { limit, cgroups: limitingCgroups(), words, mainThreadId: threadId, meshBytes, garbageBytesMax };
 }
 
 export class MemoryWatch implements MemoryGauge, Closable {
   pressure: number = PRESSURE.NONE;
   freeBytes: number;
+  container: ContainerUsage | undefined;
+  isExhausted = false;
   onMeasured: (() => void) | undefined;
   private readonly input: MemoryWatchInput;
   private readonly peer: number;
@@ -113,9 +120,10 @@ export class MemoryWatch implements MemoryGauge, Closable {
   }
 
   private readonly tick = (): void => {
-    const before = this.bufferBytes;
+    const { bufferBytes, container } = this;
     this.measure();
-    const isBusy = Math.abs(this.bufferBytes - before) >= BUSY_BYTES;
+    const isBusy =
+      Math.abs(this.bufferBytes - bufferBytes) >= BUSY_BYTES || isChanging(container, this.container);
     if (!isBusy) return;
     clearTimeout(this.timer);
     this.timer = setTimeout(this.tick, BUSY_MS).unref();
@@ -124,32 +132,42 @@ export class MemoryWatch implements MemoryGauge, Closable {
   measure(): void {
     const { limit, words } = this.input;
     const usage = this.readUsage();
-    const level = pressureOf(usage, limit);
+    const { pressure: level, freeBytes, isFull, isExhausted } = verdictOf(usage, limit, this.readContainer());
     const nowMs = monotonicMs();
     if (level < PRESSURE.NO_CONNECTIONS) this.refuseAtMs = Number.POSITIVE_INFINITY;
     else this.refuseAtMs = Math.min(this.refuseAtMs, nowMs + REFUSE_AFTER_MS);
-    this.pressure = nowMs < this.refuseAtMs ? Math.min(level, PRESSURE.NO_BUFFERING) : level;
-    this.freeBytes = freeBytesOf(usage, limit);
+    this.pressure = nowMs < this.refuseAtMs && !isFull ? Math.min(level, PRESSURE.NO_BUFFERING) : level;
+    this.freeBytes = freeBytes;
+    this.isExhausted = isExhausted;
     if (this.pressure > Atomics.load(words, PEAK)) Atomics.store(words, PEAK, this.pressure);
-    if (this.ownsHeap && usage.residentBytes >= limit.bytes * COLLECTING_SHARE) this.collectIfDue(nowMs);
+    const isHalfFull = usage.residentBytes >= limit.bytes * COLLECTING_SHARE || isFilling(this.container);
+    if (this.ownsHeap && isHalfFull) this.collectIfDue(nowMs);
     this.onMeasured?.();
+  }
+
+  private readContainer(): ContainerUsage | undefined {
+    const { cgroups } = this.input;
+    if (cgroups.length > 0) this.container = containerUsage(cgroups, this.sum(SOCKETS));
+    return this.container;
   }
 
   private readUsage(): MemoryUsage {
     this.publishUsage();
-    const bufferBytes = this.sum(BUFFERS);
+    const bufferBytes = this.sum(BUFFERS) * KIB;
     const nowMs = monotonicMs();
     const settlingBytes = (this.input.limit.bytes * SETTLING_SHARE * (nowMs - this.measuredMs)) / 1000;
     this.settledBytes = Math.min(bufferBytes, this.settledBytes + settlingBytes);
     this.measuredMs = nowMs;
     const grownBytes = bufferBytes - this.settledBytes;
-    const stateBytes = this.sum(STATE) + this.input.meshBytes;
+    const stateBytes = this.sum(STATE) * KIB + this.input.meshBytes;
     return { residentBytes: anonymousBytes(), stateBytes, bufferBytes, grownBytes };
   }
 
   private publishUsage(): void {
     const { values } = this.counters;
     const secure = values[CONNECTIONS + TRANSPORT_INDEX.tls]! + values[CONNECTIONS + TRANSPORT_INDEX.wss]!;
+    const plain = values[CONNECTIONS + TRANSPORT_INDEX.tcp]! + values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
+    Atomics.store(this.input.words, THREAD_WORDS * this.peer + SOCKETS, secure + plain);
     let stateBytes = secure * TLS_BYTES + this.helpers.memoryBytes;
     if (this.ownsHeap) {
       const heap = getHeapStatistics();
@@ -170,9 +188,9 @@ export class MemoryWatch implements MemoryGauge, Closable {
 
   private sum(first: number): number {
     const { words } = this.input;
-    let kib = 0;
-    for (let at = first; at < words.length; at += THREAD_WORDS) kib += Atomics.load(words, at);
-    return kib * KIB;
+    let sum = 0;
+    for (let at = first; at < words.length; at += THREAD_WORDS) sum += Atomics.load(words, at);
+    return sum;
   }
 
   private collectIfDue(nowMs: number): void {
@@ -188,8 +206,10 @@ export class MemoryWatch implements MemoryGauge, Closable {
   report(): void {
     const { limit, words } = this.input;
     const { values } = this.counters;
-    values[MEMORY_LIMIT_BYTES] = limit.bytes;
-    values[MEMORY_USED_BYTES] = usedBytesOf(this.readUsage());
+    const { limitBytes, usedBytes } = verdictOf(this.readUsage(), limit, this.readContainer());
+    values[MEMORY_LIMIT_BYTES] = limitBytes;
+    values[MEMORY_USED_BYTES] = usedBytes;
+    values[MEMORY_SOCKET_BYTES] = this.container?.socketBytes ?? 0;
     values[MEMORY_PRESSURE] = Atomics.exchange(words, PEAK, this.pressure);
   }
 
@@ -197,4 +217,12 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.ticker.close();
     clearTimeout(this.timer);
   }
+}
+
+function isFilling(container: ContainerUsage | undefined): container is ContainerUsage {
+  return container !== undefined && container.usedBytes >= container.limitBytes * COLLECTING_SHARE;
+}
+
+function isChanging(before: ContainerUsage | undefined, now: ContainerUsage | undefined): boolean {
+  return isFilling(now) && Math.abs(now.usedBytes - (before?.usedBytes ?? 0)) >= now.limitBytes * BUSY_SHARE;
 }

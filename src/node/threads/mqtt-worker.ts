@@ -18,6 +18,7 @@ import {
 import type { LinkPort } from '../../links/io/link-port.js';
 import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
+import { readSocketTable } from '../../mqtt/io/socket-table.js';
 import type { ReadScope } from '../../mqtt/mqtt.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
@@ -276,8 +277,12 @@ class MqttWorker implements ThreadContext {
     { memoryWatch, part }: MqttWorkerInput,
     helpers: HelperThreads,
   ): MemoryWatch | undefined {
-    const watch = memoryWatch && new MemoryWatch(memoryWatch, part.self, this.counters, helpers);
-    if (watch !== undefined) this.shard.limitMemory(watch);
+    if (memoryWatch === undefined) return undefined;
+    const watch = new MemoryWatch(memoryWatch, part.self, this.counters, helpers);
+    this.shard.limitMemory(watch);
+    this.admission.memory = watch;
+    const innermost = memoryWatch.cgroups.at(-1);
+    if (innermost !== undefined) this.shard.guardSockets(watch, innermost.limitBytes, readSocketTable);
     return watch;
   }
 

@@ -59,9 +59,10 @@ export class LoadClient {
     return this;
   }
 
-  async subscribe(topic: string, qos: 0 | 1 | 2): Promise<void> {
+  async subscribe(topics: string | readonly string[], qos: 0 | 1 | 2): Promise<void> {
     const messageId = ++this.lastId;
-    const code = await this.ask(messageId, { cmd: 'subscribe', messageId, subscriptions: [{ topic, qos }] });
+    const subscriptions = [topics].flat().map(topic => ({ topic, qos }));
+    const code = await this.ask(messageId, { cmd: 'subscribe', messageId, subscriptions });
     if (code !== qos) this.fail(`got the SUBACK ${code}`);
   }
 

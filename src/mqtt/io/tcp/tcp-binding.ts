@@ -46,6 +46,8 @@ export interface TcpHandle {
   writev(request: WriteRequest, parts: Buffer[], areAllBuffers: true): number;
   shutdown(request: WriteRequest): number;
   close(done?: (this: PeerHandle) => void): void;
+  /** Closes like `close`, but with a TCP reset. It must not follow `shutdown`. */
+  reset(done?: (this: PeerHandle) => void): void;
   unref(): void;
 }
 
@@ -62,6 +64,7 @@ export type PeerHandle = Pick<
   | 'writeBuffer'
   | 'shutdown'
   | 'close'
+  | 'reset'
 > &
   Partial<Pick<TcpHandle, 'writev'>>;
 
@@ -130,6 +133,7 @@ function hasKnownShape(binding: Record<string, unknown>): boolean {
     'writeBuffer',
     'writev',
     'shutdown',
+    'reset',
     'readStart',
     'readStop',
     'open',

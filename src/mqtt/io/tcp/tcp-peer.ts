@@ -11,6 +11,8 @@ import {
   type PeerHandler,
   SLOT,
   type Slot,
+  type SocketQueues,
+  type SocketTable,
   type TransportName,
 } from '../../connection/transport.js';
 import { httpErrorFor } from '../http-visitor.js';
@@ -201,6 +203,20 @@ export class HandlePeer implements Peer {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     this.handle.close(onHandleClosed);
+  }
+
+  reset(): void {
+    if (this.#state !== OPEN) return this.destroy();
+    this.#state = CLOSED;
+    this.clearTimer();
+    this.handle.reset(onHandleClosed);
+  }
+
+  queuesIn(sockets: SocketTable): SocketQueues | undefined {
+    // `remoteAddress` may come from a PROXY header.
+    const name: SocketName = {};
+    if (this.#state === CLOSED || this.handle.getpeername(name) !== 0) return undefined;
+    return sockets.find(this.listener.port, name.address!, name.port!);
   }
 
   /** Does not wait for the handle's callback, which would be one more call from the event loop. */

@@ -300,10 +300,18 @@ export class TlsStream implements PeerHandle {
   }
 
   close(done?: (this: PeerHandle) => void): void {
+    this.#closeBy('close', done);
+  }
+
+  reset(done?: (this: PeerHandle) => void): void {
+    this.#closeBy('reset', done);
+  }
+
+  #closeBy(method: 'close' | 'reset', done: ((this: PeerHandle) => void) | undefined): void {
     this.#state = CLOSED;
     this.#held = undefined;
     this.#slices?.release();
-    this.#tcp.close(() => {
+    this.#tcp[method](() => {
       this.#tls?.destroySSL();
       this.#tls = undefined;
       done?.call(this);

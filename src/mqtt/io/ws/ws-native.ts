@@ -17,6 +17,8 @@ import {
   type ListenerCounters,
   SLOT,
   type Slot,
+  type SocketQueues,
+  type SocketTable,
 } from '../../connection/transport.js';
 import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
 import { ipv6Text } from '../proxy-protocol.js';
@@ -54,12 +56,16 @@ const WIDE_SLICE_BYTES = 256 * 1024;
 const NARROW_SLICE_BYTES = 16_000;
 /** With its frame's header, a small slice fits the 1,024 bytes that a device with 2 kB asks for in vain (RFC 6066, 4). */
 const SMALL_SLICE_BYTES = 1020;
+/** A pong proves for this long that a client reads. */
+const PONG_VALID_MS = 3000;
 const buffering = new Set<WsPeer>();
 
 class NativePeer extends WsPeer {
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
   #pingedSecond: number | undefined = undefined;
+  /** The time of the client's last pong. It is undefined before the first ping of `queuesIn`, and null while one is due. */
+  #pongMs: number | null | undefined = undefined;
 
   open(ws: WebSocket<UserData>, accept: Accept): void {
     this.#ws = ws;
@@ -78,6 +84,24 @@ class NativePeer extends WsPeer {
     if (!this.acceptsInput || second - (this.#pingedSecond ?? -seconds) < seconds) return;
     this.#pingedSecond = second;
     this.#ws!.ping();
+  }
+
+  /**
+   * uWS does not tell the client's port, so the table gives only the longest queue to its address. That is not this
+   * client's if it has answered the previous call's ping, which it finds behind all earlier output.
+   */
+  queuesIn(sockets: SocketTable): SocketQueues | undefined {
+    if (!this.acceptsInput) return undefined;
+    const longest = sockets.find(this.owner.port, this.readAddress(), 0);
+    const pongMs = this.#pongMs;
+    if (longest === undefined || pongMs === null) return longest;
+    this.#pongMs = null;
+    this.#ws!.ping();
+    return pongMs !== undefined && performance.now() - pongMs < PONG_VALID_MS ? undefined : longest;
+  }
+
+  ponged(): void {
+    if (this.#pongMs === null) this.#pongMs = performance.now();
   }
 
   protected bufferedBytes(): number {
@@ -339,6 +363,7 @@ class NativeListener implements Listener, WsPeerOwner {
         upgrade: (response, request, context) => this.#upgrade(response, request, context),
         open: ws => ws.getUserData().peer.open(ws, this.#accept),
         message: (ws, message, isBinary) => ws.getUserData().peer.received(message, isBinary),
+        pong: ws => ws.getUserData().peer.ponged(),
         drain: ws => ws.getUserData().peer.hasDrained(),
         close: (ws, code, message) => {
           app.sockets--;

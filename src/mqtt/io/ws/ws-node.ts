@@ -19,9 +19,11 @@ import {
   type ListenerCounters,
   type PeerCertificate,
   SLOT,
+  type SocketQueues,
+  type SocketTable,
 } from '../../connection/transport.js';
 import { NetListener, type Origin, type TakeSocket } from '../net-listener.js';
-import { probeSocket } from '../net-peer.js';
+import { probeSocket, queuesOfSocket, resetSocket } from '../net-peer.js';
 import { PacketBoundaries } from '../packet-boundaries.js';
 import type { TlsFiles } from '../tls/tls-files.js';
 import { TlsGate } from '../tls/tls-gate.js';
@@ -113,6 +115,15 @@ class NodePeer extends WsPeer {
 
   probe(seconds: number): void {
     probeSocket(this.#raw, seconds);
+  }
+
+  reset(): void {
+    if (this.acceptsInput && this.#socket.writable) resetSocket(this.#raw);
+    this.destroy();
+  }
+
+  queuesIn(sockets: SocketTable): SocketQueues | undefined {
+    return queuesOfSocket(this.#raw, sockets);
   }
 
   protected bufferedBytes(): number {

@@ -24,6 +24,7 @@ const CLOSE_TRY_AGAIN_LATER = 1013;
 /** The part of its listener that a peer uses. */
 export interface WsPeerOwner {
   readonly transport: 'ws' | 'wss';
+  readonly port: number;
   readonly options: WsListenOptions;
   readonly endTimeoutMs: number;
   readonly destroying: boolean;

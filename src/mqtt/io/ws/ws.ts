@@ -44,6 +44,7 @@
  *   sessions resume only on the thread that began them.
  *   A handshake must end within about ten seconds, and its failure is not reported. BoringSSL ignores a client's request
  *   for short records, so the small slices of `tls-slices.ts` are shorter here.
+ * - uWS cannot reset a socket, so the kernel keeps the output of a closed one until the client sends, or for minutes.
  * - The bytes of an unfinished message are not reported, so only whole messages count as activity.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *

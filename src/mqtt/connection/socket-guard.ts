@@ -1,0 +1,180 @@
+/**
+ * Keeps the kernel's socket buffers within the memory of a container. The kernel takes megabytes for a client that does
+ * not read before its socket blocks, and charges them to the container.
+ *
+ * While these buffers press on the limit, the guard inspects the queues of the thread's sockets, and suspends the output
+ * to the readers that are behind. Such a connection behaves as if its socket were blocked: its output waits in its backlog,
+ * and beyond that its QoS 0 messages are dropped and the others stay in its session. If the container fills nevertheless,
+ * the guard resets the connections with the longest queues. Those may also be publishers whose input is not being read.
+ *
+ * An inspection takes some microseconds for each socket. It happens whenever the buffers have grown by a step, and
+ * otherwise at intervals that get longer while it finds nobody new.
+ */
+import type { ContainerUsage } from '../../base/cgroup.js';
+import { excessSocketBytesOf, socketRoomOf } from '../../base/memory-pressure.js';
+import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../base/metrics.js';
+import { REASON } from '../codec/packet.js';
+import type { Shard } from '../shard.js';
+import type { Connection } from './connection.js';
+import type { SocketTable } from './transport.js';
+
+/** A shorter queue takes no more than the page that every active socket has. */
+const QUEUE_BYTES_MIN = 4096;
+/** The growth of the socket buffers, as a share of the limit, that causes an inspection at once. */
+const STEP_SHARE = 1 / 32;
+const INTERVAL_MS_MIN = 10;
+const INTERVAL_MS_MAX = 1000;
+/** Inspections without such growth take at most this share of the thread's time. */
+const TIME_SHARE = 1 / 10;
+/** A reader is logged or closed only after it has been behind for this long, because its queue includes the bytes in flight. */
+export const GRACE_MS = 300;
+const WHY_CLOSED =
+  'the socket buffers of this client take memory that the node lacks; make the client read faster or publish slower, or give the node more memory';
+
+/** The facts about a connection's socket at one inspection. */
+interface Reading {
+  readonly connection: Connection;
+  readonly sendBytes: number;
+  readonly receiveBytes: number;
+}
+
+/** The guard remembers this about a connection once it has found it behind. */
+interface Progress {
+  /** The output that the client had taken at the last inspection. */
+  takenBytes: number;
+  /** The time since which its output is suspended, or Infinity. */
+  suspendedAtMs: number;
+  isLogged: boolean;
+}
+
+export class SocketGuard {
+  private readonly shard: Shard;
+  private readonly readSockets: () => SocketTable;
+  private readonly progress = new Map<Connection, Progress>();
+  private usage: ContainerUsage | undefined;
+  /** The least size of the socket buffers since the last inspection. */
+  private inspectedBytes = 0;
+  private intervalMs = INTERVAL_MS_MIN;
+  /** The times from which the next inspection is due, and from which one may close connections. */
+  private dueAtMs = 0;
+  private closingAtMs = 0;
+
+  constructor(shard: Shard, readSockets: () => SocketTable) {
+    this.shard = shard;
+    this.readSockets = readSockets;
+  }
+
+  /** Suspends and resumes output. It closes no connection, so it may run between two writes of a turn. */
+  onMeasured(usage: ContainerUsage | undefined): void {
+    this.usage = usage;
+    const isDue = this.shard.monotonicMs() >= this.dueAtMs;
+    if (usage === undefined || socketRoomOf(usage) === Number.POSITIVE_INFINITY) {
+      if (isDue && this.progress.size > 0) this.resumeAll();
+      return;
+    }
+    this.inspectedBytes = Math.min(this.inspectedBytes, usage.socketBytes);
+    if (isDue || usage.socketBytes - this.inspectedBytes >= usage.limitBytes * STEP_SHARE)
+      this.inspect(usage);
+  }
+
+  /** Closes the connections with the longest queues if the container is full. */
+  tick(): void {
+    const { usage, shard } = this;
+    const nowMs = shard.monotonicMs();
+    if (usage === undefined || excessSocketBytesOf(usage) === 0 || nowMs < this.closingAtMs) return;
+    const queues = this.inspect(usage)
+      .map(({ connection, sendBytes, receiveBytes }) => {
+        const isOverdue = nowMs - (this.progress.get(connection)?.suspendedAtMs ?? nowMs) >= GRACE_MS;
+        return { connection, bytes: receiveBytes + (isOverdue ? sendBytes : 0) };
+      })
+      .filter(({ bytes }) => bytes >= QUEUE_BYTES_MIN)
+      .sort((one, other) => other.bytes - one.bytes);
+    // Other threads and processes free their own parts of the excess.
+    const share = queues.reduce((sum, { bytes }) => sum + bytes, 0) / usage.socketBytes;
+    let leftBytes = excessSocketBytesOf(usage) * Math.min(1, share);
+    for (const { connection, bytes } of queues) {
+      if (leftBytes <= 0) break;
+      leftBytes -= bytes;
+      this.close(connection, bytes);
+    }
+    // The next decision needs a measurement from after these closes.
+    this.usage = undefined;
+    this.closingAtMs = nowMs + 2 * (shard.monotonicMs() - nowMs);
+  }
+
+  private close(connection: Connection, socketBytes: number): void {
+    if (connection.peer === null) return;
+    const { counters, clientLog, outbox } = this.shard;
+    counters.values[MEMORY_DISCONNECTS]! += 1;
+    clientLog.rejected(connection, { reasonCode: REASON.quotaExceeded, socketBytes }, WHY_CLOSED);
+    outbox.suspend(connection);
+    connection.disconnect(REASON.quotaExceeded, WHY_CLOSED, 'keep-will');
+  }
+
+  /** Decides for each connection whether its output goes on. Returns the connections that have a queue. */
+  private inspect(usage: ContainerUsage): Reading[] {
+    const { shard, progress } = this;
+    const beganMs = shard.monotonicMs();
+    const readings = this.read();
+    const sendBytes = new Map(readings.map(reading => [reading.connection, reading.sendBytes]));
+    const fairBytes = socketRoomOf(usage) / (readings.length * shard.links.shards.length || 1);
+    const allowedBytes = Math.max(QUEUE_BYTES_MIN, fairBytes);
+    let suspended = 0;
+    let hasNew = false;
+    for (const connection of new Set([...sendBytes.keys(), ...progress.keys()])) {
+      const wasSuspended = connection.backlog?.isSuspended === true;
+      if (connection.peer === null) progress.delete(connection);
+      else if (this.judge(connection, sendBytes.get(connection) ?? 0, allowedBytes, beganMs)) {
+        suspended++;
+        hasNew ||= !wasSuspended;
+      }
+    }
+    shard.counters.values[MEMORY_SUSPENDED] = suspended;
+    const nowMs = shard.monotonicMs();
+    this.inspectedBytes = usage.socketBytes;
+    this.intervalMs = hasNew ? INTERVAL_MS_MIN : Math.min(2 * this.intervalMs, INTERVAL_MS_MAX);
+    this.dueAtMs = nowMs + Math.max(this.intervalMs, (nowMs - beganMs) / TIME_SHARE);
+    return readings;
+  }
+
+  private read(): Reading[] {
+    const sockets = this.readSockets();
+    const readings: Reading[] = [];
+    for (const connection of this.shard.connections.all()) {
+      const queues = connection.remote.queuesIn?.(sockets);
+      if (queues === undefined) continue;
+      const sendBytes = Math.min(queues.sendBytes, connection.writtenBytes);
+      readings.push({ connection, sendBytes, receiveBytes: queues.receiveBytes });
+    }
+    return readings;
+  }
+
+  /**
+   * Suspends the output to a reader whose queue is longer than allowed, and than what it has taken since the last
+   * inspection. The second condition spares a fast reader with much in flight. Returns whether the output is suspended.
+   */
+  private judge(connection: Connection, sendBytes: number, allowedBytes: number, nowMs: number): boolean {
+    const { outbox, clientLog } = this.shard;
+    const takenBytes = connection.writtenBytes - sendBytes;
+    const before = this.progress.get(connection);
+    const isBehind = sendBytes >= Math.max(allowedBytes, takenBytes - (before?.takenBytes ?? takenBytes));
+    if (before === undefined && !isBehind) return false;
+    const progress = before ?? { takenBytes, suspendedAtMs: nowMs, isLogged: false };
+    this.progress.set(connection, progress);
+    progress.takenBytes = takenBytes;
+    progress.suspendedAtMs = isBehind ? Math.min(nowMs, progress.suspendedAtMs) : Number.POSITIVE_INFINITY;
+    if (!progress.isLogged && nowMs - progress.suspendedAtMs >= GRACE_MS) {
+      progress.isLogged = true;
+      clientLog.suspended(connection, sendBytes);
+    }
+    if (isBehind) outbox.suspend(connection);
+    else outbox.unsuspend(connection);
+    return isBehind;
+  }
+
+  private resumeAll(): void {
+    for (const connection of this.progress.keys()) this.shard.outbox.unsuspend(connection);
+    this.progress.clear();
+    this.inspectedBytes = this.shard.counters.values[MEMORY_SUSPENDED] = 0;
+  }
+}

@@ -35,6 +35,8 @@ export const ERRORS = {
   SHOAL_RELEASE_TOO_OLD: 'Upgrade the other nodes first, as docs/upgrade.md describes.',
   SHOAL_BACKUP_FILE: 'Make another backup, or name the right file.',
   SHOAL_STORAGE_FULL: 'Free disk space. Everything that was acknowledged is stored.',
+  SHOAL_STORAGE_IO:
+    'The system has failed an operation on a file. Look for the cause in its log (dmesg), repair the disk or copy node.dataDir to another one, and start again: the start checks the data. If a part stays unreadable, "shoalmq storage salvage FILE" saves the rest.',
 } as const;
 
 export type ErrorCode = keyof typeof ERRORS;
@@ -57,6 +59,8 @@ export function isStorageFull(error: unknown): boolean {
   return error instanceof ShoalError && error.code === 'SHOAL_STORAGE_FULL';
 }
 
-export function isStorageCorrupt(error: unknown): error is ShoalError {
-  return error instanceof ShoalError && error.code === 'SHOAL_STORAGE_CORRUPT';
+/** Returns whether an engine has ended because of its files, its disk, or another process that writes to them. */
+export function isStorageFault(error: unknown): error is ShoalError {
+  const codes: ErrorCode[] = ['SHOAL_STORAGE_CORRUPT', 'SHOAL_STORAGE_IO', 'SHOAL_DATA_DIR_LOCKED'];
+  return error instanceof ShoalError && codes.includes(error.code);
 }

@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto';
-import { mkdirSync } from 'node:fs';
 import type { Env } from '../base/env.js';
-import { PRIVATE_FOLDER } from '../base/io/private-file.js';
+import { makeDirectoryDurably } from '../base/io/durable-file.js';
 import { type Closable, Scope } from '../base/scope.js';
 import { hasDataFiles, isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
@@ -169,7 +168,7 @@ export class ControlPlane implements Closable {
     const { log } = this.env;
     // A cluster node that stores nothing may have no data directory.
     if (!isLone && storage.kind !== 'disk') return;
-    if (storage.kind === 'disk') mkdirSync(dataDir, { recursive: true, mode: PRIVATE_FOLDER });
+    if (storage.kind === 'disk') makeDirectoryDurably(dataDir);
     if (!isLone) relay.useMarker(new BootstrapMarker(dataDir, log));
     const isMapReady = () => isLone || relay.access !== undefined;
     this.scope.own(new RulesFile(dataDir, relay, log, isMapReady));

@@ -44,7 +44,7 @@ import { randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../api/io/http.js';
 import type { Env, Log } from '../base/env.js';
-import { isStorageCorrupt, type ShoalError } from '../base/errors.js';
+import { isStorageFault, type ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
@@ -428,7 +428,7 @@ class Node {
 
   private onEnd(thread: Thread, error: unknown): void {
     if (this.stopping !== undefined || !this.ready) return;
-    if (isStorageCorrupt(error) && !this.mayReopen(thread)) return this.giveUp(thread, error);
+    if (isStorageFault(error) && !this.mayReopen(thread, error)) return this.giveUp(thread, error);
     this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
     this.control.threads.block.values[THREAD_RESTARTS]! += 1;
     this.down.add(thread.name);
@@ -439,12 +439,13 @@ class Node {
   }
 
   /** A failed write may have left the files intact, so a store is opened again, unless that has just failed or is futile. */
-  private mayReopen(store: Thread): boolean {
+  private mayReopen(store: Thread, { code }: ShoalError): boolean {
+    if (code === 'SHOAL_DATA_DIR_LOCKED') return false;
     return !this.down.has(store.name) && (this.deaths.get(store)?.length ?? 0) < RESTARTS_MAX;
   }
 
   private giveUp(store: Thread, error: ShoalError): void {
-    this.log.error({ thread: store.name, err: error }, 'a store is damaged, and is not started again');
+    this.log.error({ thread: store.name, err: error }, 'a store has failed, and is not started again');
     this.down.add(store.name);
     this.hasFailed = true;
     this.onFailed(error);

@@ -1,8 +1,8 @@
-import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { ShoalError } from '../base/errors.js';
-import { syncDirectory, writeDurablySync } from '../base/io/durable-file.js';
-import { PRIVATE_FOLDER } from '../base/io/private-file.js';
+import { makeDirectoryDurably, syncDirectory, writeDurablySync } from '../base/io/durable-file.js';
+import { isPresent } from '../kv/io/disk.js';
 
 /**
  * The extra stores of the default group (`threads.apply`) are numbered from 1. Each has a folder that is laid out
@@ -12,6 +12,8 @@ const STORES = 'stores';
 const MARKER = /^store-([1-9]\d{0,2})-made$/;
 /** A store that is no longer configured writes this file into its folder once it has handed over all ranges. */
 const RETIRED = 'retired';
+/** The folder of a retired store has this name while it is deleted. */
+const DISCARDED = 'discarded';
 
 export function storeFolder(dataDir: string, number: number): string {
   return join(dataDir, STORES, String(number));
@@ -48,20 +50,25 @@ export function extraStoresIn(dataDir: string): number[] {
  */
 export function prepareStoreFolders(dataDir: string, numbers: readonly number[]): void {
   const folders = existsSync(join(dataDir, STORES)) ? readdirSync(join(dataDir, STORES)).map(Number) : [];
-  for (const number of folders.filter(one => isRetired(dataDir, one))) {
-    rmSync(markerOf(dataDir, number), { force: true });
-    rmSync(storeFolder(dataDir, number), { recursive: true });
-  }
+  rmSync(join(dataDir, STORES, DISCARDED), { recursive: true, force: true });
+  for (const number of folders.filter(one => isRetired(dataDir, one))) deleteStore(dataDir, number);
   for (const number of numbers) {
     const [folder, marker] = [storeFolder(dataDir, number), markerOf(dataDir, number)];
-    if (existsSync(marker) && !existsSync(folder))
+    if (isPresent(marker) && !isPresent(folder))
       throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${folder} is missing, with all that was stored`);
-    mkdirSync(folder, { recursive: true, mode: PRIVATE_FOLDER });
-    if (existsSync(marker)) continue;
-    // A marker that outlasted its folder in a power cut would prevent the next start.
-    syncDirectory(dirname(folder));
-    writeDurablySync(marker, '');
+    makeDirectoryDurably(folder);
+    if (!isPresent(marker)) writeDurablySync(marker, '');
   }
+}
+
+/** A power cut must leave neither a marker without its folder nor a part of a folder, because both prevent a start. */
+function deleteStore(dataDir: string, number: number): void {
+  const discarded = join(dataDir, STORES, DISCARDED);
+  rmSync(markerOf(dataDir, number), { force: true });
+  syncDirectory(dataDir);
+  renameSync(storeFolder(dataDir, number), discarded);
+  syncDirectory(dirname(discarded));
+  rmSync(discarded, { recursive: true });
 }
 
 /** Lets the next start delete a store's folder. */

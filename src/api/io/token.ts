@@ -1,8 +1,8 @@
 import { randomBytes, X509Certificate } from 'node:crypto';
-import { existsSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
-import { writePrivate } from '../../base/io/private-file.js';
+import { writeDurablySync } from '../../base/io/durable-file.js';
 import type { Closable } from '../../base/scope.js';
 import { writtenText } from '../../base/written-text.js';
 
@@ -35,10 +35,8 @@ function urlFile(dataDir: string): string {
 export function renewToken(dataDir: string): string {
   const file = tokenFile(dataDir);
   const token = randomBytes(TOKEN_BYTES).toString('base64url');
-  const own = `${file}.new`;
   try {
-    writePrivate(own, `${token}\n`);
-    renameSync(own, file);
+    writeDurablySync(file, `${token}\n`);
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new ShoalError('SHOAL_ADMIN_TOKEN', `cannot write the token to ${file}: ${reason}`, {
@@ -61,7 +59,7 @@ export function readToken(file: string): string {
 /** Writes the administration port's URL to the data directory. Closing the result removes the file. */
 export function announceUrl(dataDir: string, url: string): Closable {
   const file = urlFile(dataDir);
-  writePrivate(file, `${url}\n`);
+  writeDurablySync(file, `${url}\n`);
   return { close: () => rmSync(file, { force: true }) };
 }
 
@@ -79,7 +77,7 @@ export function announceCertificate(dataDir: string, pem: string | Uint8Array | 
   const file = join(dataDir, CERTIFICATE_FILE);
   rmSync(file, { force: true });
   // The certificate is written anew, because the configured file may hold the private key too.
-  if (pem !== undefined) writePrivate(file, new X509Certificate(pem).toString());
+  if (pem !== undefined) writeDurablySync(file, new X509Certificate(pem).toString());
 }
 
 export function announcedCertificate(dataDir: string): string | undefined {

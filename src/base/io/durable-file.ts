@@ -1,8 +1,17 @@
 /** Writes small files so that a power cut leaves either the old content or the new one. */
-import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  mkdirSync,
+  openSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { open, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { PRIVATE_FILE } from './private-file.js';
+import { PRIVATE_FILE, PRIVATE_FOLDER } from './private-file.js';
 
 export interface DurableOptions {
   /** By default only the owner may read the file. */
@@ -46,18 +55,49 @@ export function writeDurablySync(file: string, data: string | Uint8Array): void 
 export async function renameDurably(from: string, to: string): Promise<void> {
   await rename(from, to);
   if (!canSyncDirectories()) return;
-  const directory = await open(dirname(to), 'r');
-  await directory.sync().finally(() => directory.close());
+  try {
+    const directory = await open(dirname(to), 'r');
+    await directory.sync().finally(() => directory.close());
+  } catch (error) {
+    if (!isUnflushable(error)) throw error;
+  }
 }
 
-/** Makes the names in a directory durable. */
+/**
+ * Creates a private directory and its missing parents, which get `parentMode`. Node's `recursive` option flushes nothing,
+ * and loops forever where mkdir fails with ENOENT, as in /proc.
+ */
+export function makeDirectoryDurably(path: string, parentMode = PRIVATE_FOLDER): void {
+  const make = (folder: string, mode: number): void => {
+    const parent = dirname(folder);
+    if (parent !== folder && !existsSync(parent)) make(parent, parentMode);
+    try {
+      mkdirSync(folder, { mode });
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'EEXIST' || existsSync(folder)) return;
+      throw error;
+    }
+    syncDirectory(parent);
+  };
+  make(path, PRIVATE_FOLDER);
+}
+
+/** Makes the names in a directory durable, if the system offers a way. */
 export function syncDirectory(path: string): void {
-  if (canSyncDirectories()) syncFile(path);
+  try {
+    if (canSyncDirectories()) sync(path, 'r');
+  } catch (error) {
+    if (!isUnflushable(error)) throw error;
+  }
 }
 
 /** Flushes a file that another part of the process has written. */
 export function syncFile(path: string): void {
-  const fd = openSync(path, 'r');
+  sync(path, 'r+');
+}
+
+function sync(path: string, flags: 'r' | 'r+'): void {
+  const fd = openSync(path, flags);
   try {
     fsyncSync(fd);
   } finally {
@@ -68,4 +108,9 @@ export function syncFile(path: string): void {
 /** Windows flushes only handles that may write, and Node.js cannot open a directory in that way. */
 function canSyncDirectories(): boolean {
   return process.platform !== 'win32';
+}
+
+/** Some shared folders cannot flush a directory, and a folder that only receives backups may not be readable. */
+function isUnflushable(error: unknown): boolean {
+  return ['EINVAL', 'ENOTSUP', 'EACCES'].includes((error as NodeJS.ErrnoException).code ?? '');
 }

@@ -1,6 +1,7 @@
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
+import { writeDurably } from '../../base/io/durable-file.js';
 import { withHome } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
 import { type Config, loadConfig, nest } from '../../config/config.js';
@@ -97,7 +98,7 @@ async function importConf(main: ConfFile, options: MosquittoOptions): Promise<Fi
     problems.push(
       `${database} does not exist, so no session or retained message is imported; if it is elsewhere, as with a container, run "shoalmq import PATH/mosquitto.db --config ${output}"`,
     );
-  writeOutput(output, yamlOf(main.file, settings, result));
+  await writeOutput(output, yamlOf(main.file, settings, result));
   print(`${output} is written`);
   if (database === undefined || !existsSync(database)) return result;
   await attempt(problems, `${database} is not imported`, async () => {
@@ -202,10 +203,13 @@ function yamlOf(file: string, settings: ReadonlyMap<string, unknown>, findings: 
   return `${head.map(line => `# ${line}\n`).join('')}\n${yaml().stringify(nest(values))}`;
 }
 
-function writeOutput(file: string, text: string): void {
+async function writeOutput(file: string, text: string): Promise<void> {
   try {
     // The file may hold the password of a bridge.
-    writeFileSync(file, text, { mode: /^ +password:/m.test(text) ? 0o600 : 0o666 });
+    const mode = /^ +password:/m.test(text) ? 0o600 : 0o666;
+    // An existing file is overwritten in place, because it may be a link, a device, or mounted into a container.
+    if (existsSync(file)) writeFileSync(file, text, { flush: statSync(file).isFile() });
+    else await writeDurably(file, text, { mode });
   } catch (cause) {
     throw new ShoalError('SHOAL_CONFIG_INVALID', `cannot write ${file}: ${(cause as Error).message}`, {
       cause,

@@ -31,7 +31,8 @@ export interface Engine extends KvReader, Closable {
    * `storage.durability` asks, within this call or later, and in commit order.
    *
    * If this method throws, all changes of `work` are undone and `durable` is never called. It throws SHOAL_STORAGE_FULL
-   * when out of space, SHOAL_STORAGE_CORRUPT when a record fails its checksum, or the error that `work` threw.
+   * when out of space, SHOAL_STORAGE_CORRUPT when a record fails its checksum, SHOAL_STORAGE_IO when the disk fails, or
+   * the error that `work` threw.
    */
   write(work: (writer: KvWriter) => void, durable: () => void): void;
   /**
@@ -60,7 +61,7 @@ export interface SnapshotEngine extends Engine {
   /** The total time of the waits for the disk that can also happen outside `write`. */
   readonly waitedMs?: number;
   fileSizes?(): FileSizes;
-  /** Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_CORRUPT. */
+  /** Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_IO. */
   second?(): void;
 }
 

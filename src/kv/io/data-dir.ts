@@ -1,22 +1,22 @@
-import {
-  existsSync,
-  linkSync,
-  mkdirSync,
-  readFileSync,
-  readlinkSync,
-  renameSync,
-  statSync,
-  unlinkSync,
-  utimesSync,
-} from 'node:fs';
-import { dirname, join } from 'node:path';
+import { linkSync, readFileSync, readlinkSync, renameSync, statSync, unlinkSync, utimesSync } from 'node:fs';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import { writeDurablySync } from '../../base/io/durable-file.js';
-import { PRIVATE_FOLDER, writePrivate } from '../../base/io/private-file.js';
+import { makeDirectoryDurably, writeDurablySync } from '../../base/io/durable-file.js';
+import { writePrivate } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
-import { diskOf, isOnNetwork, isOutOfSpace, keepReserve, nameOfDisk, releaseReserve } from './disk.js';
+import {
+  diskError,
+  diskOf,
+  isOnNetwork,
+  isOutOfSpace,
+  isSystemError,
+  keepReserve,
+  nameOfDisk,
+  readIfPresent,
+  releaseReserve,
+} from './disk.js';
 import { closeToOthers } from './permissions.js';
 
 /**
@@ -40,7 +40,7 @@ export const STORAGE_VERSION = 3;
  *
  * A full disk would prevent even the lock, so the directory keeps some space in reserve (disk.ts).
  *
- * The constructor throws SHOAL_DATA_DIR_UNUSABLE, SHOAL_DATA_DIR_LOCKED, SHOAL_STORAGE_FULL or SHOAL_STORAGE_VERSION.
+ * The constructor throws SHOAL_DATA_DIR_LOCKED, SHOAL_STORAGE_VERSION, or an error of `diskError`.
  */
 export class DataDir implements Closable {
   readonly path: string;
@@ -60,21 +60,20 @@ export class DataDir implements Closable {
     this.lockPath = join(path, 'lock');
     this.mark = JSON.stringify(selfMark());
     try {
-      makeDirectory(path, PRIVATE_FOLDER);
+      makeDirectoryDurably(path, 0o777);
       refuseNetwork(path);
       closeToOthers(path);
       releaseReserve(path);
       this.lock();
     } catch (cause) {
-      if (cause instanceof ShoalError) throw cause;
-      throw unusable(path, cause as NodeJS.ErrnoException);
+      throw unusable(path, cause);
     }
     try {
       checkVersion(path);
       keepReserve(path);
-    } catch (error) {
+    } catch (cause) {
       this.unlock();
-      throw error;
+      throw unusable(path, cause);
     }
     this.heartbeat = setInterval(() => this.touch(), HEARTBEAT_MS);
     this.heartbeat.unref();
@@ -183,27 +182,13 @@ function refuseNetwork(path: string): void {
   });
 }
 
-function unusable(path: string, cause: NodeJS.ErrnoException): ShoalError {
+function unusable(path: string, cause: unknown): ShoalError {
+  if (cause instanceof ShoalError) return cause;
+  if (isSystemError(cause, 'EIO')) return diskError(`cannot use ${path}`, cause);
   if (!isOutOfSpace(cause))
     return new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot use ${path}: ${String(cause)}`, { cause });
   const message = `${nameOfDisk(path)} is full, and ${path} needs a few kilobytes to start`;
   return new ShoalError('SHOAL_STORAGE_FULL', message, { cause });
-}
-
-/**
- * Creates a directory and its parents. Node's `recursive` option loops forever where mkdir fails with ENOENT, as in
- * /proc.
- */
-function makeDirectory(path: string, mode: number): void {
-  try {
-    mkdirSync(path, { mode });
-  } catch (error) {
-    const { code } = error as NodeJS.ErrnoException;
-    if (code === 'EEXIST') return;
-    if (code !== 'ENOENT' || existsSync(dirname(path))) throw error;
-    makeDirectory(dirname(path), 0o777);
-    makeDirectory(path, mode);
-  }
 }
 
 const HEARTBEAT_MS = 2000;
@@ -307,7 +292,7 @@ function checkVersion(path: string): void {
 /** Returns the storage version of a data directory, or undefined if no node has used it yet. */
 export function versionOf(path: string): number | undefined {
   const file = join(path, 'version');
-  const found = readOrNothing(file);
+  const found = readIfPresent(file)?.toString();
   if (found === undefined) return undefined;
   const version = Number(found);
   if (!Number.isSafeInteger(version) || version < 1)

@@ -1,15 +1,16 @@
-import { mkdirSync, writeSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { mkdirSync, renameSync, rmSync, writeSync } from 'node:fs';
+import { join } from 'node:path';
 import { open, type RangeOptions, type RootDatabase, type Transaction } from 'lmdb';
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { syncDirectory, syncFile } from '../../base/io/durable-file.js';
+import { makeDirectoryDurably, syncDirectory, syncFile } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE, PRIVATE_FOLDER } from '../../base/io/private-file.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { EngineSnapshot, EntryVisitor, FileSizes, KvWriter } from '../engine/engine.js';
-import { freeBytesOf } from './disk.js';
+import { diskError, freeBytesOf, isOutOfSpace, isSystemError } from './disk.js';
 import { checkLmdbFile } from './lmdb-check.js';
+import { withLockFile } from './lmdb-lock.js';
 
 export const DATA_FILE = 'data.mdb';
 /** This record holds the id of the last transaction, which exposes a meta page from another commit. */
@@ -35,32 +36,43 @@ export class DataFile implements KvWriter {
   isBroken = false;
   private readonly path: string;
   private readonly db: Database;
+  /** True for a reader that a writing process cannot see, so that the pages of its commit may be reused. */
+  private readonly isUnseenReader: boolean;
   private readonly scratch = new ByteWriter(4096);
   private transaction: OpenTransaction | undefined;
   /** Reads share this transaction until the next write. The package would renew its own with a timer after each turn. */
   private reading: ReadOptions | undefined;
   private statistics: Statistics | undefined;
 
-  /** Opens the file in the folder `path`. Throws SHOAL_STORAGE_CORRUPT or SHOAL_DATA_DIR_UNUSABLE. */
-  constructor(path: string, mustExist: boolean) {
+  /** Opens the file in the folder `path`. Throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`. */
+  constructor(path: string, mustExist: boolean, isReadOnly = false) {
+    const file = join(path, DATA_FILE);
     this.path = path;
-    try {
-      if (!mustExist) mkdirSync(path, { recursive: true, mode: PRIVATE_FOLDER });
-    } catch (cause) {
-      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot make ${path}: ${String(cause)}`, { cause });
-    }
-    this.lastCommit = checkLmdbFile(join(path, DATA_FILE));
+    this.lastCommit = checkLmdbFile(file);
     if (mustExist && this.lastCommit === 0)
       throw this.corrupt(`${DATA_FILE} is missing or empty, and all that was stored is gone`);
-    this.db = openDatabase(path);
+    try {
+      if (this.lastCommit === 0) createDataFile(path);
+      [this.db, this.isUnseenReader] = withLockFile(file, (folder, isPrivate) => [
+        openDatabase(folder),
+        isPrivate && isReadOnly,
+      ]);
+    } catch (cause) {
+      throw diskError(`cannot open ${path}`, cause);
+    }
     process.on('exit', this.abort);
-    if (this.lastCommit === 0) for (const folder of [path, dirname(path)]) syncDirectory(folder);
   }
 
   checkLastCommit(): void {
     const recorded = this.get(KEY_COMMIT);
     if (recorded === undefined || new ByteReader(recorded).u53() !== this.lastCommit)
       throw this.corrupt('its last commit is not the one that its header names');
+  }
+
+  private checkNoOtherWriter(): void {
+    if ((this.db as unknown as Undeclared).env.info().lastTxnId === this.lastCommit) return;
+    this.isBroken = true;
+    throw new ShoalError('SHOAL_DATA_DIR_LOCKED', `another process has written to ${this.path} meanwhile`);
   }
 
   // -- Reading -------------------------------------------------------------------------------------------------
@@ -91,6 +103,7 @@ export class DataFile implements KvWriter {
   }
 
   private readOptions(): ReadOptions | undefined {
+    if (this.isUnseenReader) this.checkNoOtherWriter();
     if (!this.isWriting) this.reading ??= { transaction: this.db.useReadTransaction() };
     return this.reading;
   }
@@ -147,6 +160,7 @@ export class DataFile implements KvWriter {
    * thenable that can be settled synchronously.
    */
   begin(): void {
+    this.checkNoOtherWriter();
     this.endReading();
     const transaction = new OpenTransaction();
     this.db.transactionSync(() => transaction as unknown, TXN_SYNCHRONOUS);
@@ -163,7 +177,7 @@ export class DataFile implements KvWriter {
     this.db.remove(key);
   }
 
-  /** Commits and flushes. If it throws SHOAL_STORAGE_FULL or SHOAL_STORAGE_CORRUPT, the transaction is rolled back. */
+  /** Commits and flushes. If it throws, the transaction is rolled back. */
   commit(): void {
     const id = (this.db as unknown as Undeclared).getWriteTxnId();
     this.put(KEY_COMMIT, new ByteWriter(8).u53(id).view());
@@ -195,14 +209,17 @@ export class DataFile implements KvWriter {
   private commitFailure(cause: unknown): ShoalError {
     const code = (cause as { code?: number }).code ?? 0;
     // LMDB reports a short write on a full disk as an I/O error, and reports a failed put only at the commit.
-    const vague = code === EIO || code === MDB_BAD_TXN;
-    if (code === ENOSPC || code === EDQUOT || code === MDB_MAP_FULL || (vague && this.diskIsFull())) {
+    const vague = isSystemError(cause, 'EIO') || code === MDB_BAD_TXN;
+    if (isOutOfSpace(cause) || code === MDB_MAP_FULL || (vague && this.diskIsFull())) {
       // LMDB has printed the error to stderr without a newline. Add one, so that the next log entry starts a line.
       writeSync(2, '\n');
       if (this.canBegin())
         return new ShoalError('SHOAL_STORAGE_FULL', `no space left to write ${this.path}`, { cause });
     }
-    return this.corrupt(`a commit failed: ${String(cause)}`, cause);
+    const what = `a commit failed: ${String(cause)}`;
+    if (MDB_DAMAGE.includes(code)) return this.corrupt(what, cause);
+    this.isBroken = true;
+    return new ShoalError('SHOAL_STORAGE_IO', `${this.path}: ${what}`, { cause });
   }
 
   /**
@@ -295,14 +312,15 @@ function pagesOf({ treeBranchPageCount, treeLeafPageCount, overflowPages }: Tree
 interface Undeclared {
   getBinaryFast(key: Uint8Array, options: ReadOptions | undefined): Uint8Array | undefined;
   getWriteTxnId(): number;
+  /** `lastTxnId` comes from the headers of the data file. */
+  readonly env: { info(): { readonly lastTxnId: number } };
 }
 
 const CRC_BYTES = 4;
 const NO_CHECKSUM = -1;
 const META_PAGES = 2;
-const EIO = 5;
-const ENOSPC = 28;
-const EDQUOT = 122;
+/** MDB_PAGE_NOTFOUND and MDB_CORRUPTED. */
+const MDB_DAMAGE = [-30797, -30796];
 const MDB_MAP_FULL = -30792;
 const MDB_BAD_TXN = -30782;
 const DISK_FULL_BYTES = 16 * 1024 * 1024;
@@ -327,18 +345,35 @@ const VALUE_CODEC = {
 };
 
 function openDatabase(path: string): Database {
+  return open<Uint8Array | ScannedRecord, Uint8Array>({
+    path,
+    noSubdir: false,
+    encoder: VALUE_CODEC,
+    keyEncoding: 'binary',
+    overlappingSync: false,
+    mapSize: MAP_BYTES,
+    maxDbs: 1,
+    ...UNDECLARED_OPTIONS,
+  });
+}
+
+/**
+ * LMDB writes the headers of a new file without a flush. The file gets its name only when they are on the disk, because
+ * the remains of a failed attempt would look like a damaged database.
+ */
+function createDataFile(path: string): void {
+  const work = join(path, 'creating');
+  const file = join(work, DATA_FILE);
+  makeDirectoryDurably(path);
+  rmSync(work, { recursive: true, force: true });
+  mkdirSync(work, PRIVATE_FOLDER);
   try {
-    return open<Uint8Array | ScannedRecord, Uint8Array>({
-      path,
-      noSubdir: false,
-      encoder: VALUE_CODEC,
-      keyEncoding: 'binary',
-      overlappingSync: false,
-      mapSize: MAP_BYTES,
-      maxDbs: 1,
-      ...UNDECLARED_OPTIONS,
-    });
-  } catch (cause) {
-    throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${String(cause)}`, { cause });
+    // A database without pending writes is closed within the call.
+    void withLockFile(file, openDatabase).close();
+    syncFile(file);
+    renameSync(file, join(path, DATA_FILE));
+  } finally {
+    rmSync(work, { recursive: true, force: true });
   }
+  syncDirectory(path);
 }

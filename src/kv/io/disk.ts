@@ -1,9 +1,20 @@
 import { spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { existsSync, readFileSync, realpathSync, rmSync, type StatsFs, statfsSync } from 'node:fs';
+import {
+  closeSync,
+  openSync,
+  readFileSync,
+  readSync,
+  realpathSync,
+  rmSync,
+  type StatsFs,
+  statfsSync,
+  statSync,
+} from 'node:fs';
 import { constants } from 'node:os';
 import { join } from 'node:path';
-import { writePrivate } from '../../base/io/private-file.js';
+import { ShoalError } from '../../base/errors.js';
+import { writeDurablySync } from '../../base/io/durable-file.js';
 
 /** The file system that holds a directory. */
 export interface Disk {
@@ -23,6 +34,13 @@ const NETWORK =
 
 export function isOnNetwork({ type }: Disk): boolean {
   return NETWORK.test(type);
+}
+
+/** Matches file systems that need free space even to overwrite a block. */
+const COPY_ON_WRITE = /^(btrfs|zfs|bcachefs|nilfs2)$/;
+
+export function copiesOnWrite(path: string): boolean {
+  return COPY_ON_WRITE.test(diskOf(path)?.type ?? '');
 }
 
 /** Returns the disk of an existing directory, or undefined if the system does not report it. */
@@ -104,10 +122,74 @@ export function freeBytesOf(path: string): number {
   }
 }
 
-/** Returns true for an error of `node:fs` that a full disk or a quota has caused. */
+type SystemError = keyof typeof constants.errno;
+
+/** An error of `node:fs` has a name and a negative number. One of LMDB has a positive number in place of the name. */
+export function isSystemError(error: unknown, ...names: SystemError[]): boolean {
+  const { code, errno } = error as { code?: unknown; errno?: unknown };
+  return names.some(
+    name => code === name || code === constants.errno[name] || errno === -constants.errno[name],
+  );
+}
+
+/** Returns true for an error that a full disk or a quota has caused. */
 export function isOutOfSpace(error: unknown): boolean {
-  const { code, errno } = error as NodeJS.ErrnoException;
-  return code === 'ENOSPC' || errno === -constants.errno.EDQUOT;
+  return isSystemError(error, 'ENOSPC', 'EDQUOT');
+}
+
+/** Classifies a failed operation on a file. Such a failure says nothing about the stored data, so it is never damage. */
+export function diskError(what: string, cause: unknown): ShoalError {
+  if (cause instanceof ShoalError) return cause;
+  const message = `${what}: ${String(cause)}`;
+  if (isOutOfSpace(cause)) return new ShoalError('SHOAL_STORAGE_FULL', message, { cause });
+  if (isSystemError(cause, 'EMFILE', 'ENFILE')) {
+    const remedy = 'Raise the limit of open files (ulimit -n, LimitNOFILE=).';
+    return new ShoalError('SHOAL_DATA_DIR_UNUSABLE', message, { cause, remedy });
+  }
+  const isRefused = isSystemError(cause, 'EACCES', 'EPERM', 'ENOENT', 'ENOTDIR', 'EISDIR');
+  return new ShoalError(isRefused ? 'SHOAL_DATA_DIR_UNUSABLE' : 'SHOAL_STORAGE_IO', message, { cause });
+}
+
+/** Throws if the system cannot tell. `existsSync` would then answer false, and intact data would be reported as lost. */
+export function isPresent(path: string): boolean {
+  try {
+    return statSync(path, { throwIfNoEntry: false }) !== undefined;
+  } catch (cause) {
+    throw diskError(`cannot look for ${path}`, cause);
+  }
+}
+
+/** Returns the content of a file, or undefined if there is no such file. */
+export function readIfPresent(path: string): Buffer | undefined {
+  try {
+    return readFileSync(path);
+  } catch (cause) {
+    if (isSystemError(cause, 'ENOENT', 'ENOTDIR')) return undefined;
+    throw diskError(`cannot read ${path}`, cause);
+  }
+}
+
+/** Like {@link readIfPresent}, but the blocks that the disk cannot read are filled with zeros, and `failed` is told once. */
+export function readIntactBlocks(path: string, failed: (what: string) => void): Buffer | undefined {
+  try {
+    return readIfPresent(path);
+  } catch (error) {
+    if (!isSystemError((error as Error).cause, 'EIO')) throw error;
+  }
+  const content = Buffer.alloc(statSync(path).size);
+  const fd = openSync(path, 'r');
+  let lostBytes = 0;
+  for (let at = 0; at < content.length; at += BLOCK_BYTES) {
+    const block = content.subarray(at, at + BLOCK_BYTES);
+    try {
+      readSync(fd, block, 0, block.length, at);
+    } catch {
+      lostBytes += block.length;
+    }
+  }
+  closeSync(fd);
+  if (lostBytes > 0) failed(`the disk cannot read ${lostBytes} of its bytes`);
+  return content;
 }
 
 const RESERVE_BYTES_MAX = 4 * 1024 * 1024;
@@ -126,9 +208,10 @@ export function keepReserve(path: string): void {
   const file = join(path, RESERVE_FILE);
   try {
     const bytes = reserveBytesOf(path);
-    if (existsSync(file) || freeBytesOf(path) < 4 * bytes) return;
+    // A power cut may have emptied the file of an earlier release.
+    if (statSync(file, { throwIfNoEntry: false })?.size || freeBytesOf(path) < 4 * bytes) return;
     // The bytes are random, so that no file system can compress them.
-    writePrivate(file, randomBytes(bytes));
+    writeDurablySync(file, randomBytes(bytes));
   } catch {
     rmSync(file, { force: true });
   }

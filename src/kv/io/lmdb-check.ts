@@ -2,6 +2,7 @@ import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { crc32c } from '../engine/crc32c.js';
+import { diskError } from './disk.js';
 import {
   childOf,
   findRoots,
@@ -44,7 +45,7 @@ export interface FileVisitor {
  * which LMDB follows when it writes.
  *
  * @returns the id of the last commit, or 0 if there is no file or nothing was ever committed.
- * @throws SHOAL_STORAGE_CORRUPT
+ * @throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`.
  */
 export function checkLmdbFile(path: string, visitor?: FileVisitor): number {
   let fd: number;
@@ -52,17 +53,15 @@ export function checkLmdbFile(path: string, visitor?: FileVisitor): number {
     fd = openSync(path, 'r');
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return 0;
-    throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `cannot read ${path}: ${String(error)}`, {
-      cause: error,
-    });
+    throw diskError(`cannot read ${path}`, error);
   }
   try {
     const bytes = fstatSync(fd).size;
     return bytes === 0 ? 0 : new FileWalk(fd, bytes, visitor).run();
   } catch (error) {
-    throw error instanceof Unreadable
-      ? new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${error.message}`)
-      : error;
+    if (error instanceof Unreadable)
+      throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${error.message}`);
+    throw (error as NodeJS.ErrnoException).syscall ? diskError(`cannot read ${path}`, error) : error;
   } finally {
     closeSync(fd);
   }

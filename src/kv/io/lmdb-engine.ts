@@ -1,4 +1,4 @@
-import { existsSync, rmSync } from 'node:fs';
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { assert } from '../../base/assert.js';
@@ -14,7 +14,7 @@ import {
 } from '../engine/engine.js';
 import { CHANGE_HEAD_BYTES, WriteBuffer } from '../engine/write-buffer.js';
 import { DataFile } from './data-file.js';
-import { freeBytesOf } from './disk.js';
+import { freeBytesOf, isPresent } from './disk.js';
 import {
   decodeFormat,
   encodeFormat,
@@ -93,13 +93,13 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private closing: Promise<void> | undefined;
 
   /**
-   * Opens or creates the database, and replays its log. It throws SHOAL_STORAGE_CORRUPT, SHOAL_STORAGE_VERSION or
-   * SHOAL_DATA_DIR_UNUSABLE. The lock on the data directory keeps two engines from opening the same path (data-dir.ts).
+   * Opens or creates the database, and replays its log. It throws SHOAL_STORAGE_CORRUPT, SHOAL_STORAGE_VERSION or an
+   * error of `diskError`. The lock on the data directory keeps two engines from opening the same path (data-dir.ts).
    */
   constructor(options: LmdbOptions) {
     const { path, mustExist, isReadOnly } = options;
     this.options = options;
-    this.file = new DataFile(path, mustExist || isReadOnly || existsSync(join(path, LOG_FILE)));
+    this.file = new DataFile(path, mustExist || isReadOnly || isPresent(join(path, LOG_FILE)), isReadOnly);
     this.buffer = new WriteBuffer(this.file, BUFFER_BYTES_MAX);
     try {
       this.pageBytes = this.file.sizes().pageBytes;

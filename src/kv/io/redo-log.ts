@@ -1,12 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import {
   closeSync,
-  existsSync,
   fdatasyncSync,
   fstatSync,
   ftruncateSync,
   openSync,
-  readFileSync,
   rmSync,
   statSync,
   writeSync,
@@ -24,7 +22,7 @@ import {
   type RecordHead,
   readLog,
 } from '../engine/redo-record.js';
-import { isOutOfSpace } from './disk.js';
+import { diskError, isOutOfSpace, readIfPresent } from './disk.js';
 
 export const LOG_FILE = 'redo.log';
 /** A disk may tear a block of this size while it writes any part of it. */
@@ -32,15 +30,14 @@ const BLOCK_BYTES = 4096;
 
 /** Reads the log of the database in `folder`. */
 export function readLogIn(folder: string, id: Uint8Array, commit: number): LogContents {
-  const path = join(folder, LOG_FILE);
-  return readLog(existsSync(path) ? readFileSync(path) : NO_BYTES, id, commit);
+  return readLog(readIfPresent(join(folder, LOG_FILE)) ?? NO_BYTES, id, commit);
 }
 
 /**
  * Writes the file of a redo log (engine/redo-record.ts). The whole file is written in advance, so a flush changes no
  * metadata. The first record after a flush begins a new block, so a torn write never harms a flushed record.
  *
- * A failed flush or write throws SHOAL_STORAGE_CORRUPT, and the owner must not use the log again: the kernel may have
+ * A failed flush or write throws SHOAL_STORAGE_IO, and the owner must not use the log again: the kernel may have
  * dropped the pages, and would report the next flush as a success.
  */
 export class RedoLog implements RecordHead {
@@ -58,7 +55,11 @@ export class RedoLog implements RecordHead {
   private constructor(folder: string, id: Uint8Array, flags: 'wx' | 'r+') {
     this.id = id;
     this.path = join(folder, LOG_FILE);
-    this.fd = openSync(this.path, flags, PRIVATE_FILE);
+    try {
+      this.fd = openSync(this.path, flags, PRIVATE_FILE);
+    } catch (cause) {
+      throw diskError(`cannot open ${this.path}`, cause);
+    }
   }
 
   /** Creates an empty log durably. Returns undefined if the system refuses, for example for lack of space or descriptors. */
@@ -166,7 +167,7 @@ export class RedoLog implements RecordHead {
 
   private failure(cause: unknown): ShoalError {
     if (cause instanceof ShoalError) return cause;
-    return new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: a write failed: ${String(cause)}`, {
+    return new ShoalError('SHOAL_STORAGE_IO', `${this.path}: a write failed: ${String(cause)}`, {
       cause,
     });
   }

@@ -1,16 +1,18 @@
 /** Writes the records of a database that is not in use into a new data file, to compact or to salvage it. */
 
-import { chmodSync, chownSync, existsSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
+import { chmodSync, chownSync, existsSync, renameSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { syncDirectory } from '../../base/io/durable-file.js';
-import { LOG_ID_BYTES } from '../engine/redo-record.js';
+import { LOG_ID_BYTES, readLog } from '../engine/redo-record.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
 import { DATA_FILE, DataFile } from './data-file.js';
+import { readIntactBlocks } from './disk.js';
 import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
 import { checkLmdbFile, type Damage, type FileVisitor } from './lmdb-check.js';
 import { LmdbEngine } from './lmdb-engine.js';
-import { LOG_FILE, readLogIn } from './redo-log.js';
+import { LOG_FILE } from './redo-log.js';
 
 /** A transaction is committed at this size, because its pages are in memory. */
 const TRANSACTION_BYTES = 8 * 1024 * 1024;
@@ -49,9 +51,12 @@ export function salvageDatabase(
   return create(target, copy => {
     const commit = copyRecords(path, copy, damaged);
     if (commit === 0) damaged({ what: 'its data file is missing or empty' });
-    const logId = logIdOf(path, copy.get(KEY_FORMAT));
+    const log = readIntactBlocks(join(path, LOG_FILE), what => damaged({ what: `${LOG_FILE}: ${what}` }));
+    const format = copy.get(KEY_FORMAT);
+    // If the format record is lost, the log's own id is believed.
+    const logId = format === undefined ? log?.subarray(-LOG_ID_BYTES) : decodeFormat(format, path).logId;
     if (logId !== undefined) {
-      const { records, damage } = readLogIn(path, logId, commit);
+      const { records, damage } = readLog(log ?? NO_BYTES, logId, commit);
       if (damage !== undefined)
         damaged({ what: `writes of its last minutes are lost with ${LOG_FILE}: ${damage}` });
       const buffer = new WriteBuffer(copy, 0);
@@ -60,13 +65,6 @@ export function salvageDatabase(
     }
     copy.put(KEY_FORMAT, encodeFormat({ version: FORMAT_WITH_JOURNAL }));
   });
-}
-
-/** If the format record is lost, the log's own id is believed. */
-function logIdOf(path: string, format: Uint8Array | undefined): Uint8Array | undefined {
-  if (format !== undefined) return decodeFormat(format, path).logId;
-  const log = join(path, LOG_FILE);
-  return existsSync(log) ? readFileSync(log).subarray(-LOG_ID_BYTES) : undefined;
 }
 
 async function create(path: string, fill: (file: DataFile) => void): Promise<void> {

@@ -74,5 +74,6 @@ export class RulesFile implements Closable {
 
   close(): void {
     this.timer.close();
+    if (this.kv.statuses.overrides.atMs > this.saved.atMs) this.write();
   }
 }

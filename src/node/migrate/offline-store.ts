@@ -1,5 +1,4 @@
 import { randomBytes } from 'node:crypto';
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
@@ -21,6 +20,7 @@ import {
 } from '../../inbox/state/import.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { DataDir } from '../../kv/io/data-dir.js';
+import { isPresent } from '../../kv/io/disk.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { NO_RINGS } from '../../kv/propose/write-barrier.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -76,7 +76,7 @@ export class OfflineStore {
       });
     scope.own(new DataDir(node.dataDir));
     try {
-      const mustExist = existsSync(join(node.dataDir, CREATED_MARKER));
+      const mustExist = isPresent(join(node.dataDir, CREATED_MARKER));
       const engine = scope.own(
         new LmdbEngine({ path: join(node.dataDir, RANGES), durability: 'flush', mustExist }),
       );

@@ -46,6 +46,7 @@ export async function salvage(
       report.damaged(
         `${RECORDS_FILE}: line ${line} is damaged, so ${key === undefined ? 'a change of a user, rule, key, ban or tenant' : `the record ${key}`} is lost`,
       ),
+    unreadable: what => report.damaged(`${RECORDS_FILE}: ${what}`),
     cutShort: () =>
       report.unverified(
         `${RECORDS_FILE}: it ends within a line, so a write was interrupted or its newest changes are lost`,

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
@@ -6,6 +6,7 @@ import { ShoalError } from '../../base/errors.js';
 import { syncDirectory, writeDurablySync } from '../../base/io/durable-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
+import { isPresent } from '../../kv/io/disk.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
@@ -50,9 +51,9 @@ const HAS_WILL = 2;
  */
 export function prepareRanges(dataDir: string, ranges: string, random: Random): void {
   const path = join(dataDir, ranges);
-  if (existsSync(path)) return;
-  if (!existsSync(join(dataDir, V2_STORE_DIR, 'data.mdb'))) {
-    if (!existsSync(join(dataDir, V2_ROUTES_DIR))) return;
+  if (isPresent(path)) return;
+  if (!isPresent(join(dataDir, V2_STORE_DIR, 'data.mdb'))) {
+    if (!isPresent(join(dataDir, V2_ROUTES_DIR))) return;
     const message = `${join(dataDir, V2_STORE_DIR)} is missing, while ${V2_ROUTES_DIR} of the same release is there`;
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', message);
   }
@@ -121,13 +122,13 @@ export class V2Store implements Closable {
   /** Opens the v2 store. Returns undefined if no migration is pending. */
   static open(dataDir: string): V2Store | undefined {
     const marker = join(dataDir, MARKER);
-    if (!existsSync(marker)) return undefined;
+    if (!isPresent(marker)) return undefined;
     return new V2Store(dataDir, Number(readFileSync(marker, 'utf8')));
   }
 
   /** Returns whether the directory holds a v2 store that has not been migrated completely. */
   static isMigrationPending(dataDir: string): boolean {
-    return existsSync(join(dataDir, MARKER));
+    return isPresent(join(dataDir, MARKER));
   }
 
   /** Records that the migration is complete. */

@@ -1,10 +1,10 @@
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
 import { writeDurablySync } from '../../base/io/durable-file.js';
 import type { Config } from '../../config/config.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { MemoryEngine } from '../../kv/engine/memory-engine.js';
+import { isPresent } from '../../kv/io/disk.js';
 import { randomU32 } from './store-control.js';
 
 /** The sub-folder of the data directory that holds the ranges. */
@@ -23,8 +23,8 @@ export async function openEngine({
   const { prepareRanges } = await import('../migrate/v2-store.js');
   const path = join(dataDir, RANGES);
   const marker = join(dataDir, CREATED_MARKER);
-  const wasCreated = existsSync(marker);
-  if (wasCreated && !existsSync(join(path, 'data.mdb')))
+  const wasCreated = isPresent(marker);
+  if (wasCreated && !isPresent(join(path, 'data.mdb')))
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path} is missing, with all that was stored`);
   prepareRanges(dataDir, RANGES, { u32: randomU32 });
   const engine = new LmdbEngine({ path, durability, mustExist: wasCreated });

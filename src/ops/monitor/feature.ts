@@ -28,7 +28,7 @@ import { type Answers, NOTHING, objectOf, question } from '../../control/nodes.j
 import { bridgesFeature } from '../bridges/feature.js';
 import { tenantsFeature } from '../tenants/feature.js';
 import { isWindow, type Series, windowOf } from './history.js';
-import { alarmFindings, compactionFindings, mergeHistory, mergeStats } from './merge.js';
+import { alarmFindings, compactionFindings, fullDiskFindings, mergeHistory, mergeStats } from './merge.js';
 import { FIGURE_NAMES } from './meter.js';
 import type { NodeState, NodeStats, StatsSource } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
@@ -97,7 +97,7 @@ export const monitorFeature = feature({
   routes: async stats => (await import('./routes.js')).monitorRoutes(stats),
   findings: async stats => {
     const states = await stats.states();
-    return [...alarmFindings(states), ...compactionFindings(states)];
+    return [...alarmFindings(states), ...compactionFindings(states), ...fullDiskFindings(states)];
   },
 });
 

@@ -70,6 +70,19 @@ export function compactionFindings({ answers }: Reports<NodeState>): Finding[] {
   });
 }
 
+/** Names each node that a full disk would kill. */
+export function fullDiskFindings({ answers }: Reports<NodeState>): Finding[] {
+  return answers.flatMap(({ name, value: { fullDiskHazard: hazard } }) => {
+    if (hazard === undefined) return [];
+    return {
+      severity: 'note',
+      node: name,
+      what: clean(`${name}: ${hazard.what}`),
+      remedy: clean(hazard.remedy),
+    };
+  });
+}
+
 /** Long queues and refusals are the doing of clients, so they do not make a node faulty. */
 export function isClientAlarm(name: string): boolean {
   return name === 'full-queues' || name === 'backlogs' || name === 'connections';

@@ -30,6 +30,8 @@ export interface NodeState {
   readonly dropped: Readonly<Record<string, number>>;
   /** Nodes before release 0.5 leave this out. */
   readonly dataFiles?: { readonly bytes: number; readonly unusedBytes: number };
+  /** Says why a full disk would kill the node, if it would. */
+  readonly fullDiskHazard?: Pick<Alarm, 'what' | 'remedy'> | undefined;
   readonly alarms: readonly Alarm[];
 }
 

@@ -30,6 +30,7 @@ import {
 } from '../../base/metrics.js';
 import { isClustered } from '../../config/cluster.js';
 import type { FeatureContext } from '../../control/control.js';
+import { fullDiskHazard } from '../../kv/io/lmdb-lock.js';
 import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
 import { AMOUNT, FIGURE, type Figures as UsageFigures } from '../../tenants/tenants.js';
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
@@ -60,6 +61,7 @@ export class Sampler {
   private readonly usage: () => UsageFigures;
   private readonly meter: Meter;
   readonly alarms: Alarms;
+  private readonly fullDiskHazard: NodeState['fullDiskHazard'];
   private samplesUntilProbe = 0;
   private isProbingDisk = false;
   private disk: DiskReading | undefined;
@@ -71,6 +73,9 @@ export class Sampler {
     this.usage = usage;
     this.meter = new Meter(context.env.clock.monotonicMs());
     this.alarms = new Alarms(context.config.node.name, context.env);
+    const { storage, node } = context.config;
+    this.fullDiskHazard = storage.kind === 'disk' ? fullDiskHazard(node.dataDir) : undefined;
+    if (this.fullDiskHazard) context.env.log.warn(this.fullDiskHazard, 'a full disk would kill this node');
   }
 
   /** Takes a sample. Call it once a second. */
@@ -162,6 +167,7 @@ export class Sampler {
       }),
       dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
       alarms: this.alarms.list,
+      fullDiskHazard: this.fullDiskHazard,
       dataFiles: { bytes: total(blocks, STORE_FILE_BYTES), unusedBytes: total(blocks, STORE_UNUSED_BYTES) },
     };
   }

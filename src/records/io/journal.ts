@@ -1,10 +1,12 @@
-import { open, readFile } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import type { Closable } from '../../base/scope.js';
 import { crc32c } from '../../kv/engine/crc32c.js';
+import { readIfPresent, readIntactBlocks } from '../../kv/io/disk.js';
 import type { Journal, StoredRecord } from '../records.js';
 
 export const RECORDS_FILE = 'records.jsonl';
@@ -21,6 +23,8 @@ export interface JournalDamage {
   unchecked(): void;
   /** The file ends within a line, as after a crash during a change. */
   cutShort(): void;
+  /** The disk fails to read a part of the file. */
+  readonly unreadable: (what: string) => void;
 }
 
 /**
@@ -49,24 +53,15 @@ export class FileJournal implements Journal, Closable {
   static async open(dataDir: string, salvage?: JournalDamage): Promise<FileJournal> {
     const file = join(dataDir, RECORDS_FILE);
     const records = new Map<string, StoredRecord>();
-    try {
-      const text = await readFile(file, 'utf8');
-      const lines = linesOf(text).map(parse);
-      if (!text.endsWith('\n') && text !== '') salvage?.cutShort();
-      if (lines.some(({ state }) => state === 'unchecked')) salvage?.unchecked();
-      for (const [at, { key, record, state }] of lines.entries()) {
-        if (state === 'damaged' && salvage === undefined) throw new Error(`line ${at + 1} is damaged`);
-        if (state === 'damaged') salvage?.damaged(at + 1, key);
-        if (key !== undefined) apply(records, [key, record]);
-      }
-    } catch (cause) {
-      const { code, message } = cause as NodeJS.ErrnoException;
-      if (code !== 'ENOENT')
-        throw new ShoalError('SHOAL_STORAGE_CORRUPT', `cannot read ${file}: ${message}`, {
-          cause,
-          remedy:
-            'On a cluster node, delete the file: the node reads its records from the cluster again. On a standalone node, restore the file or remove the damaged line, which undoes one change. Without the file, it loses all stored users, rules, API keys and bans, and the quotas and suspensions of its tenants.',
-        });
+    const text =
+      (salvage ? readIntactBlocks(file, salvage.unreadable) : readIfPresent(file))?.toString() ?? '';
+    const lines = linesOf(text).map(parse);
+    if (!text.endsWith('\n') && text !== '') salvage?.cutShort();
+    if (lines.some(({ state }) => state === 'unchecked')) salvage?.unchecked();
+    for (const [at, { key, record, state }] of lines.entries()) {
+      if (state === 'damaged' && salvage === undefined) throw damagedLine(file, at + 1);
+      if (state === 'damaged') salvage?.damaged(at + 1, key);
+      if (key !== undefined) apply(records, [key, record]);
     }
     return new FileJournal(dataDir, records);
   }
@@ -88,10 +83,11 @@ export class FileJournal implements Journal, Closable {
     this.nextFlush = undefined;
     const undo = changes.map(([key]): Change => [key, records.get(key)]);
     for (const change of changes) apply(records, change);
-    const isAppended = this.isAppendable && this.lines < 2 * records.size + SPARE_LINES;
+    const file = join(this.directory, RECORDS_FILE);
+    // If another program has deleted the file, a new one with only the changes would seem complete.
+    const isAppended = this.isAppendable && existsSync(file) && this.lines < 2 * records.size + SPARE_LINES;
     this.isAppendable = false;
     try {
-      const file = join(this.directory, RECORDS_FILE);
       if (isAppended) await append(file, textOf(changes));
       else await writeDurably(file, textOf([...records]));
     } catch (error) {
@@ -105,6 +101,13 @@ export class FileJournal implements Journal, Closable {
   async close(): Promise<void> {
     await this.lastFlush;
   }
+}
+
+function damagedLine(file: string, line: number): ShoalError {
+  return new ShoalError('SHOAL_STORAGE_CORRUPT', `cannot read ${file}: line ${line} is damaged`, {
+    remedy:
+      'On a cluster node, delete the file: the node reads its records from the cluster again. On a standalone node, restore the file or remove the damaged line, which undoes one change. Without the file, it loses all stored users, rules, API keys and bans, and the quotas and suspensions of its tenants.',
+  });
 }
 
 function apply(records: Map<string, StoredRecord>, [key, record]: Change): void {

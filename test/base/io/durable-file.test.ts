@@ -49,6 +49,18 @@ it.each([
   expect(flushed).toEqual(expected);
 });
 
+it.each([
+  ['EINVAL', true],
+  ['EIO', false],
+])('if the flush of a folder fails with %s, the success of a durable write is %s', (code, succeeds) => {
+  vi.spyOn(fs, 'fsyncSync').mockImplementation(fd => {
+    if (fs.fstatSync(fd).isDirectory()) throw Object.assign(new Error(code), { code });
+  });
+  syncBuiltinESMExports();
+  if (succeeds) expect(() => writeDurablySync(file, 'new')).not.toThrow();
+  else expect(() => writeDurablySync(file, 'new')).toThrow(code);
+});
+
 it.runIf(process.platform === 'linux')(
   'the space of a disk does not depend on its best size for a transfer',
   () => {

@@ -122,7 +122,7 @@ describe('the redo log of an engine', () => {
     const flush = spyOn('fdatasyncSync').mockImplementationOnce(() => {
       throw Object.assign(new Error('on purpose'), { code: 'ENOSPC' });
     });
-    expect(() => put(engine, 'b')).toThrow(CORRUPT);
+    expect(() => put(engine, 'b')).toThrow(expect.objectContaining({ code: 'SHOAL_STORAGE_IO' }));
     expect(() => put(engine, 'c')).toThrow('not used again');
     engine.second();
     await engine.close();

@@ -47,6 +47,13 @@ describe('rules', () => {
     expect(second.told).toEqual([{ key: RULES_KEY, bytes: encodeOverrides(FIVE) }]);
   });
 
+  it('that changed just before a stop are saved', () => {
+    const first = begin();
+    first.statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));
+    first.rulesFile.close();
+    expect(begin().statuses.overrides).toEqual(FIVE);
+  });
+
   it('that changed while a node was down replace its saved ones', () => {
     const first = begin();
     first.statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));

@@ -2,29 +2,24 @@
  * A kill leaves the page cache, so it cannot show a missing flush. These tests record a real node's writes, flushes and
  * acknowledgements, and open the folders that a power cut could have left at any of them.
  */
-import { execFileSync } from 'node:child_process';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ByteReader, bufferOf } from '../../src/base/bytes.js';
-import { Message, readMessage } from '../../src/contract/message.js';
-import { messageOf } from '../../src/inbox/state/bodies.js';
-import { applyJournal } from '../../src/inbox/state/journal.js';
-import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
-import { CURRENT_LAYOUT, StoredState } from '../../src/store/transfer/reader.js';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
-import { CachedFolder, type DiskEvent, eventsIn } from './power/recording.js';
+import { CachedDisk } from './power/cached-disk.js';
+import { numbersIn } from './power/messages.js';
+import { type DiskEvent, Recording } from './power/recording.js';
 
 const RUNS = 3;
 /** A message of this size is too large for the log, so LMDB commits. */
 const LARGE_BYTES = 140_000;
 
-let root = '';
+const RANGES = 'data/ranges';
+
+const recordings: Recording[] = [];
 
 /**
  * Publishes numbered messages from `first` on, one at a time, until the node dies or `count` are acknowledged. Odd ones
@@ -50,10 +45,16 @@ async function publishFrom(client: TestClient, first: number, count: number): Pr
 /** Records a node that is killed at the end of each run, and stops in order after the last one. */
 async function record(durability: string): Promise<DiskEvent[]> {
   const random = randomFor(`kills with ${durability}`);
-  const trace = join(root, durability);
-  const env = { LD_PRELOAD: join(root, 'recorder.so'), RECORDER_TRACE: trace, RECORDER_EVENTS: '' };
+  const recording = new Recording();
+  const { env, root } = recording;
+  recordings.push(recording);
   const broker = new Broker({
-    set: { 'threads.mqtt': 1, 'threads.apply': 1, 'storage.durability': durability },
+    set: {
+      'threads.mqtt': 1,
+      'threads.apply': 1,
+      'storage.durability': durability,
+      'node.dataDir': join(root, 'data'),
+    },
     env,
   });
   try {
@@ -63,7 +64,7 @@ async function record(durability: string): Promise<DiskEvent[]> {
       const away = await connect(broker, { version: 4, clientId: 'away', clean: false });
       await away.subscribe('queued', { qos: 1 });
       await away.disconnect();
-      const first = eventsIn(readFileSync(trace)).filter(({ kind }) => kind === 'puback').length;
+      const first = recording.events().filter(({ kind }) => kind === 'puback').length;
       await publishFrom(await connect(broker, { version: 4 }), first, run === RUNS ? 30 : 400);
       if (run < RUNS) await broker.exited;
     }
@@ -72,7 +73,7 @@ async function record(durability: string): Promise<DiskEvent[]> {
     await broker.stop();
     broker.removeFiles();
   }
-  return eventsIn(readFileSync(trace));
+  return recording.events();
 }
 
 /** Groups the positions after the first PUBACK by what has just happened, so that rare moments get their share of cuts. */
@@ -83,30 +84,12 @@ function momentsOf(events: readonly DiskEvent[]): Map<string, number[]> {
     if (kind === 'puback') phase = 'serving';
     if (phase === '') continue;
     if (kind === 'start') phase = 'replaying';
-    const name = `${phase}: ${kind} ${file}`;
+    if (file !== '' && !file.startsWith(RANGES)) continue;
+    const name = `${phase}: ${kind} ${basename(file)}`;
     if (!moments.has(name)) moments.set(name, []);
     moments.get(name)!.push(at);
   }
   return moments;
-}
-
-/** Recovers a folder as a start does, and returns the numbers of its messages in order. */
-async function numbersIn(path: string): Promise<number[]> {
-  await new LmdbEngine({ path, durability: 'flush', mustExist: true }).close();
-  const engine = new LmdbEngine({ path, durability: 'flush', isReadOnly: true });
-  const numbers = new Set<number>();
-  const add = (message: Uint8Array) =>
-    numbers.add(Number(bufferOf(readMessage(new ByteReader(message), new Message()).payload).toString()));
-  try {
-    engine.writeUnflushed(applyJournal);
-    const state = new StoredState(engine, CURRENT_LAYOUT);
-    for (const { message } of state.retained()) add(message);
-    for (const { session, more } of state.sessions(0))
-      for (const { value } of [session.queue, ...more].flat()) add(messageOf(value, engine));
-  } finally {
-    await engine.close();
-  }
-  return [...numbers].filter(Number.isInteger).sort((one, other) => one - other);
 }
 
 /** Yields the number of acknowledged messages that each of `count` power cuts loses. */
@@ -117,16 +100,16 @@ async function* lossesOf(events: readonly DiskEvent[], count: number): AsyncGene
   const cuts = Array.from({ length: count }, (_, at) =>
     random.pick(at % 2 === 0 ? serving : moments[(at >> 1) % moments.length]!),
   );
-  const [folder, path] = [new CachedFolder(), join(root, 'cut')];
+  const [disk, path] = [new CachedDisk(), recordings[0]!.afterCut];
   let acknowledged = 0;
   let next = 0;
   for (const cut of cuts.sort((one, other) => one - other)) {
     for (; next <= cut; next++) {
-      folder.apply(events[next]!);
+      disk.apply(events[next]!);
       if (events[next]!.kind === 'puback') acknowledged++;
     }
-    folder.writeAfterCut(path, random);
-    const numbers = await numbersIn(path);
+    disk.writeAfterCut(path, random);
+    const numbers = await numbersIn(join(path, RANGES));
     expect(numbers, 'the messages have no gap').toEqual([...numbers.keys()]);
     yield Math.max(0, acknowledged - numbers.length);
   }
@@ -143,12 +126,11 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
     let events: DiskEvent[] = [];
 
     beforeAll(async () => {
-      root = mkdtempSync(join(tmpdir(), 'shoal-power-'));
-      const source = new URL('power/recorder.c', import.meta.url).pathname;
-      execFileSync('cc', ['-shared', '-fPIC', '-o', join(root, 'recorder.so'), source]);
       events = await record('flush');
     });
-    afterAll(() => rmSync(root, { recursive: true }));
+    afterAll(() => {
+      for (const recording of recordings) recording.close();
+    });
 
     it('the database opens with all that was acknowledged, also if the cut hits a commit or a replay', async () => {
       expect([...momentsOf(events).keys()]).toEqual(
@@ -162,11 +144,13 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
       await expectNoLoss(events, cases(100));
     });
 
-    it.each(['redo.log', 'data.mdb', 'folder'])('that check fails without the flushes of %s', async name => {
+    it.each(['redo.log', 'data.mdb', 'ranges'])('that check fails without the flushes of %s', async name => {
       const first = events.findIndex(({ kind }) => kind === 'puback');
-      const rest = events.filter(({ kind, file }, at) => at < first || kind !== 'flush' || file !== name);
+      const rest = events.filter(
+        ({ kind, file }, at) => at < first || kind !== 'flush' || basename(file) !== name,
+      );
       await expect(expectNoLoss(rest, 100)).rejects.toThrow(
-        /acknowledged and lost|cut\/(redo\.log|data\.mdb): /,
+        /acknowledged and lost|ranges\/(redo\.log|data\.mdb): /,
       );
     });
 

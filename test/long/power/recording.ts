@@ -1,92 +1,79 @@
-/** Reads the events of recorder.c, and builds the folders that a power cut may leave after any of them. */
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+/** Records with recorder.c what processes do to a folder, and reads the events. */
+import { execFileSync } from 'node:child_process';
+import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { ByteReader } from '../../../src/base/bytes.js';
-import type { SeededRandom } from '../../sim/random.js';
+import { ByteReader, ByteWriter, bufferOf, NO_BYTES } from '../../../src/base/bytes.js';
 
-const KINDS = ['start', 'write', 'synced write', 'flush', 'unlink', 'puback'] as const;
-const FILES = ['folder', 'data.mdb', 'redo.log', 'socket', 'other'] as const;
-const SECTOR_BYTES = 512;
-const BLOCK_BYTES = 4096;
+/** The last kind comes from the test, and the others from recorder.c. */
+const KINDS = [
+  'start',
+  'create',
+  'mkdir',
+  'link',
+  'rename',
+  'unlink',
+  'truncate',
+  'write',
+  'synced write',
+  'flush',
+  'puback',
+  'promise',
+] as const;
 
 export interface DiskEvent {
   readonly kind: (typeof KINDS)[number];
-  readonly file: (typeof FILES)[number];
+  /** The position of a write, or the size after a truncation. */
   readonly at: number;
-  readonly bytes: Uint8Array;
+  /** The path from the recorded folder, which is itself the empty string. */
+  readonly file: string;
+  /** The data of a write, or the earlier path of a link or a rename. */
+  readonly bytes: Buffer;
 }
 
-export function eventsIn(trace: Buffer): DiskEvent[] {
-  const events: DiskEvent[] = [];
-  for (const reader = new ByteReader(trace); reader.remaining > 0; )
-    events.push({
-      kind: KINDS[reader.u32()]!,
-      file: FILES[reader.u32()]!,
-      at: reader.u32(),
-      bytes: reader.blob(),
-    });
-  return events;
-}
+export class Recording {
+  private readonly home = realpathSync(mkdtempSync(join(tmpdir(), 'shoal-power-')));
+  /** The recorded folder, which begins empty. */
+  readonly root = join(this.home, 'disk');
+  /** A path for the folder that a power cut leaves. */
+  readonly afterCut = join(this.home, 'cut');
+  /** A process with these variables is recorded. */
+  readonly env = {
+    LD_PRELOAD: join(this.home, 'recorder.so'),
+    RECORDER_ROOT: this.root,
+    RECORDER_TRACE: join(this.home, 'trace'),
+    RECORDER_EVENTS: '-1',
+    // The operations of io_uring would pass the recorder by.
+    UV_USE_IO_URING: '0',
+  };
 
-class CachedFile {
-  private durable: Buffer = Buffer.alloc(0);
-  unflushed: DiskEvent[] = [];
-
-  store(writes: readonly DiskEvent[]): void {
-    const size = this.sizeWith(writes);
-    if (size > this.durable.length) this.durable = Buffer.concat([this.durable], size);
-    for (const { bytes, at } of writes) this.durable.set(bytes, at);
+  constructor() {
+    mkdirSync(this.root);
+    const source = new URL('recorder.c', import.meta.url).pathname;
+    execFileSync('cc', ['-shared', '-fPIC', '-o', this.env.LD_PRELOAD, source]);
   }
 
-  private sizeWith(writes: readonly DiskEvent[]): number {
-    return writes.reduce((size, { at, bytes }) => Math.max(size, at + bytes.length), this.durable.length);
-  }
-
-  /** Each unflushed write is missing, is whole, lacks some sectors, or has ruined the block in which it begins. */
-  afterCut(random: SeededRandom): Buffer {
-    const [keptShare, tornShare] = [random.pick([0, 0.5, 0.9, 1]), random.pick([0, 0.2, 1])];
-    const kept = this.unflushed.filter(() => random.chance(keptShare));
-    const image = Buffer.concat([this.durable], this.sizeWith(kept));
-    for (const { at, bytes } of kept) {
-      const isTorn = random.chance(tornShare);
-      for (let from = 0; from < bytes.length; ) {
-        const to = from + SECTOR_BYTES - ((at + from) % SECTOR_BYTES);
-        if (!isTorn || random.chance(0.5)) image.set(bytes.subarray(from, to), at + from);
-        from = to;
-      }
-      const block = at - (at % BLOCK_BYTES);
-      if (isTorn && random.chance(0.5)) image.subarray(block, block + BLOCK_BYTES).fill(random.below(256));
+  /** Notes that the product has reported success, so no later power cut may undo the present content of these files. */
+  promise(...files: string[]): void {
+    for (const file of files) {
+      const event = new ByteWriter().u32(KINDS.indexOf('promise')).u32(0);
+      appendFileSync(this.env.RECORDER_TRACE, event.blob(Buffer.from(file)).blob(NO_BYTES).view());
     }
-    return image;
-  }
-}
-
-/** A folder behind a page cache. LMDB's synced write of its header lies in one sector, and counts as atomic. */
-export class CachedFolder {
-  /** The files that each name has had since the folder's last flush. The last one is current. */
-  private readonly names = new Map<string, (CachedFile | undefined)[]>([
-    ['data.mdb', [undefined]],
-    ['redo.log', [undefined]],
-  ]);
-
-  apply(event: DiskEvent): void {
-    const { kind, file } = event;
-    if (file === 'folder') for (const files of this.names.values()) files.splice(0, files.length - 1);
-    const files = this.names.get(file);
-    if (files === undefined) return;
-    if (files.at(-1) === undefined) files.push(new CachedFile());
-    const current = files.at(-1)!;
-    if (kind === 'unlink') files.push(undefined);
-    else if (kind === 'write') current.unflushed.push(event);
-    else current.store(kind === 'flush' ? current.unflushed.splice(0) : [event]);
   }
 
-  writeAfterCut(path: string, random: SeededRandom): void {
-    rmSync(path, { recursive: true, force: true });
-    mkdirSync(path);
-    for (const [name, files] of this.names) {
-      const file = files[random.below(files.length)];
-      if (file !== undefined) writeFileSync(join(path, name), file.afterCut(random));
-    }
+  events(): DiskEvent[] {
+    const events: DiskEvent[] = [];
+    for (const reader = new ByteReader(readFileSync(this.env.RECORDER_TRACE)); reader.remaining > 0; )
+      events.push({
+        kind: KINDS[reader.u32()]!,
+        at: reader.u32(),
+        file: bufferOf(reader.blob()).toString(),
+        bytes: bufferOf(reader.blob()),
+      });
+    return events;
+  }
+
+  close(): void {
+    rmSync(this.home, { recursive: true });
   }
 }

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { lacksProc, lacksProgram } from '../requirements.js';
 
 /** Creates a database and opens it twice, with one failure. Then it opens it on a sound disk. It prints each outcome. */
-const LIVES = `
+const SCRIPT = `
   const [module, root, errno] = process.argv.slice(1);
   const { LmdbEngine } = await import(module);
   const { rmSync } = await import('node:fs');
@@ -57,7 +57,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))('an operation that fails once
     ['ENOSPC', ['SHOAL_STORAGE_IO', 'SHOAL_STORAGE_FULL']],
   ] as const)('with %s is never called damage, and loses nothing', (name, codes) => {
     const words = [resolve('dist/src/kv/io/lmdb-engine.js'), root, `${constants.errno[name]}`];
-    const output = execFileSync(process.execPath, ['--input-type=module', '-e', LIVES, ...words], {
+    const output = execFileSync(process.execPath, ['--input-type=module', '-e', SCRIPT, ...words], {
       env: { ...process.env, LD_PRELOAD: join(root, 'failing.so') },
       encoding: 'utf8',
       stdio: 'pipe',

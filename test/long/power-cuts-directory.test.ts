@@ -81,7 +81,7 @@ class Operator {
   }
 }
 
-async function liveAlone(operator: Operator): Promise<void> {
+async function runStandalone(operator: Operator): Promise<void> {
   const { broker } = operator;
   await broker.start();
   await operator.publish();
@@ -107,7 +107,7 @@ async function liveAlone(operator: Operator): Promise<void> {
   await operator.stop();
 }
 
-async function liveInCluster(operator: Operator): Promise<void> {
+async function runInCluster(operator: Operator): Promise<void> {
   await operator.broker.start();
   await operator.publish();
   await operator.waitFor(`${DATA}/begun-74`);
@@ -201,17 +201,17 @@ async function faultsOfStarts(events: readonly DiskEvent[], path: string, count:
   return [...faults];
 }
 
-const LIVES = [
+const SCENARIOS = [
   {
     name: 'a standalone node with its commands',
-    live: liveAlone,
+    run: runStandalone,
     settings: async (): Promise<Settings> => ({ 'threads.apply': 3, 'storage.groups': 'gold' }),
     files: ['time', 'version', 'kv-rules.json', 'records.jsonl', 'admin.token', 'live.backup', 'passwords'],
     cuts: 200,
   },
   {
     name: 'a node of a cluster',
-    live: liveInCluster,
+    run: runInCluster,
     settings: async (): Promise<Settings> => {
       const port = await freePort();
       return {
@@ -226,10 +226,10 @@ const LIVES = [
   },
 ];
 
-describe.skipIf(lacksProc() || lacksProgram('cc')).each(LIVES)(
+describe.skipIf(lacksProc() || lacksProgram('cc')).each(SCENARIOS)(
   'a power cut in the life of $name',
   { timeout: HUNG_MS + cases(60_000) },
-  ({ live, settings, files, cuts }) => {
+  ({ run, settings, files, cuts }) => {
     let recording: Recording;
     let events: DiskEvent[] = [];
 
@@ -237,7 +237,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc')).each(LIVES)(
       recording = new Recording();
       const operator = new Operator(recording, await settings());
       try {
-        await live(operator);
+        await run(operator);
       } finally {
         cutAllClients();
         await operator.broker.kill9();

@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
 import { fileURLToPath } from 'node:url';
 
-const BUILT_FRAME = /(file:\/\/\/[^\s:]+\/dist\/[^\s:]+\.js):(\d+):(\d+)/g;
+const BUILT_FRAME = /(file:\/\/\/(?:\w:)?[^\s:]+\/dist\/[^\s:]+\.js):(\d+):(\d+)/g;
 
 const maps = new Map<string, SourceMap | undefined>();
 

@@ -19,8 +19,7 @@ x-node: &node
       - bash
       - -c
       - exec 3<>/dev/tcp/127.0.0.1/9464 && printf 'GET /readyz?strict=1 HTTP/1.0\r\n\r\n' >&3 && grep '^HTTP/1.1 200' <&3
-    interval: 2s
-    retries: 15
+    interval: 10s
     start_period: 15m
 
 x-common: &common

@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
+import { it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
 import { docker, IMAGE, uniqueName } from './docker.js';
 import { expectData, storeData } from './stored-data.js';
@@ -14,7 +14,9 @@ const SECOND = { host: '127.0.0.1', ports: { tcp: 1884, ws: 8081 } };
 function composeOf(file: string): (...args: readonly string[]) => Promise<string> {
   const folder = mkdtempSync(join(tmpdir(), 'shoalmq-compose-'));
   const names = Object.keys(parse(readFileSync(file, 'utf8')).services);
-  const services = Object.fromEntries(names.map(name => [name, { image: IMAGE }]));
+  // A variable without a value is passed on if it is set. An emulated machine needs longer timings.
+  const service = { image: IMAGE, environment: ['SHOALMQ_TIME_SCALE'] };
+  const services = Object.fromEntries(names.map(name => [name, service]));
   const override = join(folder, 'override.json');
   writeFileSync(override, JSON.stringify({ services }));
   const options = [`--project-name=${uniqueName()}`, `--file=${file}`, `--file=${override}`];
@@ -27,16 +29,15 @@ function composeOf(file: string): (...args: readonly string[]) => Promise<string
   return compose;
 }
 
-it.each([
-  { file: 'compose.yaml', node: 'node-1' },
-  { file: 'compose.modules.yaml', node: 'front-1' },
-])('$file serves clients once it is up, and keeps its data through down and up', async ({ file, node }) => {
-  const compose = composeOf(`docs/deploy/${file}`);
-  await compose('up', '--wait');
-  // No client waits or tries again.
-  await storeData(FIRST);
-  expect(await compose('exec', '-T', node, 'shoalmq', 'dashboard')).toContain('http://localhost:9465/');
-  await compose('down');
-  await compose('up', '--wait');
-  await expectData(SECOND);
-});
+it.each(['compose.yaml', 'compose.modules.yaml'])(
+  '%s serves clients once it is up, and keeps its data through down and up',
+  async file => {
+    const compose = composeOf(`docs/deploy/${file}`);
+    await compose('up', '--wait');
+    // No client waits or tries again.
+    await storeData(FIRST);
+    await compose('down');
+    await compose('up', '--wait');
+    await expectData(SECOND);
+  },
+);

@@ -76,6 +76,19 @@ describe.skipIf(lacksProgram('mkfs.btrfs'))('a node on btrfs', () => {
     for (const topic of ['lamp/0', ...stored, 'later']) expect(stdout).toContain(topic);
   });
 
+  it('keeps other processes away, and exits if one has come past a deleted lock', async () => {
+    const node = await start();
+    const run = (...words: string[]) => runCli([...words, '--set', `node.dataDir=${join(disk, 'data')}`]);
+    expect(await isStored(node, 'lamp')).toBe(true);
+    expect((await run('backup', join(root, 'live.backup'))).stdout).toContain('1 retained message');
+    for (const words of [['compact'], ['salvage', join(root, 'saved.backup')]])
+      expect((await run('storage', ...words)).stderr).toContain('SHOAL_DATA_DIR_LOCKED');
+    rmSync(join(disk, 'data/lock'));
+    await run('storage', 'compact');
+    expect((await node.exited)?.code).toBe(1);
+    expect(node.log()).toMatch(/SHOAL_DATA_DIR_LOCKED: another process has written/);
+  });
+
   it('warns in its log and in the doctor if no other file system can hold the lock file', async () => {
     const preload = join(root, 'no-shm.cjs');
     writeFileSync(

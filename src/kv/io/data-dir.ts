@@ -284,9 +284,14 @@ function heartbeatMs(lockPath: string): number {
 }
 
 function checkVersion(path: string): void {
+  try {
+    if (versionOf(path) === STORAGE_VERSION) return;
+  } catch (error) {
+    // The file of another user is replaced. Each database has its own record of its format.
+    if (!isSystemError((error as Error).cause ?? error, 'EACCES')) throw error;
+  }
   // The version must be on the disk before any data that an older release cannot read.
-  if ((versionOf(path) ?? 0) < STORAGE_VERSION)
-    writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
+  writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
 }
 
 /** Returns the storage version of a data directory, or undefined if no node has used it yet. */

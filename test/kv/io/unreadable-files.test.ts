@@ -8,6 +8,8 @@ import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
 import { salvageDatabase } from '../../../src/kv/io/rewrite.js';
 import { FileJournal } from '../../../src/records/io/journal.js';
 
+const STORED = ['records.jsonl', 'data.mdb', 'redo.log'];
+
 let root = '';
 let killed = '';
 
@@ -63,18 +65,20 @@ async function openAll(): Promise<void> {
 }
 
 describe.each([
-  ['EIO', 'SHOAL_STORAGE_IO'],
-  ['EACCES', 'SHOAL_DATA_DIR_UNUSABLE'],
-])('%s from a read', (cause, code) => {
-  it.each(['version', 'records.jsonl', 'data.mdb', 'redo.log'])(
-    `of %s is ${code}, and no damage`,
-    async name => {
-      failReads(name, cause);
-      await expect(openAll()).rejects.toMatchObject({ code, message: expect.stringContaining(name) });
-      repairDisk();
-      await openAll();
-    },
-  );
+  ['EIO', 'SHOAL_STORAGE_IO', ['version', ...STORED]],
+  ['EACCES', 'SHOAL_DATA_DIR_UNUSABLE', STORED],
+])('%s from a read', (cause, code, names) => {
+  it.each(names)(`of %s is ${code}, and no damage`, async name => {
+    failReads(name, cause);
+    await expect(openAll()).rejects.toMatchObject({ code, message: expect.stringContaining(name) });
+    repairDisk();
+    await openAll();
+  });
+});
+
+it('a version that only another user may read is replaced', async () => {
+  failReads('version', 'EACCES');
+  await expect(openAll()).resolves.toBeUndefined();
 });
 
 it('a salvage reads the blocks of the log around an unreadable one', async () => {

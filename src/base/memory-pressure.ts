@@ -94,6 +94,11 @@ function verdictAgainst(usage: MemoryUsage, limit: MemoryLimit): MemoryVerdict {
   return { limitBytes: limit.bytes, usedBytes, pressure, freeBytes, isFull: false, isExhausted: false };
 }
 
+/** Returns the least limit of a container that holds `usedBytes` beside its reserve. */
+export function limitFor(usedBytes: number): number {
+  return Math.min((usedBytes + RESERVE_BYTES) / (1 - RESERVE_SHARE), usedBytes / (1 - RESERVE_SHARE_MAX));
+}
+
 function reserveOf(limitBytes: number): number {
   return Math.min(RESERVE_BYTES + limitBytes * RESERVE_SHARE, limitBytes * RESERVE_SHARE_MAX);
 }

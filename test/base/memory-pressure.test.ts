@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import {
   excessSocketBytesOf,
+  limitFor,
   PRESSURE,
   pressureOf,
   socketRoomOf,
@@ -99,3 +100,7 @@ it.each([
     expect([Math.round(socketRoomOf(usage) / MIB), excessSocketBytesOf(usage) / MIB]).toEqual([room, excess]);
   },
 );
+
+it('finds the limit that leaves the reserve', () => {
+  expect([112, 224, 968].map(mib => limitFor(mib * MIB) / MIB)).toEqual([128, 256, 1024]);
+});

@@ -4,7 +4,7 @@ import { basename, join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
 import type { Target, Transport } from '../e2e/client/wire.js';
-import { until } from '../e2e/deadline.js';
+import { eventually, until } from '../e2e/deadline.js';
 import { LoadClient, type LoadClientOptions, numberedPayload } from '../model/loads/load-client.js';
 import { type Container, startNode } from './container.js';
 import { docker } from './docker.js';
@@ -156,7 +156,7 @@ describe.each([256, 512])('a limit of %i MiB', mib => {
     await node.expectAlive();
   });
 
-  it('holds with many sessions, and starts again after a kill', async () => {
+  it('holds with many sessions, starts again after a kill, and says how much it needs', async () => {
     const node = await LimitedNode.start(mib);
     const { container } = node;
     const stored = await node.subscriber('stored', 1, { isPersistent: true });
@@ -180,5 +180,11 @@ describe.each([256, 512])('a limit of %i MiB', mib => {
     await docker('update', `--memory=${2 * mib}m`, `--memory-swap=${2 * mib}m`, container.name);
     node.target = await container.direct();
     await node.expectAllAt('stored', await node.connect('stored', { isPersistent: true }));
+
+    await docker('kill', container.name);
+    await docker('update', '--memory=144m', '--memory-swap=144m', container.name);
+    await docker('start', container.name);
+    const need = /the node needs about \d+ MiB with its stored sessions, but its container has 144 MiB/;
+    console.info(await eventually(async () => need.exec(await container.log())![0]));
   });
 });

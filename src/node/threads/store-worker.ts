@@ -42,6 +42,7 @@ import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
 import { openEngine } from './open-engine.js';
 import { tablesOfStore } from './standalone-memory.js';
+import { checkStartMemory } from './start-memory.js';
 import { StoreAvailability } from './store-availability.js';
 import {
   envOf,
@@ -149,6 +150,7 @@ class StoreWorker {
     this.network = linkPort && scope.own(this.openNetwork(input, linkPort));
     this.siblings = this.openSiblings(input);
     const metered = new MeteredEngine(engine, this.counters);
+    checkStartMemory(input, engine, this.env.log);
     this.ranges = this.openRanges(input, metered);
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;

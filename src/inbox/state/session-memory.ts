@@ -1,0 +1,28 @@
+import type { KvReader } from '../../kv/engine/engine.js';
+import { SERVICE, tenantOf } from '../../kv/keys.js';
+import { entriesIn, wholeService } from '../../kv/kv.js';
+import { walkClients } from './client-walk.js';
+import { DATA, InboxKeys, KIND, NUMBER_BYTES } from './keys.js';
+
+/** The growth of a node that has loaded 21,700 sessions with one filter, or 3,900 with fifty (Node.js 24). */
+export const SESSION_BYTES = 1700;
+export const SUBSCRIPTION_BYTES = 200;
+
+/** Estimates the memory that loading the stored sessions takes, without loading them. It leaves out the old layout. */
+export function estimateSessionMemory(reader: KvReader): number {
+  const keys = new InboxKeys();
+  const all = wholeService(SERVICE.SESSIONS);
+  let bytes = 0;
+  for (let { start } = all; ; ) {
+    const [first] = entriesIn(reader, { start, end: all.end }, 1);
+    if (first === undefined) return bytes;
+    const tenant = tenantOf(first[0]);
+    walkClients(reader, keys.ofKind(tenant, KIND.CLIENTS), (key, at) => {
+      if (key[at] === KIND.SESSION) bytes += SESSION_BYTES;
+      else if (key[at] === KIND.DATA && key[at + 1 + NUMBER_BYTES] === DATA.FILTER)
+        bytes += SUBSCRIPTION_BYTES;
+      return true;
+    });
+    start = keys.ofTenant(tenant).end;
+  }
+}

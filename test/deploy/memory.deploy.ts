@@ -10,6 +10,8 @@ import { type Container, startNode } from './container.js';
 import { docker } from './docker.js';
 
 const MIB = 2 ** 20;
+/** On a slow engine, shared memory can first fill the container until logins have only this many MiB below the limit. */
+const ROOM_MIB = Number(process.env.SHOALMQ_ROOM_MIB ?? Number.POSITIVE_INFINITY);
 const REFUSED_FOR_MEMORY = `was refused with ${0x97}`;
 
 /** A node in a container without swap, and the messages that it has acknowledged. */
@@ -25,7 +27,12 @@ class LimitedNode {
   }
 
   static async start(mib: number, ...options: readonly string[]): Promise<LimitedNode> {
-    const container = await startNode(`--memory=${mib}m`, `--memory-swap=${mib}m`, ...options);
+    const container = await startNode(
+      `--memory=${mib}m`,
+      `--memory-swap=${mib}m`,
+      '--shm-size=1g',
+      ...options,
+    );
     return new LimitedNode(container, await container.direct());
   }
 
@@ -71,8 +78,11 @@ class LimitedNode {
   /** Expects that the kernel has killed nothing, and prints how near it was. */
   async expectAlive(): Promise<void> {
     expect((await this.container.inspect()).State).toMatchObject({ Running: true, OOMKilled: false });
-    const metrics = await (await fetch(`${(await this.container.published()).metrics}/metrics`)).text();
-    console.info(metrics.match(/^shoalmq_(memory_|connections\b).* [1-9].*$/gm)?.join('\n'));
+    console.info((await this.metrics()).match(/^shoalmq_(memory_|connections\b).* [1-9].*$/gm)?.join('\n'));
+  }
+
+  private async metrics(): Promise<string> {
+    return (await fetch(`${(await this.container.published()).metrics}/metrics`)).text();
   }
 
   untilSuspended(): Promise<void> {
@@ -82,6 +92,11 @@ class LimitedNode {
 
   /** Runs `width` logins at a time until the node has refused one for its memory. */
   async fill(width: number, logIn: (number: number) => Promise<Client>): Promise<void> {
+    const metrics = await this.metrics();
+    const mibOf = (name: string) =>
+      Number(new RegExp(`^shoalmq_memory_${name}_bytes\\S* (.*)`, 'm').exec(metrics)![1]) / MIB;
+    const spareMib = Math.floor(mibOf('limit') - mibOf('used') - ROOM_MIB);
+    if (spareMib > 0) await this.container.exec('fallocate', `--length=${spareMib}M`, '/dev/shm/spare');
     let count = 0;
     let isFull = false;
     const work = async () => {
@@ -182,9 +197,9 @@ describe.each([256, 512])('a limit of %i MiB', mib => {
     await node.expectAllAt('stored', await node.connect('stored', { isPersistent: true }));
 
     await docker('kill', container.name);
-    await docker('update', '--memory=144m', '--memory-swap=144m', container.name);
+    await docker('update', '--memory=128m', '--memory-swap=128m', container.name);
     await docker('start', container.name);
-    const need = /the node needs about \d+ MiB with its stored sessions, but its container has 144 MiB/;
+    const need = /the node needs about \d+ MiB with its stored sessions, but its container has 128 MiB/;
     console.info(await eventually(async () => need.exec(await container.log())![0]));
   });
 });

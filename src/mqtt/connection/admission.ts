@@ -54,7 +54,7 @@ export class Admission implements ConnectionSlots, SharedUsage {
   /** The number of connections that this thread has refused at the limit. */
   refused = 0;
   /** While the node's memory is exhausted, every new connection is closed without being read. */
-  memory = { isExhausted: false };
+  memoryWatch = { isExhausted: false };
   private limits!: AdmissionLimits;
   private readonly nowNs: () => bigint;
   private readonly refusalsMax: number;
@@ -99,7 +99,7 @@ export class Admission implements ConnectionSlots, SharedUsage {
   }
 
   take(): Slot {
-    if (this.memory.isExhausted) return SLOT.NONE;
+    if (this.memoryWatch.isExhausted) return SLOT.NONE;
     Atomics.add(this.words, this.own, 1);
     if (this.taken <= this.limits.connectionsMax) return SLOT.ADMITTED;
     Atomics.sub(this.words, this.own, 1);

@@ -466,6 +466,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.shard.outbox.onDrain(this);
   }
 
+  onCaughtUp(): void {
+    this.shard.outbox.unsuspend(this);
+  }
+
   /** Resumes the senders that were waiting, now that all output is written. */
   onWritable(): void {
     this.starved = false;

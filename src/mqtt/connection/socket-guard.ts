@@ -24,8 +24,9 @@ const QUEUE_BYTES_MIN = 4096;
 const STEP_SHARE = 1 / 32;
 const INTERVAL_MS_MIN = 10;
 const INTERVAL_MS_MAX = 1000;
-/** Inspections without such growth take at most this share of the thread's time. */
+/** Other inspections take at most this share of the thread's time, or the second if a healthy reader may be waiting. */
 const TIME_SHARE = 1 / 10;
+const URGENT_TIME_SHARE = 1 / 2;
 /** A reader is logged or closed only after it has been behind for this long, because its queue includes the bytes in flight. */
 export const GRACE_MS = 300;
 const WHY_CLOSED =
@@ -99,7 +100,7 @@ export class SocketGuard {
     }
     // The next decision needs a measurement from after these closes.
     this.usage = undefined;
-    this.closingAtMs = nowMs + 2 * (shard.monotonicMs() - nowMs);
+    this.closingAtMs = nowMs + (shard.monotonicMs() - nowMs) / URGENT_TIME_SHARE;
   }
 
   private close(connection: Connection, socketBytes: number): void {
@@ -133,7 +134,8 @@ export class SocketGuard {
     const nowMs = shard.monotonicMs();
     this.inspectedBytes = usage.socketBytes;
     this.intervalMs = hasNew ? INTERVAL_MS_MIN : Math.min(2 * this.intervalMs, INTERVAL_MS_MAX);
-    this.dueAtMs = nowMs + Math.max(this.intervalMs, (nowMs - beganMs) / TIME_SHARE);
+    const timeShare = hasNew ? URGENT_TIME_SHARE : TIME_SHARE;
+    this.dueAtMs = Math.max(nowMs + this.intervalMs, beganMs + (nowMs - beganMs) / timeShare);
     return readings;
   }
 

@@ -148,6 +148,8 @@ export interface PeerHandler {
   onGathering(gatherer: Gatherer): void;
   /** Called once each time `pendingBytes` falls to 0 after a `write` had returned more. */
   onDrain(): void;
+  /** Called by a transport whose `queuesIn` can only guess, when the client has read the output before that call. */
+  onCaughtUp?(): void;
   /** Called exactly once, as the last call, when the peer is closed. */
   onClose(cause: CloseCause | undefined): void;
 }

@@ -280,7 +280,7 @@ class MqttWorker implements ThreadContext {
     if (memoryWatch === undefined) return undefined;
     const watch = new MemoryWatch(memoryWatch, part.self, this.counters, helpers);
     this.shard.limitMemory(watch);
-    this.admission.memory = watch;
+    this.admission.memoryWatch = watch;
     const innermost = memoryWatch.cgroups.at(-1);
     if (innermost !== undefined) this.shard.guardSockets(watch, innermost.limitBytes, readSocketTable);
     return watch;

@@ -35,6 +35,12 @@ describe('slots', () => {
     );
   });
 
+  it('are not given out while the memory is exhausted, not even for a refusal', () => {
+    const admission = threads(1, { connectionsMax: 3 }).each[0]!;
+    admission.memoryWatch = { isExhausted: true };
+    expect([admission.take(), admission.taken]).toEqual([SLOT.NONE, 0]);
+  });
+
   it('of a thread that died are free again', () => {
     const { memory, each } = threads(2, { connectionsMax: 3 });
     each[0]!.take();

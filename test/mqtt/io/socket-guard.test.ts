@@ -125,6 +125,29 @@ describe.skipIf(lacksProc()).each(rotate('socket-guard', IMPLEMENTATIONS))(
   },
 );
 
+describe.skipIf(lacksProc()).each(IMPLEMENTATIONS.filter(name => name === 'ws uWebSockets.js'))(
+  '%s',
+  name => {
+    it('resumes a reader that shares its address with a stalled one as soon as it answers a ping', async () => {
+      const { broker, gauge, subscriber, queuedBytes } = await inContainer(name);
+      gauge.otherBytes = 0;
+      const healthy = await subscriber('healthy', 0, true);
+      await subscriber('stalled', 0, false);
+      const publisher = broker.connect();
+      let sent = 0;
+      const deliver = () => {
+        publisher.publish('t', numberedPayload(sent++, MESSAGE_BYTES));
+        return until(() => healthy.received.length === sent, 'the message');
+      };
+      while (queuedBytes() < 1.5 * MIB) await deliver();
+      gauge.otherBytes = 0.8 * LIMIT_BYTES;
+      gauge.measure();
+      expect(broker.counter(MEMORY_SUSPENDED)).toBe(2);
+      await deliver();
+    });
+  },
+);
+
 it("finds a socket in the kernel's tables by its ports and address", () => {
   const table = parseSocketTable([
     `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode

@@ -56,16 +56,14 @@ const WIDE_SLICE_BYTES = 256 * 1024;
 const NARROW_SLICE_BYTES = 16_000;
 /** With its frame's header, a small slice fits the 1,024 bytes that a device with 2 kB asks for in vain (RFC 6066, 4). */
 const SMALL_SLICE_BYTES = 1020;
-/** A pong proves for this long that a client reads. */
-const PONG_VALID_MS = 3000;
 const buffering = new Set<WsPeer>();
 
 class NativePeer extends WsPeer {
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
   #pingedSecond: number | undefined = undefined;
-  /** The time of the client's last pong. It is undefined before the first ping of `queuesIn`, and null while one is due. */
-  #pongMs: number | null | undefined = undefined;
+  /** The state of the last ping that `queuesIn` has sent. */
+  #ping: 'none' | 'sent' | 'answered' = 'none';
 
   open(ws: WebSocket<UserData>, accept: Accept): void {
     this.#ws = ws;
@@ -93,15 +91,17 @@ class NativePeer extends WsPeer {
   queuesIn(sockets: SocketTable): SocketQueues | undefined {
     if (!this.acceptsInput) return undefined;
     const longest = sockets.find(this.owner.port, this.readAddress(), 0);
-    const pongMs = this.#pongMs;
-    if (longest === undefined || pongMs === null) return longest;
-    this.#pongMs = null;
+    const ping = this.#ping;
+    if (longest === undefined || ping === 'sent') return longest;
+    this.#ping = 'sent';
     this.#ws!.ping();
-    return pongMs !== undefined && performance.now() - pongMs < PONG_VALID_MS ? undefined : longest;
+    return ping === 'answered' ? undefined : longest;
   }
 
   ponged(): void {
-    if (this.#pongMs === null) this.#pongMs = performance.now();
+    if (this.#ping !== 'sent') return;
+    this.#ping = 'answered';
+    this.caughtUp();
   }
 
   protected bufferedBytes(): number {

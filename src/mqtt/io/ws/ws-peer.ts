@@ -190,6 +190,10 @@ export abstract class WsPeer implements Peer, Gathered {
     else this.#refuse(CLOSE_TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
   }
 
+  protected caughtUp(): void {
+    if (this.acceptsInput) this.#handler!.onCaughtUp?.();
+  }
+
   /** Checks whether the kernel has taken all output, and then reports the drain or completes a pending `end`. */
   protected drained(): void {
     if (!this.#live || this.bufferedBytes() > 0) return;

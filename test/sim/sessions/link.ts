@@ -8,6 +8,18 @@ export interface Will {
   readonly delaySeconds: number;
 }
 
+export interface Publish {
+  readonly kind: 'publish';
+  readonly id: number;
+  readonly qos: number;
+  readonly topic: string;
+  readonly text: string;
+  readonly retain: boolean;
+  /** The number of the publisher's connection on which this copy was sent. */
+  readonly via: number;
+  readonly dup?: boolean;
+}
+
 /** The MQTT packets, reduced to the fields that the simulation needs. */
 export type Packet =
   | {
@@ -18,17 +30,9 @@ export type Packet =
       readonly will?: Will;
     }
   | { readonly kind: 'connack'; readonly ok: boolean; readonly present: boolean }
-  | {
-      readonly kind: 'publish';
-      readonly id: number;
-      readonly qos: number;
-      readonly topic: string;
-      readonly text: string;
-      readonly retain: boolean;
-      /** The number of the publisher's connection on which this copy was sent. */
-      readonly via: number;
-      readonly dup?: boolean;
-    }
+  | Publish
+  /** These QoS 1 messages for one topic arrive in one read. */
+  | { readonly kind: 'burst'; readonly messages: readonly Publish[] }
   /** `isRefused` means that the message was not stored, as far as the node knows. */
   | { readonly kind: 'puback' | 'pubrec'; readonly id: number; readonly isRefused: boolean }
   | { readonly kind: 'pubrel' | 'pubcomp'; readonly id: number }
@@ -40,8 +44,6 @@ export type Packet =
   | { readonly kind: 'disconnect' }
   /** The connection is gone, and this end has noticed. */
   | { readonly kind: 'closed' };
-
-export type Publish = Extract<Packet, { kind: 'publish' }>;
 
 /** The client's end of a link. */
 export interface LinkClient {

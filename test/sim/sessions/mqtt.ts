@@ -1,6 +1,7 @@
 /** Converts the packets of the model clients to and from those of mqtt-packet. */
+import { generate } from 'mqtt-packet';
 import type { AnyPacket } from '../../mqtt/fake-peer.js';
-import type { Packet } from './link.js';
+import type { Packet, Publish } from './link.js';
 
 const RECEIVE_MAX = 20;
 /** The members of the group with turnover take few messages at once, so that others stay unsent while they hang. */
@@ -35,8 +36,7 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
   }
   if (cmd === 'publish') {
     const { topic, text: payload, retain, via } = packet;
-    // Some messages are large enough to be stored as bodies when they take several chunks.
-    const contentType = `${via}`.padEnd(/[147]$/.test(payload!) ? 256 : 0);
+    const contentType = paddedVia(payload!, via!);
     return { cmd, messageId, qos, topic, payload, retain, properties: { contentType } };
   }
   if (cmd === 'subscribe')
@@ -45,19 +45,25 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
   return { cmd, messageId, reasonCode: 0 };
 }
 
+/** Some messages are large enough to be stored as bodies when they take several chunks. */
+function paddedVia(text: string, via: number): string {
+  return `${via}`.padEnd(/[147]$/.test(text) ? 256 : 0);
+}
+
+/** Encodes adjacent packets. A burst has no properties, so `via` is the second line of each payload. */
+export function encodeBurst(messages: readonly Publish[]): Buffer {
+  const packets = messages.map(({ id, topic, text, via }): AnyPacket => {
+    return { cmd: 'publish', messageId: id, qos: 1, topic, payload: `${text}\n${paddedVia(text, via)}` };
+  });
+  return Buffer.concat(packets.map(packet => generate(packet, { protocolVersion: 5 })));
+}
+
 export function fromMqtt(packet: AnyPacket): Packet {
   const { cmd: kind, messageId: id, reasonCode, qos, topic, retain, dup } = packet;
   if (kind === 'connack') return { kind, ok: reasonCode === 0, present: packet.sessionPresent };
-  if (kind === 'publish')
-    return {
-      kind,
-      id,
-      qos,
-      topic,
-      text: `${packet.payload}`,
-      retain,
-      dup,
-      via: Number(packet.properties?.contentType),
-    };
+  if (kind === 'publish') {
+    const [text, via = packet.properties?.contentType] = `${packet.payload}`.split('\n');
+    return { kind, id, qos, topic, text: text!, retain, dup, via: Number(via) };
+  }
   return { kind, id, isRefused: reasonCode >= 0x80 };
 }

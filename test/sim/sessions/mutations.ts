@@ -11,6 +11,12 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
+    name: 'burst-cut-short',
+    about: 'a range queues only the first two messages of a burst',
+    scenario: 'session-peace',
+    edits: [edit('src/inbox/state/insertion', 'at < request.count;', 'at < request.count && at < 2;')],
+  },
+  {
     name: 'own-settings',
     about: 'the attachment numbers of a replica depend on a random value of its own node',
     scenario: 'session-peace',

@@ -75,6 +75,8 @@ export const OP = {
   INBOX_BATCH: 35,
   /** An mqtt thread asks for the content of messages that were pushed. */
   INBOX_READ: 36,
+  /** One of a node's several stores tells an mqtt thread which keys it serves. The body is Spans (contract/spans.ts). */
+  INBOX_SERVED: 37,
   /** An mqtt thread asks whether a queue for which publishers wait has room again. */
   INBOX_HAS_ROOM: 39,
 

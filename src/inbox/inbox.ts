@@ -82,6 +82,7 @@ import { RangeTally } from './state/tallies.js';
  * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
  * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
  * | service/key-space-reports.ts | telling match threads whose range sets they need |
+ * | service/served-reports.ts | telling mqtt threads which keys they should bring straight to this store |
  * | service/session-reader.ts, service/delayed-reader.ts | an operator's questions about sessions and delayed messages |
  * | service/proposal-limits.ts, state/growth.ts | the settings of queues in each proposal, and growth beyond their limits |
  * | state/backlog-room.ts, service/room-grants.ts | the share of the disk into which backlogs may grow |

@@ -438,6 +438,7 @@ export class Shard {
   /** Handles the death of another thread of this node, whose replacement is already running. */
   peerLost(peer: number): void {
     if (peer === this.links.routesPeer) this.router.routesReplaced();
+    this.router.stores.forget(peer);
     this.caller.peerLost(peer);
     this.inboxConsumers.disconnectWhere(({ store }) => store === peer, STORE_LOSS.RESTARTED);
     if (peer === this.links.main) this.connections.closeAll();
@@ -449,7 +450,7 @@ export class Shard {
   onTenantsMoved(places: StorePeers): void {
     this.router.onTenantsMoved(places);
     this.inboxConsumers.disconnectWhere(
-      ({ store, session }) => store !== session.tenant.store,
+      ({ store, session }) => !this.router.stores.isOfTenant(store, session.tenant),
       STORE_LOSS.MOVED,
     );
     this.endTurn();

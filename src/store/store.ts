@@ -91,6 +91,7 @@ export interface StoreRangesOptions {
   /** The shared filter of the retained topics. It is omitted in a cluster. */
   readonly retainedPrefixes?: RetainedPrefixes | undefined;
   readonly mqttPeers: readonly number[];
+  readonly choosingPeers?: InboxServiceOptions['choosingPeers'];
   /** The match thread to which stored filters are announced, or undefined if there is none. */
   readonly matchPeer: number | undefined;
   /** The services whose ranges this store replicates. The default is all of {@link TENANT_SERVICES}. */

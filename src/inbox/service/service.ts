@@ -43,6 +43,7 @@ import { READ } from './read-kinds.js';
 import { InboxRequests } from './requests.js';
 import { Restart } from './restart.js';
 import { RoomGrants, type RoomGrantsContext } from './room-grants.js';
+import { ServedReports } from './served-reports.js';
 import { Sweeper } from './sweeper.js';
 import { ThreadCalls } from './thread-calls.js';
 
@@ -64,6 +65,8 @@ export interface InboxServiceOptions
   readonly onSessionEnded?: ((session: Session, reason: SessionEnd) => void) | undefined;
   /** The peers that publish wills: mqtt threads, or other nodes' stores if this node has none. The list may change. */
   readonly mqttPeers: readonly number[];
+  /** The mqtt threads that may choose between this store and others of its node. */
+  readonly choosingPeers?: readonly number[] | undefined;
   /** A random number that is new each time this thread starts. */
   readonly seed: number;
   /** Returns true if a store of the cluster is known to be gone. */
@@ -118,6 +121,7 @@ export class InboxService implements ApplyListener {
   private readonly options: InboxServiceOptions;
   private readonly dispatcher: Dispatcher;
   readonly keySpaceReports: KeySpaceReports;
+  private readonly servedReports: ServedReports | undefined;
   readonly requests: InboxRequests;
   readonly limits: ProposalLimits;
   private readonly out = new FrameBatch();
@@ -150,6 +154,7 @@ export class InboxService implements ApplyListener {
       },
     });
     this.keySpaceReports = new KeySpaceReports(send);
+    this.servedReports = options.choosingPeers && new ServedReports(options.choosingPeers, send);
     const warn = (fields: object, message: string) => options.log.warn(fields, message);
     this.expiryLog = new LimitedLog(warn, EXPIRY_LINES_PER_SECOND_MAX, options.monotonicMs);
     this.requests = new InboxRequests(options, this.out);
@@ -319,6 +324,7 @@ export class InboxService implements ApplyListener {
     this.groupReturns.loop.turned();
     this.dueMessages.loop.turned();
     this.keySpaceReports.flush(this.proposer.directory.genesis);
+    if (this.isComplete) this.servedReports?.flush(this.proposer.directory, options.store());
     this.rangeFilters.turned();
     if (out.count > 0) out.sendAll(options.send);
     // A connection must have the reply to its ATTACH before it can understand this.
@@ -411,5 +417,6 @@ export class InboxService implements ApplyListener {
   peerLost(peer: number): void {
     this.threads.peerLost(peer);
     this.requests.peerLost(peer);
+    this.servedReports?.repeat();
   }
 }

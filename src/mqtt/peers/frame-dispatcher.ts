@@ -61,6 +61,8 @@ export class FrameDispatcher {
         return this.shard.inboxConsumers.onBatch(peer, reader);
       case OP.INBOX_MESSAGES:
         return this.shard.inboxConsumers.onMessages(peer, callId, reader);
+      case OP.INBOX_SERVED:
+        return this.router.stores.onReport(peer, reader);
       case OP.ROUTES_CHANGED:
         return this.router.cache.onChanged(callId, reader);
       case OP.SHARD_SHARED:

@@ -10,7 +10,8 @@ import {
 import { Message } from '../../contract/message.js';
 import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import type { Caller } from '../peers/caller.js';
-import type { Tenant } from '../tenant.js';
+import type { ServingStores, StoreRoute } from '../routing/serving-stores.js';
+import type { Topic } from '../tenant.js';
 import { BurstParts } from './burst.js';
 import type { Publication } from './publication.js';
 import type { InsertCall } from './store-calls.js';
@@ -18,32 +19,44 @@ import type { InsertCall } from './store-calls.js';
 /** Sends the INBOX_INSERT requests of a thread. A burst is one request, if its store takes bursts. */
 export class Inserts {
   private readonly caller: Caller;
+  private readonly stores: ServingStores;
   /** For each store thread, whether its last reply has ended with TAKES_BURSTS. */
   private readonly takesBursts: (boolean | undefined)[] = [];
   private readonly message = new Message();
   private readonly parts = new BurstParts();
   private readonly payloads = new ByteWriter(1024);
 
-  constructor(caller: Caller) {
+  constructor(caller: Caller, stores: ServingStores) {
     this.caller = caller;
+    this.stores = stores;
   }
 
-  /** Returns the most messages that one request of the tenant may carry. */
-  messagesMax({ store }: Tenant): number {
+  /** Returns the most messages that a source's next request for the topic may carry. */
+  messagesMax({ tenant, receivers }: Topic, route: StoreRoute): number {
+    const store = this.stores.forInsert(tenant, route, receivers.spans);
     return this.takesBursts[store] === true ? BURST_MESSAGES_MAX : 1;
   }
 
-  onReply({ store }: Tenant, takesBursts: boolean): void {
+  onRefused({ store }: InsertCall): void {
+    this.takesBursts[store] = false;
+  }
+
+  onInserted({ store, route }: InsertCall, takesBursts: boolean): void {
+    if (route !== undefined) route.openInserts--;
     this.takesBursts[store] = takesBursts;
   }
 
   send(publication: Publication, call: InsertCall): void {
-    const { mark, source: attachment, spans, targets, sourceName, noRoom, waits } = call;
+    const { mark, source: attachment, spans, targets, sourceName, noRoom, waits, route, tenant } = call;
+    const store = (call.store = this.stores.forInsert(tenant, route, spans));
+    if (route !== undefined) {
+      route.store = store;
+      route.openInserts++;
+    }
     const writer = this.caller.begin(OP.INBOX_INSERT, call);
     const packetId = mark === 0 ? 0 : publication.packetId;
-    const { name, store } = publication.topic!.tenant;
     const message = this.messageOf(publication);
-    writeInsert(writer, name, attachment, packetId, sourceName, spans !== null, message, noRoom);
+    writeInsert(writer, tenant.name, attachment, packetId, sourceName, spans !== null, message, noRoom);
     const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
     if (!waits || hasSpans || targets.length > 0)
       writeAddressees(writer, targets, publication.deduplicationId, hasSpans);

@@ -3,6 +3,7 @@ import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Origin } from '../../contract/origin.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
+import type { StoreRoute } from '../routing/serving-stores.js';
 import type { Topic } from '../tenant.js';
 import { Publication } from './publication.js';
 import type { Gate } from './queue-gates.js';
@@ -18,6 +19,8 @@ export interface Source {
   readonly identity?: Origin;
   /** The inbox attachment of a connection that has or had a stored session, otherwise 0. */
   readonly attachment: number;
+  /** Lets the source's inserts go straight to the store that serves their receivers. */
+  readonly storeRoute?: StoreRoute;
   /** True if the source can be told that a message was refused. Otherwise the message is retried until it is stored. */
   readonly supportsReasonCodes: boolean;
   /** Called when a reply that `publication` awaited has arrived. Its `failure` is set if the reply was not OK. */

@@ -13,6 +13,7 @@ import { REASON } from '../codec/packet.js';
 import type { Call } from '../peers/caller.js';
 import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
+import type { StoreRoute } from '../routing/serving-stores.js';
 import type { InboxTarget, Tenant } from '../tenant.js';
 import { quotaReached } from '../tenants/account.js';
 import { partOf } from './burst.js';
@@ -187,6 +188,9 @@ export class InsertCall extends AckCall {
   /** The keys within which the message goes to every stored session with a matching non-shared subscription, or null. */
   spans: EncodedSpans | null;
   targets: readonly InboxTarget[] = NO_TARGETS;
+  route: StoreRoute | undefined;
+  /** The store thread to which the request was last sent. */
+  store = 0;
 
   constructor(
     router: Router,
@@ -198,6 +202,7 @@ export class InsertCall extends AckCall {
     super(router, publication, publisher);
     this.mark = mark;
     this.spans = spans;
+    this.route = publisher.storeRoute;
   }
 
   /** Adds a session that is addressed by name. It must be called before `send`. */
@@ -274,7 +279,7 @@ export class InsertCall extends AckCall {
   }
 
   override onReply(status: Status, body: ByteReader): void {
-    if (status !== STATUS.OK) this.router.inserts.onReply(this.tenant, false);
+    if (status !== STATUS.OK) this.router.inserts.onRefused(this);
     if (this.endsConnection(status)) return this.fail(lossOf(status));
     if (status !== STATUS.NO_QUORUM || this.publisher.supportsReasonCodes) this.releasePendingShared();
     if (status === STATUS.OK) this.onInserted(body);
@@ -287,7 +292,7 @@ export class InsertCall extends AckCall {
       this.publication.receivers += receivers;
       if (dropped > 0) this.onDropped(dropped, named, index);
     }
-    this.router.inserts.onReply(this.tenant, body.remaining > 0);
+    this.router.inserts.onInserted(this, body.remaining > 0);
   }
 
   /**

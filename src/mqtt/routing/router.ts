@@ -40,6 +40,7 @@ import { LocalRoutes } from './local-routes.js';
 import { LocalSubscribers } from './local-subscribers.js';
 import { RecentTopics } from './recent-topics.js';
 import { RouteCache } from './route-cache.js';
+import { ServingStores, type StoreRoute } from './serving-stores.js';
 import { SharedRouter } from './shared-router.js';
 import type { Taps } from './taps.js';
 import { ThreadFilters, type ThreadFiltersMemory } from './thread-filters.js';
@@ -50,6 +51,7 @@ import { ThreadFilters, type ThreadFiltersMemory } from './thread-filters.js';
 export class Router {
   readonly links: Links;
   readonly caller: Caller;
+  readonly stores: ServingStores;
   readonly inserts: Inserts;
   readonly counters: CounterBlock;
   private readonly qos0RetainCall: Qos0RetainCall;
@@ -106,7 +108,8 @@ export class Router {
     this.places = links.places;
     this.gateway = links.gateway ?? links.store;
     this.caller = caller;
-    this.inserts = new Inserts(caller);
+    this.stores = new ServingStores(links.store);
+    this.inserts = new Inserts(caller, this.stores);
     this.counters = counters;
     this.qos0RetainCall = new Qos0RetainCall(counters);
     this.keys = keys;
@@ -164,7 +167,8 @@ export class Router {
     const stores = new Set<number>();
     for (const tenant of this.tenants.values()) {
       const store = this.storeOf(tenant.name);
-      if (store !== tenant.store) stores.add(tenant.store).add(tenant.retainStore);
+      if (store !== tenant.store)
+        for (const previous of [...this.stores.allOf(tenant), tenant.retainStore]) stores.add(previous);
       tenant.store = store;
       tenant.retainStore = this.retainStoreOf(tenant.name);
     }
@@ -172,7 +176,9 @@ export class Router {
       this.caller.giveUp(
         store,
         (_, call) =>
-          call instanceof AckCall && call.tenant.store !== store && call.tenant.retainStore !== store,
+          call instanceof AckCall &&
+          !this.stores.isOfTenant(store, call.tenant) &&
+          call.tenant.retainStore !== store,
         STORE_LOSS.MOVED,
       );
   }
@@ -354,14 +360,27 @@ export class Router {
   }
 
   /** Inserts a message into one inbox, for a shared group or a tap. */
-  insertOne(publication: Publication, publisher: Source, target: InboxTarget): void {
-    this.insert(new InsertCall(this, publication, publisher, 0, null).add(target), publication);
+  insertOne(
+    publication: Publication,
+    publisher: Source,
+    target: InboxTarget,
+    route = publisher.storeRoute,
+  ): void {
+    const call = new InsertCall(this, publication, publisher, 0, null).add(target);
+    call.route = route;
+    this.insert(call, publication);
   }
 
   /** Inserts a retained message into the inboxes of sessions that have subscribed. */
-  insertFor(publication: Publication, publisher: Source, targets: readonly InboxTarget[]): void {
+  insertFor(
+    publication: Publication,
+    publisher: Source,
+    targets: readonly InboxTarget[],
+    route: StoreRoute,
+  ): void {
     const call = new InsertCall(this, publication, publisher, 0, null);
     call.targets = targets;
+    call.route = route;
     this.insert(call, publication);
   }
 

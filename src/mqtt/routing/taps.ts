@@ -124,6 +124,6 @@ export class Taps {
     if (publisher.awaitsTaps) return this.router.insertOne(publication, publisher, owner);
     const copy = publication.compactCopy().cloneForRepublish();
     copy.topic = publication.topic;
-    this.router.insertOne(copy, QOS0_SOURCE, owner);
+    this.router.insertOne(copy, QOS0_SOURCE, owner, publisher.storeRoute);
   }
 }

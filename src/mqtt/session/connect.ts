@@ -237,7 +237,10 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (!session.ended) shard.queueMembers?.onConnected(session);
     connection.resumeAfterConnect();
     // The tenant may have moved to another store thread during the handshake.
-    if (session.inboxConsumer !== null && session.inboxConsumer.store !== session.tenant.store)
+    if (
+      session.inboxConsumer !== null &&
+      !shard.router.stores.isOfTenant(session.inboxConsumer.store, session.tenant)
+    )
       session.onStoreLost(STORE_LOSS.MOVED);
     shard.endTurn();
   }

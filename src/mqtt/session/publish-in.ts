@@ -151,7 +151,7 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
   if (view.qos > 0 && topic.receivers.spans !== null)
-    capacity = Math.min(capacity, router.inserts.messagesMax(topic.tenant) - 1);
+    capacity = Math.min(capacity, router.inserts.messagesMax(topic, session.storeRoute) - 1);
   takeBurst(publication, view, capacity, counters);
   if (throttle !== null) throttle.received(publication.count - 1, view.packetEnd - packetEnd);
   if (inbound !== null) inbound.open += publication.count - 1;

@@ -299,7 +299,11 @@ export class RetainedFeed implements PageReader {
     const target = { clientId, group: '', draw: 0, qos, retain: true, ids: start.subscription.ids ?? NO_IDS };
     start.request.stored++;
     this.inserting++;
-    (tenant.retainedInserts ??= new RetainedInserts(shard, tenant)).add(publication, { target, feed: this });
+    (tenant.retainedInserts ??= new RetainedInserts(shard, tenant)).add(publication, {
+      target,
+      route: this.session.storeRoute,
+      feed: this,
+    });
   }
 
   get isEnded(): boolean {

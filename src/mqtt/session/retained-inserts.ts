@@ -3,6 +3,7 @@ import { Fifo } from '../../base/fifo.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
+import type { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
 import { type Tenant, Topic } from '../tenant.js';
 
@@ -16,6 +17,8 @@ const GATHERED_TICKS_MAX = 10;
 /** A persistent session for which a retained message was found. */
 export interface Recipient {
   readonly target: Addressee;
+  /** The insert goes through the session's own store, so that it precedes the session's DETACH. */
+  readonly route: StoreRoute;
   readonly feed: {
     readonly isEnded: boolean;
     /** Called when the insert has succeeded or failed. A failure loses nothing, because the message is still retained. */
@@ -94,7 +97,7 @@ export class RetainedInserts implements Source {
     publication.topic = this.topic;
     this.unanswered.set(publication, recipients);
     this.unansweredBytes += publication.costBytes;
-    this.shard.router.insertFor(publication, this, targets);
+    this.shard.router.insertFor(publication, this, targets, recipients[0]!.route);
   }
 
   settle(publication: Publication): void {
@@ -109,7 +112,12 @@ export class RetainedInserts implements Source {
   onStoreLost(): void {}
 }
 
-function canJoin({ publication, recipients }: Insert, found: Publication, { feed }: Recipient): boolean {
-  const isSame = publication.payloadStart === found.payloadStart;
+function canJoin(
+  { publication, recipients }: Insert,
+  found: Publication,
+  { feed, route }: Recipient,
+): boolean {
+  const isSame =
+    publication.payloadStart === found.payloadStart && recipients[0]!.route.store === route.store;
   return isSame && recipients.length < TARGETS_MAX && recipients.at(-1)!.feed !== feed;
 }

@@ -208,7 +208,7 @@ export class SessionOpener implements Claimant {
       this.isAwaitingReply = false;
       return this.handshake.refuse(REASON.quotaExceeded, quotaReached('connections'));
     }
-    const { store } = shard.router.tenant(identity.tenant);
+    const store = shard.router.stores.forClient(shard.router.tenant(identity.tenant), identity.clientId);
     const { will, cleanStart } = packet;
     const expiry = this.expirySeconds;
     if (expiry === 0 && shard.stored?.mayHave(identity.clientId) === false)

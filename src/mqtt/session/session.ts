@@ -13,6 +13,7 @@ import type { Publication } from '../publish/publication.js';
 import { PublishedTopics } from '../publish/published-topics.js';
 import { Publisher } from '../publish/publisher.js';
 import type { Gate } from '../publish/queue-gates.js';
+import { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
 import type { Tenant } from '../tenant.js';
 import { haveSameQueueLimits, type Policy } from '../tenants/policy.js';
@@ -86,6 +87,7 @@ export class Session extends Publisher {
   readAcl: ReadAcl | null = null;
   /** The shared-group messages in flight. They go to another member if this one disconnects. */
   sharedInFlight: SharedInFlight | null = null;
+  private route: StoreRoute | null = null;
   /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
 
@@ -184,6 +186,12 @@ export class Session extends Publisher {
 
   override get attachment(): number {
     return this.inboxConsumer?.attachment ?? 0;
+  }
+
+  get storeRoute(): StoreRoute {
+    const { inboxConsumer } = this;
+    return (this.route ??=
+      inboxConsumer === null ? new StoreRoute() : StoreRoute.fixedAt(inboxConsumer.store));
   }
 
   get canWait(): boolean {

@@ -239,6 +239,7 @@ class StoreWorker {
       rings: mesh,
       proxiedWrites: proxy,
       mqttPeers: proxy?.publishers ?? mqttPeers,
+      choosingPeers: input.siblings === undefined || input.extra?.isRetiring ? undefined : mqttPeers,
       matchPeer: matchPeer !== 0 ? matchPeer : undefined,
       nowMs: () => time.nowMs(),
       limits: {

@@ -88,8 +88,10 @@ export class Tail implements SessionAddress, QueueCounters {
   hasRoom(bytesMax: number): boolean {
     const isRead = this.removed !== undefined || this.firstSeq > this.storedBelow;
     const isModerate = this.queueBytes + this.queueMessages * this.keyBytes < READ_FACTOR * bytesMax;
-    const factor = isRead && isModerate ? READ_FACTOR : 1;
-    return this.bytes < factor * bytesMax && this.appended.length < factor * SEQS_MAX;
+    // The queue's size bounds the further removals too. If they counted, each tail would end before its client had read
+    // the messages of the previous one, and so give the same backlog keys again.
+    if (isRead && isModerate) return this.appended.length < READ_FACTOR * SEQS_MAX;
+    return this.bytes < bytesMax && this.appended.length < SEQS_MAX;
   }
 
   /** Appends a message, and returns the growth of `bytes`. */

@@ -22,3 +22,15 @@ it('a tail outgrows its limit only while its client reads a moderate backlog', (
     long: 1,
   });
 });
+
+it('a client that stays a moderate backlog behind gets all its messages from the tail again after a checkpoint', () => {
+  const backlog = 1900;
+  const counters = { nextSeq: backlog + 1, queueMessages: backlog, queueBytes: backlog * ENTRY.length };
+  const tail = new Tail(1, { tenant: 't', clientId: 'c', instance: 1, isByClient: true, ...counters });
+  let seq = 1;
+  for (; seq <= 2 * backlog && tail.hasRoom(BYTES_MAX); seq++) {
+    tail.append(ENTRY);
+    tail.remove(seq, ENTRY.length);
+  }
+  expect(seq).toBeGreaterThan(2 * backlog);
+});

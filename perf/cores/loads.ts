@@ -23,6 +23,12 @@ const DELIVERIES = 'deliveriesPerSecond';
  */
 export const LOADS: readonly Load[] = [
   {
+    name: 'fan-out',
+    title: 'one publisher to 1,000 subscribers at QoS 0, 64 messages in flight',
+    args: 'fan-out -S 1000 --window 64 --qos 0',
+    rate: DELIVERIES,
+  },
+  {
     name: 'bursts',
     title: '201 pairs at QoS 1, 64 messages in flight each',
     args: 'pairs -P 201 --qos 1 --window 64',

@@ -129,12 +129,15 @@ function tlsListener(): { readonly options: string[]; readonly ca: string } {
 }
 
 describe.each([256, 512])('a limit of %i MiB', mib => {
+  // The process takes the same part of either limit, so the larger one needs four times the sockets to press on it.
+  const readerCount = mib === 256 ? 256 : 1024;
+
   it('holds with stalled readers', async () => {
     const { options, ca } = tlsListener();
     const node = await LimitedNode.start(mib, ...options);
     node.target = { ...node.target, ca };
     const transports: Transport[] = ['tcp', 'ws', 'tcp', 'tls'];
-    for (let i = 0; i < mib; i++)
+    for (let i = 0; i < readerCount; i++)
       (await node.subscriber(`stalled-${i}`, 0, { transport: transports[i % 4]! })).setReading(false);
     const stored = await node.subscriber('stored', 1, { isPersistent: true });
     stored.setReading(false);
@@ -150,7 +153,8 @@ describe.each([256, 512])('a limit of %i MiB', mib => {
   it('holds with a broadcast to sessions that read late', async () => {
     const node = await LimitedNode.start(mib);
     const readers: Client[] = [];
-    for (let i = 0; i < mib; i++) readers.push(await node.subscriber(`late-${i}`, 1, { isPersistent: true }));
+    for (let i = 0; i < readerCount; i++)
+      readers.push(await node.subscriber(`late-${i}`, 1, { isPersistent: true }));
     for (const reader of readers) reader.setReading(false);
     await node.publish(await node.connect('publisher'), 4, MIB / 2);
     await node.untilSuspended();

@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { connectAsync, type IClientOptions, type MqttClient } from 'mqtt';
+import { connect, connectAsync, type IClientOptions, type MqttClient } from 'mqtt';
 import { startBroker } from 'shoalmq';
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type { Broker, BrokerOptions, ReceivedMessage } from '../../src/embed/broker.js';
@@ -280,9 +280,9 @@ describe('storage', () => {
           await broker.close();
           broker = await start({ ...options, dataDir });
         }
-        const again = connectAsync(`mqtt://127.0.0.1:${broker.port}`, { ...session, protocolVersion: 5 });
+        // The queued message may arrive together with the CONNACK, before an awaited connect returns.
+        const client = connect(`mqtt://127.0.0.1:${broker.port}`, { ...session, protocolVersion: 5 });
         const heard: string[] = [];
-        const client = await again;
         clients.push(client);
         client.on('message', (_topic, payload) => heard.push(`${payload}`));
         await until('the message has arrived', () => heard.length === 1);

@@ -37,6 +37,16 @@ const NEW_ROUTES: Exception = {
   reason: 'Later releases add routes. Each route of this release must still exist.',
 };
 
+const LATE_LISTENER: readonly Exception[] = [
+  { was: 'import { connectAsync,', is: 'import { connect, connectAsync,' },
+  { was: 'const again = connectAsync(', is: 'const again = connect(' },
+].map(change => ({
+  file: 'embed/broker.test.ts',
+  ...change,
+  reason:
+    'The test listened only after an awaited connect. With any release, a busy client reads the queued message together with the CONNACK, and misses it.',
+}));
+
 export const RELEASES: readonly Release[] = [
   {
     version: '0.1.0',
@@ -54,6 +64,7 @@ export const RELEASES: readonly Release[] = [
     commit: SECOND_RELEASE,
     suites: ['cli/cluster', 'cli/import', 'cli/start', 'embed/broker'],
     exceptions: [
+      ...LATE_LISTENER,
       {
         file: 'cli/cluster.test.ts',
         was: 'no node of a cluster runs',
@@ -115,6 +126,7 @@ export const RELEASES: readonly Release[] = [
     ],
     exceptions: [
       NEW_ROUTES,
+      ...LATE_LISTENER,
       {
         file: 'e2e/api.test.ts',
         was: 'retained: true }])).body.message,\n  ).toContain(\'"0.retained"\')',
@@ -149,6 +161,6 @@ export const RELEASES: readonly Release[] = [
       'long/emqx-api',
       'plugin/hooks',
     ],
-    exceptions: [NEW_ROUTES],
+    exceptions: [NEW_ROUTES, ...LATE_LISTENER],
   },
 ];

@@ -30,7 +30,8 @@ writeToStream.cacheNumbers = false;
 /** The whole PINGRESP packet; shared, never to be written into. */
 export const PINGRESP_BYTES: Buffer = Buffer.from([PINGRESP << 4, 0]);
 
-/** The longest acknowledgement that {@link encodeAck} writes. Bytes. */
+/** The shortest and the longest acknowledgement that {@link encodeAck} writes. */
+export const ACK_BYTES_MIN = 4;
 export const ACK_BYTES_MAX = 5;
 
 /** Writes PUBACK, PUBREC, PUBREL or PUBCOMP at `at` of `into`; returns how many bytes: 4, or 5 with a reason. */

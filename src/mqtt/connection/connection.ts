@@ -16,6 +16,7 @@ import { reauthenticate } from '../auth/reauthentication.js';
 import { Decoder, type PacketSink } from '../codec/decoder.js';
 import {
   ACK_BYTES_MAX,
+  ACK_BYTES_MIN,
   type Auth,
   encodeAck,
   encodeAuth,
@@ -28,6 +29,7 @@ import {
   PINGREQ,
   PINGRESP,
   type ProtocolVersion,
+  PUBACK,
   PUBLISH,
   PUBREL,
   pointsElsewhere,
@@ -276,11 +278,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.receivedPackets++;
   }
 
-  private countSent(type: number, bytes: number): void {
+  private countSent(type: number, bytes: number, packets = 1): void {
     const { values } = this.shard.counters;
-    values[PACKETS_SENT + type]! += 1;
+    values[PACKETS_SENT + type]! += packets;
     values[BYTES_SENT + type]! += bytes;
-    this.sentControl++;
+    this.sentControl += packets;
     this.sentBytes += bytes;
   }
 
@@ -489,6 +491,19 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     acks.giveBack(ACK_BYTES_MAX - length);
     this.countSent(type, length);
     this.shard.monitor?.ack(this, 'out', type, packetId, version === 5 ? reasonCode : 0);
+  }
+
+  /** Sends a PUBACK without a reason code for each message of a burst. */
+  acknowledgeBurst({ count, packetId, laterPacketIds }: Publication): void {
+    if (this.peer === null) return;
+    const { acks } = this.shard.sender;
+    const start = acks.reserve(count * ACK_BYTES_MIN);
+    const { buffer } = acks;
+    let end = start;
+    for (let at = 0; at < count; at++)
+      end += encodeAck(PUBACK, at === 0 ? packetId : laterPacketIds![at - 1]!, 0, 4, buffer, end);
+    this.shard.outbox.append(this, buffer, start, end);
+    this.countSent(PUBACK, end - start, count);
   }
 
   /** Sends an encoded packet. Null, which stands for a packet too large for the client, sends nothing. */

@@ -71,8 +71,9 @@ export class InflightIn {
     if (this.restored === null || !this.restored.delete(packetId)) this.close();
   }
 
-  private close(): void {
-    this.open--;
+  /** Finishes messages whose packet ids are not recorded, which is true of all at QoS 1. */
+  close(count = 1): void {
+    this.open -= count;
     assert(this.open >= 0, 'only a message that has begun can finish');
   }
 }

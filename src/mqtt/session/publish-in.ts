@@ -312,6 +312,10 @@ export function acknowledgePublish(session: Session, publication: Publication): 
   let reasonCode = isV5 ? failure : 0;
   if (isV5 && failure === 0 && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
   const lacking = isV5 ? publication.queueFullIndexes : null;
+  if (publication.count > 1 && reasonCode === 0 && lacking === null && session.shard.monitor === null) {
+    session.inflightIn!.close(publication.count);
+    return session.connection.acknowledgeBurst(publication);
+  }
   for (let at = 0; at < publication.count; at++) {
     const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
     answer(session, publication, packetId, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);

@@ -3,9 +3,13 @@ import { type ConnectionSlots, SLOT, type Slot } from './transport.js';
 
 /** The words that each thread has in a listener's memory. They fill a cache line. */
 const WORDS = 8;
-const [OPEN, ADMITTED, REFUSED] = [0, 1, 2];
+const [OPEN, ADMITTED, REFUSED, BUSY_PERCENT] = [0, 1, 2, 3];
 /** A thread is above its share with more than this many times the average, and this many connections on top. */
 const [SHARE_MAX, SURPLUS_MAX] = [1.125, 8];
+/** This many threads are never spare, so that a pause of one delays no client. */
+const ACCEPTORS_MIN = 2;
+/** A thread is spare only while the threads before it accept at this rate, and could take its work below this load. */
+const [SPARE_CONNECTIONS_PER_MS, SPARE_BUSY_PERCENT] = [0.5, 70];
 
 /** The connections of one listener on all threads. */
 export interface ListenerCounts {
@@ -37,20 +41,45 @@ export class ListenerSlots implements ConnectionSlots {
   private readonly node: Admission;
   private readonly words: BigInt64Array;
   private readonly own: number;
+  /** The words of the threads before this one, and their admitted connections at the last `isSpare`. */
+  private readonly earlier: BigInt64Array;
+  private earlierAdmitted: number;
 
   constructor(node: Admission, memory: SharedArrayBuffer, thread: number) {
     this.node = node;
     this.words = new BigInt64Array(memory);
     this.own = thread * WORDS;
+    this.earlier = this.words.subarray(0, this.own);
+    this.earlierAdmitted = sum(this.earlier, ADMITTED);
     // The connections of the thread's previous incarnation are gone.
     Atomics.store(this.words, this.own + OPEN, 0n);
   }
 
   get isAboveShare(): boolean {
-    const { words, own } = this;
-    if (words.length === WORDS) return false;
-    const mean = sum(words, OPEN) / (words.length / WORDS);
-    return Number(Atomics.load(words, own + OPEN)) > mean * SHARE_MAX + SURPLUS_MAX;
+    return this.words.length > WORDS && this.open > this.meanOpen * SHARE_MAX + SURPLUS_MAX;
+  }
+
+  isSpare(utilization: number, elapsedMs: number): boolean {
+    const { earlier, earlierAdmitted } = this;
+    const earlierCount = earlier.length / WORDS;
+    const busyPercent = Math.round(100 * utilization);
+    Atomics.store(this.words, this.own + BUSY_PERCENT, BigInt(busyPercent));
+    this.earlierAdmitted = sum(earlier, ADMITTED);
+    return (
+      earlierCount >= ACCEPTORS_MIN &&
+      this.earlierAdmitted - earlierAdmitted >= SPARE_CONNECTIONS_PER_MS * elapsedMs &&
+      sum(earlier, BUSY_PERCENT) + busyPercent <= SPARE_BUSY_PERCENT * earlierCount &&
+      // Clients that stay must still be spread over all threads.
+      this.open >= this.meanOpen - SURPLUS_MAX
+    );
+  }
+
+  private get open(): number {
+    return Number(Atomics.load(this.words, this.own + OPEN));
+  }
+
+  private get meanOpen(): number {
+    return sum(this.words, OPEN) / (this.words.length / WORDS);
   }
 
   take(): Slot {

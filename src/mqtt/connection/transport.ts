@@ -210,6 +210,11 @@ export type Slot = (typeof SLOT)[keyof typeof SLOT];
 export interface ConnectionSlots {
   /** True if this thread has clearly more of the listener's connections than the average thread. */
   readonly isAboveShare?: boolean;
+  /**
+   * Returns whether the other threads can accept the listener's connections without this one. `utilization` is the
+   * fraction of the `elapsedMs` since the last call in which this thread was busy.
+   */
+  isSpare?(utilization: number, elapsedMs: number): boolean;
   take(): Slot;
   /** Releases the slot of a closed socket. It is called once for each `take` that did not return NONE. */
   release(slot: Slot): void;

@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks';
 import type { ConnectionSlots } from '../connection/transport.js';
 import { AcceptBatcher, type ListeningHandle } from './accept-batcher.js';
 
@@ -23,6 +24,9 @@ const WINDOW_CONNECTIONS = 4;
  * on a handle that was opened from a descriptor. On any other handle both calls do nothing.
  *
  * Clients that leave at once put each thread above its share for a moment, so full pauses would soon stop all threads.
+ *
+ * Each connection also wakes every thread that watches the socket, although only one gets it. While clients come and
+ * go quickly, a thread that the others do not need therefore stands by. It checks fifty times a second whether they do.
  */
 export class AcceptPacer {
   private readonly handle: ListeningHandle;
@@ -30,6 +34,9 @@ export class AcceptPacer {
   private readonly slots: ConnectionSlots;
   private timer: NodeJS.Timeout | undefined;
   private windowLeft = 0;
+  /** The time of the last `isSpare`, and the thread's idle time until then. */
+  private checkedMs = performance.now();
+  private idleMs = performance.nodeTiming.idleTime;
 
   constructor(handle: ListeningHandle, { slots, backlog, batchFds = [] }: AcceptOptions) {
     this.handle = handle;
@@ -40,16 +47,36 @@ export class AcceptPacer {
   /** Must be called after each accepted connection has taken its slot. */
   accepted(): void {
     this.batcher.accepted();
-    if (--this.windowLeft <= 0 && this.pauseIfAboveShare()) this.checkAfter(0, 1);
+    if (performance.now() - this.checkedMs >= PAUSE_MS && this.isSpare()) {
+      this.pause();
+      this.schedule(this.standBy, PAUSE_MS);
+    } else if (--this.windowLeft <= 0 && this.pauseIfAboveShare()) this.checkAfter(0, 1);
   }
+
+  private isSpare(): boolean {
+    const { checkedMs, idleMs } = this;
+    this.checkedMs = performance.now();
+    this.idleMs = performance.nodeTiming.idleTime;
+    const elapsedMs = this.checkedMs - checkedMs;
+    return this.slots.isSpare?.(1 - (this.idleMs - idleMs) / elapsedMs, elapsedMs) === true;
+  }
+
+  private readonly standBy = (): void => {
+    if (this.isSpare()) this.schedule(this.standBy, PAUSE_MS);
+    else this.handle.readStart();
+  };
 
   private pauseIfAboveShare(): boolean {
     this.windowLeft = 0;
     if (this.slots.isAboveShare !== true) return false;
+    this.pause();
+    return true;
+  }
+
+  private pause(): void {
     this.batcher.setBatching(false);
     this.handle.readStart();
     this.handle.readStop();
-    return true;
   }
 
   /** Ends the pause as soon as the thread is back within its share. The checks become rarer as the pause goes on. */

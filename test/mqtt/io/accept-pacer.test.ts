@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { openSharedPort } from '../../../src/mqtt/io/shared-port.js';
 import { listenTcp } from '../../../src/mqtt/io/tcp/tcp.js';
@@ -34,3 +35,19 @@ describe.each(['handle', 'net'] as const)(
     });
   },
 );
+
+it('a spare thread leaves new connections in the kernel until the others need it', async () => {
+  const shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
+  const slots = { take: () => 1, release: () => undefined, isSpare: vi.fn(() => true) };
+  const listener = await listenTcp({ ...tcpOptions(), slots, fd: await shared.descriptor() }, () => HANDLER);
+  // A thread asks at most once in each pause.
+  await sleep(25);
+  const clients = await Promise.all([1, 2, 3].map(() => connectBytes({ port: shared.port })));
+  await until(() => slots.isSpare.mock.calls.length >= 3, 'two checks during the pause');
+  expect(listener.connections).toBe(1);
+  slots.isSpare.mockReturnValue(false);
+  await until(() => listener.connections === 3, 'the other connections');
+  for (const { socket } of clients) socket.destroy();
+  await listener.destroy();
+  await shared.close();
+});

@@ -98,8 +98,10 @@ export class HostTarget {
 
 /** The receivers of a topic, apart from this shard's ordinary subscriptions. Many topics share one instance. */
 export interface Receivers {
-  /** Other shards of this node with live subscribers, as mesh peers. */
+  /** Other shards of this node with connected subscribers, as mesh peers. */
   readonly shards: readonly number[];
+  /** Those of them that need messages of QoS 1 and 2. The subscribers of the others get these from their inboxes. */
+  readonly liveShards: readonly number[];
   /** The other nodes with subscribers. Each node finds its own subscribers. */
   readonly hosts: readonly HostTarget[];
   /**
@@ -112,7 +114,14 @@ export interface Receivers {
   readonly hasAllGroups: boolean;
 }
 
-const NO_RECEIVERS: Receivers = { shards: NONE, hosts: NONE, spans: null, groups: NONE, hasAllGroups: false };
+const NO_RECEIVERS: Receivers = {
+  shards: NONE,
+  liveShards: NONE,
+  hosts: NONE,
+  spans: null,
+  groups: NONE,
+  hasAllGroups: false,
+};
 
 /** This shard's ordinary subscriptions that match a topic. Its owner may empty a list that is outdated. */
 export class SubscriberList {
@@ -152,7 +161,7 @@ export class Topic {
   receivers = NO_RECEIVERS;
   routesVersion = -1;
   /** The shards that the match thread has named. `ThreadFilters` adds those that it knows to `receivers`. */
-  registeredShards: readonly number[] = NONE;
+  registered: Pick<Receivers, 'shards' | 'liveShards'> = NO_RECEIVERS;
   filtersVersion = -1;
   /** The last question to the match thread that the topic has waited for. */
   question: Question | null = null;

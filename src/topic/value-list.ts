@@ -14,6 +14,11 @@ export class ValueList {
     this.values[this.count++] = value;
   }
 
+  has(value: number): boolean {
+    for (let i = 0; i < this.count; i++) if (this.values[i] === value) return true;
+    return false;
+  }
+
   sort(): void {
     const { values, count } = this;
     if (count > INSERTION_SORT_MAX) return void values.subarray(0, count).sort();

@@ -20,7 +20,7 @@ import type { Call, Caller } from './caller.js';
 export function awaitsOtherShards(publication: Publication, publisher: Source, caller: Caller): boolean {
   if (publication.qos === 0) return false;
   const isTold = publication.isRemote ? publication.passIsV5 : publisher.supportsReasonCodes;
-  return isTold || caller.isAnyBehind(publication.topic!.receivers.shards);
+  return isTold || caller.isAnyBehind(publication.topic!.receivers.liveShards);
 }
 
 /** Returns whether a message or a burst goes to other shards in the bytes in which it arrived. */

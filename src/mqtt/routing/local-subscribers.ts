@@ -9,6 +9,7 @@ import { withoutDeniedReaders } from '../auth/denied-readers.js';
 import { NOBODY, NONE, SubscriberList, type Subscription, type Tenant, type Topic } from '../tenant.js';
 import { AgingCache } from './aging-cache.js';
 import { onePerCopy } from './deliver.js';
+import { FOR_INBOX } from './thread-filters.js';
 
 /** A merged list with fewer subscriptions is built for each topic, because that is as fast as remembering it. */
 const REMEMBERED_MIN = 16;
@@ -61,6 +62,9 @@ interface MergedList {
  * Holds the ordinary subscriptions of this shard's sessions, and finds those that match a topic. The table may yield a
  * filter too many, so each is compared with the topic and its tenant.
  *
+ * A value in the table is twice a filter's place in `held`, and may have the bit FOR_INBOX. A filter that has had a live
+ * subscription keeps its value without that bit until it is removed, because a handover still needs the live copies.
+ *
  * A long list is built once for all topics that match the same filters, and a change of another filter leaves it alone.
  * It is emptied when it is outdated, because an idle connection may keep its last topic for ever.
  */
@@ -70,6 +74,8 @@ export class LocalSubscribers {
   /** Changes whenever a topic's list may be outdated. */
   private version = 0;
   private readonly table: FilterTable;
+  /** FOR_INBOX, or 0 if no other thread reads the table's values. */
+  private readonly inboxBit: number;
   private readonly held = new HeldValues<Held>();
   private readonly merged: AgingCache<string, MergedList>;
   private readonly hashes: LevelHashes;
@@ -84,6 +90,7 @@ export class LocalSubscribers {
     log: TableLog | null,
   ) {
     this.table = new FilterTable(keys, log);
+    this.inboxBit = log === null ? 0 : FOR_INBOX;
     this.hashes = hashes;
     this.merged = new AgingCache(entriesMax, bytesMax, ({ list }) => {
       list.subscriptions = NONE;
@@ -99,12 +106,20 @@ export class LocalSubscribers {
 
   add(subscription: Subscription): void {
     const { session, filter } = subscription;
-    const index = this.indexOf(session.tenant, filter);
+    let index = this.indexOf(session.tenant, filter);
     this.version++;
     if (index === 0) {
-      this.table.add(session.tenant.name, filter, this.held.hold(subscription));
+      index = this.held.hold(subscription);
       this.filterCount++;
     } else this.change(index).members.add(subscription);
+    this.enter(subscription, index);
+  }
+
+  /** Gives a filter the value that a subscription needs. `indexOf` must just have found its present ones. */
+  private enter({ session, filter, qos }: Subscription, index: number): void {
+    const value = 2 * index + (qos > 0 && session.inboxConsumer !== null ? this.inboxBit : 0);
+    if (!this.found.has(2 * index) && !this.found.has(value))
+      this.table.add(session.tenant.name, filter, value);
   }
 
   /** Exchanges two subscriptions of one filter, which stays in the table throughout. */
@@ -112,6 +127,7 @@ export class LocalSubscribers {
     const index = this.indexOf(old.session.tenant, old.filter);
     assert(index !== 0, 'a subscription that is replaced has a filter');
     this.version++;
+    this.enter(subscription, index);
     if (this.held.get(index) === old) return this.held.set(index, subscription);
     const { members } = this.change(index);
     assert(members.delete(old), 'a subscription is replaced once');
@@ -128,7 +144,8 @@ export class LocalSubscribers {
       assert(members.delete(subscription), 'a subscription is removed once');
       if (members.size > 0) return;
     }
-    this.table.remove(session.tenant.name, filter, index);
+    for (let value = 2 * index; value <= 2 * index + FOR_INBOX; value++)
+      if (this.found.has(value)) this.table.remove(session.tenant.name, filter, value);
     this.held.release(index);
     this.filterCount--;
     if (this.table.isEmpty) this.held.clear();
@@ -146,13 +163,14 @@ export class LocalSubscribers {
     this.merged.age();
   }
 
-  /** Returns the place of a filter in `held`, or 0 if it has no subscription. */
+  /** Returns the place of a filter in `held`, or 0 if it has no subscription. `found` then includes its values. */
   private indexOf(tenant: Tenant, filter: string): number {
     const { found } = this;
     this.table.get(tenant.name, filter, found);
     for (let i = 0; i < found.count; i++) {
-      const held = this.held.get(found.values[i]!);
-      if (held.filter === filter && tenantOf(held) === tenant.name) return found.values[i]!;
+      const index = found.values[i]! >> 1;
+      const held = this.held.get(index);
+      if (held.filter === filter && tenantOf(held) === tenant.name) return index;
     }
     return 0;
   }
@@ -188,9 +206,9 @@ export class LocalSubscribers {
     this.table.match(tenant, this.hashes.of(topicBytes), found);
     let kept = 0;
     for (let i = 0; i < found.count; i++) {
-      const held = this.held.get(found.values[i]!);
-      if (matchesBytes(held.filter, topicBytes) && tenantOf(held) === tenant)
-        found.values[kept++] = found.values[i]!;
+      const index = found.values[i]! >> 1;
+      const held = this.held.get(index);
+      if (matchesBytes(held.filter, topicBytes) && tenantOf(held) === tenant) found.values[kept++] = index;
     }
     found.count = kept;
   }

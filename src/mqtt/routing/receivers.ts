@@ -26,11 +26,15 @@ export function receiversOf(
     if (group === undefined) groups.set(key, (group = new TopicGroup(key, filter, ordered, nextTurn())));
     return group;
   };
-  const shards: number[] = [];
+  const shards = new Set<number>();
+  const liveShards = new Set<number>();
   for (const route of routes) {
     const peer = links.shards[route.shard]!;
     if (route.group !== '') groupOf(route).add(peer, route.members, route.shard === links.shard);
-    else if (route.shard !== links.shard && !shards.includes(peer)) shards.push(peer);
+    else if (route.shard !== links.shard) {
+      shards.add(peer);
+      if ((route.wants & WANTS.LIVE) !== 0) liveShards.add(peer);
+    }
   }
   const targets: HostTarget[] = [];
   let spans: EncodedSpans | null = null;
@@ -42,7 +46,8 @@ export function receiversOf(
     else if ((wants & ~WANTS.STORED) !== 0) targets.push(new HostTarget(HOST_PEER + host, wants));
   }
   return {
-    shards: compact(shards),
+    shards: compact([...shards]),
+    liveShards: compact([...liveShards]),
     hosts: compact(targets),
     spans,
     groups: compact([...groups.values()]),

@@ -126,7 +126,7 @@ export class RouteCache {
     if (topic.routesVersion >= 0) this.repeats++;
     topic.routesVersion = this.version;
     topic.question = null;
-    topic.registeredShards = receivers.shards;
+    topic.registered = receivers;
     topic.filtersVersion = -1;
     topic.receivers = receivers.groups.length === 0 ? receivers : withMatchingGroups(receivers, topic);
   }

@@ -253,7 +253,10 @@ export class Router {
       this.threadFilters.update(topic);
     }
     // The other shards come first, because a local subscriber may take the received packet for itself.
-    if (topic.receivers.shards.length > 0) this.forward(publication, topic, publisher);
+    const { shards, liveShards } = topic.receivers;
+    const targets = publication.qos === 0 ? shards : liveShards;
+    publication.receivers += shards.length;
+    if (targets.length > 0) this.forward(publication, targets, publisher);
     this.deliverLocals(publication, topic, publisher);
     if (publication.isRemote) {
       publication.dispatched = true;
@@ -294,10 +297,9 @@ export class Router {
     else deliverBurst(publication, subscriptions, publisher, this.parts);
   }
 
-  private forward(publication: Publication, topic: Topic, publisher: Source): void {
+  private forward(publication: Publication, shards: readonly number[], publisher: Source): void {
     const { caller } = this;
-    const { tenant } = topic;
-    const { shards } = topic.receivers;
+    const { tenant } = publication.topic!;
     const call = awaitsOtherShards(publication, publisher, caller)
       ? new ForwardCall(publication, publisher)
       : null;
@@ -315,7 +317,6 @@ export class Router {
       if (i > 0) caller.repeat(call);
       caller.send(shards[i]!);
     }
-    publication.receivers += shards.length;
     this.counters.values[SHARD_HOPS]! += shards.length * publication.count;
   }
 

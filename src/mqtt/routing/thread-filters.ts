@@ -12,6 +12,11 @@ const VERSION = 0;
 const ROWS = 1024;
 /** A topic costs a probe for each shape that fits it, and a row has this many shapes with wildcards. */
 const ROW_WORDS = 16;
+/**
+ * This bit of a filter's value says that its subscribers get QoS 1 and 2 from their inboxes, so that the thread needs only
+ * QoS 0. It replaces the same bit of the fingerprint.
+ */
+export const FOR_INBOX = 1;
 
 export interface ThreadFiltersMemory {
   readonly head: SharedArrayBuffer;
@@ -46,7 +51,8 @@ export class ThreadFilters implements TableLog {
   /** The list of receivers that consists of one thread, by its shard number. */
   private readonly alone: readonly (readonly number[])[];
   private readonly hashes: LevelHashes;
-  private readonly found = new ValueList();
+  private readonly foundLive = new ValueList();
+  private readonly foundForInbox = new ValueList();
 
   constructor(
     memory: ThreadFiltersMemory,
@@ -88,9 +94,10 @@ export class ThreadFilters implements TableLog {
     this.admit(hashBytes(this.keys, name, 0, name.length), code);
   }
 
-  setSlot(high: number, low: number, _value: number, isPresent: boolean): void {
-    if (isPresent) this.slots.add(high, low);
-    else this.slots.remove(high, low);
+  setSlot(high: number, low: number, value: number, isPresent: boolean): void {
+    const marked = (high & ~FOR_INBOX) | (value & FOR_INBOX);
+    if (isPresent) this.slots.add(marked, low);
+    else this.slots.remove(marked, low);
     advance(this.head);
   }
 
@@ -113,30 +120,40 @@ export class ThreadFilters implements TableLog {
     const version = Atomics.load(this.head, VERSION);
     if (topic.filtersVersion === version) return;
     topic.filtersVersion = version;
-    const shards = this.find(topic);
-    const { shards: before, hosts, spans, groups, hasAllGroups } = topic.receivers;
-    if (shards !== before) topic.receivers = { shards, hosts, spans, groups, hasAllGroups };
+    this.find(topic);
+    const { registered, receivers } = topic;
+    const liveShards = this.union(registered.liveShards, this.foundLive);
+    const shards = this.union(this.union(registered.shards, this.foundLive), this.foundForInbox);
+    if (shards === receivers.shards && liveShards === receivers.liveShards) return;
+    const { hosts, spans, groups, hasAllGroups } = receivers;
+    topic.receivers = { shards, liveShards, hosts, spans, groups, hasAllGroups };
   }
 
-  private find({ tenant, topicBytes, registeredShards }: Topic): readonly number[] {
-    const { found, links } = this;
+  private find({ tenant, topicBytes }: Topic): void {
+    const { foundLive, foundForInbox, slots } = this;
     const shapes = this.shapesOf(tenant);
     const hashes = this.hashes.of(topicBytes);
-    found.count = 0;
+    foundLive.count = foundForInbox.count = 0;
     for (const shape of shapes) {
       if (!shape.fits(hashes)) continue;
       hashes.fingerprint(shape);
-      this.slots.find(hashes.high, hashes.low, found);
+      slots.find(hashes.high & ~FOR_INBOX, hashes.low, foundLive);
+      slots.find(hashes.high | FOR_INBOX, hashes.low, foundForInbox);
     }
+  }
+
+  /** Returns the mesh peers in `known`, and those of the other shards in `found`. */
+  private union(known: readonly number[], found: ValueList): readonly number[] {
+    const { links } = this;
     let peers: number[] | undefined;
     for (let i = 0; i < found.count; i++) {
       const shard = found.values[i]!;
       const peer = links.shards[shard]!;
-      if (shard === links.shard || (peers ?? registeredShards).includes(peer)) continue;
-      if (found.count === 1 && registeredShards.length === 0) return this.alone[shard]!;
-      (peers ??= [...registeredShards]).push(peer);
+      if (shard === links.shard || (peers ?? known).includes(peer)) continue;
+      if (found.count === 1 && known.length === 0) return this.alone[shard]!;
+      (peers ??= [...known]).push(peer);
     }
-    return peers ?? registeredShards;
+    return peers ?? known;
   }
 
   /** Returns the exact shape, followed by those of the tenant's row. */

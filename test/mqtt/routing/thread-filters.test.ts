@@ -80,6 +80,46 @@ it('a filter whose shape is listed is found although its own thread keeps it as 
   expect(hops()).toBe(1);
 });
 
+describe.each([false, true])('the thread of a persistent subscriber (in a cluster: %s)', isInCluster => {
+  it('gets no copy of a message that the subscriber gets from its inbox', () => {
+    open({ isInCluster });
+    const [publisher, stored] = [broker.connect(), broker.connect({ shard: 1, expiry: 100 })];
+    stored.subscribe('t', { qos: 1 });
+    expect(publisher.publish('t', 'stored', { qos: 1 }).reasonCode).toBe(REASON.success);
+    expect([stored.payloads(), hops()]).toEqual([['stored'], 0]);
+    publisher.publish('t', 'live');
+    expect([stored.payloads(), hops()]).toEqual([['live'], 1]);
+  });
+
+  it('gets every message that one of its subscribers needs (property)', () => {
+    const step = fc.record({
+      client: fc.nat(2),
+      filter: fc.constantFrom('t/1', 't/+'),
+      qos: fc.constantFrom(0, 1, undefined),
+    });
+    fc.assert(
+      fc.property(fc.array(step, { maxLength: 8 }), steps => {
+        open({ isInCluster });
+        const publisher = broker.connect();
+        const clients = [100, 100, 0].map(expiry => broker.connect({ shard: 1, expiry }));
+        const filters = clients.map(() => new Set<string>());
+        for (const { client, filter, qos } of steps) {
+          if (qos !== undefined && filters[client]!.add(filter)) clients[client]!.subscribe(filter, { qos });
+          else if (filters[client]!.delete(filter)) clients[client]!.unsubscribe(filter);
+          for (const qos of [0, 1]) {
+            publisher.publish('t/1', 'x', { qos });
+            expect(clients.map(one => one.payloads().length)).toEqual(
+              filters.map(all => Math.sign(all.size)),
+            );
+          }
+        }
+        broker.close();
+      }),
+      { numRuns: cases(30) },
+    );
+  });
+});
+
 it('the filters of a thread end with it', () => {
   open();
   const publisher = broker.connect();

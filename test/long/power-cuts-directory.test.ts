@@ -86,11 +86,10 @@ async function runStandalone(operator: Operator): Promise<void> {
   await broker.start();
   await operator.publish();
   for (const id of ['first', 'second']) operator.run(`${DATA}/records.jsonl`, 'ban', 'add', 'client', id);
-  operator.run(undefined, 'kv', 'rules', 'set', 'voters=5');
+  operator.run(`${DATA}/kv-rules.json`, 'kv', 'rules', 'set', 'voters=5');
   operator.run('live.backup', 'backup', operator.path('live.backup'));
   for (const user of ['alice', 'bob'])
     operator.run('passwords', 'passwd', '--stdin', operator.path('passwords'), user);
-  await operator.waitFor(`${DATA}/kv-rules.json`);
   await operator.stop();
   operator.run(undefined, 'storage', 'compact');
   operator.run('saved.backup', 'storage', 'salvage', operator.path('saved.backup'));
@@ -98,7 +97,7 @@ async function runStandalone(operator: Operator): Promise<void> {
   broker.changed = { 'threads.apply': 2 };
   await broker.launch();
   await operator.publish();
-  operator.run(undefined, 'kv', 'rules', 'set', 'voters=7');
+  operator.run(`${DATA}/kv-rules.json`, 'kv', 'rules', 'set', 'voters=7');
   operator.run(`${DATA}/records.jsonl`, 'ban', 'add', 'client', 'third');
   await operator.waitFor(`${DATA}/stores/1/retired`);
   await operator.stop();

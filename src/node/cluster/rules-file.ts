@@ -10,6 +10,7 @@ import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses
 /** Reads and publishes the cluster's storage rules. */
 export interface RulesSource {
   readonly statuses: StoreStatuses;
+  onRulesChanged?: (() => void) | undefined;
   publish(changes: readonly Publication[]): void;
 }
 
@@ -34,6 +35,8 @@ export class RulesFile implements Closable {
     this.kv = kv;
     this.log = log;
     this.read();
+    // A change is on the disk before the operator gets the answer.
+    kv.onRulesChanged = () => this.save();
     this.timer = everyTick(CHECK_MS, () => {
       if (isMapReady()) this.sync();
     });
@@ -54,13 +57,14 @@ export class RulesFile implements Closable {
 
   sync(): void {
     const { statuses } = this.kv;
-    if (statuses.overrides.atMs > this.saved.atMs) this.write();
+    this.save();
     if (statuses.areOverridesUnpublished)
       this.kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(statuses.overrides) }]);
   }
 
-  private write(): void {
+  private save(): void {
     const { overrides } = this.kv.statuses;
+    if (overrides.atMs <= this.saved.atMs) return;
     this.saved = overrides;
     try {
       writeDurablySync(this.file, encodeOverrides(overrides));
@@ -74,6 +78,7 @@ export class RulesFile implements Closable {
 
   close(): void {
     this.timer.close();
-    if (this.kv.statuses.overrides.atMs > this.saved.atMs) this.write();
+    this.kv.onRulesChanged = undefined;
+    this.save();
   }
 }

@@ -6,6 +6,7 @@ import { OP } from '../../contract/contract.js';
 import { readEntries, readFrameTo, readOpen } from '../../contract/kv-relay.js';
 import { isEstablished } from '../../kv/balance/bootstrap.js';
 import { decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
+import { RULES_KEY } from '../../kv/balance/rules-entry.js';
 import {
   decodeReplica,
   decodeStore,
@@ -69,6 +70,8 @@ interface OwnStore {
 export class KvRelay implements Closable {
   /** The statuses of all stores of the cluster and of their ranges. */
   readonly statuses: StoreStatuses;
+  /** Called when the entry of the storage rules has changed. */
+  onRulesChanged: (() => void) | undefined;
   private readonly env: Env;
   private readonly wire: RelayWire;
   private readonly byPeer = new Map<number, OwnStore>();
@@ -206,6 +209,7 @@ export class KvRelay implements Closable {
 
   private changed(keys: readonly string[]): void {
     this.markBootstrapped(keys);
+    if (keys.includes(RULES_KEY)) this.onRulesChanged?.();
     for (const { thread } of this.byPeer.values()) thread.entriesChanged(keys);
     this.access?.changed();
   }

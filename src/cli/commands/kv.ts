@@ -43,7 +43,8 @@ A new value holds on all nodes of the cluster until it is unset.`;
 const BALANCERS_HELP = `
   $ shoalmq kv balancers
   $ shoalmq kv balancers stop merge                      # on all nodes, until you start it again
-  $ shoalmq kv balancers start merge`;
+  $ shoalmq kv balancers start merge
+  $ shoalmq kv balancers stop upgrade                    # keeps the formats of a cluster, but not those of a lone node`;
 
 type Report = Extract<RouteName, `GET /kv/${string}`>;
 type Order = `POST /kv/${'transfer' | 'split' | 'merge' | 'move'}`;

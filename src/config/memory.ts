@@ -17,6 +17,11 @@ export function memoryBytesOf(setting: Setting): number {
   );
 }
 
+/** Returns the memory that the node may use, which is that of the machine if nothing else limits it. */
+export function usableMemoryBytesOf(setting: Setting): number {
+  return Math.min(memoryBytesOf(setting), totalmem());
+}
+
 /** Returns the limit that the node enforces, if it has one. */
 export function memoryLimitOf(setting: Setting): MemoryLimit | undefined {
   const bytes = memoryBytesOf(setting);

@@ -13,7 +13,7 @@ export async function poolsFor(embedder: Embedder, threads: 1 | 3): Promise<Open
     return role => pools[role];
   }
   const { openPool } = await import('../node/pool.js');
-  return (role, count) => (role === 'mqtt' ? clients : openPool(role, count));
+  return (role, ...rest) => (role === 'mqtt' ? clients : openPool(role, ...rest));
 }
 
 function inline<T extends MqttWorkerInput | StoreWorkerInput>(run: (input: T) => Promise<void>): TaskPool {

@@ -53,7 +53,7 @@ import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
-import { memoryBytesOf, memoryLimitOf } from '../config/memory.js';
+import { memoryBytesOf, memoryLimitOf, usableMemoryBytesOf } from '../config/memory.js';
 import type { ReloadReport } from '../config/reload.js';
 import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
@@ -386,7 +386,7 @@ class Node {
 
   private open(role: Role, count: number, firstPeer: number): void {
     if (count === 0) return;
-    const pool = this.openPool(role, count);
+    const pool = this.openPool(role, count, usableMemoryBytesOf(this.config.node.memoryBytesMax));
     this.pools.push(pool);
     for (let i = 0; i < count; i++) {
       const stores = groupsOf(this.config).length + this.extra.length;

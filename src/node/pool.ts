@@ -6,9 +6,18 @@ import type { Role, TaskPool } from './threads/threads.js';
  * never shrinks, so it adds to the memory per connection of a small broker.
  */
 const YOUNG_GENERATION_MB: Record<Role | 'sink', number> = { mqtt: 24, match: 6, apply: 12, sink: 12 };
+/**
+ * A store keeps each message until its subscriber has acknowledged it. In a larger young generation, most die before V8
+ * has copied them twice. A store gets it if the node has this much memory for each.
+ */
+const LARGE_STORE = { memoryBytesMin: 2 * 1024 ** 3, youngGenerationMb: 48 };
 
-/** Creates the pool of one role: exactly `count` threads, each of which runs one task until the node stops. */
-export function openPool(role: Role, count: number): TaskPool {
+/**
+ * Creates the pool of one role: exactly `count` threads, each of which runs one task until the node stops. `memoryBytes`
+ * is what the whole node may use.
+ */
+export function openPool(role: Role, count: number, memoryBytes: number): TaskPool {
+  const isLarge = role === 'apply' && memoryBytes / count >= LARGE_STORE.memoryBytesMin;
   return new Piscina({
     filename: new URL(`../../workers/${role}.js`, import.meta.url).href,
     minThreads: count,
@@ -16,7 +25,9 @@ export function openPool(role: Role, count: number): TaskPool {
     concurrentTasksPerWorker: 1,
     atomics: 'disabled',
     recordTiming: false,
-    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB[role] },
+    resourceLimits: {
+      maxYoungGenerationSizeMb: isLarge ? LARGE_STORE.youngGenerationMb : YOUNG_GENERATION_MB[role],
+    },
   });
 }
 

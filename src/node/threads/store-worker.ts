@@ -1,4 +1,3 @@
-import { totalmem } from 'node:os';
 import type { MessagePort } from 'node:worker_threads';
 import { ByteReader } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
@@ -9,7 +8,7 @@ import { COMMIT_OPERATIONS, CounterBlock, KV_FRAMES_DROPPED, RETAIN_SCANS } from
 import { Scope } from '../../base/scope.js';
 import type { Question, StoreKind } from '../../clients/questions.js';
 import { isClustered } from '../../config/cluster.js';
-import { memoryBytesOf } from '../../config/memory.js';
+import { usableMemoryBytesOf } from '../../config/memory.js';
 import { OP, type Op } from '../../contract/contract.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
@@ -231,7 +230,7 @@ class StoreWorker {
     const { mqttPeers, matchPeer, standalone } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
-    const memoryBytes = Math.min(memoryBytesOf(input.config.node.memoryBytesMax), totalmem());
+    const memoryBytes = usableMemoryBytesOf(input.config.node.memoryBytesMax);
     return new StoreRanges({
       engine,
       env,

@@ -30,7 +30,7 @@ export interface TaskPool {
   destroy(): Promise<void>;
 }
 
-export type OpenPool = (role: Role, count: number) => TaskPool;
+export type OpenPool = (role: Role, count: number, memoryBytes: number) => TaskPool;
 
 /** The main thread's handle on one worker thread. The handle survives restarts of the thread. */
 export class Thread implements WorkerThread {

@@ -90,6 +90,12 @@ class LimitedNode {
     return until('the log names a suspended reader', isLogged);
   }
 
+  /** Takes more and more of the container's memory, as another process in it might, until the node closes a reader. */
+  async pressUntilClosing(): Promise<void> {
+    for (let step = 0; !/^shoalmq_memory_disconnects_total\S* [1-9]/m.test(await this.metrics()); step++)
+      await this.container.exec('fallocate', '--length=6M', `/dev/shm/step-${step}`);
+  }
+
   /** Runs `width` logins at a time until the node has refused one for its memory. */
   async fill(width: number, logIn: (number: number) => Promise<Client>): Promise<void> {
     const metrics = await this.metrics();
@@ -132,7 +138,7 @@ describe.each([256, 512])('a limit of %i MiB', mib => {
   // The process takes the same part of either limit, so the larger one needs four times the sockets to press on it.
   const readerCount = mib === 256 ? 256 : 1024;
 
-  it('holds with stalled readers', async () => {
+  it('holds with stalled readers, and closes some when other memory grows', async () => {
     const { options, ca } = tlsListener();
     const node = await LimitedNode.start(mib, ...options);
     node.target = { ...node.target, ca };
@@ -146,6 +152,10 @@ describe.each([256, 512])('a limit of %i MiB', mib => {
     await node.expectAlive();
     await node.untilSuspended();
     await until('the healthy readers have all', () => healthy.every(one => one.received.length === 100));
+    await node.pressUntilClosing();
+    await node.expectAlive();
+    expect(healthy.map(({ fault }) => fault)).toEqual(['', '']);
+    await node.container.exec('sh', '-c', 'rm /dev/shm/step-*');
     await node.expectAllAt('stored', stored);
     await node.expectAlive();
   });

@@ -19,6 +19,7 @@ import { lacksShell, MACHINES, paste } from './shell.js';
 
 const HEARTBEAT = 'WATCHDOG=1';
 const WATCHDOG_MS = 400;
+const COMPOSE_FILES = ['compose.yaml', 'compose.modules.yaml'];
 const DATA_DIR = '/var/lib/shoalmq';
 /** Stands in for systemd, and prints each notification as a line. */
 const LISTENER = `use IO::Socket::UNIX; use Socket; $| = 1;
@@ -150,11 +151,11 @@ describe.skipIf(noShell)('the containers', () => {
     const lines = services.map(({ hostname, environment: own }, at) => {
       const all = Object.entries({ ...environment, ...own }).map(([name, value]) => `${name}=${value}`);
       const exported = all.map(entry => quoted(entry.replace(DATA_DIR, 'data'))).join(' ');
-      const script = `mkdir ${hostname}; cd ${hostname}; export ${exported}; npx ${command.join(' ')}`;
+      const script = `mkdir -p ${hostname}; cd ${hostname}; export ${exported}; npx ${command.join(' ')}`;
       return `machine ${hostname} 10.0.0.${at + 1}; on ${hostname} ${quoted(script)} >${hostname}.log 2>&1 &`;
     });
     const names = services.map(({ hostname }) => hostname).join(' ');
-    return `${MACHINES}\n${lines.join('\n')}\nfor name in ${names}; do on $name up; done`;
+    return `${lines.join('\n')}\nfor name in ${names}; do on $name up; done`;
   }
 
   it('of the manual serve a client outside, and only with its login', async () => {
@@ -162,7 +163,8 @@ describe.skipIf(noShell)('the containers', () => {
     const [, name, value] = /-e '(\w+)=(.*?)'/.exec(page)!;
     const afterStart = page.slice(page.indexOf('until ')).replaceAll('mosquitto_pub', '$& -h shoalmq');
     const output = await paste(
-      `${containers([{ hostname: 'shoalmq', environment: { [name!]: value! } }])}
+      `${MACHINES}
+      ${containers([{ hostname: 'shoalmq', environment: { [name!]: value! } }])}
       ip addr add 10.0.0.100/24 dev br0
       inside() { on shoalmq "cd shoalmq; npx $*"; }
       ${afterStart.replace(/docker exec (-i )?shoalmq/g, 'inside').trim()} && echo admitted
@@ -172,7 +174,29 @@ describe.skipIf(noShell)('the containers', () => {
     expect(output).toMatch(/^admitted\nrefused$/m);
   });
 
-  it.each(['compose.yaml', 'compose.modules.yaml'])('of %s are one broker, and healthy', async file => {
+  it.each(COMPOSE_FILES)('of %s keep their data through down and up, at other addresses', async file => {
+    const services: Container[] = Object.values(parse(deployed(file), { merge: true }).services);
+    const names = services.map(({ hostname }) => hostname).join(' ');
+    const [first, second] = services
+      .filter(one => one.environment.SHOALMQ_LISTENERS__TCP__HOST !== undefined)
+      .map(({ hostname }) => hostname);
+    const serves = services[0]!.healthcheck!.test.slice(1).map(quoted).join(' ');
+    const wait = `for name in ${names}; do until on $name ${quoted(serves)}; do sleep 0.2; done; done`;
+    const output = await paste(
+      `${MACHINES}
+      ${containers(services)}; ${wait}
+      on ${first} 'mosquitto_sub -i kept -c -q 1 -t queued -E && mosquitto_pub -q 1 -t queued -m waiting'
+      on ${first} 'mosquitto_pub -q 1 -r -t retained -m kept'
+      pkill -f '^node '; while pkill -0 -f '^node '; do sleep 0.2; done
+      for name in ${names}; do ip link delete to-$name; done; echo '127.0.0.1 localhost' >hosts
+      ${containers(services.toReversed())}; ${wait}
+      on ${second} 'mosquitto_sub -i kept -c -q 1 -t retained -C 2 -v'`,
+      directory,
+    );
+    expect(output).toMatch(/^queued waiting\nretained kept$/m);
+  });
+
+  it.each(COMPOSE_FILES)('of %s are one broker, and healthy', async file => {
     const services: Container[] = Object.values(parse(deployed(file), { merge: true }).services);
     const names = services.map(({ hostname }) => hostname);
     const takeClients = services.filter(one => one.environment.SHOALMQ_LISTENERS__TCP__HOST !== undefined);
@@ -180,7 +204,8 @@ describe.skipIf(noShell)('the containers', () => {
     const [, ...serves] = services[0]!.healthcheck!.test;
     const checks = [health, serves].map(check => check.map(quoted).join(' ')).join(' && ');
     const output = await paste(
-      `${containers(services)}
+      `${MACHINES}
+      ${containers(services)}
       until on ${first} 'npx shoalmq cluster members --set node.dataDir=${first}/data' | grep '^${names.length} hosts'
       do sleep 0.2; done
       for name in ${names.join(' ')}; do on $name ${quoted(checks)} && echo $name is healthy; done

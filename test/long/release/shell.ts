@@ -23,7 +23,7 @@ up() { until curl -sf localhost:9464/readyz >/dev/null; do sleep 0.2; done; }
 /** Returns whether to skip a suite that calls `paste`. */
 export async function lacksShell(): Promise<boolean> {
   return (
-    lacksProgram('bash', 'curl', 'unshare', 'nsenter', 'mosquitto_pub', 'mosquitto_sub') ||
+    lacksProgram('bash', 'curl', 'unshare', 'nsenter', 'pkill', 'mosquitto_pub', 'mosquitto_sub') ||
     (await lacksNamespaces())
   );
 }

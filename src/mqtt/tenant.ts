@@ -100,7 +100,7 @@ export class HostTarget {
 export interface Receivers {
   /** Other shards of this node with connected subscribers, as mesh peers. */
   readonly shards: readonly number[];
-  /** Those of them that need messages of QoS 1 and 2. The subscribers of the others get these from their inboxes. */
+  /** The shards that also need messages of QoS 1 and 2. The subscribers of the others get these from their inboxes. */
   readonly liveShards: readonly number[];
   /** The other nodes with subscribers. Each node finds its own subscribers. */
   readonly hosts: readonly HostTarget[];

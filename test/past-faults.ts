@@ -13,6 +13,18 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: "a retained message that drained a full ring was overwritten by another tenant's message",
+    file: 'test/mqtt/session/retained.test',
+    test: 'when they drain a full ring, with 2',
+    edits: [
+      edit(
+        'src/rings/mesh',
+        'this.byPeer[peer]?.moveBacklog();',
+        'this.byPeer[peer]?.moveBacklog(); this.byPeer[peer]?.reportDrain();',
+      ),
+    ],
+  },
+  {
     about: 'a learner that had lost its leader in a cut never retained a message or a will again',
     file: 'test/retain/fence.test',
     test: 'a learner retains messages again',

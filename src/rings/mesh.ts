@@ -56,7 +56,7 @@ export class Mesh {
   congested = false;
   /** Called from the event loop when a peer's ring ended a sleep; poll soon. */
   onWake: (() => void) | undefined;
-  /** Called when the port to `peer` is congested no longer, also because it was removed. */
+  /** Called when the port to `peer` is congested no longer: from `flush`, or because the port was removed. */
   onDrained: ((peer: number) => void) | undefined;
   /** Times that this thread was rung, and that it rang others. */
   wakes = 0;
@@ -172,7 +172,10 @@ export class Mesh {
   /** Publishes all that was sent since the last flush, continues backlogs, and wakes the peers that sleep. */
   flush(): void {
     if (this.congested) {
-      for (const port of this.ports) port.moveBacklog();
+      for (const port of this.ports) {
+        port.moveBacklog();
+        port.reportDrain();
+      }
       this.unflushed = ALL_PEERS;
     }
     const { byPeer, unflushed } = this;
@@ -182,7 +185,7 @@ export class Mesh {
       if ((unflushed & bitOf(peer)) !== 0) byPeer[peer]?.commit();
   }
 
-  /** Like `flush`, for one peer. */
+  /** Publishes the frames for one peer. It calls nothing back, so it may be used while a message is handled. */
   publish(peer: number): void {
     this.byPeer[peer]?.moveBacklog();
     this.byPeer[peer]?.commit();

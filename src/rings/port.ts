@@ -27,7 +27,7 @@ export class Port {
   readonly peer: number;
   /** Called when the backlog has become empty again; it may send. */
   onDrained: (() => void) | undefined;
-  /** True while frames wait that the ring had no room for: stop reading what feeds this port. */
+  /** True from a frame that the ring had no room for until `reportDrain`: stop reading what feeds this port. */
   congested = false;
   /** Counters since the port was made. Bytes are those of the frames, without record headers. */
   framesOut = 0;
@@ -146,6 +146,11 @@ export class Port {
       }
       backlog.shift();
     }
+  }
+
+  /** Ends the congestion if the backlog is empty. It calls `onDrained`, so a send must never lead here. */
+  reportDrain(): void {
+    if (!this.congested || this.backlog.frames > 0) return;
     this.congested = false;
     this.onDrained?.();
   }

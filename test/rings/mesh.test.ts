@@ -104,6 +104,21 @@ describe('mesh', () => {
     expect(back.framesIn).toBe(sent + 50);
   });
 
+  it('publishes a backlog to one peer at once, and reports the drain only in the next flush', () => {
+    const { meshes } = pair(256);
+    const [a, b] = meshes;
+    const drained: number[] = [];
+    a.onDrained = peer => drained.push(peer);
+    let sent = 0;
+    for (; !a.congested; sent++) a.send(1, BYTES, 0, 50);
+    const first = b.poll();
+    a.publish(1);
+    expect(first + b.poll()).toBe(sent);
+    expect(drained).toEqual([]);
+    a.flush();
+    expect(drained).toEqual([1]);
+  });
+
   it('lets onDrained send again, even to the point of congestion', () => {
     const mesh = inline(2, 256);
     const first = mesh.mesh(0);

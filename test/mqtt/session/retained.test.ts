@@ -1,3 +1,4 @@
+import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { DROP, DROPS } from '../../../src/base/metrics.js';
@@ -34,6 +35,28 @@ describe('retained messages', () => {
     publisher.sendPublish('t', 'new', { retain: true });
     broker.turn(broker.storePeer);
     expect(broker.asked.get(OP.RETAIN_SET)).toBe(2);
+  });
+
+  it.each([1, 2])('keep their content when they drain a full ring, with %i mqtt threads', shards => {
+    const authenticate = ({ userName = '' }) => ({ kind: 'accept', tenant: userName, user: '' }) as const;
+    open({ shards, ringBytes: 4096, authenticator: { authenticate } });
+    const [reader, device, flooder] = ['a', 'a', 'b'].map(username => broker.connect({ username }));
+    reader.subscribe('state');
+    device.publish('state', 'off');
+    flooder.publish('flood', 'x');
+    // The fifth message does not fit into the ring, so the last one waits in the paused connection.
+    const flood = ['1', '2', '3', '4', '5', '6'].map(digit =>
+      generate(
+        { cmd: 'publish', topic: 'flood', payload: digit.repeat(850), qos: 0, retain: true, dup: false },
+        { protocolVersion: 5 },
+      ),
+    );
+    flooder.peer.send(Buffer.concat(flood));
+    expect(flooder.peer.paused).toBe(true);
+    broker.turn(broker.storePeer);
+    expect(device.publish('state', 'on', { qos: 1, retain: true })).toMatchObject({ reasonCode: 0 });
+    expect(reader.payloads()).toEqual(['off', 'on']);
+    expect(broker.asked.get(OP.RETAIN_SET)).toBe(7);
   });
 
   for (const qos of [0, 1, 2] as const) {

@@ -181,6 +181,14 @@ const OF_PRODUCT: readonly Fault[] = [
       ),
     ],
   },
+  {
+    about: 'a publisher missed both filters of a client that swapped them between two probes',
+    file: 'test/mqtt/routing/thread-filters.test',
+    test: 'gets the message after one swap',
+    edits: [
+      edit('src/mqtt/routing/thread-filters', 'if (version === topic.filtersVersion) return;', 'return;'),
+    ],
+  },
 ];
 
 const OF_SIMULATOR: readonly Fault[] = [

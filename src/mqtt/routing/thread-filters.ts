@@ -12,6 +12,8 @@ const VERSION = 0;
 const ROWS = 1024;
 /** A topic costs a probe for each shape that fits it, and a row has this many shapes with wildcards. */
 const ROW_WORDS = 16;
+/** A publisher probes a changing table this often for one message, and then sends it to all threads. */
+const ATTEMPTS_MAX = 4;
 /**
  * This bit of a filter's value says that its subscribers get QoS 1 and 2 from their inboxes, so that the thread needs only
  * QoS 0. It replaces the same bit of the fingerprint.
@@ -119,14 +121,28 @@ export class ThreadFilters implements TableLog {
   update(topic: Topic): void {
     const version = Atomics.load(this.head, VERSION);
     if (topic.filtersVersion === version) return;
-    topic.filtersVersion = version;
-    this.find(topic);
+    this.findConsistently(topic, version);
     const { registered, receivers } = topic;
     const liveShards = this.union(registered.liveShards, this.foundLive);
     const shards = this.union(this.union(registered.shards, this.foundLive), this.foundForInbox);
     if (shards === receivers.shards && liveShards === receivers.liveShards) return;
     const { hosts, spans, groups, hasAllGroups } = receivers;
     topic.receivers = { shards, liveShards, hosts, spans, groups, hasAllGroups };
+  }
+
+  /**
+   * Probes the table until no thread has changed it meanwhile. Otherwise the probes could miss both filters of a client
+   * that subscribes to one and then unsubscribes from the other. If the table keeps changing, all threads count as
+   * found, and the next message probes again.
+   */
+  private findConsistently(topic: Topic, version: number): void {
+    for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+      topic.filtersVersion = version;
+      this.find(topic);
+      version = Atomics.load(this.head, VERSION);
+      if (version === topic.filtersVersion) return;
+    }
+    for (let shard = 0; shard < this.links.shards.length; shard++) this.foundLive.push(shard);
   }
 
   private find({ tenant, topicBytes }: Topic): void {

@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ROUTES, SHARD_HOPS } from '../../../src/base/metrics.js';
 import { REASON } from '../../../src/mqtt/codec/packet.js';
+import { SharedSlots } from '../../../src/topic/shared-slots.js';
 import { matches } from '../../../src/topic/topic.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
@@ -128,6 +129,43 @@ it('the filters of a thread end with it', () => {
   broker.kill(2);
   broker.replace(2);
   expect(publisher.publish('t', 'after', { qos: 1 }).reasonCode).toBe(REASON.noMatchingSubscribers);
+});
+
+describe('a client that swaps two matching filters while a publisher probes the table', () => {
+  /** Moves the subscriber away from the filter that is probed next, up to `swaps` times, and returns what it gets. */
+  function publishDuringSwaps(swaps: number): string[] {
+    open();
+    const [publisher, subscriber] = [broker.connect(), broker.connect({ shard: 1 })];
+    publisher.publish('t/0', 'warms the routes');
+    subscriber.subscribe('t/+');
+    const { find } = SharedSlots.prototype;
+    // Each shape takes two probes, and the exact shape comes first.
+    let probes = 0;
+    const spy = vi.spyOn(SharedSlots.prototype, 'find');
+    spy.mockImplementation(function (this: SharedSlots, ...args) {
+      find.apply(this, args);
+      if (++probes % 2 === 1 || probes > 2 * swaps) return;
+      const [next, old] = probes % 4 === 2 ? ['t/1', 't/+'] : ['t/+', 't/1'];
+      subscriber.sendSubscribe(next);
+      subscriber.sendUnsubscribe(old);
+    });
+    publisher.publish('t/1', 'meanwhile');
+    spy.mockRestore();
+    expect(probes).toBeLessThan(100);
+    return subscriber.payloads();
+  }
+
+  it('gets the message after one swap', () => {
+    expect(publishDuringSwaps(1)).toEqual(['meanwhile']);
+    expect(hops()).toBe(1);
+  });
+
+  it('gets the message although it never stops swapping', () => {
+    expect(publishDuringSwaps(1000)).toEqual(['meanwhile']);
+    const before = hops();
+    broker.open[0]!.publish('t/1', 'goes to one thread again');
+    expect(hops() - before).toBe(1);
+  });
 });
 
 describe('a message that another thread publishes in the middle of a SUBSCRIBE', () => {

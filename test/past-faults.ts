@@ -189,6 +189,14 @@ const OF_PRODUCT: readonly Fault[] = [
       edit('src/mqtt/routing/thread-filters', 'if (version === topic.filtersVersion) return;', 'return;'),
     ],
   },
+  {
+    about: 'an UNSUBSCRIBE took effect before the SUBSCRIBE that preceded it',
+    file: 'test/mqtt/session/filter-swap.test',
+    test: 'if only the new filter goes through the match thread',
+    edits: [
+      edit('src/mqtt/session/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+    ],
+  },
 ];
 
 const OF_SIMULATOR: readonly Fault[] = [

@@ -10,7 +10,7 @@ export abstract class Step {
   /** The approximate memory that the step holds. */
   costBytes = costOf(0);
 
-  /** True if the step begins only when all earlier steps have ended. */
+  /** While this is true, the step begins only when all earlier steps have ended. */
   get followsSteps(): boolean {
     return false;
   }

@@ -56,6 +56,8 @@ export class Session extends Publisher {
   inboxConsumer: InboxConsumer | null = null;
   /** Set while a change of subscriptions moves topics between the live path and the inbox. */
   handover: Handover | null = null;
+  /** The number of SUBSCRIBE packets that have begun and are not in effect yet. */
+  pendingSubscribes = 0;
   /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
   retainedFeed: RetainedFeed | null = null;
   /** Null while no answer or live message has to wait for retained or resumed messages. */

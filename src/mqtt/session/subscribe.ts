@@ -103,7 +103,7 @@ abstract class Control extends OrderedStep {
     this.isRunning = false;
   }
 
-  private finish(): void {
+  protected finish(): void {
     const { session } = this;
     if (!session.ended) this.conclude();
     this.onFinished?.(this.codes);
@@ -150,6 +150,7 @@ export class Subscribing extends Control {
   }
 
   override begin(): void {
+    this.session.pendingSubscribes++;
     if (this.session.shard.queues?.has(this.session.tenant.name)) this.resolveQueues();
     const { session, packet } = this;
     this.retained = (session.retainedFeed ??= new RetainedFeed(session)).begin(this);
@@ -160,6 +161,16 @@ export class Subscribing extends Control {
       this.decided = decided;
       super.begin();
     });
+  }
+
+  protected override finish(): void {
+    const { session } = this;
+    session.pendingSubscribes--;
+    super.finish();
+    // An UNSUBSCRIBE may begin now, although this step lasts until its retained messages are sent.
+    if (this.state === 'ended') return;
+    session.advance();
+    session.shard.endTurn();
   }
 
   /** Replaces the short filters of queues. One that names no queue gets a reason, and is refused. */
@@ -614,6 +625,14 @@ export class Unsubscribing extends Control {
   constructor(session: Session, packet: UnsubscribePacket, bytes: number) {
     super(session, bytes);
     this.packet = packet;
+  }
+
+  /**
+   * A removal takes effect at once, but an addition may need the match thread, the store or an authorizer. The removal
+   * waits for it, so that a client that swaps two overlapping filters always has one of them.
+   */
+  override get followsSteps(): boolean {
+    return this.session.pendingSubscribes > 0;
   }
 
   protected handlePart(start: number): boolean {

@@ -18,6 +18,7 @@ export type TlsListenerSettings = Extract<ListenerSettings, { kind: 'tls' | 'wss
 /** The keys of `auth` as they apply to one listener. */
 export type ListenerAuth = Omit<Config['auth'], 'staleRecords'> & {
   readonly tenant: string | undefined;
+  readonly requiresCertificates: boolean;
   /** The section that names the sources of logins: `auth`, or `listeners.NAME.auth`. */
   readonly loginSection: string;
   /** The section that names the sources of access rules. */
@@ -66,6 +67,7 @@ export function authOf({ auth }: Pick<Config, 'auth'>, listener: ListenerSetting
   return {
     plugin: auth.plugin,
     tenant: listener.tenant,
+    requiresCertificates: requiresCertificates(listener),
     loginSection: hasLogins ? section : 'auth',
     anonymous: hasLogins ? anonymous : (anonymous ?? auth.anonymous),
     passwordFile: hasLogins ? passwordFile : auth.passwordFile,

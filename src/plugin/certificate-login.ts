@@ -1,4 +1,12 @@
-import { type Authenticator, type AuthRequest, REFUSE, refuse, unknownMethod } from './plugin.js';
+import {
+  type Authenticator,
+  type AuthRequest,
+  acceptAll,
+  acceptCertificates,
+  REFUSE,
+  refuse,
+  unknownMethod,
+} from './plugin.js';
 
 /**
  * Says when a verified client certificate logs in its common name.
@@ -10,6 +18,28 @@ import { type Authenticator, type AuthRequest, REFUSE, refuse, unknownMethod } f
  * | `never` | logs in like a client without one, so a listener can require both a certificate and a password |
  */
 export type CertificateLogin = 'fallback' | 'always' | 'never';
+
+/** The settings of a listener that decide whom it admits without a source of logins. */
+interface OpenListener {
+  readonly anonymous?: boolean | undefined;
+  readonly certificateLogin?: CertificateLogin;
+  readonly requiresCertificates?: boolean;
+}
+
+/** Returns the authenticator of a listener that has no password file. */
+export function withoutPasswords(listener: OpenListener): Authenticator {
+  const { anonymous, certificateLogin, requiresCertificates } = listener;
+  const needsProof = requiresCertificates === true && certificateLogin !== 'never';
+  return {
+    authenticate(request: AuthRequest) {
+      // Where certificates are required, only a client of a trusted proxy can lack one.
+      const lacksProof = needsProof && request.certificate === undefined;
+      const inner = (anonymous ?? !lacksProof) ? acceptAll : acceptCertificates;
+      return inner.authenticate(lacksProof ? { ...request, userName: undefined } : request);
+    },
+    continue: acceptAll.continue,
+  };
+}
 
 /** Applies `mode` to one of the built-in authenticators, all of which behave as `fallback` by themselves. */
 export function withCertificateLogin(

@@ -14,7 +14,7 @@ import type { ListeningHandle } from './accept-batcher.js';
 import { AcceptPacer } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
 import type { NetPeer, NetPeerOwner } from './net-peer.js';
-import { ProxyHeaderParser, type ProxySource, proxiedCertificate } from './proxy-protocol.js';
+import { type ProxiedTls, ProxyHeaderParser, type ProxySource, proxiedTls } from './proxy-protocol.js';
 import { listenOnFile } from './socket-file.js';
 import type { TcpListenOptions } from './tcp/tcp.js';
 
@@ -24,8 +24,9 @@ export interface Origin {
   readonly raw: Socket;
   /** The client's address from the PROXY header, if there was one. */
   readonly source: ProxySource | undefined;
-  /** The client's certificate. One that a trusted proxy names counts instead of the proxy's own. */
   readonly certificate: PeerCertificate | undefined;
+  /** Present if a trusted proxy has stated the client's certificate, or that there is none. */
+  readonly proxied?: ProxiedTls | undefined;
   /** False if the connection is above the limit, like `Peer.admitted`. */
   readonly admitted: boolean;
 }
@@ -197,13 +198,9 @@ export class NetListener implements Listener, NetPeerOwner {
       }
       stop();
       if (result.rest.length > 0) socket.unshift(result.rest);
+      const proxied = proxiedTls(result, socket.remoteAddress ?? '', this.#options.proxyCertificatesFrom);
       const { source } = result;
-      const certificate = proxiedCertificate(
-        source,
-        socket.remoteAddress ?? '',
-        this.#options.proxyCertificatesFrom,
-      );
-      take(socket, { raw: socket, source, certificate, admitted }, this);
+      take(socket, { raw: socket, source, certificate: proxied?.certificate, proxied, admitted }, this);
     };
     socket.on('data', received);
     socket.on('close', fail);

@@ -12,9 +12,9 @@ import { certificateNaming, type PeerCertificate } from '../connection/transport
  * 65,535, which allows for a proxy that forwards a client's certificate. Input without a header is malformed at the
  * first byte that differs, so a client cannot omit the header to hide its address.
  *
- * Of the TLVs of version 2, only the name of a verified client certificate is read (2.2.6). LOCAL (the balancer's health checks), UNKNOWN, UNSPEC and AF_UNIX keep the socket's
- * own address. As the specification requires, unknown families and protocols are malformed, except with LOCAL, where
- * they are ignored.
+ * Of the TLVs of version 2, only that of TLS is read, for the name of a verified client certificate (2.2.6). LOCAL (the
+ * balancer's health checks), UNKNOWN, UNSPEC and AF_UNIX keep the socket's own address. As the specification requires,
+ * unknown families and protocols are malformed, except with LOCAL, where they are ignored.
  */
 
 /** The longest version 1 line with its CRLF (2.1). */
@@ -40,11 +40,25 @@ export interface ProxySource {
   readonly commonName?: string;
 }
 
+interface CompleteHeader {
+  readonly kind: 'header';
+  /** Undefined if the socket's own address applies. */
+  readonly source: ProxySource | undefined;
+  /** Present if the header has the TLV of TLS, whatever that says. */
+  readonly reportsTls?: true;
+  /** The input that followed the header, which is often empty. */
+  readonly rest: Buffer;
+}
+
 export type ProxyHeader =
   | { readonly kind: 'more' }
   | { readonly kind: 'malformed'; readonly reason: string }
-  /** `source` undefined: use the socket's own address. `rest` is what followed the header, often empty. */
-  | { readonly kind: 'header'; readonly source: ProxySource | undefined; readonly rest: Buffer };
+  | CompleteHeader;
+
+/** A trusted proxy's statement about a client. It replaces the certificate of the connection, which is the proxy's own. */
+export interface ProxiedTls {
+  readonly certificate: PeerCertificate | undefined;
+}
 
 const MORE: ProxyHeader = { kind: 'more' };
 
@@ -127,13 +141,14 @@ function parseV2(bytes: Buffer): ProxyHeader {
   if (bytes.length < end) return MORE;
   const source = command === 1 && protocol !== 0 ? v2Source(bytes, family) : undefined;
   const rest = bytes.subarray(end);
-  const commonName = source && verifiedName(bytes.subarray(V2_FIXED_BYTES + ADDRESS_BYTES[family]!, end));
-  return { kind: 'header', source: commonName ? { ...source, commonName } : source, rest };
+  const ssl = findTlv(bytes.subarray(V2_FIXED_BYTES + (ADDRESS_BYTES[family] ?? 0), end), TYPE_SSL);
+  if (ssl === undefined) return { kind: 'header', source, rest };
+  const commonName = source && verifiedName(ssl);
+  return { kind: 'header', source: commonName ? { ...source, commonName } : source, reportsTls: true, rest };
 }
 
-function verifiedName(tlvs: Buffer): string | undefined {
-  const ssl = findTlv(tlvs, TYPE_SSL);
-  if (ssl === undefined || ssl.length < SSL_HEAD_BYTES) return undefined;
+function verifiedName(ssl: Buffer): string | undefined {
+  if (ssl.length < SSL_HEAD_BYTES) return undefined;
   const flags = ssl[0]!;
   const hasCertificate = (flags & (CERTIFICATE_IN_CONNECTION | CERTIFICATE_IN_SESSION)) !== 0;
   if ((flags & CLIENT_SSL) === 0 || !hasCertificate || ssl.readUInt32BE(1) !== 0) return undefined;
@@ -151,15 +166,14 @@ function findTlv(tlvs: Buffer, type: number): Buffer | undefined {
   return undefined;
 }
 
-/** Returns the certificate that a header names, if the proxy's own address is trusted with that. */
-export function proxiedCertificate(
-  source: ProxySource | undefined,
+/** Returns what a header says about the client's certificate, if the proxy's own address is trusted with that. */
+export function proxiedTls(
+  { source, reportsTls }: CompleteHeader,
   proxyAddress: string,
   trusted: readonly AddressRange[] = [],
-): PeerCertificate | undefined {
-  if (source?.commonName === undefined) return undefined;
-  const isTrusted = trusted.some(range => rangeContains(range, proxyAddress));
-  return isTrusted ? certificateNaming(source.commonName) : undefined;
+): ProxiedTls | undefined {
+  if (!reportsTls || !trusted.some(range => rangeContains(range, proxyAddress))) return undefined;
+  return { certificate: source?.commonName === undefined ? undefined : certificateNaming(source.commonName) };
 }
 
 function v2Source(bytes: Buffer, family: number): ProxySource | undefined {

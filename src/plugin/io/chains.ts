@@ -1,5 +1,5 @@
 import type { Access, LoginSources } from '../access.js';
-import { type CertificateLogin, withCertificateLogin } from '../certificate-login.js';
+import { type CertificateLogin, withCertificateLogin, withoutPasswords } from '../certificate-login.js';
 import {
   anonymously,
   byCertificate,
@@ -13,15 +13,7 @@ import { RightsChain, type RightsLink, type RightsSource } from '../chain/rights
 import { aclFileRights, loginRights, pluginRights } from '../chain/rights-sources.js';
 import type { LoginSettings, RightsSettings } from '../chain/settings.js';
 import { StoredRules } from '../chain/stored-rules.js';
-import {
-  type Authenticator,
-  type Authorizer,
-  acceptAll,
-  acceptCertificates,
-  type Hooks,
-  pass,
-  permitAll,
-} from '../plugin.js';
+import { type Authenticator, type Authorizer, type Hooks, pass, permitAll } from '../plugin.js';
 import { pluginFault, type Sources } from './sources.js';
 
 /** These keys of a link do not change whom it admits. */
@@ -38,6 +30,7 @@ export interface AccessSettings {
   readonly login?: readonly LoginSettings[];
   readonly rights?: readonly RightsSettings[];
   readonly tenant?: string | undefined;
+  readonly requiresCertificates?: boolean;
   /** The sections that name the sources. The hooks of `plugin` apply only where the section is `auth`. */
   readonly loginSection?: string;
   readonly rightsSection?: string;
@@ -78,7 +71,7 @@ async function loginLinks(
   const { passwordFile, anonymous, tenant } = auth;
   const passwords =
     passwordFile === undefined ? undefined : await sources.passwordFile(passwordFile, anonymous);
-  const builtIn = passwords ?? (anonymous === false ? acceptCertificates : acceptAll);
+  const builtIn = passwords ?? withoutPasswords(auth);
   const authenticator = plugin ?? withCertificateLogin(builtIn, certificateLogin);
   const key = plugin ? 'plugin' : passwords ? 'passwordFile' : 'anonymous';
   const value = { plugin: auth.plugin, passwordFile, anonymous: anonymous !== false }[key];

@@ -4,9 +4,9 @@ import { ProxyHeaderParser } from '../../../src/mqtt/io/proxy-protocol.js';
 import { parseRange } from '../../../src/records/address.js';
 import { u16, u32 } from '../../e2e/client/bytes.js';
 import { cases } from '../../seed.js';
-import { IMPLEMENTATIONS, isOnNode, useListeners } from './listener-rig.js';
+import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from './listener-rig.js';
 
-const { open } = useListeners();
+const { open, files, certificates } = useListeners();
 
 const tlv = (type: number, ...parts: Uint8Array[]) => {
   const value = Buffer.concat(parts);
@@ -69,3 +69,32 @@ it.each(IMPLEMENTATIONS.filter(isOnNode))('the name counts only from a listed pr
   expect(await certificateVia('192.0.2.0/24')).toBeUndefined();
   expect(await certificateVia()).toBeUndefined();
 });
+
+it.each(IMPLEMENTATIONS.filter(isOnNode).filter(isSecure))(
+  'a client never gets the certificate of a listed proxy that reports on TLS (%s)',
+  async name => {
+    const tls = { ...files, authorityFile: certificates.caFile };
+    const namesVia = async (range: string, prologues: Buffer[]) => {
+      const { pair } = await open(name, {
+        tls,
+        requestClientCertificate: 'required',
+        proxyProtocol: true,
+        proxyCertificatesFrom: [parseRange(range)!],
+      });
+      const names = [];
+      for (const prologue of prologues)
+        names.push((await pair({ prologue, tls: certificates.client })).server.peer.certificate?.commonName);
+      return names;
+    };
+    const unproved = [ssl(1, 0), ssl(7, 18), ssl(0, 0), ssl(7, 0, Buffer.alloc(0))].map(one => header(one));
+    // HAProxy sends LOCAL for a client of a Unix socket.
+    unproved.push(header(ssl(1, 0), 0x20));
+    expect(await namesVia('127.0.0.1', unproved)).toEqual(unproved.map(() => undefined));
+    // A proxy that passes the client's own handshake on says nothing about TLS.
+    expect(await namesVia('127.0.0.1', [header(ssl(7, 0)), header(Buffer.alloc(0))])).toEqual([
+      'lämp',
+      'device-7',
+    ]);
+    expect(await namesVia('10.0.0.1', [header(ssl(1, 0))])).toEqual(['device-7']);
+  },
+);

@@ -14,7 +14,7 @@ import {
 } from '../../connection/transport.js';
 import { AcceptPacer } from '../accept-pacer.js';
 import { newCounters, resolveHost } from '../listening.js';
-import { type ProxyHeaderParser, proxiedCertificate } from '../proxy-protocol.js';
+import { type ProxyHeaderParser, proxiedTls } from '../proxy-protocol.js';
 import type { TcpListenOptions } from './tcp.js';
 import { loadTcpBinding, type SocketName, type TcpHandle } from './tcp-binding.js';
 import { HandlePeer } from './tcp-peer.js';
@@ -98,11 +98,8 @@ export class HandleListener implements Listener {
     }
     peer.proxyHeader = undefined;
     peer.clearTimer();
-    peer.certificate = proxiedCertificate(
-      result.source,
-      peer.remoteAddress,
-      this.#options.proxyCertificatesFrom,
-    );
+    const proxied = proxiedTls(result, peer.remoteAddress, this.#options.proxyCertificatesFrom);
+    if (proxied !== undefined) peer.setProxied(proxied);
     if (result.source !== undefined) peer.setRemote(result.source.address, result.source.port);
     this.begin(peer, result.rest);
   }

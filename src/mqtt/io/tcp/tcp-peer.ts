@@ -16,7 +16,7 @@ import {
   type TransportName,
 } from '../../connection/transport.js';
 import { httpErrorFor } from '../http-visitor.js';
-import { ProxyHeaderParser } from '../proxy-protocol.js';
+import { type ProxiedTls, ProxyHeaderParser } from '../proxy-protocol.js';
 import {
   loadTcpBinding,
   type PeerHandle,
@@ -231,6 +231,10 @@ export class HandlePeer implements Peer {
   setRemote(address: string, port: number): void {
     this.#address = plainAddress(address);
     this.#port = port;
+  }
+
+  setProxied({ certificate }: ProxiedTls): void {
+    this.certificate = certificate;
   }
 
   /** Passes the peer to the acceptor, and starts reading unless the handler has paused it. */

@@ -77,7 +77,7 @@ export class TlsGate {
       const identity = this.#identify(socket);
       if (typeof identity === 'string') return failed(socket, identity, handshake.origin);
       const { origin } = handshake;
-      take(socket, { ...origin, certificate: origin.certificate ?? identity }, listener!);
+      take(socket, origin.proxied ? origin : { ...origin, certificate: identity }, listener!);
     });
     return (socket, origin, owner) => {
       listener = owner;

@@ -1,5 +1,6 @@
 /** TLS on Node's own handles, without `tls.TLSSocket`; see `tls.ts` for why. */
 import type { Accept, Listener, Slot, TransportName } from '../../connection/transport.js';
+import type { ProxiedTls } from '../proxy-protocol.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TcpHandle } from '../tcp/tcp-binding.js';
 import { HandleListener, listenOnHandle } from '../tcp/tcp-handle.js';
@@ -18,6 +19,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
   #step: Step | undefined = undefined;
   /** The pacer's number of the handshake, or 0 unless it is in progress. */
   #number = 0;
+  #isProxied = false;
 
   get sliceBytes(): number | undefined {
     return this.handle.sliceBytes;
@@ -30,6 +32,11 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
   override get rejection(): string {
     if (this.proxyHeader !== undefined) return super.rejection;
     return `the TLS handshake failed: ${this.#failure ?? 'the listener has closed'}`;
+  }
+
+  override setProxied(proxied: ProxiedTls): void {
+    super.setProxied(proxied);
+    this.#isProxied = true;
   }
 
   awaitHandshake(rest: Buffer): void {
@@ -57,7 +64,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
     const error = tls.verifyError();
     const identity = context.identify(tls.getPeerCertificate(false), error ? String(error.code) : undefined);
     if (typeof identity === 'string') this.onTlsFailure(identity);
-    else this.certificate ??= identity;
+    else if (!this.#isProxied) this.certificate = identity;
   }
 
   onSecured(): void {

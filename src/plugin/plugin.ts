@@ -340,11 +340,14 @@ export interface Hooks {
   close?(): void | Promise<void>;
 }
 
-/** Accepts every client, under its certificate's common name if it has one, otherwise under the user name it gave. */
+/**
+ * Accepts every client. One with a certificate is its common name, or anonymous if it has none. Any other has the user
+ * name that it gave.
+ */
 export const acceptAll: Authenticator = {
   authenticate(request) {
     if (request.authMethod !== undefined) return unknownMethod(request.authMethod);
-    const user = request.certificate?.commonName || request.userName || '';
+    const user = request.certificate?.commonName ?? request.userName ?? '';
     return { kind: 'accept', tenant: DEFAULT_TENANT, user };
   },
   continue() {

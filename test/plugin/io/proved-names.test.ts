@@ -43,3 +43,15 @@ it.each([
 ])('judges a client that a proxy passes on without the required certificate, with "%s"', async (set, who) => {
   expect(await (await listenerWith(set)).logIn(undefined, 'admin')).toEqual(who);
 });
+
+it.each([
+  ['', ['default', '']],
+  ['auth.anonymous=true ~clientCertificate=optional', ['default', '']],
+  ['~tenant=plant', ['plant', '']],
+  ['auth.anonymous=false', 'refused'],
+  ['auth.certificateLogin=always', 'refused'],
+  [`auth.passwordFile=${EMPTY}`, 'refused'],
+  ['auth.certificateLogin=never', ['default', 'admin']],
+])('lets a certificate without a name choose its user only on request, with "%s"', async (set, who) => {
+  expect(await (await listenerWith(set)).logIn('', 'admin')).toEqual(who);
+});

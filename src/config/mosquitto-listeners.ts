@@ -1,5 +1,6 @@
 import { isIPv6 } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
+import { DEFAULT_TENANT } from '../plugin/plugin.js';
 import type { ListenerKind } from './listeners.js';
 import type { Translation } from './mosquitto.js';
 import { firstWord, integerOf, isOn, type Listener, lastOf, type Plugin, wordOf } from './mosquitto-conf.js';
@@ -285,6 +286,8 @@ function writeListener(
   if (limit !== undefined && integerOf(limit) > 0)
     set('connectionsMax', Math.min(integerOf(limit), 100_000_000));
   if (speaksTls(listener)) for (const [name, value] of Object.entries(tlsKeysOf(listener))) set(name, value);
+  // A slash in the name of a certificate or key means nothing to mosquitto, and must not choose a tenant.
+  if (logsInByCertificate(listener)) set('tenant', DEFAULT_TENANT);
   if (lastOf(options, 'enable_proxy_protocol') !== undefined) set('proxyProtocol', true);
   const origins = options.filter(({ name }) => name === 'websockets_origin').map(firstWord);
   if (origins.length > 0 && (kind === 'ws' || kind === 'wss')) set('origins', origins);

@@ -1,5 +1,5 @@
 import { type Acl, DENY, READ, type Rule, WRITE } from './acl-file.js';
-import { joinLogin } from './credentials.js';
+import { joinLogin } from './login-name.js';
 import type { Action, Authorizer, Identity } from './plugin.js';
 
 /**

@@ -1,6 +1,6 @@
 import { ShoalError } from '../base/errors.js';
 import { UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
-import { DEFAULT_TENANT } from './plugin.js';
+import { DEFAULT_TENANT } from './login-name.js';
 
 /**
  * The password file: one credential a line, `LOGIN:SECRET`; empty lines and lines that begin with `#` are
@@ -40,22 +40,6 @@ const REMEDY = 'Delete the line, and set the password anew by "shoalmq passwd FI
 /** Limits the iterations, so that a typing error cannot make a client's computation absurdly long. */
 const SCRAM_ITERATIONS_MAX = 10_000_000;
 const SHA256_BYTES = 32;
-
-/**
- * Splits the login `tenant/user`. Any other text, also `default/user` and `tenant/`, is the whole name of a user of the
- * default tenant, so that no two logins name the same user.
- */
-export function splitLogin(login: string): { tenant: string; user: string } {
-  const at = login.indexOf('/');
-  if (at <= 0 || at === login.length - 1 || login.startsWith(`${DEFAULT_TENANT}/`))
-    return { tenant: DEFAULT_TENANT, user: login };
-  return { tenant: login.slice(0, at), user: login.slice(at + 1) };
-}
-
-/** The reverse of {@link splitLogin}. */
-export function joinLogin(tenant: string, user: string): string {
-  return tenant === DEFAULT_TENANT ? user : `${tenant}/${user}`;
-}
 
 /** Why `login` cannot stand in a password file, or undefined when it can. */
 export function loginFault(login: string): string | undefined {

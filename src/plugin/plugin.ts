@@ -39,12 +39,13 @@
  * - **An unknown method** is refused with 0x8C [MQTT-4.12.0-1].
  *
  * Tenants have separate topics, sessions, retained messages and client ids. A client can never see another tenant's
- * traffic, whatever the authorizer says. Without a plugin, a user name of the form `tenant/user` in the password file
- * belongs to that tenant, and every other user to {@link DEFAULT_TENANT}.
+ * traffic, whatever the authorizer says. Without a plugin, a name of the form `tenant/user` that a password, a
+ * certificate or a key has proved belongs to that tenant, and every other user to {@link DEFAULT_TENANT}.
  */
 
-/** The tenant of every client that the authenticator does not assign to another. */
-export const DEFAULT_TENANT = 'default';
+import { acceptLogin, DEFAULT_TENANT } from './login-name.js';
+
+export { DEFAULT_TENANT };
 
 /** Rounds of AUTH packets before an exchange is given up with 0x87. */
 export const EXCHANGE_STEPS_MAX = 8;
@@ -341,14 +342,14 @@ export interface Hooks {
 }
 
 /**
- * Accepts every client. One with a certificate is its common name, or anonymous if it has none. Any other has the user
- * name that it gave.
+ * Accepts every client. One with a certificate logs in as its common name, which may be `tenant/user`, or anonymously if
+ * it has none. Any other joins the default tenant under the user name that it gave.
  */
 export const acceptAll: Authenticator = {
   authenticate(request) {
     if (request.authMethod !== undefined) return unknownMethod(request.authMethod);
-    const user = request.certificate?.commonName ?? request.userName ?? '';
-    return { kind: 'accept', tenant: DEFAULT_TENANT, user };
+    if (request.certificate) return acceptLogin(request.certificate.commonName);
+    return { kind: 'accept', tenant: DEFAULT_TENANT, user: request.userName ?? '' };
   },
   continue() {
     return refuse(REFUSE.NOT_AUTHORIZED, 'no exchange is in progress');

@@ -97,6 +97,7 @@ describe('a mosquitto.conf', () => {
       {
         'listeners.wss.clientCertificate': 'required',
         'listeners.wss.auth.certificateLogin': 'always',
+        'listeners.wss.tenant': 'default',
         'auth.anonymous': false,
       },
     ],
@@ -111,6 +112,7 @@ describe('a mosquitto.conf', () => {
       {
         'listeners.tls.pskFile': 'keys',
         'listeners.tls.pskHint': 'my hint',
+        'listeners.tls.tenant': 'default',
         'listeners.tls.auth.certificateLogin': 'always',
         'auth.anonymous': false,
       },

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { ShoalError } from '../../base/errors.js';
 import { writtenText } from '../../base/written-text.js';
 import { clean, list } from '../../control/finding.js';
-import { splitLogin } from '../../plugin/credentials.js';
+import { splitLogin } from '../../plugin/login-name.js';
 import { newUserFault, type User, userId } from '../../records/access.js';
 import { readEmqxArchive } from './emqx-archive.js';
 import { readPasswordFile } from './password-file.js';

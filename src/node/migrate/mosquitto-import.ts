@@ -6,7 +6,7 @@ import { Message, writeMessage } from '../../contract/message.js';
 import { writeTargetPart } from '../../contract/queue-entry.js';
 import { OPTION } from '../../contract/subscription.js';
 import type { QueuedEntry, SessionExport } from '../../inbox/state/import.js';
-import { splitLogin } from '../../plugin/credentials.js';
+import { splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';
 import type { MosquittoDb, QueuedMessage, StoredMessage, StoredSession } from './mosquitto-db.js';

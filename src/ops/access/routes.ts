@@ -9,7 +9,7 @@ import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
 import { DELAYED_RULE_NOTE } from '../../plugin/acl-file.js';
 import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
 import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
-import { joinLogin, splitLogin } from '../../plugin/credentials.js';
+import { joinLogin, splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import {
   NAME_LENGTH_MAX,

@@ -1,4 +1,4 @@
-import { splitLogin } from '../credentials.js';
+import { acceptLogin } from '../login-name.js';
 import {
   type AuthDecision,
   type Authenticator,
@@ -171,7 +171,7 @@ export function inOneStep(authenticate: Authenticator['authenticate']): Authenti
 export const byCertificate = inOneStep(({ certificate, authMethod }) => {
   if (!certificate?.commonName) return pass('the client has no certificate with a common name');
   if (authMethod !== undefined) return pass('the client names an authentication method');
-  return { kind: 'accept', ...splitLogin(certificate.commonName) };
+  return acceptLogin(certificate.commonName);
 });
 
 export const anonymously = inOneStep(request =>

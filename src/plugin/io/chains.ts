@@ -71,7 +71,7 @@ async function loginLinks(
   const { passwordFile, anonymous, tenant } = auth;
   const passwords =
     passwordFile === undefined ? undefined : await sources.passwordFile(passwordFile, anonymous);
-  const builtIn = passwords ?? withoutPasswords(auth);
+  const builtIn = passwords ?? withoutPasswords(auth, sources.env.log);
   const authenticator = plugin ?? withCertificateLogin(builtIn, certificateLogin);
   const key = plugin ? 'plugin' : passwords ? 'passwordFile' : 'anonymous';
   const value = { plugin: auth.plugin, passwordFile, anonymous: anonymous !== false }[key];

@@ -1,6 +1,7 @@
 import { createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Clock } from '../../base/env.js';
-import { type Credentials, joinLogin, SCRAM_METHOD, type ScramKeys, splitLogin } from '../credentials.js';
+import { type Credentials, SCRAM_METHOD, type ScramKeys } from '../credentials.js';
+import { acceptLogin, joinLogin } from '../login-name.js';
 import {
   type AuthDecision,
   type Authenticator,
@@ -107,7 +108,8 @@ export class PasswordAuthenticator implements Authenticator {
       return authMethod === SCRAM_METHOD ? this.beginScram(request.authData) : unknownMethod(authMethod);
     }
     if (userName === undefined && password === undefined) {
-      if (certificate?.commonName) return { ...accept(certificate.commonName), attributes: BY_CERTIFICATE };
+      if (certificate?.commonName)
+        return { ...acceptLogin(certificate.commonName), attributes: BY_CERTIFICATE };
       if (this.options.anonymous) return { kind: 'accept', tenant: DEFAULT_TENANT, user: '' };
       return refuse(REFUSE.NOT_AUTHORIZED, 'anonymous clients are not let in');
     }
@@ -125,7 +127,7 @@ export class PasswordAuthenticator implements Authenticator {
     const final = exchange.finish(data);
     const { login } = exchange;
     if (!final || !this.users.get(login)?.scram) return NOT_PROVED;
-    return { kind: 'accept', ...splitLogin(login), data: final };
+    return { ...acceptLogin(login), data: final };
   }
 
   private checkPassword(
@@ -135,7 +137,7 @@ export class PasswordAuthenticator implements Authenticator {
   ): AuthDecision | Promise<AuthDecision> {
     const hash = this.users.get(login)?.hash;
     const mac = this.options.cacheEntriesMax > 0 ? this.macOf(login, password) : undefined;
-    if (hash !== undefined && mac && this.isProved(login, hash, mac)) return accept(login);
+    if (hash !== undefined && mac && this.isProved(login, hash, mac)) return acceptLogin(login);
     const against = hash ?? this.decoyHash;
     if (against === undefined) return WRONG;
     const turn = this.semaphore.enter(waiter);
@@ -156,7 +158,7 @@ export class PasswordAuthenticator implements Authenticator {
       const isRight = await (this.options.check ?? isPasswordOfSync)(against, password);
       if (!isRight || hash === undefined || this.users.get(login)?.hash !== hash) return WRONG;
       if (mac) this.remember(login, hash, mac);
-      return accept(login);
+      return acceptLogin(login);
     } finally {
       this.semaphore.leave();
     }
@@ -219,9 +221,3 @@ export class PasswordAuthenticator implements Authenticator {
 
 /** Marks clients that a certificate authenticated, because they need not be in the password file. */
 const BY_CERTIFICATE = { proof: 'certificate' };
-
-type Accepted = Extract<AuthDecision, { kind: 'accept' }>;
-
-function accept(login: string): Accepted {
-  return { kind: 'accept', ...splitLogin(login) };
-}

@@ -1,6 +1,7 @@
 import type { Clock } from '../../base/env.js';
 import { type LinkAuthenticator, wrongLogin } from '../chain/login-chain.js';
-import { type Credentials, joinLogin } from '../credentials.js';
+import type { Credentials } from '../credentials.js';
+import { joinLogin } from '../login-name.js';
 import type { AuthDecision, AuthRequest, Identity } from '../plugin.js';
 import { PasswordAuthenticator, type PasswordOptions } from './password.js';
 

@@ -55,3 +55,44 @@ it.each([
 ])('lets a certificate without a name choose its user only on request, with "%s"', async (set, who) => {
   expect(await (await listenerWith(set)).logIn('', 'admin')).toEqual(who);
 });
+
+it.each([
+  '',
+  'auth.anonymous=false',
+  'auth.certificateLogin=always',
+  `auth.passwordFile=${EMPTY}`,
+  'auth.login=[{"kind":"certificate"}]',
+  'auth.login=[{"kind":"users"}] auth.certificateLogin=always',
+])('takes tenant and user from a proved name, with "%s"', async set => {
+  const { logIn } = await listenerWith(set);
+  expect(await Promise.all(['acme/bob', 'bob', 'default/bob', '/bob'].map(name => logIn(name)))).toEqual([
+    ['acme', 'bob'],
+    ['default', 'bob'],
+    ['default', 'default/bob'],
+    ['default', '/bob'],
+  ]);
+});
+
+it('lets no unproved name choose a tenant', async () => {
+  const { logIn } = await listenerWith('~clientCertificate=optional');
+  expect(await logIn(undefined, 'acme/bob')).toEqual(['default', 'acme/bob']);
+});
+
+it.each([
+  ['default', 'site/lamp', 'site/lamp'],
+  ['plant', 'site/lamp', 'site/lamp'],
+  ['plant', 'plant/lamp', 'lamp'],
+  ['plant', 'lamp', 'lamp'],
+])('keeps a client in the tenant %s of a listener without logins: %s is %s', async (tenant, name, user) => {
+  const { logIn, warnings } = await listenerWith(`~tenant=${tenant}`);
+  expect([await logIn(name), warnings]).toEqual([[tenant, user], []]);
+});
+
+it('warns once if a name chooses a tenant although no setting asks for that', async () => {
+  const { logIn, warnings } = await listenerWith();
+  await logIn('bob');
+  expect(warnings).toEqual([]);
+  await logIn('acme/bob');
+  await logIn('acme/ann');
+  expect(warnings).toEqual([expect.stringContaining('tenant: default')]);
+});

@@ -1,7 +1,8 @@
 /**
  * This build serves everything that released builds have stored. test/data/storage holds a data directory of each
  * storage version, written by long/write-data.test.ts. long/old-data-crashes.test.ts crashes nodes while they migrate.
- * The directory of version 3 comes from release 0.4.0.
+ * The directory of version 3 comes from release 0.4.0. Release 0.6.0 has the same storage version and a later range
+ * version, and its directory has the name of the release.
  */
 
 import { it } from 'vitest';
@@ -15,8 +16,8 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const [name, tier] of rotate('storage version', ['1', '2', '3']))
-  it(`a single node serves storage version ${name}, also after a stop and a kill`, tier, async () => {
+for (const [name, tier] of rotate('storage version', ['1', '2', '3', '0.6.0']))
+  it(`a single node serves the directory ${name}, also after a stop and a kill`, tier, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(broker);

@@ -29,6 +29,8 @@ export const THIRD_RELEASE = 'b3d3f40';
 export const FOURTH_RELEASE = '9bcab78';
 /** Release 0.5.0. */
 export const FIFTH_RELEASE = '0a99c09';
+/** Release 0.6.0. */
+export const SIXTH_RELEASE = 'a1bcc2e';
 
 const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
 

@@ -27,6 +27,7 @@ import {
   FIFTH_RELEASE,
   FOURTH_RELEASE,
   lacksCommit,
+  SIXTH_RELEASE,
   THIRD_RELEASE,
 } from './old-releases.js';
 
@@ -34,6 +35,7 @@ import {
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);
 const ROUNDS = Number(process.env.SHOALMQ_ROUNDS ?? 1);
 const IDLE_CLIENTS = Number(process.env.SHOALMQ_CLIENTS ?? 20);
+const RELEASES = [THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, SIXTH_RELEASE];
 
 const brokers = useBrokers();
 
@@ -59,7 +61,7 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
   });
 }
 
-describe.each([THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE])('a cluster of release %s', release => {
+describe.each(RELEASES)('a cluster of release %s', release => {
   it.skipIf(lacksCommit(release))(
     'is upgraded node by node under load, and no message is lost',
     { timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS) },

@@ -8,8 +8,8 @@
  *
  * For measurements, E2E_STORE_MANY=N adds N sessions and 5 N retained messages, and leaves the directory at the path NAME.
  *
- * When a release raises STORAGE_VERSION (kv/io/data-dir.ts), save the directory of the release before it, and add its name
- * to the list in cluster/old-data.test.ts.
+ * After a release that has raised STORAGE_VERSION (kv/io/data-dir.ts) or RANGE_VERSION, save its directory, and add the
+ * name to the list in cluster/old-data.test.ts.
  */
 import { cpSync } from 'node:fs';
 import { it } from 'vitest';

@@ -4,6 +4,7 @@ import {
   FIRST_RELEASE,
   FOURTH_RELEASE,
   SECOND_RELEASE,
+  SIXTH_RELEASE,
   THIRD_RELEASE,
 } from '../old-releases.js';
 
@@ -46,6 +47,24 @@ const LATE_LISTENER: readonly Exception[] = [
   reason:
     'The test listened only after an awaited connect. With any release, a busy client reads the queued message together with the CONNACK, and misses it.',
 }));
+
+const RECENT_SUITES: readonly string[] = [
+  'cli/cli',
+  'cli/cluster',
+  'cli/import',
+  'cli/kv',
+  'cli/start',
+  'e2e/api',
+  'e2e/enhanced-auth',
+  'e2e/intercept',
+  'embed/broker',
+  'embed/plugins',
+  'embed/web-sockets',
+  'long/api-port',
+  'long/clients',
+  'long/emqx-api',
+  'plugin/hooks',
+];
 
 export const RELEASES: readonly Release[] = [
   {
@@ -107,23 +126,7 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.4.0',
     commit: FOURTH_RELEASE,
-    suites: [
-      'cli/cli',
-      'cli/cluster',
-      'cli/import',
-      'cli/kv',
-      'cli/start',
-      'e2e/api',
-      'e2e/enhanced-auth',
-      'e2e/intercept',
-      'embed/broker',
-      'embed/plugins',
-      'embed/web-sockets',
-      'long/api-port',
-      'long/clients',
-      'long/emqx-api',
-      'plugin/hooks',
-    ],
+    suites: RECENT_SUITES,
     exceptions: [
       NEW_ROUTES,
       ...LATE_LISTENER,
@@ -144,23 +147,8 @@ export const RELEASES: readonly Release[] = [
   {
     version: '0.5.0',
     commit: FIFTH_RELEASE,
-    suites: [
-      'cli/cli',
-      'cli/cluster',
-      'cli/import',
-      'cli/kv',
-      'cli/start',
-      'e2e/api',
-      'e2e/enhanced-auth',
-      'e2e/intercept',
-      'embed/broker',
-      'embed/plugins',
-      'embed/web-sockets',
-      'long/api-port',
-      'long/clients',
-      'long/emqx-api',
-      'plugin/hooks',
-    ],
+    suites: RECENT_SUITES,
     exceptions: [NEW_ROUTES, ...LATE_LISTENER],
   },
+  { version: '0.6.0', commit: SIXTH_RELEASE, suites: RECENT_SUITES, exceptions: [NEW_ROUTES] },
 ];

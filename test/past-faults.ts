@@ -22,6 +22,9 @@ const OF_PRODUCT: readonly Fault[] = [
         'this.byPeer[peer]?.moveBacklog();',
         'this.byPeer[peer]?.moveBacklog(); this.byPeer[peer]?.reportDrain();',
       ),
+      edit('src/mqtt/connection/connection', 'this.shard.input.markResumed(this)', 'this.handleKeptInput()'),
+      // The assertions would stop the thread before a client could see the fault.
+      edit('src/mqtt/connection/connection', 'this.shard.input.source === this', 'true'),
     ],
   },
   {

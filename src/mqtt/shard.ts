@@ -22,6 +22,7 @@ import { InputPacer } from './connection/input-pacer.js';
 import { Outbox } from './connection/outbox.js';
 import { PausedConnections } from './connection/paused-connections.js';
 import { Sender } from './connection/sender.js';
+import { ShardInput } from './connection/shard-input.js';
 import { SocketGuard } from './connection/socket-guard.js';
 import type { Accept, Gatherer, OnRejected, SocketTable } from './connection/transport.js';
 import type { ShardMonitor } from './monitor/shard-monitor.js';
@@ -102,6 +103,7 @@ export class Shard {
   readonly standaloneIds: StandaloneIds | undefined;
   readonly reads: ReadScope | undefined;
   readonly caller: Caller;
+  readonly input = new ShardInput(() => this.endTurn());
   readonly outbox: Outbox;
   readonly sender: Sender;
   readonly router: Router;
@@ -377,7 +379,9 @@ export class Shard {
       for (const gatherer of gatherers) gatherer.deliverGathered();
       this.isTurnEnding = false;
     }
+    this.input.handleResumed();
     this.standaloneIds?.turn();
+    this.input.handleResumed();
     const { finished } = this;
     if (finished.length > 0) {
       this.finished = [];
@@ -432,7 +436,14 @@ export class Shard {
   /** Handles a frame from another thread or node. The bytes are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
     if (!this.hasReadClock) this.readWallClock();
-    this.frames.onFrame(peer, bytes, start, end);
+    const { input, frames } = this;
+    input.begin(frames);
+    try {
+      frames.onFrame(peer, bytes, start, end);
+    } finally {
+      input.end();
+    }
+    input.handleResumed();
   }
 
   /** Handles the death of another thread of this node, whose replacement is already running. */

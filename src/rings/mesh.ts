@@ -77,6 +77,8 @@ export class Mesh {
   private unflushed = 0;
   private turn = 0;
   private asleep = false;
+  /** True while a handler of frames or of drains may be running. */
+  private isCallingBack = false;
   private closed = false;
 
   constructor(part: MeshPart, bell: Bell, onFrame: PeerFrameHandler, options: MeshOptions = {}) {
@@ -119,6 +121,20 @@ export class Mesh {
    * leave is given to the others. The number of frames; `more` says whether the budget ended it.
    */
   poll(): number {
+    this.beginCallbacks();
+    try {
+      return this.pollPorts();
+    } finally {
+      this.isCallingBack = false;
+    }
+  }
+
+  private beginCallbacks(): void {
+    assert(!this.isCallingBack, 'frames and drains are handled only from the top of a turn');
+    this.isCallingBack = true;
+  }
+
+  private pollPorts(): number {
     this.wake();
     const { byPeer, shardCount } = this;
     const count = this.ports.length;
@@ -171,18 +187,25 @@ export class Mesh {
 
   /** Publishes all that was sent since the last flush, continues backlogs, and wakes the peers that sleep. */
   flush(): void {
-    if (this.congested) {
-      for (const port of this.ports) {
-        port.moveBacklog();
-        port.reportDrain();
-      }
-      this.unflushed = ALL_PEERS;
-    }
+    if (this.congested) this.continueBacklogs();
     const { byPeer, unflushed } = this;
     if (unflushed === 0) return;
     this.unflushed = 0;
     for (let peer = 0; peer < byPeer.length; peer++)
       if ((unflushed & bitOf(peer)) !== 0) byPeer[peer]?.commit();
+  }
+
+  private continueBacklogs(): void {
+    this.beginCallbacks();
+    try {
+      for (const port of this.ports) {
+        port.moveBacklog();
+        port.reportDrain();
+      }
+    } finally {
+      this.isCallingBack = false;
+    }
+    this.unflushed = ALL_PEERS;
   }
 
   /** Publishes the frames for one peer. It calls nothing back, so it may be used while a message is handled. */

@@ -119,6 +119,24 @@ describe('mesh', () => {
     expect(drained).toEqual([1]);
   });
 
+  it('asserts that no handler polls, or has a drain reported', () => {
+    const memory = createMesh(3, 256);
+    const sender = new Mesh(memory.part(1), new RecordedBell(), () => {});
+    let nested: () => unknown = () => mesh.poll();
+    const mesh: Mesh = new Mesh(memory.part(0), new RecordedBell(), () => nested());
+    const receive = () => {
+      sender.send(0, BYTES, 0, 10);
+      sender.flush();
+      return mesh.poll();
+    };
+    expect(receive).toThrow('only from the top of a turn');
+    while (!mesh.congested) mesh.send(2, BYTES, 0, 50);
+    nested = () => mesh.flush();
+    expect(receive).toThrow('only from the top of a turn');
+    nested = () => mesh.publish(2);
+    expect(receive()).toBe(1);
+  });
+
   it('lets onDrained send again, even to the point of congestion', () => {
     const mesh = inline(2, 256);
     const first = mesh.mesh(0);

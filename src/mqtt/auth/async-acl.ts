@@ -104,7 +104,7 @@ export function whenDecided<T>(shard: Shard, answer: T | Promise<T>, proceed: (a
   if (!(answer instanceof Promise)) return proceed(answer);
   answer.then(decided => {
     shard.beginTurn();
-    proceed(decided);
+    shard.input.handle(answer, () => proceed(decided));
     shard.endTurn();
   });
 }

@@ -81,7 +81,7 @@ function callAuthenticator(handshake: AuthHandshake, hook: () => AuthDecision | 
     if (!(decision instanceof Promise)) return onDecision(handshake, decision);
     decision.then(
       answer => {
-        onDecision(handshake, answer);
+        shard.input.handle(decision, () => onDecision(handshake, answer));
         shard.endTurn();
       },
       error => {

@@ -137,7 +137,7 @@ export class ConnectionTable {
       if (isQueued) connection.lastReceivedMs = nowMs;
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
     } else if (connection.readAhead !== null || (connection.isPaused && silentMs > LONG_PAUSE_MS))
-      connection.checkPause(session, nowMs);
+      this.shard.input.handle(connection, () => connection.checkPause(session, nowMs));
     else if (this.keepAlive.hasExpired(connection, nowMs, limits.idleProbeSeconds))
       connection.onKeepAliveTimeout();
   }

@@ -1,3 +1,4 @@
+import { assert } from '../../base/assert.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import {
   BYTES_RECEIVED,
@@ -56,6 +57,7 @@ import type { Extent } from './extent.js';
 import { ReadAhead } from './read-ahead.js';
 import type { ReceiveMemory } from './receive-memory.js';
 import type { Receiver } from './sender.js';
+import type { Resumed } from './shard-input.js';
 import type { CloseCause, Gatherer, Peer, PeerHandler } from './transport.js';
 
 /** The reasons for which a client's packets are not handled. After a long pause, `ReadAhead` hears the client. */
@@ -87,7 +89,7 @@ const UNEXPLAINED: DisconnectReason = Object.freeze({
  * One client's connection: input passes through the decoder, and output through the outbox. It enforces the order of
  * packets (CONNECT first) and records activity for the time-outs, but does not interpret messages.
  */
-export class Connection extends ConnectionStats implements PeerHandler, PacketSink, Receiver {
+export class Connection extends ConnectionStats implements PeerHandler, PacketSink, Receiver, Resumed {
   readonly shard: Shard;
   readonly access: ListenerAccess;
   peer: Peer | null;
@@ -178,6 +180,19 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (this.session !== null) this.lastReceivedMs = nowMs;
     else if (this.stopped) this.peer.pause(); // `watchForClose` has resumed the socket.
     this.receivedBytes += end - start;
+    const { input } = this.shard;
+    input.begin(this);
+    try {
+      this.receive(bytes, start, end);
+    } finally {
+      input.end();
+    }
+    input.handleResumed();
+    if (isShort) reads?.end(nowMs);
+    else if (this.shard.outbox.isDue) reads?.flush();
+  }
+
+  private receive(bytes: Buffer, start: number, end: number): void {
     const { inputPacer, counters } = this.shard;
     if (this.readAhead === null) {
       const publishedBefore = counters.values[BYTES_RECEIVED + PUBLISH]!;
@@ -186,8 +201,6 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
       if (this.decoder.holds) this.memory.keep();
     } else this.readAhead.receive(bytes, start, end);
     this.afterInput();
-    if (isShort) reads?.end(nowMs);
-    else if (this.shard.outbox.isDue) reads?.flush();
   }
 
   onGathering(gatherer: Gatherer): void {
@@ -272,6 +285,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   }
 
   private countReceived(type: number): void {
+    assert(this.shard.input.source === this, 'a packet is handled only as the input of its own connection');
     const { values } = this.shard.counters;
     values[PACKETS_RECEIVED + type]! += 1;
     values[BYTES_RECEIVED + type]! += this.decoder.packetBytes;
@@ -298,15 +312,22 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.pauseReasons |= reason;
   }
 
+  /** Ends one reason for a pause. It may be called from anywhere, because it handles no packet. */
   private resume(reason: number): void {
     if ((this.pauseReasons & reason) === 0) return;
     this.pauseReasons &= ~reason;
     if (this.pauseReasons !== 0 || this.peer === null) return;
     this.stopped = false;
+    // The socket stays paused until the kept input is handled, so that its close cannot overtake that input.
+    if (this.readAhead !== null || this.decoder.holds) this.shard.input.markResumed(this);
+    else this.handleKeptInput();
+  }
+
+  /** Handles the input that has waited during a pause, and reads the socket again. */
+  handleKeptInput(): void {
+    if (this.stopped) return;
     if (this.readAhead === null) {
-      this.peer.resume();
-      // During a flush, the output of a packet that is put together now would outlast this turn's memory.
-      if (this.decoder.holds) this.memory.keep();
+      this.peer!.resume();
       this.decoder.resume(this);
     } else this.readAhead.advance();
     this.afterInput();

@@ -177,7 +177,7 @@ export class OutputOrder {
     this.advance();
   }
 
-  /** Sends what no longer has to wait. It may handle further packets, so it must not be called during a delivery. */
+  /** Sends what no longer has to wait. It may dispatch waiting messages, so it must not be called during a delivery. */
   advance(): void {
     this.mustAdvance = true;
     if (this.isAdvancing) return;

@@ -64,11 +64,14 @@ export class Throttle {
     return Math.max(0, Math.floor(count));
   }
 
+  /** Only a tick may call it, because it handles input. */
   resumeReading(): void {
     const nowMs = this.connection.shard.wallMs();
     if (overdraws(this.messages, 0, nowMs) | overdraws(this.bytes, 0, nowMs))
       this.account.enqueue('readers', this);
     else this.connection.resumeAfterRate();
+    // The tokens that the kept packets take decide whether the next client is resumed.
+    this.connection.shard.input.handleResumed();
   }
 
   // -- Output ------------------------------------------------------------------------------------------------

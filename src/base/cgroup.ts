@@ -17,7 +17,7 @@ export interface Cgroup {
 /** The memory of all processes in a control group. */
 export interface ContainerUsage {
   readonly limitBytes: number;
-  /** The memory that the kernel cannot reclaim: anonymous and shared memory, its own, and socket buffers. */
+  /** The memory that the kernel cannot reclaim: anonymous and shared memory, its own, and in version 2 socket buffers. */
   readonly usedBytes: number;
   readonly socketBytes: number;
 }
@@ -99,14 +99,12 @@ export function readContainerUsage(
   const sum = (...names: string[]) => names.reduce((bytes, name) => bytes + fieldOf(stat, name), 0);
   const objectBytesMax = PROCESS_OBJECT_BYTES[version] + connections * OBJECT_BYTES[version];
   if (version === 1) {
-    const usageOf = (name: string) => Number(read(`${directory}/memory.${name}.usage_in_bytes`) ?? 0);
-    const socketBytes = usageOf('kmem.tcp');
-    const kernelBytes = Math.min(usageOf('kmem'), objectBytesMax);
-    return {
-      limitBytes,
-      usedBytes: sum('total_rss', 'total_shmem') + kernelBytes + socketBytes,
-      socketBytes,
-    };
+    // Version 1 keeps socket buffers in an account of their own, which does not count against the limit.
+    const kernelBytes = Math.min(
+      Number(read(`${directory}/memory.kmem.usage_in_bytes`) ?? 0),
+      objectBytesMax,
+    );
+    return { limitBytes, usedBytes: sum('total_rss', 'total_shmem') + kernelBytes, socketBytes: 0 };
   }
   const cacheBytes = Math.max(0, sum('slab_reclaimable') - objectBytesMax);
   const kernelBytes = (sum('kernel') || sum(...KERNEL_PARTS)) - cacheBytes;

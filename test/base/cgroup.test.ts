@@ -124,7 +124,7 @@ describe('the use of a group', () => {
     expect(old.usedBytes).toBe(usedBytes - 92_491_776 + 360_448 + 1_445_888 + 247_248 + 405_504 + 89_559_360);
   });
 
-  it("counts the kernel's memory of version 1 only as far as it cannot be caches", () => {
+  it("counts the kernel's memory of version 1 only as far as it cannot be caches, and no sockets", () => {
     const files = {
       stat: limited1(256),
       'kmem.usage_in_bytes': '1449984\n',
@@ -132,8 +132,8 @@ describe('the use of a group', () => {
     };
     expect(usageOf(1, files)).toEqual({
       limitBytes: 256 * MIB,
-      usedBytes: 1_740_800 + 1_449_984 + 8192,
-      socketBytes: 8192,
+      usedBytes: 1_740_800 + 1_449_984,
+      socketBytes: 0,
     });
     const cached = { stat: limited1(256), 'kmem.usage_in_bytes': '132997120\n' };
     expect(usageOf(1, cached, 1000)!.usedBytes).toBe(1_740_800 + 4 * MIB + 5_120_000);

@@ -34,8 +34,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} uses over 90 % of its memory, or of the heap of a thread."
-          description: GET /api/v1/alarms says which of the two, and what to do.
+          summary: "{{ $labels.instance }} is short of memory in its process, its container or the heap of a thread."
+          description: GET /api/v1/alarms says which, and what to do. A node slows down publishers from 70 % of its limit on.
       - alert: ShoalmqBacklogFilling
         expr: max by (job, instance) (shoalmq_alarms{name="backlogs"}) == 1
         for: 1m

@@ -29,6 +29,8 @@ const TIME_SHARE = 1 / 10;
 const URGENT_TIME_SHARE = 1 / 2;
 /** A reader is logged or closed only after it has been behind for this long, because its queue includes the bytes in flight. */
 export const GRACE_MS = 300;
+/** A thread closes nobody unless its queues could free this share of its part of the excess. */
+const FREED_SHARE_MIN = 1 / 4;
 const WHY_CLOSED =
   'the socket buffers of this client take memory that the node lacks; make the client read faster or publish slower, or give the node more memory';
 
@@ -78,7 +80,7 @@ export class SocketGuard {
       this.inspect(usage);
   }
 
-  /** Closes the connections with the longest queues if the container is full. */
+  /** Closes the connections with the longest queues if the container is full, and if that helps. */
   tick(): void {
     const { usage, shard } = this;
     const nowMs = shard.monotonicMs();
@@ -90,9 +92,11 @@ export class SocketGuard {
       })
       .filter(({ bytes }) => bytes >= QUEUE_BYTES_MIN)
       .sort((one, other) => other.bytes - one.bytes);
+    const queuedBytes = queues.reduce((sum, { bytes }) => sum + bytes, 0);
+    const excessBytes = excessSocketBytesOf(usage);
+    const isWorthClosing = queuedBytes * shard.links.shards.length >= excessBytes * FREED_SHARE_MIN;
     // Other threads and processes free their own parts of the excess.
-    const share = queues.reduce((sum, { bytes }) => sum + bytes, 0) / usage.socketBytes;
-    let leftBytes = excessSocketBytesOf(usage) * Math.min(1, share);
+    let leftBytes = isWorthClosing ? excessBytes * Math.min(1, queuedBytes / usage.socketBytes) : 0;
     for (const { connection, bytes } of queues) {
       if (leftBytes <= 0) break;
       leftBytes -= bytes;

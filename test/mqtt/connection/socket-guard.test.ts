@@ -105,3 +105,15 @@ it('closes an unread publisher at once and the worst reader after the grace, but
     message: expect.stringContaining('give the node more memory'),
   });
 });
+
+it('closes nobody while the socket buffers of other processes fill the container', () => {
+  const { broker, client, measure } = inContainer();
+  const senders = [client(), client(), client()];
+  for (const { queues } of senders) queues.receiveBytes = 8 * KIB;
+  for (let i = 0; i < 10; i++) measure(0.95, 0.3, GRACE_MS);
+  expect(broker.counter(MEMORY_DISCONNECTS)).toBe(0);
+
+  senders[1]!.queues.receiveBytes = 600 * KIB;
+  measure(0.95, 0.3);
+  expect(senders.map(({ peer }) => peer.closed)).toEqual([false, true, false]);
+});

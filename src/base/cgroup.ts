@@ -41,11 +41,15 @@ export function findCgroups(read: ReadText, machineBytes: number): Cgroup[] {
   const found: Cgroup[] = [];
   for (const directory of directoriesOf(path, version, read('/proc/self/mountinfo') ?? '')) {
     const limitBytes = limitOf(version, directory, read, read(`${directory}/memory.stat`) ?? '');
-    // A group uses no more than its parent, so it matters only if its limit is lower.
-    if (limitBytes < (found.at(-1)?.limitBytes ?? machineBytes + 1))
-      found.push({ version, directory, limitBytes });
+    // A limit that is no lower than its parent's matters too, because that may be raised.
+    if (limitBytes <= machineBytes) found.push({ version, directory, limitBytes });
   }
   return found;
+}
+
+/** Returns Infinity if there is no group. */
+export function lowestLimitOf(groups: readonly { readonly limitBytes: number }[]): number {
+  return Math.min(...groups.map(({ limitBytes }) => limitBytes));
 }
 
 /** Returns the directories from the outermost group that is mounted down to the group at `path`. */
@@ -86,7 +90,7 @@ function fieldOf(stat: string, name: string): number {
   return at < 0 ? 0 : Number.parseInt(stat.slice(at + name.length), 10);
 }
 
-/** Returns a group's present limit and use, or undefined if it has no limit now or cannot be read. */
+/** Returns a group's present limit and use, or undefined if it cannot be read. A lifted limit is larger than any memory. */
 export function readContainerUsage(
   { version, directory }: Cgroup,
   read: ReadText,
@@ -95,7 +99,6 @@ export function readContainerUsage(
   const stat = read(`${directory}/memory.stat`);
   if (stat === undefined) return undefined;
   const limitBytes = limitOf(version, directory, read, stat);
-  if (limitBytes > Number.MAX_SAFE_INTEGER) return undefined;
   const sum = (...names: string[]) => names.reduce((bytes, name) => bytes + fieldOf(stat, name), 0);
   const objectBytesMax = PROCESS_OBJECT_BYTES[version] + connections * OBJECT_BYTES[version];
   if (version === 1) {

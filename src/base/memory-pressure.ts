@@ -94,6 +94,14 @@ function verdictAgainst(usage: MemoryUsage, limit: MemoryLimit): MemoryVerdict {
   return { limitBytes: limit.bytes, usedBytes, pressure, freeBytes, isFull: false, isExhausted: false };
 }
 
+/** Returns the container that has the least memory left. */
+export function tightestOf<Usage extends ContainerUsage>(containers: readonly Usage[]): Usage | undefined {
+  const freeBytesOf = ({ limitBytes, usedBytes }: Usage): number => limitBytes - usedBytes;
+  return containers
+    .filter(({ limitBytes }) => limitBytes <= Number.MAX_SAFE_INTEGER)
+    .sort((one, other) => freeBytesOf(one) - freeBytesOf(other))[0];
+}
+
 /** Returns the least limit of a container that holds `usedBytes` beside its reserve. */
 export function limitFor(usedBytes: number): number {
   return Math.min((usedBytes + RESERVE_BYTES) / (1 - RESERVE_SHARE), usedBytes / (1 - RESERVE_SHARE_MAX));

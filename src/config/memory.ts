@@ -1,5 +1,6 @@
 import { totalmem } from 'node:os';
-import { limitingCgroups } from '../base/io/resident-memory.js';
+import { lowestLimitOf } from '../base/cgroup.js';
+import { groupUsages, limitingCgroups } from '../base/io/resident-memory.js';
 import type { MemoryLimit } from '../base/memory-pressure.js';
 
 /** The value of `node.memoryBytesMax`. */
@@ -7,24 +8,35 @@ type Setting = number | 'auto' | 'off';
 
 /** Returns the memory for which threads and budgets are sized, or Infinity if neither a container nor the setting limits it. */
 export function memoryBytesOf(setting: Setting): number {
-  const container = process.constrainedMemory();
-  return Math.min(
-    // A control group without a limit reports a huge number.
-    container > 0 && container <= totalmem() ? container : Number.POSITIVE_INFINITY,
-    // Node.js does not look at the ancestors of the process's group.
-    ...limitingCgroups().map(({ limitBytes }) => limitBytes),
-    typeof setting === 'number' ? setting : Number.POSITIVE_INFINITY,
-  );
+  return Math.min(fixedBytesOf(setting), lowestLimitOf(limitingCgroups()));
 }
 
-/** Returns the memory that the node may use, which is that of the machine if nothing else limits it. */
+/** Returns the memory for which the node plans, which is that of the machine if nothing else limits it. */
 export function usableMemoryBytesOf(setting: Setting): number {
   return Math.min(memoryBytesOf(setting), totalmem());
 }
 
-/** Returns the limit that the node enforces, if it has one. */
+/** Returns the memory that the node may use now. The limits of its control groups may have changed since its start. */
+export function presentMemoryBytesOf(setting: Setting): number {
+  return Math.min(fixedBytesOf(setting), lowestLimitOf(groupUsages(limitingCgroups(), 0)), totalmem());
+}
+
+/**
+ * Returns the limit that the node enforces beside those of its control groups, which it measures. It is Infinity if there
+ * are only those, and undefined if the node enforces none.
+ */
 export function memoryLimitOf(setting: Setting): MemoryLimit | undefined {
-  const bytes = memoryBytesOf(setting);
-  if (setting === 'off' || !Number.isFinite(bytes)) return undefined;
-  return { bytes, isConfigured: setting !== 'auto' };
+  if (setting === 'off' || !Number.isFinite(memoryBytesOf(setting))) return undefined;
+  return { bytes: fixedBytesOf(setting), isConfigured: setting !== 'auto' };
+}
+
+/** Returns the lower of the setting and of a limit that only Node.js knows of, or Infinity. */
+function fixedBytesOf(setting: Setting): number {
+  const known = process.constrainedMemory();
+  // A control group without a limit reports a huge number.
+  const isFurther = known > 0 && known <= totalmem() && known < lowestLimitOf(limitingCgroups());
+  return Math.min(
+    isFurther ? known : Number.POSITIVE_INFINITY,
+    typeof setting === 'number' ? setting : Number.POSITIVE_INFINITY,
+  );
 }

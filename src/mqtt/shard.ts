@@ -58,8 +58,6 @@ import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 
 /** `ByteWriter.text` writes the length in this many bytes. */
 const TEXT_LENGTH_BYTES = 4;
-/** All threads together write at most this share of a container's memory between two measurements. */
-const UNMEASURED_OUTPUT_SHARE = 1 / 64;
 
 /**
  * The state of one mqtt thread: its connections, its sessions, and the objects that they share. The thread drives it by
@@ -262,11 +260,10 @@ export class Shard {
     };
   }
 
-  /** Makes this thread keep its socket buffers within a container of `limitBytes`. `gauge` is that of `limitMemory`. */
+  /** Makes this thread keep its socket buffers within a container that has `limitBytes` now. `gauge` is that of `limitMemory`. */
   guardSockets(gauge: MemoryGauge, limitBytes: number, readSockets: () => SocketTable): void {
-    this.socketGuard = new SocketGuard(this, readSockets);
-    const stepBytes = (limitBytes * UNMEASURED_OUTPUT_SHARE) / this.links.shards.length;
-    this.outbox.useMeter({ stepBytes, measure: () => gauge.measure() });
+    this.socketGuard = new SocketGuard(this, gauge, limitBytes, readSockets);
+    this.outbox.useMeter(this.socketGuard);
   }
 
   readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) => {

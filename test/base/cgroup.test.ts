@@ -70,7 +70,7 @@ describe('the groups that limit a process', () => {
   it.each([
     [{ 'a/memory.max': 512, 'a/b/memory.max': 'max\n' }, ['2 cgroup/a 512']],
     [{ 'a/memory.max': 512, 'a/b/memory.high': 256 }, ['2 cgroup/a 512', '2 cgroup/a/b 256']],
-    [{ 'a/memory.max': 512, 'a/b/memory.max': 512 }, ['2 cgroup/a 512']],
+    [{ 'a/memory.max': 512, 'a/b/memory.max': 512 }, ['2 cgroup/a 512', '2 cgroup/a/b 512']],
     [{ 'a/memory.max': 9000, 'other/memory.max': 256 }, []],
   ])('include its ancestors, with %o', (files, groups) => {
     expect(found('0::/a/b\n', mount2('/'), files)).toEqual(groups);
@@ -82,7 +82,10 @@ describe('the groups that limit a process', () => {
       'memory/a/memory.stat': limited1(512),
       'memory/a/b/memory.stat': limited1(512),
     };
-    expect(found('4:memory:/a/b\n1:cpu:/\n0::/\n', mounts1('/'), files)).toEqual(['1 cgroup/memory/a 512']);
+    expect(found('4:memory:/a/b\n1:cpu:/\n0::/\n', mounts1('/'), files)).toEqual([
+      '1 cgroup/memory/a 512',
+      '1 cgroup/memory/a/b 512',
+    ]);
   });
 
   it('are at the mount point if that shows only the container', () => {
@@ -139,8 +142,9 @@ describe('the use of a group', () => {
     expect(usageOf(1, cached, 1000)!.usedBytes).toBe(1_740_800 + 4 * MIB + 5_120_000);
   });
 
-  it('is unknown once the limit is lifted, or the files are gone', () => {
-    const lifted = [usageOf(2, { stat, max: 'max\n' }), usageOf(1, { stat: STAT_1 }), usageOf(2, {})];
-    expect(lifted).toEqual([undefined, undefined, undefined]);
+  it('has no limit once that is lifted, and is unknown once the files are gone', () => {
+    const lifted = [usageOf(2, { stat, max: 'max\n' }), usageOf(1, { stat: STAT_1 })];
+    expect(lifted.map(usage => usage!.limitBytes > Number.MAX_SAFE_INTEGER)).toEqual([true, true]);
+    expect(usageOf(2, {})).toBeUndefined();
   });
 });

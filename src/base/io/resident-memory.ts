@@ -22,11 +22,9 @@ export function limitingCgroups(): readonly Cgroup[] {
   return (cgroups ??= process.platform === 'linux' ? findCgroups(readText, totalmem()) : []);
 }
 
-/** Measures the one among `groups` that has the least memory left. */
-export function containerUsage(groups: readonly Cgroup[], connections: number): ContainerUsage | undefined {
-  return groups
-    .flatMap(group => readContainerUsage(group, readText, connections) ?? [])
-    .sort((one, other) => one.limitBytes - one.usedBytes - (other.limitBytes - other.usedBytes))[0];
+/** Measures those of `groups` that can be read. */
+export function groupUsages(groups: readonly Cgroup[], connections: number): ContainerUsage[] {
+  return groups.flatMap(group => readContainerUsage(group, readText, connections) ?? []);
 }
 
 function readText(path: string): string | undefined {

@@ -11,17 +11,20 @@
  * otherwise at intervals that get longer while it finds nobody new.
  */
 import type { ContainerUsage } from '../../base/cgroup.js';
-import { excessSocketBytesOf, socketRoomOf } from '../../base/memory-pressure.js';
+import { excessSocketBytesOf, type MemoryGauge, socketRoomOf } from '../../base/memory-pressure.js';
 import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../base/metrics.js';
 import { REASON } from '../codec/packet.js';
 import type { Shard } from '../shard.js';
 import type { Connection } from './connection.js';
+import type { OutputMeter } from './outbox.js';
 import type { SocketTable } from './transport.js';
 
 /** A shorter queue takes no more than the page that every active socket has. */
 const QUEUE_BYTES_MIN = 4096;
 /** The growth of the socket buffers, as a share of the limit, that causes an inspection at once. */
 const STEP_SHARE = 1 / 32;
+/** All threads together write at most this share of the limit between two measurements. */
+const UNMEASURED_OUTPUT_SHARE = 1 / 64;
 const INTERVAL_MS_MIN = 10;
 const INTERVAL_MS_MAX = 1000;
 /** Other inspections take at most this share of the thread's time, or the second if a healthy reader may be waiting. */
@@ -50,8 +53,10 @@ interface Progress {
   isLogged: boolean;
 }
 
-export class SocketGuard {
+export class SocketGuard implements OutputMeter {
+  stepBytes = 0;
   private readonly shard: Shard;
+  private readonly gauge: MemoryGauge;
   private readonly readSockets: () => SocketTable;
   private readonly progress = new Map<Connection, Progress>();
   private usage: ContainerUsage | undefined;
@@ -62,14 +67,25 @@ export class SocketGuard {
   private dueAtMs = 0;
   private closingAtMs = 0;
 
-  constructor(shard: Shard, readSockets: () => SocketTable) {
+  constructor(shard: Shard, gauge: MemoryGauge, limitBytes: number, readSockets: () => SocketTable) {
     this.shard = shard;
+    this.gauge = gauge;
     this.readSockets = readSockets;
+    this.setStep(limitBytes);
+  }
+
+  measure(): void {
+    this.gauge.measure();
+  }
+
+  private setStep(limitBytes: number): void {
+    this.stepBytes = Math.ceil((limitBytes * UNMEASURED_OUTPUT_SHARE) / this.shard.links.shards.length);
   }
 
   /** Suspends and resumes output. It closes no connection, so it may run between two writes of a turn. */
   onMeasured(usage: ContainerUsage | undefined): void {
     this.usage = usage;
+    if (usage !== undefined) this.setStep(usage.limitBytes);
     const isDue = this.shard.monotonicMs() >= this.dueAtMs;
     if (usage === undefined || socketRoomOf(usage) === Number.POSITIVE_INFINITY) {
       if (isDue && this.progress.size > 0) this.resumeAll();

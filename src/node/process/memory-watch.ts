@@ -7,17 +7,19 @@
  * then keeps that memory, so a thread collects by itself well before the limit.
  */
 
+import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import { threadId } from 'node:worker_threads';
-import type { Cgroup, ContainerUsage } from '../../base/cgroup.js';
+import { type Cgroup, type ContainerUsage, lowestLimitOf } from '../../base/cgroup.js';
 import { everyTick } from '../../base/io/every-tick.js';
-import { anonymousBytes, containerUsage, limitingCgroups } from '../../base/io/resident-memory.js';
+import { anonymousBytes, groupUsages, limitingCgroups } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import {
   type MemoryGauge,
   type MemoryLimit,
   type MemoryUsage,
   PRESSURE,
+  tightestOf,
   verdictOf,
 } from '../../base/memory-pressure.js';
 import {
@@ -66,6 +68,7 @@ const THREAD_WORDS = 3;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
+  /** The limit beside those of the groups. */
   readonly limit: MemoryLimit;
   readonly cgroups: readonly Cgroup[];
   readonly words: Int32Array;
@@ -73,13 +76,12 @@ export interface MemoryWatchInput {
   readonly mainThreadId: number;
   /** The size of all rings, which no heap reports. */
   readonly meshBytes: number;
-  readonly garbageBytesMax: number;
+  readonly threads: number;
 }
 
 export function memoryWatchInput(limit: MemoryLimit, threads: number, meshBytes: number): MemoryWatchInput {
   const words = new Int32Array(new SharedArrayBuffer(4 * (1 + THREAD_WORDS * threads)));
-  const garbageBytesMax = (limit.bytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, threads);
-  return { limit, cgroups: limitingCgroups(), words, mainThreadId: threadId, meshBytes, garbageBytesMax };
+  return { limit, cgroups: limitingCgroups(), words, mainThreadId: threadId, meshBytes, threads };
 }
 
 export class MemoryWatch implements MemoryGauge, Closable {
@@ -95,6 +97,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private readonly ownsHeap: boolean;
   private readonly ticker: Closable;
   private timer: NodeJS.Timeout;
+  /** The lowest of all limits, as they were last read. */
+  private limit: MemoryLimit;
   /** The buffers that the thread has always had. Most of their pages are never touched. */
   private initialBytes = Number.POSITIVE_INFINITY;
   private bufferBytes = 0;
@@ -114,7 +118,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.counters = counters;
     this.helpers = helpers;
     this.ownsHeap = peer === 0 || threadId !== input.mainThreadId;
-    this.freeBytes = input.limit.bytes;
+    this.limit = limitWithin(input.limit, input.cgroups);
+    this.freeBytes = this.limit.bytes;
     this.ticker = everyTick(IDLE_MS, this.tick);
     this.timer = setTimeout(this.tick, 0).unref();
   }
@@ -130,9 +135,10 @@ export class MemoryWatch implements MemoryGauge, Closable {
   };
 
   measure(): void {
-    const { limit, words } = this.input;
+    const { words } = this.input;
     const usage = this.readUsage();
-    const { pressure: level, freeBytes, isFull, isExhausted } = verdictOf(usage, limit, this.readContainer());
+    const container = this.readContainer();
+    const { pressure: level, freeBytes, isFull, isExhausted } = verdictOf(usage, this.limit, container);
     const nowMs = monotonicMs();
     if (level < PRESSURE.NO_CONNECTIONS) this.refuseAtMs = Number.POSITIVE_INFINITY;
     else this.refuseAtMs = Math.min(this.refuseAtMs, nowMs + REFUSE_AFTER_MS);
@@ -140,14 +146,19 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.freeBytes = freeBytes;
     this.isExhausted = isExhausted;
     if (this.pressure > Atomics.load(words, PEAK)) Atomics.store(words, PEAK, this.pressure);
-    const isHalfFull = usage.residentBytes >= limit.bytes * COLLECTING_SHARE || isFilling(this.container);
+    const isHalfFull =
+      usage.residentBytes >= this.limit.bytes * COLLECTING_SHARE || isFilling(this.container);
     if (this.ownsHeap && isHalfFull) this.collectIfDue(nowMs);
     this.onMeasured?.();
   }
 
   private readContainer(): ContainerUsage | undefined {
-    const { cgroups } = this.input;
-    if (cgroups.length > 0) this.container = containerUsage(cgroups, this.sum(SOCKETS));
+    const { cgroups, limit } = this.input;
+    if (cgroups.length === 0) return undefined;
+    const groups = groupUsages(cgroups, this.sum(SOCKETS));
+    // A process without free descriptors can read no group, and keeps its limit.
+    if (groups.length === cgroups.length) this.limit = limitWithin(limit, groups);
+    this.container = tightestOf(groups);
     return this.container;
   }
 
@@ -155,7 +166,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.publishUsage();
     const bufferBytes = this.sum(BUFFERS) * KIB;
     const nowMs = monotonicMs();
-    const settlingBytes = (this.input.limit.bytes * SETTLING_SHARE * (nowMs - this.measuredMs)) / 1000;
+    const settlingBytes = (this.limit.bytes * SETTLING_SHARE * (nowMs - this.measuredMs)) / 1000;
     this.settledBytes = Math.min(bufferBytes, this.settledBytes + settlingBytes);
     this.measuredMs = nowMs;
     const grownBytes = bufferBytes - this.settledBytes;
@@ -194,7 +205,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   }
 
   private collectIfDue(nowMs: number): void {
-    const hasGrown = this.ownBytes - this.survivingBytes >= this.input.garbageBytesMax;
+    const garbageBytesMax = (this.limit.bytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, this.input.threads);
+    const hasGrown = this.ownBytes - this.survivingBytes >= garbageBytesMax;
     if (!hasGrown && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
     collectGarbage();
     this.collectAtMs = nowMs + Math.max(COLLECT_MS, (monotonicMs() - nowMs) / COLLECT_TIME_SHARE);
@@ -204,9 +216,11 @@ export class MemoryWatch implements MemoryGauge, Closable {
 
   /** Updates the metrics of the whole node. The main thread calls it once a second. */
   report(): void {
-    const { limit, words } = this.input;
+    const { words } = this.input;
     const { values } = this.counters;
-    const { limitBytes, usedBytes } = verdictOf(this.readUsage(), limit, this.readContainer());
+    const usage = this.readUsage();
+    const container = this.readContainer();
+    const { limitBytes, usedBytes } = verdictOf(usage, this.limit, container);
     values[MEMORY_LIMIT_BYTES] = limitBytes;
     values[MEMORY_USED_BYTES] = usedBytes;
     values[MEMORY_SOCKET_BYTES] = this.container?.socketBytes ?? 0;
@@ -217,6 +231,12 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.ticker.close();
     clearTimeout(this.timer);
   }
+}
+
+/** The memory of the machine takes the place of a limit that has been lifted. */
+function limitWithin(limit: MemoryLimit, groups: readonly { readonly limitBytes: number }[]): MemoryLimit {
+  const bytes = Math.min(limit.bytes, lowestLimitOf(groups));
+  return { ...limit, bytes: bytes <= Number.MAX_SAFE_INTEGER ? bytes : totalmem() };
 }
 
 function isFilling(container: ContainerUsage | undefined): container is ContainerUsage {

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
+import { lowestLimitOf } from '../../base/cgroup.js';
 import type { Env } from '../../base/env.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { monotonicMs, SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
@@ -281,8 +282,8 @@ class MqttWorker implements ThreadContext {
     const watch = new MemoryWatch(memoryWatch, part.self, this.counters, helpers);
     this.shard.limitMemory(watch);
     this.admission.memoryWatch = watch;
-    const innermost = memoryWatch.cgroups.at(-1);
-    if (innermost !== undefined) this.shard.guardSockets(watch, innermost.limitBytes, readSocketTable);
+    const { cgroups } = memoryWatch;
+    if (cgroups.length > 0) this.shard.guardSockets(watch, lowestLimitOf(cgroups), readSocketTable);
     return watch;
   }
 

@@ -1,6 +1,6 @@
 import type { Log } from '../../base/env.js';
-import { containerUsage } from '../../base/io/resident-memory.js';
-import { limitFor } from '../../base/memory-pressure.js';
+import { groupUsages } from '../../base/io/resident-memory.js';
+import { limitFor, tightestOf } from '../../base/memory-pressure.js';
 import { estimateSessionMemory } from '../../inbox/state/session-memory.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import type { StoreWorkerInput } from './store-control.js';
@@ -14,7 +14,7 @@ const MQTT_THREAD_BYTES = 32 * MIB;
  * the kernel would kill the node without a word. The figure is an estimate, so the start goes on.
  */
 export function checkStartMemory(input: StoreWorkerInput, reader: KvReader, log: Log): void {
-  const container = containerUsage(input.memoryWatch?.cgroups ?? [], 0);
+  const container = tightestOf(groupUsages(input.memoryWatch?.cgroups ?? [], 0));
   if (container === undefined) return;
   // The other stores of the node hold about as many sessions.
   const sessionBytes = estimateSessionMemory(reader) * (input.stores ?? 1);

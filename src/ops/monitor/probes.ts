@@ -5,7 +5,7 @@ import { anonymousBytes } from '../../base/io/resident-memory.js';
 import { readPem } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
-import { usableMemoryBytesOf } from '../../config/memory.js';
+import { presentMemoryBytesOf } from '../../config/memory.js';
 import { spaceOf } from '../../kv/io/disk.js';
 import { type Lifetime, latestOfEach, lifetimesIn } from '../../mqtt/io/tls/tls-lifetimes.js';
 import type { DiskReading, MemoryReading } from './alarms.js';
@@ -21,7 +21,7 @@ export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isF
 
 /** Compares the process's memory with the node's limit, or else with the memory of the machine. */
 export function probeMemory({ node }: Config): MemoryReading {
-  const limitBytes = usableMemoryBytesOf(node.memoryBytesMax);
+  const limitBytes = presentMemoryBytesOf(node.memoryBytesMax);
   return { thread: undefined, usedBytes: anonymousBytes(), limitBytes };
 }
 

@@ -1,0 +1,58 @@
+/** A node in a control group that a folder simulates. No kernel enforces its limits. */
+import { mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, describe, expect, it } from 'vitest';
+import { PRESSURE } from '../../src/base/memory-pressure.js';
+import { LoadClient } from '../model/loads/load-client.js';
+import { lacksProc } from '../requirements.js';
+import { useBroker } from './broker.js';
+import { until } from './deadline.js';
+
+const MIB = 2 ** 20;
+const directory = mkdtempSync(join(tmpdir(), 'shoalmq-group-'));
+afterAll(() => rmSync(directory, { recursive: true }));
+
+/** The sizes are in MiB. `used` is the memory of all processes, including `sockets`. */
+interface Group {
+  readonly max?: number;
+  readonly high?: number;
+  readonly used?: number;
+  readonly sockets?: number;
+}
+
+/** Replaces the state of the group in one step. */
+function setGroup({ max, high, used = 0, sockets = 0 }: Group): void {
+  const files = {
+    '/proc/self/cgroup': '0::/\n',
+    '/proc/self/mountinfo': `30 20 0:26 / ${directory} rw - cgroup2 cgroup2 rw\n`,
+    [`${directory}/memory.max`]: `${max === undefined ? 'max' : max * MIB}\n`,
+    [`${directory}/memory.high`]: `${high === undefined ? 'max' : high * MIB}\n`,
+    [`${directory}/memory.stat`]: `anon ${(used - sockets) * MIB}\nsock ${sockets * MIB}\n`,
+  };
+  writeFileSync(join(directory, 'next.json'), JSON.stringify(files));
+  renameSync(join(directory, 'next.json'), join(directory, 'files.json'));
+}
+
+setGroup({ max: 256 });
+const preload = join(directory, 'preload.cjs');
+writeFileSync(
+  preload,
+  `const fs = require('node:fs');
+  const read = fs.readFileSync;
+  const files = () => JSON.parse(read(${JSON.stringify(join(directory, 'files.json'))}, 'utf8'));
+  fs.readFileSync = (path, ...rest) => (/cgroup$|mountinfo$|memory\\.\\w+$/.test(path) && files()[path]) || read(path, ...rest);
+  require('node:module').syncBuiltinESMExports();`,
+);
+
+describe.skipIf(lacksProc())('a node in a control group', () => {
+  const broker = useBroker({ env: { NODE_OPTIONS: `--require ${preload}` } });
+  const mibOf = async (name: string) => (await broker.metric(`shoalmq_memory_${name}_bytes`)) / MIB;
+
+  it('follows its limit up and down', async () => {
+    for (const max of [256, 1024, 512]) {
+      setGroup({ max });
+      await until(`the limit is ${max} MiB`, async () => (await mibOf('limit')) === max);
+    }
+  });
+});

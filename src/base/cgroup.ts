@@ -14,12 +14,19 @@ export interface Cgroup {
   readonly limitBytes: number;
 }
 
-/** The memory of all processes in a control group. */
+/** A limit, and the memory that counts against it. */
 export interface ContainerUsage {
   readonly limitBytes: number;
   /** The memory that the kernel cannot reclaim: anonymous and shared memory, its own, and in version 2 socket buffers. */
   readonly usedBytes: number;
   readonly socketBytes: number;
+}
+
+/** The memory of all processes in a control group. Its `limitBytes` may be `memory.high`, at which the kernel only throttles. */
+export interface GroupUsage extends ContainerUsage {
+  readonly directory: string;
+  /** The limit at which the kernel kills a process. */
+  readonly hardLimitBytes: number;
 }
 
 /**
@@ -31,7 +38,7 @@ const PROCESS_OBJECT_BYTES = { 1: 4 * 1024 * 1024, 2: 0 } as const;
 /** Kernels before 5.18 report only these parts of their own memory. */
 const KERNEL_PARTS = ['kernel_stack', 'pagetables', 'percpu', 'vmalloc', 'slab'];
 
-/** Returns the groups whose limits can end this process, outermost first. A limit above `machineBytes` cannot. */
+/** Returns the groups that limit this process, outermost first. A limit above `machineBytes` does not. */
 export function findCgroups(read: ReadText, machineBytes: number): Cgroup[] {
   const memberships = read('/proc/self/cgroup') ?? '';
   const legacyPath = /^\d+:(?:[^:]*,)?memory(?:,[^:]*)?:(.*)$/m.exec(memberships)?.[1];
@@ -40,7 +47,7 @@ export function findCgroups(read: ReadText, machineBytes: number): Cgroup[] {
   if (path === undefined) return [];
   const found: Cgroup[] = [];
   for (const directory of directoriesOf(path, version, read('/proc/self/mountinfo') ?? '')) {
-    const limitBytes = limitOf(version, directory, read, read(`${directory}/memory.stat`) ?? '');
+    const { limitBytes } = limitsOf(version, directory, read, read(`${directory}/memory.stat`) ?? '');
     // A limit that is no lower than its parent's matters too, because that may be raised.
     if (limitBytes <= machineBytes) found.push({ version, directory, limitBytes });
   }
@@ -76,13 +83,19 @@ function unescapeOctal(text: string): string {
   );
 }
 
-/** Returns Infinity for no limit. Above `memory.high` the kernel slows a group down so much that it counts as a limit. */
-function limitOf(version: 1 | 2, directory: string, read: ReadText, stat: string): number {
+/** A limit that is not set is larger than any memory. */
+function limitsOf(
+  version: 1 | 2,
+  directory: string,
+  read: ReadText,
+  stat: string,
+): Pick<GroupUsage, 'limitBytes' | 'hardLimitBytes'> {
   const limits =
     version === 1
       ? [fieldOf(stat, 'hierarchical_memory_limit')]
       : ['max', 'high'].map(name => Number(read(`${directory}/memory.${name}`)));
-  return Math.min(...limits.filter(bytes => bytes > 0));
+  const bytes = limits.map(limit => (limit > 0 ? limit : Number.POSITIVE_INFINITY));
+  return { limitBytes: Math.min(...bytes), hardLimitBytes: bytes[0]! };
 }
 
 function fieldOf(stat: string, name: string): number {
@@ -95,10 +108,10 @@ export function readContainerUsage(
   { version, directory }: Cgroup,
   read: ReadText,
   connections: number,
-): ContainerUsage | undefined {
+): GroupUsage | undefined {
   const stat = read(`${directory}/memory.stat`);
   if (stat === undefined) return undefined;
-  const limitBytes = limitOf(version, directory, read, stat);
+  const group = { directory, ...limitsOf(version, directory, read, stat) };
   const sum = (...names: string[]) => names.reduce((bytes, name) => bytes + fieldOf(stat, name), 0);
   const objectBytesMax = PROCESS_OBJECT_BYTES[version] + connections * OBJECT_BYTES[version];
   if (version === 1) {
@@ -107,9 +120,9 @@ export function readContainerUsage(
       Number(read(`${directory}/memory.kmem.usage_in_bytes`) ?? 0),
       objectBytesMax,
     );
-    return { limitBytes, usedBytes: sum('total_rss', 'total_shmem') + kernelBytes, socketBytes: 0 };
+    return { ...group, usedBytes: sum('total_rss', 'total_shmem') + kernelBytes, socketBytes: 0 };
   }
   const cacheBytes = Math.max(0, sum('slab_reclaimable') - objectBytesMax);
   const kernelBytes = (sum('kernel') || sum(...KERNEL_PARTS)) - cacheBytes;
-  return { limitBytes, usedBytes: sum('anon', 'shmem', 'sock') + kernelBytes, socketBytes: sum('sock') };
+  return { ...group, usedBytes: sum('anon', 'shmem', 'sock') + kernelBytes, socketBytes: sum('sock') };
 }

@@ -65,7 +65,7 @@ export interface MemoryVerdict {
   readonly isExhausted: boolean;
 }
 
-/** Compares the process with the node's limit, and all that its container cannot reclaim with the container's. */
+/** Compares the process with the node's limit, and all that the node has in its container (memory-share.ts) with that. */
 export function verdictOf(usage: MemoryUsage, limit: MemoryLimit, container?: ContainerUsage): MemoryVerdict {
   const own = verdictAgainst(usage, limit);
   if (container === undefined) return own;
@@ -169,8 +169,10 @@ export interface MemoryGauge {
   /** The results of the last measurement. */
   readonly pressure: number;
   readonly freeBytes: number;
-  /** Undefined if no control group limits the process. */
+  /** The node's share of its control group, with all socket buffers of the group. Undefined if no group limits it. */
   readonly container?: ContainerUsage | undefined;
+  /** The thread sets this to the bytes in the queues of its sockets, for as long as `socketRoomOf(container)` is finite. */
+  queuedBytes?: number;
   /** Called after each measurement. */
   onMeasured: (() => void) | undefined;
   /** Measures again, which reads a few files of the kernel and may collect garbage. */

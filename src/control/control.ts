@@ -24,6 +24,7 @@
 import { assert } from '../base/assert.js';
 import type { Env } from '../base/env.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
+import type { MemoryShare } from '../base/memory-share.js';
 import { type Closable, Scope } from '../base/scope.js';
 import type { Config } from '../config/config.js';
 import type { HostList } from '../contract/hosts.js';
@@ -93,6 +94,8 @@ export interface LocalNode {
   hasQuorum(): boolean;
   /** Describes the disk of the data directory while it is full. */
   fullDisk(): string | undefined;
+  /** Returns the node's share of the fullest control group that has other processes. */
+  sharedMemory(): MemoryShare | undefined;
   /** Returns the main thread's largest event-loop delay of the last ten seconds. */
   loopDelayMs(): number;
   listeners(): readonly BoundListener[];

@@ -163,6 +163,7 @@ class Node {
   private readonly inputs: ThreadInputs;
   private readonly memory: MeshMemory;
   private readonly memoryWatch: MemoryWatchInput | undefined;
+  private ownMemoryWatch: MemoryWatch | undefined;
   private admission: AdmissionInput;
   /** Undefined in a cluster. */
   private readonly standalone: StandaloneMemory | undefined;
@@ -244,6 +245,7 @@ class Node {
           status: () => this.status(),
           hasQuorum: () => this.noQuorumReason === undefined,
           fullDisk: () => this.disk?.fault(),
+          sharedMemory: () => this.ownMemoryWatch?.crowded,
           loopDelayMs: () => this.vitals.loopDelayMs(),
           listeners: () => this.listeners.all,
         },
@@ -483,10 +485,10 @@ class Node {
   private startSampling(): void {
     const { scope, control, memoryWatch } = this;
     const { block } = control.threads;
-    const watch = memoryWatch && scope.own(new MemoryWatch(memoryWatch, MAIN, block));
+    this.ownMemoryWatch = memoryWatch && scope.own(new MemoryWatch(memoryWatch, MAIN, block));
     const sampling = everyTick(SAMPLE_MS, () => {
       sampleRings(control.mesh, block);
-      watch?.report();
+      this.ownMemoryWatch?.report();
     });
     scope.own(sampling);
   }

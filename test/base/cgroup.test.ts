@@ -118,7 +118,7 @@ describe('the use of a group', () => {
 
   it('leaves out the caches of files in version 2, but not the objects of sockets', () => {
     const files = { stat, max: `${256 * MIB}\n` };
-    expect(usageOf(2, files)).toEqual({ limitBytes: 256 * MIB, usedBytes, socketBytes: 130 * MIB });
+    expect(usageOf(2, files)).toMatchObject({ limitBytes: 256 * MIB, usedBytes, socketBytes: 130 * MIB });
     expect(usageOf(2, files, 1000)!.usedBytes).toBe(usedBytes + 1_280_000);
   });
 
@@ -133,13 +133,23 @@ describe('the use of a group', () => {
       'kmem.usage_in_bytes': '1449984\n',
       'kmem.tcp.usage_in_bytes': '8192\n',
     };
-    expect(usageOf(1, files)).toEqual({
+    expect(usageOf(1, files)).toMatchObject({
       limitBytes: 256 * MIB,
       usedBytes: 1_740_800 + 1_449_984,
       socketBytes: 0,
     });
     const cached = { stat: limited1(256), 'kmem.usage_in_bytes': '132997120\n' };
     expect(usageOf(1, cached, 1000)!.usedBytes).toBe(1_740_800 + 4 * MIB + 5_120_000);
+  });
+
+  it('tells the limit that kills from the one that throttles', () => {
+    expect([
+      usageOf(2, { stat, max: '2048', high: '1024' }),
+      usageOf(2, { stat, max: 'max', high: '1024' }),
+    ]).toMatchObject([
+      { limitBytes: 1024, hardLimitBytes: 2048 },
+      { limitBytes: 1024, hardLimitBytes: Number.POSITIVE_INFINITY },
+    ]);
   });
 
   it('has no limit once that is lifted, and is unknown once the files are gone', () => {

@@ -1,5 +1,5 @@
 /** A node in a control group that a folder simulates. No kernel enforces its limits. */
-import { mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
@@ -48,11 +48,41 @@ writeFileSync(
 describe.skipIf(lacksProc())('a node in a control group', () => {
   const broker = useBroker({ env: { NODE_OPTIONS: `--require ${preload}` } });
   const mibOf = async (name: string) => (await broker.metric(`shoalmq_memory_${name}_bytes`)) / MIB;
+  const pressure = () => broker.metric('shoalmq_memory_pressure');
 
   it('follows its limit up and down', async () => {
     for (const max of [256, 1024, 512]) {
       setGroup({ max });
       await until(`the limit is ${max} MiB`, async () => (await mibOf('limit')) === max);
     }
+  });
+
+  /** Returns the faults of a client that connects and leaves. */
+  async function attempt(): Promise<string[]> {
+    const faults: string[] = [];
+    const client = new LoadClient('client', {}, why => faults.push(why));
+    await client.connect(broker).catch(error => faults.push(String(error)));
+    const found = [...faults];
+    client.destroy();
+    return found;
+  }
+
+  it.each([
+    ['its limit', { max: 1024, used: 979 }],
+    ['its limit with socket buffers', { max: 1024, used: 980, sockets: 200 }],
+    ['memory.high', { high: 1024, used: 1030 }],
+  ])('warns, but serves clients, when other processes approach %s', async (_, group) => {
+    setGroup(group);
+    await until('the node has measured the group', async () => (await mibOf('used')) === group.used);
+    await until('the log names the group', () => broker.log().includes(`The control group ${directory} `));
+    await until('there is no pressure', async () => (await pressure()) === PRESSURE.NONE);
+    expect(await attempt()).toEqual([]);
+  });
+
+  it('refuses clients while the kernel is about to kill a process', async () => {
+    setGroup({ max: 1024, used: 1022 });
+    await until('a client is refused', async () => (await attempt()).length > 0);
+    setGroup({ max: 1024, used: 512 });
+    await until('a client is admitted', async () => (await attempt()).length === 0);
   });
 });

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { totalmem } from 'node:os';
-import { type Cgroup, type ContainerUsage, findCgroups, readContainerUsage } from '../cgroup.js';
+import { type Cgroup, findCgroups, type GroupUsage, readContainerUsage } from '../cgroup.js';
 
 /**
  * Returns the anonymous resident memory of the process. The whole resident size, which is all that other systems than
@@ -23,7 +23,7 @@ export function limitingCgroups(): readonly Cgroup[] {
 }
 
 /** Measures those of `groups` that can be read. */
-export function groupUsages(groups: readonly Cgroup[], connections: number): ContainerUsage[] {
+export function groupUsages(groups: readonly Cgroup[], connections: number): GroupUsage[] {
   return groups.flatMap(group => readContainerUsage(group, readText, connections) ?? []);
 }
 

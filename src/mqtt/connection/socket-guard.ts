@@ -88,6 +88,7 @@ export class SocketGuard implements OutputMeter {
     if (usage !== undefined) this.setStep(usage.limitBytes);
     const isDue = this.shard.monotonicMs() >= this.dueAtMs;
     if (usage === undefined || socketRoomOf(usage) === Number.POSITIVE_INFINITY) {
+      this.gauge.queuedBytes = 0;
       if (isDue && this.progress.size > 0) this.resumeAll();
       return;
     }
@@ -137,6 +138,7 @@ export class SocketGuard implements OutputMeter {
     const { shard, progress } = this;
     const beganMs = shard.monotonicMs();
     const readings = this.read();
+    this.gauge.queuedBytes = readings.reduce((sum, one) => sum + one.sendBytes + one.receiveBytes, 0);
     const sendBytes = new Map(readings.map(reading => [reading.connection, reading.sendBytes]));
     const fairBytes = socketRoomOf(usage) / (readings.length * shard.links.shards.length || 1);
     const allowedBytes = Math.max(QUEUE_BYTES_MIN, fairBytes);

@@ -1,7 +1,7 @@
 /**
  * Measures a node's memory against its limit. Each thread publishes its own usage in shared memory, adds up that of all,
  * and so finds the pressure (base/memory-pressure.ts) without waiting for another thread. In a container it also reads
- * what the kernel charges to the control group (base/cgroup.ts).
+ * what the kernel charges to the control group (base/cgroup.ts), and takes its own share of that (base/memory-share.ts).
  *
  * V8 lets the dead buffers of each thread grow by 64 MB before it collects them, and an idle thread never collects. Malloc
  * then keeps that memory, so a thread collects by itself well before the limit.
@@ -10,7 +10,7 @@
 import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import { threadId } from 'node:worker_threads';
-import { type Cgroup, type ContainerUsage, lowestLimitOf } from '../../base/cgroup.js';
+import { type Cgroup, type ContainerUsage, type GroupUsage, lowestLimitOf } from '../../base/cgroup.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { anonymousBytes, groupUsages, limitingCgroups } from '../../base/io/resident-memory.js';
 import { monotonicMs } from '../../base/io/steady-clock.js';
@@ -19,9 +19,11 @@ import {
   type MemoryLimit,
   type MemoryUsage,
   PRESSURE,
+  socketRoomOf,
   tightestOf,
   verdictOf,
 } from '../../base/memory-pressure.js';
+import { type MemoryShare, mostCrowdedOf, shareOf } from '../../base/memory-share.js';
 import {
   CONNECTIONS,
   type CounterBlock,
@@ -59,12 +61,13 @@ const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
 const REFUSE_AFTER_MS = 1000;
 
-/** The shared words hold the highest pressure since the last report, and then each thread's two sizes in KiB and its connections. */
+/** The shared words hold the highest pressure since the last report, and then each thread's three sizes in KiB and its connections. */
 const PEAK = 0;
 const STATE = 1;
 const BUFFERS = 2;
-const SOCKETS = 3;
-const THREAD_WORDS = 3;
+const QUEUES = 3;
+const SOCKETS = 4;
+const THREAD_WORDS = 4;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
@@ -88,6 +91,9 @@ export class MemoryWatch implements MemoryGauge, Closable {
   pressure: number = PRESSURE.NONE;
   freeBytes: number;
   container: ContainerUsage | undefined;
+  queuedBytes = 0;
+  /** The node's share of the fullest group that has other processes, as of the last report. */
+  crowded: MemoryShare | undefined;
   isExhausted = false;
   onMeasured: (() => void) | undefined;
   private readonly input: MemoryWatchInput;
@@ -99,6 +105,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private timer: NodeJS.Timeout;
   /** The lowest of all limits, as they were last read. */
   private limit: MemoryLimit;
+  /** The part of that which other processes leave to the node. */
+  private availableBytes: number;
   /** The buffers that the thread has always had. Most of their pages are never touched. */
   private initialBytes = Number.POSITIVE_INFINITY;
   private bufferBytes = 0;
@@ -119,7 +127,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.helpers = helpers;
     this.ownsHeap = peer === 0 || threadId !== input.mainThreadId;
     this.limit = limitWithin(input.limit, input.cgroups);
-    this.freeBytes = this.limit.bytes;
+    this.freeBytes = this.availableBytes = this.limit.bytes;
     this.ticker = everyTick(IDLE_MS, this.tick);
     this.timer = setTimeout(this.tick, 0).unref();
   }
@@ -137,8 +145,11 @@ export class MemoryWatch implements MemoryGauge, Closable {
   measure(): void {
     const { words } = this.input;
     const usage = this.readUsage();
-    const container = this.readContainer();
-    const { pressure: level, freeBytes, isFull, isExhausted } = verdictOf(usage, this.limit, container);
+    const groups = this.readGroups();
+    const share = tightestOf(groups.map(group => this.shareIn(group, usage)));
+    const { pressure: level, freeBytes, isFull, isExhausted } = verdictOf(usage, this.limit, share);
+    this.container = tightestOf(groups.map(group => this.shareWithAllSockets(group, usage)));
+    this.availableBytes = Math.min(this.limit.bytes, share?.limitBytes ?? this.limit.bytes);
     const nowMs = monotonicMs();
     if (level < PRESSURE.NO_CONNECTIONS) this.refuseAtMs = Number.POSITIVE_INFINITY;
     else this.refuseAtMs = Math.min(this.refuseAtMs, nowMs + REFUSE_AFTER_MS);
@@ -146,27 +157,44 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.freeBytes = freeBytes;
     this.isExhausted = isExhausted;
     if (this.pressure > Atomics.load(words, PEAK)) Atomics.store(words, PEAK, this.pressure);
-    const isHalfFull =
-      usage.residentBytes >= this.limit.bytes * COLLECTING_SHARE || isFilling(this.container);
+    const isHalfFull = usage.residentBytes >= this.limit.bytes * COLLECTING_SHARE || isFilling(share);
     if (this.ownsHeap && isHalfFull) this.collectIfDue(nowMs);
     this.onMeasured?.();
   }
 
-  private readContainer(): ContainerUsage | undefined {
+  private readGroups(): readonly GroupUsage[] {
     const { cgroups, limit } = this.input;
-    if (cgroups.length === 0) return undefined;
     const groups = groupUsages(cgroups, this.sum(SOCKETS));
     // A process without free descriptors can read no group, and keeps its limit.
     if (groups.length === cgroups.length) this.limit = limitWithin(limit, groups);
-    this.container = tightestOf(groups);
-    return this.container;
+    return groups;
+  }
+
+  /** The threads measure their queues only while socket buffers press on the limit. Until then all buffers count as theirs. */
+  private shareIn(group: GroupUsage, usage: MemoryUsage): MemoryShare {
+    const share = this.shareWithAllSockets(group, usage);
+    if (socketRoomOf(share) === Number.POSITIVE_INFINITY) return share;
+    const { residentBytes } = usage;
+    return shareOf(group, {
+      residentBytes,
+      connections: this.sum(SOCKETS),
+      queuedBytes: this.sum(QUEUES) * KIB,
+    });
+  }
+
+  private shareWithAllSockets(group: GroupUsage, { residentBytes }: MemoryUsage): MemoryShare {
+    return shareOf(group, {
+      residentBytes,
+      connections: this.sum(SOCKETS),
+      queuedBytes: Number.POSITIVE_INFINITY,
+    });
   }
 
   private readUsage(): MemoryUsage {
     this.publishUsage();
     const bufferBytes = this.sum(BUFFERS) * KIB;
     const nowMs = monotonicMs();
-    const settlingBytes = (this.limit.bytes * SETTLING_SHARE * (nowMs - this.measuredMs)) / 1000;
+    const settlingBytes = (this.availableBytes * SETTLING_SHARE * (nowMs - this.measuredMs)) / 1000;
     this.settledBytes = Math.min(bufferBytes, this.settledBytes + settlingBytes);
     this.measuredMs = nowMs;
     const grownBytes = bufferBytes - this.settledBytes;
@@ -179,6 +207,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const secure = values[CONNECTIONS + TRANSPORT_INDEX.tls]! + values[CONNECTIONS + TRANSPORT_INDEX.wss]!;
     const plain = values[CONNECTIONS + TRANSPORT_INDEX.tcp]! + values[CONNECTIONS + TRANSPORT_INDEX.ws]!;
     Atomics.store(this.input.words, THREAD_WORDS * this.peer + SOCKETS, secure + plain);
+    Atomics.store(this.input.words, THREAD_WORDS * this.peer + QUEUES, this.queuedBytes / KIB);
     let stateBytes = secure * TLS_BYTES + this.helpers.memoryBytes;
     if (this.ownsHeap) {
       const heap = getHeapStatistics();
@@ -205,7 +234,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
   }
 
   private collectIfDue(nowMs: number): void {
-    const garbageBytesMax = (this.limit.bytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, this.input.threads);
+    const garbageBytesMax = (this.availableBytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, this.input.threads);
     const hasGrown = this.ownBytes - this.survivingBytes >= garbageBytesMax;
     if (!hasGrown && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
     collectGarbage();
@@ -219,11 +248,14 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const { words } = this.input;
     const { values } = this.counters;
     const usage = this.readUsage();
-    const container = this.readContainer();
-    const { limitBytes, usedBytes } = verdictOf(usage, this.limit, container);
+    const groups = this.readGroups();
+    this.crowded = mostCrowdedOf(groups.map(group => this.shareIn(group, usage)));
+    // The metrics show the whole group, because that is how near the kernel's limit is.
+    const tightest = tightestOf(groups);
+    const { limitBytes, usedBytes } = verdictOf(usage, this.limit, tightest);
     values[MEMORY_LIMIT_BYTES] = limitBytes;
     values[MEMORY_USED_BYTES] = usedBytes;
-    values[MEMORY_SOCKET_BYTES] = this.container?.socketBytes ?? 0;
+    values[MEMORY_SOCKET_BYTES] = tightest?.socketBytes ?? 0;
     values[MEMORY_PRESSURE] = Atomics.exchange(words, PEAK, this.pressure);
   }
 
@@ -244,5 +276,7 @@ function isFilling(container: ContainerUsage | undefined): container is Containe
 }
 
 function isChanging(before: ContainerUsage | undefined, now: ContainerUsage | undefined): boolean {
-  return isFilling(now) && Math.abs(now.usedBytes - (before?.usedBytes ?? 0)) >= now.limitBytes * BUSY_SHARE;
+  if (!isFilling(now)) return false;
+  const freeBytesBefore = before === undefined ? now.limitBytes : before.limitBytes - before.usedBytes;
+  return Math.abs(now.limitBytes - now.usedBytes - freeBytesBefore) >= now.limitBytes * BUSY_SHARE;
 }

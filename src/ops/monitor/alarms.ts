@@ -1,5 +1,6 @@
 import type { Env } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
+import type { MemoryShare } from '../../base/memory-share.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
@@ -13,6 +14,8 @@ export interface Readings {
   readonly memory: readonly MemoryReading[];
   /** The highest level of PRESSURE (base/memory-pressure.ts) in the last second. */
   readonly memoryPressure: number;
+  /** The node's share of the fullest control group that has other processes. */
+  readonly sharedMemory?: MemoryShare | undefined;
   readonly hasQuorum: boolean;
   /** The messages that full queues have dropped since the start. */
   readonly queueDrops: number;
@@ -119,6 +122,7 @@ export class Alarms {
     disk,
     memory,
     memoryPressure,
+    sharedMemory,
     hasQuorum,
     queueDrops,
     certificates,
@@ -126,7 +130,7 @@ export class Alarms {
     connectionsFitting,
   }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
-    this.setMemory(memory, memoryPressure);
+    this.setMemory(memory, memoryPressure, sharedMemory);
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
@@ -137,8 +141,14 @@ export class Alarms {
     this.refusals = refusals;
   }
 
-  private setMemory(readings: readonly MemoryReading[], pressure: number): void {
-    const problem = pressureProblem(pressure) ?? memoryProblem(readings);
+  private setMemory(
+    readings: readonly MemoryReading[],
+    pressure: number,
+    share: MemoryShare | undefined,
+  ): void {
+    const own = pressureProblem(pressure) ?? memoryProblem(readings);
+    const isCrowded = share && (pressure >= PRESSURE.SLOW_PUBLISHERS || isNearlyFull(share.group));
+    const problem = isCrowded ? sharedMemoryProblem(share, own) : own;
     if (!this.raised.has('memory')) this.loggedPressure = pressure;
     if (pressure > Math.max(this.loggedPressure, PRESSURE.NO_READ_AHEAD)) {
       this.loggedPressure = pressure;
@@ -193,8 +203,20 @@ function pressureProblem(pressure: number): Problem | undefined {
   return { what: `The node is near its memory limit, so it ${measures}.`, remedy: MEMORY_REMEDY };
 }
 
+/** Adds the other processes of a control group to the node's own problem, if it has one. */
+function sharedMemoryProblem({ group, usedBytes }: MemoryShare, own: Problem | undefined): Problem {
+  const effect = group.limitBytes < group.hardLimitBytes ? 'slows down its processes' : 'kills a process';
+  const what = `The control group ${group.directory} has a limit of ${inMib(group.limitBytes)}, at which the kernel ${effect}. This node uses ${inMib(usedBytes)} of it, and other processes and shared memory use ${inMib(group.usedBytes - usedBytes)}.`;
+  const remedy = "Raise the group's limit, limit its other processes, or give the node a group of its own.";
+  return own ? { what: `${own.what} ${what}`, remedy: `${own.remedy} ${remedy}` } : { what, remedy };
+}
+
+function isNearlyFull({ usedBytes, limitBytes }: Omit<MemoryReading, 'thread'>): boolean {
+  return usedBytes > limitBytes * MEMORY_SHARE_MAX;
+}
+
 function memoryProblem(readings: readonly MemoryReading[]): Problem | undefined {
-  const found = readings.find(({ usedBytes, limitBytes }) => usedBytes > limitBytes * MEMORY_SHARE_MAX);
+  const found = readings.find(isNearlyFull);
   if (found === undefined) return undefined;
   const use = `${inMib(found.usedBytes)} of at most ${inMib(found.limitBytes)}`;
   return found.thread === undefined

@@ -96,6 +96,7 @@ export class Sampler {
       disk,
       memory,
       memoryPressure: threads.block.values[MEMORY_PRESSURE]!,
+      sharedMemory: node.sharedMemory(),
       hasQuorum: node.hasQuorum(),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
       certificates,

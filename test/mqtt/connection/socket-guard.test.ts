@@ -26,6 +26,7 @@ function inContainer() {
   const publisher = broker.connect();
   return {
     broker,
+    gauge: gauge as MemoryGauge,
     seen,
     publish: (kib: number) => publisher.publish('t', Buffer.alloc(kib * KIB)),
     client() {
@@ -116,4 +117,16 @@ it('closes nobody while the socket buffers of other processes fill the container
   senders[1]!.queues.receiveBytes = 600 * KIB;
   measure(0.95, 0.3);
   expect(senders.map(({ peer }) => peer.closed)).toEqual([false, true, false]);
+});
+
+it('reports the queues of its thread while socket buffers press on the limit', () => {
+  const { gauge, client, publish, measure } = inContainer();
+  const [reader, sender] = [client(), client()];
+  publish(200);
+  reader.queues.sendBytes = 100 * KIB;
+  sender.queues.receiveBytes = 20 * KIB;
+  measure(0.8, 0.1);
+  expect(gauge.queuedBytes).toBe(120 * KIB);
+  measure(0.5, 0.1);
+  expect(gauge.queuedBytes).toBe(0);
 });

@@ -96,3 +96,19 @@ it('names the measures against memory pressure, and logs each higher level once'
   expect(lines).toEqual(['memory: an alarm is raised', 'memory: an alarm has become more severe']);
   expect(alarms.list[0]!.what).toContain('reads no stored messages ahead and slows down publishers.');
 });
+
+it('names a crowded control group, its limit and the share of the node', () => {
+  const whatAt = (usedGib: number, hardLimitGib: number, memoryPressure = 0) => {
+    const { alarms } = watch();
+    const sizes = { limitBytes: 10 * GIB, usedBytes: usedGib * GIB, socketBytes: 0 };
+    const group = { ...sizes, directory: '/apps.slice', hardLimitBytes: hardLimitGib * GIB };
+    alarms.update({ ...WELL, memoryPressure, sharedMemory: { ...sizes, usedBytes: GIB, group } });
+    return alarms.list[0]?.what;
+  };
+  expect(whatAt(8, 10)).toBeUndefined();
+  expect(whatAt(9.5, 10)).toBe(
+    'The control group /apps.slice has a limit of 10240 MiB, at which the kernel kills a process. This node uses 1024 MiB of it, and other processes and shared memory use 8704 MiB.',
+  );
+  expect(whatAt(9.5, 20)).toContain('the kernel slows down its processes');
+  expect(whatAt(8, 10, 2)).toMatch(/slows down publishers\. The control group/);
+});

@@ -18,7 +18,7 @@ describe.each([
   const libraries = { 'listeners.ws.library': library, 'listeners.wss.library': library };
   const broker = useBroker({
     transports: TRANSPORTS,
-    set: { ...libraries, 'admin.port': 0, 'threads.mqtt': 2 },
+    set: { ...libraries, 'admin.port': 0, 'threads.mqtt': 2, 'limits.idleProbeSeconds': 2 },
   });
   const api = new ApiClient(broker);
 

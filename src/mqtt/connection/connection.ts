@@ -338,7 +338,9 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     // The pacer's turns never stop, and reading ahead would take the memory that it protects.
     if ((this.pauseReasons & PAUSE.MEMORY) === 0) {
       this.readAhead ??= new ReadAhead(session, this.decoder);
-      this.readAhead.check(nowMs);
+      // A closed socket reports no drain.
+      if (this.readAhead.isClosed) this.resume(PAUSE.OUTPUT);
+      this.readAhead?.check(nowMs);
       this.afterInput();
     }
     this.lastReceivedMs = nowMs;
@@ -400,6 +402,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** True if reading is paused for a reason other than the client's own failure to read its output. */
   get isPaused(): boolean {
     return (this.pauseReasons & ~PAUSE.OUTPUT) !== 0;
+  }
+
+  get waitsOnlyForRate(): boolean {
+    return this.pauseReasons === PAUSE.RATE;
   }
 
   /** True if reading is paused because the client does not read its output. */
@@ -649,6 +655,9 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   onClose(cause: CloseCause | undefined): void {
     this.shard.outbox.discard(this);
     if (this.peer === null) return;
+    // A failed write reports the close of a socket that is not being read.
+    if (this.waitsOnlyForRate && this.decoder.holds)
+      this.readAhead ??= new ReadAhead(this.session!, this.decoder);
     if (this.readAhead !== null) return this.readAhead.onClose(cause);
     this.shard.disconnects.closed(this, cause);
     this.shard.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
@@ -660,6 +669,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     this.peer = null;
     this.stopped = true;
     this.decoder.close();
+    const discardsWill = this.readAhead?.discardsWill === true;
     this.readAhead?.discard();
     this.shard.monitor?.closed(this);
     const { session, connect } = this;
@@ -671,7 +681,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     if (session !== null) {
       // A persistent session's pending SUBSCRIBE packets must reach the inbox before the detach.
       if (session.inboxConsumer !== null) session.beginSteps();
-      endSession(session, willPolicy);
+      endSession(session, discardsWill ? 'drop-will' : willPolicy);
       this.shard.observer?.disconnected?.(session.identity, this.ending);
     } else connect?.abandon();
   }

@@ -104,6 +104,10 @@ export interface Peer {
    */
   pause(): void;
   resume(): void;
+  /** True if the input that a paused peer has buffered fills half of its limit. */
+  readonly isNearlyFull?: boolean;
+  /** True if the client has closed, and the buffered input is lost unless it is read within `endTimeoutMs`. */
+  readonly holdsClose?: boolean;
   /**
    * Flushes pending output and closes, or destroys the socket after the listener's `endTimeoutMs`. With `hasLeft`, the
    * client will send nothing more, so its FIN is not awaited.

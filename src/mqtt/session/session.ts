@@ -66,6 +66,8 @@ export class Session extends Publisher {
   opened = false;
   /** True once the connection has ended. Nothing is delivered or accepted afterwards. */
   ended = false;
+  /** True after `skipGates`. */
+  skipsGates = false;
   /** The most QoS 1 and 2 messages that may be in flight to the client [MQTT-3.3.4-9]. */
   inflightOutMax: number;
   readonly subscriptions = new SubscriptionSet();
@@ -197,7 +199,16 @@ export class Session extends Publisher {
   }
 
   get canWait(): boolean {
-    return !this.ended;
+    return !this.ended && !this.skipsGates;
+  }
+
+  /**
+   * Ends the waiting of a client that has left, so that its QoS 0 messages and its will can follow. As after the end of a
+   * connection, its waiting QoS 1 and 2 messages fail, and nothing more is acknowledged.
+   */
+  skipGates(): void {
+    this.skipsGates = true;
+    this.router.gates.onEnded(this);
   }
 
   override drains(clientId: string): boolean {
@@ -242,7 +253,7 @@ export class Session extends Publisher {
 
   protected acknowledge(publication: Publication): void {
     if (publication.packetId === 0) return;
-    if (this.ended) {
+    if (!this.canWait) {
       if (publication === this.finalMessage?.publication) this.finalMessage.done();
       return;
     }

@@ -3,6 +3,7 @@
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
+import { PRESSURE } from '../../../src/base/memory-pressure.js';
 import { DROP } from '../../../src/base/metrics.js';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { permitAll } from '../../../src/plugin/plugin.js';
@@ -113,7 +114,9 @@ async function finish(end: () => void): Promise<void> {
   }
 }
 
-describe.each(Object.entries(PAUSES))('a client that waits for %s', (_name, pause) => {
+const STALLING = Object.entries(PAUSES).filter(([name]) => name !== 'a rate');
+
+describe.each(STALLING)('a client that waits for %s', (name, pause) => {
   it('is heard, and its messages arrive in order or are counted', async () => {
     const inputs = fc.record({
       version: fc.constantFrom<Version>(3, 4, 5),
@@ -143,7 +146,9 @@ describe.each(Object.entries(PAUSES))('a client that waits for %s', (_name, paus
       if (ending === 'closes' || ending === 'disconnects') device.cut();
       if (ending === 'stays') device.send({ cmd: 'pingreq' });
       else broker.advance(ending === 'falls silent' ? 4000 : 1000);
-      expect(connection.session === null).toBe(ending !== 'stays');
+      // Without a will, only a full queue is a reason to hurry.
+      const hasEnded = ending === 'disconnects' ? name === 'a full queue' : ending !== 'stays';
+      expect(connection.session === null).toBe(hasEnded);
       connection.silenceMsMax = 0;
       await finish(end);
       const arrived = watcher.payloads();
@@ -151,7 +156,8 @@ describe.each(Object.entries(PAUSES))('a client that waits for %s', (_name, paus
       expect(arrived.length - readings.length).toBe(Number(ending === 'closes' || ending === 'falls silent'));
       expect(readings).toEqual([...new Set(readings)].sort((a, b) => a - b));
       expect(readings.length + broker.drops(DROP.PUBLISHER_WAITING)).toBe(sizes.length);
-      if (ending === 'stays' && bytes.length < KEPT_BYTES_MAX / 2) expect(readings.length).toBe(sizes.length);
+      const keepsAll = name === 'a full queue' || ending === 'stays' || ending === 'disconnects';
+      if (keepsAll && bytes.length < KEPT_BYTES_MAX / 2) expect(readings.length).toBe(sizes.length);
       expect(connection.readAhead).toBeNull();
       broker.close();
     });
@@ -162,7 +168,7 @@ describe.each(Object.entries(PAUSES))('a client that waits for %s', (_name, paus
 it('QoS 1 beyond the bound stays in the kernel, and nothing is lost if the queue drains in time', async () => {
   const { watcher, device, connection, end } = open(PAUSES['a full queue'], 4, 60);
   for (let n = 0; n < 20; n++) device.sendPublish('reading', LARGE, { qos: 1 });
-  broker.advance(10_000);
+  broker.advance(40_000);
   expect(connection.readAhead!.bytes).toBeLessThan(KEPT_BYTES_MAX + 2 * LARGE.length);
   expect(device.peer.unreadBytes).toBeGreaterThan(0);
   await finish(end);
@@ -200,13 +206,146 @@ it.each([
 
 it('a message that sets a topic alias is not dropped', async () => {
   const { watcher, device, end } = open(PAUSES['a full queue'], 5, 60);
-  broker.advance(3000);
   for (let n = 0; n < 3; n++) device.sendPublish('elsewhere', LARGE);
   device.sendPublish('reading', LARGE, { properties: { topicAlias: 1 } });
   device.sendPublish('', 'dropped', { properties: { topicAlias: 1 } });
+  broker.advance(33_000);
   await finish(end);
   device.publish('', 'last', { properties: { topicAlias: 1 } });
   expect([watcher.payloads(), broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([[LARGE, 'last'], 1]);
+});
+
+describe('readings beyond the bound, behind a message for a full queue,', () => {
+  const COUNT = 20;
+  const flood = (device: TestClient) => {
+    for (let n = 0; n < COUNT; n++) device.sendPublish('reading', LARGE);
+  };
+  const outcome = (watcher: TestClient) => [watcher.messages().length, broker.drops(DROP.PUBLISHER_WAITING)];
+
+  it.each([16, 0])('all arrive if the client owes nothing, and has a keep-alive of %i s', async keepalive => {
+    const pause = { ...PAUSES['a full queue'], options: { limits: { idleProbeSeconds: 8 } } };
+    const { watcher, device, end } = open(pause, 4, keepalive);
+    // The time in which the socket is read does not count.
+    broker.advance(10_000);
+    flood(device);
+    broker.advance(6000);
+    await finish(end);
+    expect(outcome(watcher)).toEqual([COUNT, 0]);
+  });
+
+  it.each(['an acknowledgement', 'a ping'])('are dropped only ahead of %s', async kind => {
+    const { watcher, device, connection, end } = open(PAUSES['a full queue'], 4, 20);
+    if (kind !== 'a ping') watcher.publish('command', 'open', { qos: 1 });
+    flood(device);
+    device.send(
+      kind === 'a ping' ? { cmd: 'pingreq' } : { ...device.take('publish'), cmd: 'puback', qos: 0 },
+    );
+    flood(device);
+    broker.advance(kind === 'a ping' ? 12_000 : 3000);
+    if (kind === 'a ping') device.take('pingresp');
+    expect(connection.session!.inflightOut.count).toBe(0);
+    await finish(end);
+    expect(outcome(watcher)).toEqual([3 + COUNT, COUNT - 3]);
+  });
+
+  it('are dropped before a transport that cannot pause disconnects the client', async () => {
+    const { device, end } = open(PAUSES['a full queue'], 4, 60);
+    flood(device);
+    Object.assign(device.peer, { isNearlyFull: true });
+    broker.advance(2000);
+    expect([device.peer.unreadBytes, broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([0, COUNT - 3]);
+    await finish(end);
+  });
+
+  it('are taken from a transport whose client has closed', () => {
+    const { watcher, device } = open(PAUSES['a full queue'], 4, 60);
+    flood(device);
+    device.disconnect();
+    Object.assign(device.peer, { holdsClose: true });
+    broker.advance(4000);
+    expect(outcome(watcher)).toEqual([COUNT, 0]);
+  });
+});
+
+it('a client that leaves a full queue loses only messages that were not acknowledged', () => {
+  const { watcher, device } = open(PAUSES['a full queue'], 5, 60);
+  const acknowledged = device.peer.packets.length;
+  device.sendPublish('reading', 'a');
+  device.sendPublish('reading', 'unacknowledged', { qos: 1 });
+  device.sendPublish('t', 'job', { qos: 1, properties: { topicAlias: 1 } });
+  device.sendPublish('reading', 'b');
+  device.disconnect({ reasonCode: 4 });
+  broker.advance(3000);
+  expect(watcher.payloads()).toEqual(['a', 'b', 'will']);
+  expect([device.closed, device.peer.packets.length]).toEqual([true, acknowledged]);
+  expect(broker.drops(DROP.PUBLISHER_WAITING)).toBe(1);
+});
+
+describe('a client that waits for a rate for longer than its keep-alive', () => {
+  const leave = {
+    disconnects: (device: TestClient) => device.disconnect(),
+    closes: (device: TestClient) => device.cut(),
+    'falls silent': () => undefined,
+  };
+
+  it('loses nothing beyond the bound, and stays connected', () => {
+    const { watcher, device } = open(PAUSES['a rate']);
+    for (let n = 0; n < 20; n++) device.sendPublish('reading', LARGE);
+    pings(device, 14);
+    expect([watcher.messages().length, device.closed]).toEqual([20, false]);
+  });
+
+  it.each(Object.entries(leave))('loses nothing if it %s', (ending, act) => {
+    const { watcher, device, connection } = open(PAUSES['a rate']);
+    for (const payload of 'abc') device.sendPublish('reading', payload);
+    expect(pings(device, 2)).toBe(2);
+    act(device);
+    broker.advance(12_000);
+    expect(watcher.payloads()).toEqual(ending === 'disconnects' ? [...'abc'] : [...'abc', 'will']);
+    expect(connection.session).toBeNull();
+  });
+
+  it('does not delay its will if nothing is kept', () => {
+    const { watcher, device } = open(PAUSES['a rate']);
+    pings(device, 2);
+    device.cut();
+    broker.advance(1000);
+    expect(watcher.payloads()).toEqual(['will']);
+  });
+
+  it('has no will published if it returns while its DISCONNECT is kept', () => {
+    const { watcher, device } = open(PAUSES['a rate']);
+    device.sendPublish('reading', 'a');
+    device.disconnect();
+    broker.advance(4000);
+    broker.connect({ clientId: device.clientId });
+    expect([watcher.payloads(), broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([[], 1]);
+  });
+
+  it('gives up its kept messages after it has left, if the node is short of memory', () => {
+    const { device, connection } = open(PAUSES['a rate']);
+    device.sendPublish('reading', 'a');
+    device.disconnect();
+    broker.advance(4000);
+    broker.shards[0].memoryPressure = PRESSURE.NO_BUFFERING;
+    broker.advance(1000);
+    expect([connection.session, broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([null, 1]);
+  });
+});
+
+it.each(['at once', 'later'])("a tenant's rate loses nothing of devices whose close is seen %s", when => {
+  broker = new Broker();
+  const tenant = { name: 'default', state: 'active', changedAtMs: 0, quotas: { messagesInPerSecondMax: 5 } };
+  broker.shards[0].tenants.apply([['$records/tenant/default', JSON.stringify(tenant)]]);
+  const watcher = broker.connect();
+  watcher.subscribe(['state', 'reading']);
+  const devices = Array.from({ length: 30 }, () => broker.connect({ version: 4, keepalive: 2, will: WILL }));
+  const readings = [...'abc'].map(payload => generate({ cmd: 'publish', topic: 'reading', payload }));
+  for (const { peer } of devices) peer.send(Buffer.concat([...readings, generate({ cmd: 'disconnect' })]));
+  if (when === 'later') broker.advance(2000);
+  for (const device of devices) device.cut();
+  for (let round = 0; round < 2; round++) broker.advance(15_000);
+  expect(watcher.payloads().sort()).toEqual([...'abc'].flatMap(payload => devices.map(() => payload)));
 });
 
 it.each([

@@ -109,6 +109,14 @@ export abstract class WsPeer implements Peer, Gathered {
     return this.#live ? this.bufferedBytes() : 0;
   }
 
+  get isNearlyFull(): boolean {
+    return !this.owner.mayHold(this.#heldBytes, this.#heldBytes);
+  }
+
+  get holdsClose(): boolean {
+    return this.#closeHeld;
+  }
+
   write(bytes: Buffer): number {
     if (!this.#live || this.#ending || bytes.length === 0) return this.pendingBytes;
     this.slices?.note(bytes);

@@ -14,7 +14,7 @@
  * A client is not disconnected as soon as it reaches the bound, because it would send the same messages again.
  *
  * A client has *left* after its DISCONNECT, its close or its keep-alive time-out. Its connection ends when the kept packets
- * have been handled, and `checkLeft` has the exceptions.
+ * have been handled, and `checkLeft` has the exceptions. Its shared groups do without it meanwhile.
  */
 import { NO_BYTES } from '../../base/bytes.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
@@ -22,6 +22,7 @@ import { DROP, DROPS } from '../../base/metrics.js';
 import type { Decoder } from '../codec/decoder.js';
 import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../codec/packet.js';
 import { PublishView } from '../codec/publish-view.js';
+import { leaveGroups } from '../session/disconnect.js';
 import type { Session } from '../session/session.js';
 import type { Connection } from './connection.js';
 import type { CloseCause } from './transport.js';
@@ -111,6 +112,7 @@ export class ReadAhead {
     this.scan();
     if (!this.connection.stopped) this.advance();
     if (this.connection.readAhead === this && this.isFull) this.stopReading();
+    this.leaveGroupsIfLeft();
   }
 
   /** Only `check` reads again, so a client that advances quickly uses up its kept packets and returns to the decoder. */
@@ -135,7 +137,7 @@ export class ReadAhead {
       else decoder.receive(Buffer.from(this.buffer.subarray(start, this.head)), connection);
     }
     this.isBusy = false;
-    if (connection.stopped) return;
+    if (connection.stopped) return this.leaveGroupsIfLeft();
     if (this.hasLeft) return this.endConnection();
     connection.readAhead = null;
     decoder.receive(this.buffer, connection, this.head, this.end);
@@ -145,6 +147,15 @@ export class ReadAhead {
   /** Records the close of the socket, which takes effect after the packets before it. */
   onClose(cause: CloseCause | undefined): void {
     this.closed = { cause };
+    this.leaveGroupsIfLeft();
+    this.session.shard.endTurn();
+  }
+
+  /** It is called repeatedly, because a kept SUBSCRIBE may join another group. */
+  private leaveGroupsIfLeft(): void {
+    if (!this.hasLeft || this.connection.readAhead !== this) return;
+    this.connection.sentDisconnect = this.disconnectCode !== null;
+    leaveGroups(this.session);
   }
 
   /** Call it about once a second. */
@@ -159,6 +170,7 @@ export class ReadAhead {
     if (!connection.stopped) this.advance();
     if (connection.readAhead === this && !this.hasLeft) this.checkPresent(nowMs);
     if (connection.readAhead === this && this.hasLeft) this.checkLeft(nowMs);
+    this.leaveGroupsIfLeft();
   }
 
   private mustReadOn(nowMs: number): boolean {

@@ -10,6 +10,7 @@ import { callback } from '../peers/caller.js';
 import { wrapIfDelayed } from '../publish/delayed-publish.js';
 import type { Shard } from '../shard.js';
 import { takeRedeliveries } from './publish-out.js';
+import { takeShared } from './queue.js';
 import type { Session } from './session.js';
 import { detach } from './subscribe.js';
 import { willToPublication } from './will.js';
@@ -47,6 +48,20 @@ export function onDisconnect(session: Session, packet: DisconnectPacket): void {
   if (packet.reasonCode !== REASON.success) return connection.close('keep-will');
   // A client that sees the socket close may rely on the will being gone, so a stored will is deleted first.
   connection.close('drop-will', session.will !== null && session.inboxConsumer !== null);
+}
+
+/**
+ * Takes a client that has left out of its shared groups and queues, while its session still handles its last packets. A
+ * stored session keeps its subscriptions in the inbox.
+ */
+export function leaveGroups(session: Session): void {
+  const { shard, subscriptions, sharedInFlight, inflightOut } = session;
+  shard.queueMembers?.onEnded(session);
+  for (const { filter } of subscriptions.where(({ group }) => group !== null)) detach(session, filter);
+  if (sharedInFlight === null) return;
+  session.sharedInFlight = null;
+  for (const packetId of sharedInFlight.movableIds()) inflightOut.release(packetId);
+  shard.groupMoves.move(session, takeShared(sharedInFlight, null));
 }
 
 /** Caps a session expiry at the configured maximum. "Never" is allowed only if the maximum is "never" too. */

@@ -260,6 +260,8 @@ export class InboxConsumer {
   }
 
   private returnLeft(): void {
+    // The inbox still has the subscriptions that `leaveGroups` has removed here, and would push their messages again.
+    if (this.session.connection.readAhead?.hasLeft) return;
     const unread: StoredDelivery[] = [];
     this.waiting = this.waiting.slice(this.head).filter(one => {
       const { message } = one.entry;

@@ -165,6 +165,11 @@ export class SharedInFlight {
     this.end = end - head;
   }
 
+  /** Returns the packet ids of the messages that `takeShared` takes. */
+  movableIds(): number[] {
+    return this.ids.filter((_, at) => this.messages[at]?.qos === 1);
+  }
+
   values(): QueuedMessage[] {
     return this.messages.filter(message => message !== null);
   }

@@ -299,11 +299,12 @@ export class Session extends Publisher {
   }
 
   /**
-   * Returns whether the output buffer is below its limit. If it is not, `resumeSending` is called when it has drained.
+   * Returns whether the client is still there, and its output buffer is below its limit. If the buffer is full,
+   * `resumeSending` is called when it has drained.
    */
   canWrite(): boolean {
     const { connection } = this;
-    if (!connection.isFull) return true;
+    if (!connection.isFull) return connection.readAhead?.hasLeft !== true;
     connection.starved = true;
     if (connection.peer !== null && connection.throttle?.holdsOutput) connection.throttle.awaitOutput();
     return false;

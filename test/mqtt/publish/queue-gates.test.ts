@@ -135,8 +135,11 @@ it('a publisher is disconnected during an upgrade, and waits after it', () => {
 });
 
 /** Opens the queue `crew`, fills it, and leaves its jobs where they are. */
-function openFullQueue(report: ConstructorParameters<typeof Members>[2] = () => undefined): Members {
-  broker = new Broker({ limits: { pendingPublishBytesMax: 1024 } });
+function openFullQueue(
+  report: ConstructorParameters<typeof Members>[2] = () => undefined,
+  limits = {},
+): Members {
+  broker = new Broker({ limits: { pendingPublishBytesMax: 1024, ...limits } });
   const [shard] = broker.shards;
   shard.queues = new Map([['default', new Map([['crew', 't']])]]);
   const members = new Members(shard, { random: randomFor('members') }, report);
@@ -170,6 +173,18 @@ it.each(['$queue/crew', '$share/crew/t'])(
     expectAnswers(worker, 2);
   },
 );
+
+it('a worker leaves its queue when it closes, although its last messages still wait for a rate', () => {
+  const report = vi.fn();
+  openFullQueue(report, { clientBytesPerSecondMax: 1000 });
+  const worker = broker.connect();
+  worker.subscribe('$queue/crew', { qos: 1 });
+  for (const bytes of [5000, 1]) worker.sendPublish('result', Buffer.alloc(bytes));
+  broker.advance(2000);
+  worker.cut();
+  expect(report.mock.lastCall![2]).toEqual({ kind: QUEUE_FRAME.LEFT });
+  broker.advance(3000);
+});
 
 it('a worker gets no job while its results wait for a sink in such numbers that it would soon go unheard', () => {
   const report = vi.fn();

@@ -23,7 +23,8 @@ it('the wills of clean sessions outlive two stopped nodes, and are published unl
   watcher.handler = packet => {
     if (packet.cmd === 'publish') deaths.push(packet.topic.slice('deaths/'.length));
   };
-  for (const clientId of [...back, ...backAndLeft, ...gone]) await switchOn(b, clientId);
+  // The will of the client without an id would be due before the others.
+  for (const clientId of ['', ...back, ...backAndLeft, ...gone]) await switchOn(b, clientId);
 
   await b.broker.stop();
   for (const clientId of back) await switchOn(a, clientId);

@@ -24,7 +24,10 @@ export type WillPolicy =
    * not return.
    */
   | 'defer-will'
-  /** The same holds for the will of a clean session, which another node of the cluster keeps meanwhile. */
+  /**
+   * The same holds for the will of a clean session, which another node of the cluster keeps meanwhile. A client with an
+   * assigned id returns under another one, so its will is dropped.
+   */
   | 'defer-any-will';
 
 /** Handles a client's DISCONNECT. The will is discarded unless the reason code asks for it to be published. */
@@ -78,7 +81,10 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
     shard.counters.values[OWN_SESSIONS]! -= 1;
   let isReleased = false;
   const defersWill =
-    willPolicy === 'defer-any-will' && session.will?.retain === false && session.stamp !== null;
+    willPolicy === 'defer-any-will' &&
+    session.will?.retain === false &&
+    session.stamp !== null &&
+    !session.hasAssignedId;
   const all = new WaitGroup(() => {
     isReleased = true;
     releaseClientId(shard, { tenant: tenant.name, clientId, connection: connection.id, defersWill });

@@ -277,6 +277,7 @@ export class SessionOpener implements Claimant {
     session.stamp = this.stamp;
     session.authMethod = packet.authenticationMethod;
     session.isBridge = packet.isBridge;
+    session.hasAssignedId = packet.clientId === '';
     restoreReceived(session, received);
     if (attachment !== 0) {
       session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);

@@ -48,6 +48,8 @@ export class Session extends Publisher {
   authMethod: string | null = null;
   /** True if the client has announced itself as a bridge (`ConnectPacket.isBridge`). */
   isBridge = false;
+  /** True if CONNECT had no client id, so that the broker has chosen one. */
+  hasAssignedId = false;
   will: Will | null = null;
   /** Null outside a cluster. */
   stamp: ConnectionStamp | null = null;

@@ -1,7 +1,8 @@
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { WILLS } from '../../../src/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
+import { Way } from '../two-nodes.js';
 
 let broker: Broker;
 let watcher: TestClient;
@@ -272,6 +273,21 @@ describe('an orderly stop', () => {
     late.subscribe('status');
     return late.payloads();
   };
+
+  it.each([
+    ['device', true],
+    ['', false],
+  ])('leaves the will of the clean session "%s" to another node: %s', (clientId, defersWill) => {
+    open({ remote: new Way() });
+    const [shard] = broker.shards;
+    watcher.disconnect();
+    broker.connect({ clientId, will: WILL });
+    const release = vi.spyOn(shard.clientIds, 'release');
+    shard.drain('defer-any-will');
+    broker.pump();
+    expect(release.mock.calls).toMatchObject([[{ defersWill }]]);
+    expect(broker.counter(WILLS)).toBe(0);
+  });
 
   it('puts off the wills of sessions that persist until their clients had time to come back [MQTT-3.1.2-8]', () => {
     restart({ ...KEEP, will });

@@ -66,7 +66,7 @@ export const LIMITS = {
     60,
     0,
     32_767,
-    'silence after which a client without a keep-alive is probed; 0 never probes',
+    'silence after which a client is probed if it has no keep-alive, or its listener has probeAllClients; 0 never probes',
   ),
   clientIdBytesMax: perTenant(
     whole(1024, 23, 65_535, 'longest client identifier, also for MQTT 3.1, whose own limit is 23'),

@@ -55,6 +55,12 @@ const network = {
     .max(256)
     .default([])
     .describe("addresses or ranges of proxies whose PROXY v2 header may name a client's certificate"),
+  probeAllClients: live(
+    flag(
+      false,
+      'also probe clients that have a keep-alive after limits.idleProbeSeconds, so that firewalls keep their connections',
+    ),
+  ),
 };
 
 const identity = {

@@ -16,6 +16,8 @@ export class ListenerAccess {
   port = 0;
   /** True if the listener has a connection limit of its own. */
   isLimited = false;
+  /** True if clients with a keep-alive are probed too (connection/keep-alive.ts). */
+  probesAllClients = false;
   authenticator!: Authenticator;
   authorizer!: Authorizer;
   /** True if the authorizer allows everything, so that ACL checks can be skipped. */

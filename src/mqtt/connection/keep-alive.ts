@@ -2,7 +2,7 @@ import type { Connection } from './connection.js';
 
 /**
  * Decides when a silent client is dead. The agreed keep-alive alone does that, so a device may switch its radio off for
- * as long. Only a client without one is probed.
+ * as long. Only a client without one is probed, unless its listener probes all clients.
  */
 export class KeepAlive {
   /** The `arrivedBytes` of the overdue connections, each with the time of the last input before it was read. */
@@ -12,10 +12,9 @@ export class KeepAlive {
   hasExpired(connection: Connection, nowMs: number, probeSeconds: number): boolean {
     const { silenceMsMax, remote } = connection;
     const silentMs = nowMs - connection.lastReceivedMs;
-    if (silenceMsMax === 0) {
-      if (probeSeconds > 0 && silentMs >= probeSeconds * 1000) remote.probe?.(probeSeconds);
-      return false;
-    }
+    const isIdle = probeSeconds > 0 && silentMs >= probeSeconds * 1000;
+    if (isIdle && (silenceMsMax === 0 || connection.access.probesAllClients)) remote.probe?.(probeSeconds);
+    if (silenceMsMax === 0) return false;
     const isOverdue = silentMs > silenceMsMax / 1.5;
     return isOverdue && !this.mayBeReceiving(connection, nowMs) && silentMs > silenceMsMax;
   }

@@ -79,7 +79,7 @@ export interface Peer {
   readonly arrivedBytes?: number | undefined;
   /**
    * Makes the transport check, after each `seconds` of silence, that the client is still there, and close if it is not.
-   * It is called every second while a client without a keep-alive has been silent for that long.
+   * It is called every second while a client that is to be probed has been silent for that long.
    */
   probe?(seconds: number): void;
   /** Bytes accepted by `write` that the kernel has not taken yet. */

@@ -47,7 +47,7 @@ export class ListenerSet {
     const settings = listenersOf(config).find(one => one.name === name)!;
     const access = new ListenerAccess(name, auth.byListener.get(name)!);
     const slots = new ListenerSlots(this.admission, shared.memory, shard.links.shard);
-    setLimit({ access, slots }, settings);
+    applyLiveKeys({ access, slots }, settings);
     const areSecretsExposed = isClustered(config) && config.rpc.tls.caFile === undefined;
     const about = {
       slots,
@@ -85,7 +85,7 @@ export class ListenerSet {
       if (settings === undefined) closing.push(this.retire(entry, willPolicy));
       else {
         this.shard.replaceHooks(entry.access, auth.byListener.get(name)!);
-        setLimit(entry, settings);
+        applyLiveKeys(entry, settings);
       }
     }
     await Promise.all(closing);
@@ -119,10 +119,9 @@ export class ListenerSet {
   }
 }
 
-function setLimit(
-  { access, slots }: Pick<Entry, 'access' | 'slots'>,
-  { connectionsMax }: ListenerSettings,
-): void {
+function applyLiveKeys({ access, slots }: Pick<Entry, 'access' | 'slots'>, settings: ListenerSettings): void {
+  const { connectionsMax } = settings;
   slots.connectionsMax = connectionsMax;
   access.isLimited = connectionsMax !== undefined;
+  access.probesAllClients = settings.kind !== 'unix' && settings.probeAllClients;
 }

@@ -1,4 +1,5 @@
 import { afterEach, expect, it, vi } from 'vitest';
+import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;
@@ -6,16 +7,18 @@ const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
 
 it.each([
-  [5, 0, [[5]]],
-  [5, 1200, []],
-  [0, 0, []],
+  [5, false, 0, [[5]]],
+  [5, false, 1200, []],
+  [5, true, 1200, [[5]]],
+  [0, true, 0, []],
 ])(
-  'with idleProbeSeconds %i, a silent client with the keep-alive %i gets the probes %j',
-  (idleProbeSeconds, keepalive, calls) => {
+  'with idleProbeSeconds %i and probeAllClients %s, a silent client with the keep-alive %i gets the probes %j',
+  (idleProbeSeconds, probesAllClients, keepalive, calls) => {
     open({ limits: { idleProbeSeconds } });
     const client = broker.connect({ keepalive });
     const probe = vi.fn();
     Object.assign(client.peer, { probe });
+    Object.assign((client.peer.handler as Connection).access, { probesAllClients });
     broker.advance(4000);
     expect(probe).not.toHaveBeenCalled();
     broker.advance(2000);

@@ -1,18 +1,12 @@
-import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { until } from '../../contract/transport.contract.js';
 import { lacksProc } from '../../requirements.js';
+import { hasKeepAliveTimer } from './keep-alive-timer.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
 
 const { open } = useListeners();
 const ON_NODE = IMPLEMENTATIONS.filter(isOnNode);
-
-/** Returns whether the kernel runs the keep-alive timer of a connection that a listener has accepted. */
-function hasKeepAliveTimer(port: number): boolean {
-  const local = `0100007F:${port.toString(16).toUpperCase().padStart(4, '0')}`;
-  return new RegExp(`: ${local} \\S+ 01 \\S+ 02:`).test(readFileSync('/proc/net/tcp', 'latin1'));
-}
 
 describe.skipIf(lacksProc())('TCP keep-alive', { tags: 'long' }, () => {
   it.each(ON_NODE)('is off until the peer is probed (%s)', async name => {

@@ -1,4 +1,5 @@
 /** The faults that simulations have found, each with the scripted test that catches it. past-faults.test.ts puts them back. */
+import { FORMAT_CHANGES } from './golden/changes.js';
 import { type Edit, edit } from './sim/mutation.js';
 
 export interface Fault {
@@ -253,4 +254,4 @@ const OF_SIMULATOR: readonly Fault[] = [
   },
 ];
 
-export const FAULTS = [...OF_PRODUCT, ...OF_SIMULATOR];
+export const FAULTS = [...OF_PRODUCT, ...OF_SIMULATOR, ...FORMAT_CHANGES];

@@ -1,0 +1,751 @@
+/** Plays the life of sessions and retained messages on a store, through a gateway that has no replica. */
+import { ByteReader, ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
+import { OP } from '../../src/contract/contract.js';
+import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/contract/delayed.js';
+import { writeConnectionStamp } from '../../src/contract/fence.js';
+import {
+  type AttachRequest,
+  queueFlagsOf,
+  readAttached,
+  WAITS,
+  WILL,
+  writeAttach,
+  writeAttachment,
+  writeDetach,
+  writeQueueLimits,
+  writeWill,
+} from '../../src/contract/inbox.js';
+import {
+  type Addressee,
+  addressee,
+  BURST_MESSAGES_MAX,
+  BURST_QOS,
+  writeAddressees,
+  writeInsert,
+  writeReleased,
+  writeSeqList,
+  writeSeqs,
+} from '../../src/contract/inbox-messages.js';
+import { writePull } from '../../src/contract/inbox-push.js';
+import { type Message, writeMessage } from '../../src/contract/message.js';
+import { PHASE } from '../../src/contract/placement.js';
+import { writeTargetPart } from '../../src/contract/queue-entry.js';
+import { SET_BY, writeLookup, writeRetain } from '../../src/contract/retain.js';
+import { writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
+import {
+  RECORD as EXPORTED,
+  encodeStateRequest,
+  type Leaving,
+  RecordReader,
+  readStatePage,
+  STATE,
+  STATE_REQUEST,
+  type StateRequest,
+  writeRecord,
+} from '../../src/contract/state.js';
+import { writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
+import { WILL_ID_MIN, writeWillOrigin } from '../../src/contract/will.js';
+import { READ } from '../../src/inbox/service/read-kinds.js';
+import { PINNED_SECONDS } from '../../src/inbox/state/body-pins.js';
+import { INBOX_COMMAND } from '../../src/inbox/state/commands.js';
+import { COLLECT_MAX } from '../../src/inbox/state/garbage.js';
+import { writeQueueExport } from '../../src/inbox/state/import.js';
+import { InboxKeys } from '../../src/inbox/state/keys.js';
+import { releaseCommand } from '../../src/inbox/state/publisher-dedup.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
+import { raiseCommand, splitCommand } from '../../src/kv/replicated/commands.js';
+import { ITEM } from '../../src/kv/replicated/frames.js';
+import { RECORD } from '../../src/kv/replicated/records.js';
+import { TransferHandler } from '../../src/store/transfer/handler.js';
+import { Golden } from './golden.js';
+import { type Selector, type Store, Stores } from './stores.js';
+import {
+  FULL_MESSAGE,
+  message,
+  NOW_MS,
+  QUEUE_LIMITS,
+  STAMP,
+  SUBSCRIPTIONS,
+  TENANT,
+  utf8,
+  WILL_ORIGIN,
+} from './values.js';
+
+const [SESSIONS_RANGE, UPPER_RANGE, RETAINED_RANGE] = [0xa1, 0xa2, 0xa3];
+const GROUP = '$share/crew/jobs';
+const KEYS = new InboxKeys();
+
+/** The key of a record of the store begins with `4c 01`, and that of a range's room is `4c 73`, the range, `72`. */
+const recordKindOf = (key: Uint8Array) => (key[0] === 0x4c && key[1] === 1 ? key[2] : undefined);
+const isRoom = (key: Uint8Array) => key[0] === 0x4c && key[1] === 0x73 && key[6] === 0x72;
+
+/** Leaves out what timers cause, and the records of Raft. Steps of their own, and ranges.test.ts, have those. */
+const usual: Selector = (label, bytes) => {
+  if (label === 'inbox command') return bytes[0] !== INBOX_COMMAND.LIMITS && bytes[0] !== INBOX_COMMAND.ROOM;
+  if (label === 'read') return bytes[0] !== READ.EARLIER && bytes[0] !== READ.NOTE;
+  if (label !== 'stored' && label !== 'deleted') return true;
+  return !isRoom(bytes) && (recordKindOf(bytes) ?? RECORD.BODY) === RECORD.BODY;
+};
+
+const also =
+  (label: string, first: number): Selector =>
+  (its, bytes) =>
+    usual(its, bytes) || (its === label && bytes[0] === first);
+
+const golden = new Golden('inbox');
+const world = new Stores(golden, usual);
+let holder: Store;
+let gateway: Store;
+const attachments = new Map<string, number>();
+const of = (clientId: string) => attachments.get(clientId)!;
+
+interface Attach extends Partial<AttachRequest> {
+  readonly willDelaySeconds?: number;
+  /** A standalone node writes no ConnectionStamp behind a will. */
+  readonly isStandalone?: boolean;
+}
+
+function attachRequest(clientId: string, { willDelaySeconds, isStandalone, ...more }: Attach = {}) {
+  const hasWill = willDelaySeconds !== undefined;
+  const request = { tenant: TENANT, clientId, cleanStart: false, expirySeconds: 700_000, hasWill };
+  return (writer: ByteWriter) => {
+    writeAttach(writer, { ...request, nowMs: world.nowMs - 3, ...more });
+    if (!hasWill) return;
+    writeWill(
+      writer,
+      willDelaySeconds,
+      message('will/topic', 'last words', { publishedAtMs: WILL_ID_MIN + 7 }),
+    );
+    writeWillOrigin(writer, WILL_ORIGIN);
+    if (!isStandalone) writeConnectionStamp(writer, STAMP);
+  };
+}
+
+function attached(clientId: string, reply: ByteReader): void {
+  reply.u8();
+  const { attachment } = readAttached(reply);
+  attachments.set(clientId, attachment > 2 ** 52 ? world.name(attachment, clientId) : attachment);
+}
+
+function attach(clientId: string, more?: Attach, store = gateway): void {
+  attached(clientId, store.call(OP.INBOX_ATTACH, attachRequest(clientId, more)));
+}
+
+function subscribe(clientId: string, filter: string, store = gateway): void {
+  store.call(OP.INBOX_SUBSCRIBE, writer =>
+    writeSubscriptions(writeAttachment(writer, of(clientId)), [{ filter, options: 2, subscriptionId: 19 }]),
+  );
+}
+
+function join(clientId: string, filter: string): void {
+  attach(clientId);
+  subscribe(clientId, filter);
+}
+
+function detach(clientId: string, expirySeconds: number, will: number, sentSeq = 0): void {
+  const request = { attachment: of(clientId), expirySeconds, nowMs: world.nowMs + 5, will, sentSeq };
+  gateway.call(OP.INBOX_DETACH, writer => writeDetach(writer, request));
+}
+
+interface Insert {
+  readonly publisher?: string;
+  readonly packetId?: number;
+  readonly to?: readonly Partial<Addressee>[];
+  readonly deduplicationId?: number;
+  /** The weight of one span that covers the tenant. */
+  readonly weight?: number;
+}
+
+function insert(inserted: Message, more: Insert = {}, store = gateway): void {
+  const { publisher = '', packetId = 0, to = [], deduplicationId = 0, weight } = more;
+  store.call(OP.INBOX_INSERT, writer => {
+    writeInsert(writer, TENANT, of(publisher) ?? 0, packetId, publisher, to.length === 0, inserted);
+    writeAddressees(writer, to.map(addressee), deduplicationId, weight !== undefined);
+    if (weight === undefined) return;
+    writeInsertSpans(writer, writeSpans(new ByteWriter(), [{ ...KEYS.ofTenant(TENANT), weight }]).view(), []);
+    writer.u8(WAITS);
+  });
+}
+
+/** Sets the cluster's time, and lets the background work that is due by then run. */
+function advance(seconds: number): void {
+  world.nowMs += seconds * 1000;
+  world.pass(3000);
+}
+
+// -- One range ---------------------------------------------------------------------------------------------------
+
+world.step(
+  'two stores start',
+  () => {
+    holder = world.add(0xb1);
+    gateway = world.add(0xb2, { services: new Set([SERVICE.SESSIONS]) });
+    holder.ranges.journal.stop();
+    holder.bootstrap(SERVICE.SESSIONS, SESSIONS_RANGE);
+    holder.bootstrap(SERVICE.RETAINED, RETAINED_RANGE);
+    world.gossip();
+    world.pass(2000);
+  },
+  also('read', READ.EARLIER),
+);
+
+world.step('a clean start finds no session', () => attach('nobody', { cleanStart: true, expirySeconds: 0 }));
+
+world.step(
+  'a client with a will attaches',
+  () => attach('reader', { willDelaySeconds: 30 }),
+  also('inbox command', INBOX_COMMAND.LIMITS),
+);
+
+world.step('a client subscribes with limits of its own', () =>
+  gateway.call(OP.INBOX_SUBSCRIBE, writer => {
+    writeSubscriptions(writeAttachment(writer, of('reader')), SUBSCRIPTIONS);
+    writeQueueLimits(writer, QUEUE_LIMITS, 0);
+    writer.u8(1).u8(queueFlagsOf(QUEUE_LIMITS));
+  }),
+);
+
+world.step('a client unsubscribes', () =>
+  gateway.call(OP.INBOX_UNSUBSCRIBE, writer =>
+    writeFilters(writeAttachment(writer, of('reader')), ['other/#', 'unknown']),
+  ),
+);
+
+world.step('a message is queued', () => insert(message('plant/first', 'first')));
+
+world.step('a burst is queued', () => {
+  const payload = new ByteWriter().u8(3).text('second').text('third').text('fourth').copy();
+  insert(message('plant/burst', '', { qos: BURST_QOS, payload }));
+});
+
+world.step('a persistent client publishes at QoS 2', () => {
+  attach('writer');
+  world.forget();
+  insert(FULL_MESSAGE, { publisher: 'writer', packetId: 0x8182 });
+});
+
+world.step('a gateway pulls a message', () => {
+  gateway.tell(OP.INBOX_PULL, writer => writePull(writer, of('reader'), 5, 9));
+  const pull = world.item(ITEM.GATEWAY, GATEWAY_MESSAGE.PULL);
+  world.note('gateway message', pull.subarray(0, 1), '<pull> <index>', pull.subarray(17));
+});
+
+world.step(
+  'a replica serves the first message of a pull, and refuses a later one',
+  () => {
+    const pull = (number: number, index: number) => {
+      const body = new ByteWriter()
+        .u53(number)
+        .u53(index)
+        .u53(SESSIONS_RANGE)
+        .u53(1)
+        .text('s')
+        .text('t')
+        .u53(43);
+      holder.ranges.raft.onGatewayItem!(
+        0xb7,
+        GATEWAY_MESSAGE.PULL,
+        body.u53(of('reader')).u53(2).u32(1).view(),
+      );
+      world.settle();
+    };
+    pull(0x8800, 0);
+    const push = world.item(ITEM.GATEWAY, GATEWAY_MESSAGE.PUSH);
+    world.note('gateway message', push.subarray(0, 9), '<nonce>', push.subarray(13));
+    pull(0x8801, 44);
+    world.noteItem(ITEM.GATEWAY, GATEWAY_MESSAGE.PULL_ENDED);
+  },
+  label => label === 'gateway message',
+);
+
+world.step('a thread reads messages', () =>
+  gateway.call(OP.INBOX_READ, writer => writeSeqs(writer, of('reader'), [3, 99])),
+);
+
+world.step('a thread asks whether a queue has room', () =>
+  gateway.call(OP.INBOX_HAS_ROOM, writer => writer.text(TENANT).text('reader')),
+);
+
+world.step('a client sends PUBREC', () =>
+  gateway.call(OP.INBOX_RECEIVED, writer => writeSeqs(writer, of('reader'), [5])),
+);
+
+world.step('a client acknowledges messages', () => {
+  gateway.tell(OP.INBOX_ACKED, writer => writeSeqs(writer, of('reader'), [1, 3]));
+  world.pass(1000);
+});
+
+world.step('a client detaches', () => detach('reader', 600, WILL.DEFER, 4));
+
+world.step('a store restarts and resumes sessions from their keys', () => {
+  holder.start();
+  holder.ranges.journal.stop();
+  world.gossip();
+  world.pass(3000);
+  world.forget();
+  advance(1);
+  attach('reader', { willDelaySeconds: 30 });
+  attach('writer');
+});
+
+world.step('a publisher sends PUBREL', () =>
+  gateway.call(OP.INBOX_RELEASED, writer => writeReleased(writer, of('writer'), 0x8182)),
+);
+
+world.step('a thread of release 0.4.0 pulls a message', () => {
+  gateway.tell(OP.INBOX_PULL, writer => writer.u53(of('reader')).u53(4).u32(1));
+});
+
+world.step('an older connection is refused', () =>
+  gateway.call(OP.INBOX_ATTACH, attachRequest('writer', { nowMs: NOW_MS - 9000 })),
+);
+
+world.step('a clean start ends a stored session', () => {
+  attach('brief');
+  detach('brief', 600, WILL.DISCARD);
+  world.forget();
+  attach('brief', { cleanStart: true, expirySeconds: 0 });
+});
+
+world.step(
+  'a store without the range refuses a read',
+  () => {
+    const read = new ByteWriter().u53(45).u8(READ.CLIENTS).u8(0).text('s').text('t');
+    gateway.ranges.raft.onGatewayItem!(0xb7, GATEWAY_MESSAGE.READ, read.view());
+    world.noteItem(ITEM.GATEWAY, GATEWAY_MESSAGE.READ_ANSWER);
+  },
+  label => label === 'gateway message',
+);
+
+world.step('a will fires', () => {
+  detach('reader', 600, WILL.KEEP, 4);
+  world.forget();
+  advance(31);
+});
+
+world.step('a client waits until its will is published', () => {
+  const reply = gateway.ask(OP.INBOX_ATTACH, attachRequest('reader'));
+  holder.answer(OP.INBOX_WILL);
+  attached('reader', reply());
+});
+
+world.step('a session expires', () => {
+  detach('reader', 600, WILL.DISCARD, 4);
+  world.forget();
+  advance(601);
+});
+
+world.step(
+  'long queues of ended sessions are deleted in steps',
+  () => {
+    join('hoarder', 'hoard');
+    for (let count = 0; count <= COLLECT_MAX; count++) insert(message('hoard', 'one of many'));
+    world.forget();
+    detach('hoarder', 0, WILL.DISCARD);
+    advance(1);
+  },
+  (label, bytes) => usual(label, bytes) && label !== 'deleted',
+);
+
+world.step('a large message is queued in chunks and stored once', () => {
+  for (const clientId of ['fan-a', 'fan-b', 'fan-x']) join(clientId, 'wide');
+  world.forget();
+  insert(message('wide', 'large payload '.repeat(19), { expirySeconds: 800_000 }), { weight: 300 });
+});
+
+// -- Shared groups and delayed messages --------------------------------------------------------------------------
+
+world.step('a message is queued for a named member and for a drawn one', () => {
+  join('member', GROUP);
+  world.forget();
+  const named = { clientId: 'member', group: GROUP, qos: 1, retain: false, ids: [21, 22] };
+  insert(message('jobs', 'named job'), { to: [named, { clientId: 'absent', qos: 2, retain: true }] });
+  insert(message('jobs', 'drawn job'), { to: [{ group: GROUP, draw: 0x9192_9394 }] });
+  insert(message('jobs', 'last job'), { to: [named] });
+});
+
+world.step('a member returns a message to its group', () => {
+  gateway.tell(OP.INBOX_ACKED, writer => {
+    writeSeqs(writer, of('member'), []);
+    writeSeqList(writer, [1]);
+  });
+  holder.answer(OP.INBOX_RETURNED);
+});
+
+world.step('the messages of an absent member are returned', () => {
+  detach('member', 600, WILL.DISCARD);
+  world.forget();
+  advance(20);
+  holder.answer(OP.INBOX_HAS_MEMBER);
+  holder.answer(OP.INBOX_RETURNED);
+});
+
+world.step('a session ends with a message of its group', () => {
+  attach('member');
+  insert(message('jobs', 'left job'), { to: [{ clientId: 'member', group: GROUP, qos: 1 }] });
+  world.forget();
+  detach('member', 0, WILL.DISCARD, 3);
+  holder.answer(OP.INBOX_RETURNED);
+  world.pass(2000);
+});
+
+world.step(
+  'a session ends with too many messages of its group for one command',
+  () => {
+    join('collector', 'hoard');
+    const payload = new ByteWriter().u8(BURST_MESSAGES_MAX);
+    for (let count = 0; count < BURST_MESSAGES_MAX; count++) payload.text('x');
+    for (let count = 0; count < 65; count++)
+      insert(message('hoard', '', { qos: BURST_QOS, payload: payload.view() }));
+    insert(message('jobs', 'job'), { to: [{ clientId: 'collector', group: GROUP, qos: 1 }] });
+    world.forget();
+    detach('collector', 0, WILL.DISCARD, 46);
+    advance(1);
+    holder.answer(OP.INBOX_RETURNED);
+  },
+  (label, bytes) => usual(label, bytes) && label !== 'deleted',
+);
+
+world.step(
+  'all replicas draw the same members',
+  () => {
+    const drawn: string[] = [];
+    const members = ['one', 'two', 'three', 'four'].map(name => `drawn-${name}`);
+    for (const group of ['$share/many/draws', '$oshare/many/draws']) {
+      for (const clientId of members) join(clientId, group);
+      for (let draw = 1; draw <= 6; draw++) {
+        world.forget();
+        insert(message('draws', 'drawn'), { to: [{ group, draw: draw * 0x2345_6789 }] });
+        const keys = [...holder.engine.written.keys()].map(key => Buffer.from(key, 'hex'));
+        drawn.push(members.find(clientId => keys.some(key => key.includes(clientId)))!);
+      }
+    }
+    // The members acknowledge their messages, so that none is returned.
+    for (const clientId of members) {
+      gateway.tell(OP.INBOX_ACKED, writer =>
+        writeSeqs(
+          writer,
+          of(clientId),
+          Array.from({ length: 12 }, (_, at) => at + 1),
+        ),
+      );
+      detach(clientId, 0, WILL.DISCARD);
+    }
+    world.note('members', drawn.join(' '));
+  },
+  label => label === 'members',
+);
+
+const delayedId = (seconds: number) => ({
+  dueMs: NOW_MS + seconds * 1000,
+  deduplicationId: WILL_ID_MIN + seconds,
+});
+
+world.step('delayed messages are stored', () => {
+  for (const seconds of [700, 800_000, 900_000]) {
+    const delayed = { ...delayedId(seconds), message: message('later', 'delayed'), origin: WILL_ORIGIN };
+    const payload = writeEnvelope(
+      new ByteWriter(),
+      { delayedMessagesMax: 23, delayedBytesMax: 24_000 },
+      delayed,
+    );
+    insert(message('later', '', { payload: payload.copy() }), {
+      to: [{ clientId: DELAYED_ADDRESS, qos: 1 }],
+    });
+  }
+});
+
+world.step('a delayed message is due', () => {
+  advance(100);
+  holder.answer(OP.INBOX_DELAYED_DUE);
+});
+
+world.step('a delayed message is deleted', () =>
+  gateway.call(OP.INBOX_DELAYED_DELETE, writer => writeDelayedId(writer.text(TENANT), delayedId(900_000))),
+);
+
+// -- Several ranges ----------------------------------------------------------------------------------------------
+
+function propose(store: Store, range: number, sequence: number, command: Uint8Array): void {
+  const replica = store.ranges.raft.replica(range)!;
+  replica.proposeCommand(77, sequence, command);
+  store.ranges.raft.touch(replica);
+  world.gossip();
+}
+
+world.step('a range splits within a tenant', () => {
+  join('crew-member', GROUP);
+  world.forget();
+  propose(holder, SESSIONS_RANGE, 1, splitCommand(1, UPPER_RANGE, Buffer.from(KEYS.client(TENANT, 'fan-m'))));
+  world.pass(3000);
+  world.gossip();
+});
+
+world.step('a QoS 2 message goes to two ranges and to a group', () => {
+  join('east', 'both');
+  join('west', 'both');
+  world.forget();
+  gateway.call(OP.INBOX_INSERT, writer => {
+    writeInsert(
+      writer,
+      TENANT,
+      of('writer'),
+      0x8384,
+      'writer',
+      true,
+      message('both', 'exactly once', { qos: 2 }),
+    );
+    writeAddressees(writer, [addressee({ group: GROUP, draw: 0x9596_9798 })]);
+  });
+  world.pass(1000);
+});
+
+world.step('a will goes to a group of a split tenant', () =>
+  insert(message('jobs', 'will of a member'), {
+    to: [{ group: GROUP, draw: 0x999a_9b9c }],
+    deduplicationId: WILL_ID_MIN + 8,
+  }),
+);
+
+world.step(
+  'a wide message goes to two ranges in chunks',
+  () => insert(message('wide', 'in parts'), { weight: 300 }),
+  (label, bytes) => usual(label, bytes) && label === 'inbox command',
+);
+
+/** Publishes a QoS 2 message that the lower range refuses, because it has heard of a later connection. */
+function publishPartly(clientId: string): void {
+  attach(clientId);
+  const stamp = { tenant: TENANT, clientId, instance: 25, lastAttachment: 2 ** 30, nowMs: world.nowMs };
+  holder.ranges.inbox.proposer.submitTo(KEYS.client(TENANT, 'east'), releaseCommand(stamp, 0x8586, 27));
+  world.forget();
+  insert(message('both', 'partly', { qos: 2 }), { publisher: clientId, packetId: 0x8788 });
+}
+
+world.step('a QoS 2 message reaches one range of two', () => publishPartly('quitter'));
+
+world.step(
+  'the note of an ended session is released',
+  () => {
+    detach('quitter', 0, WILL.DISCARD);
+    world.forget();
+    advance(1);
+  },
+  also('read', READ.NOTE),
+);
+
+world.step('a range confirms its leader', () =>
+  gateway.ranges.reads.ask(
+    { kind: READ.LEADER, span: KEYS.ofTenant(TENANT), atLeader: true },
+    () => undefined,
+  ),
+);
+
+world.step('old entries of publishers are forgotten', () => {
+  publishPartly('stayer');
+  world.forget();
+  advance(3700);
+});
+
+// -- Retained messages -------------------------------------------------------------------------------------------
+
+world.step('messages are retained', () => {
+  const quotas = { retainedMessagesMax: 2, retainedBytesMax: 28_000 };
+  const fence = { stamp: STAMP, setBy: SET_BY.LATE_WILL, sentMs: world.nowMs };
+  const brief = message('plant/brief', 'expires', { publishedAtMs: world.nowMs, expirySeconds: 29 });
+  holder.call(OP.RETAIN_SET, writer =>
+    writeRetain(writer, TENANT, FULL_MESSAGE, WILL_ID_MIN + 9, quotas, fence),
+  );
+  holder.call(OP.RETAIN_SET, writer => writeRetain(writer, TENANT, brief));
+  holder.ranges.retain.countTenants();
+  holder.call(OP.RETAIN_SET, writer => writeRetain(writer, TENANT, message('over', 'quota'), 0, quotas));
+});
+
+world.step('retained messages are looked up', () => {
+  const request = { tenant: TENANT, nowMs: world.nowMs, messagesMax: 1, bytesMax: 30_000, cursor: NO_BYTES };
+  holder.call(OP.RETAIN_LOOKUP, writer => writeLookup(writer, request, ['plant/+', 'unreached']));
+  const cursor = utf8('\x01plant\0brief');
+  holder.call(OP.RETAIN_LOOKUP, writer =>
+    writeLookup(writer, { ...request, messagesMax: 31, cursor }, ['plant/+', 'plant/boiler']),
+  );
+});
+
+world.step('a retained message expires', () => advance(30));
+
+// -- Exports, imports and moves ----------------------------------------------------------------------------------
+
+const handlers = new Map<Store, TransferHandler>();
+
+function transfer(store: Store, request: StateRequest): Buffer {
+  const clock = { monotonicMs: () => world.elapsedMs };
+  if (!handlers.has(store)) handlers.set(store, new TransferHandler(store.ranges, clock, () => world.nowMs));
+  let answer: Buffer | undefined;
+  handlers.get(store)!.ask(Buffer.from(encodeStateRequest(request)), bytes => {
+    answer = Buffer.from(bytes);
+  });
+  world.settle();
+  world.until(() => answer !== undefined);
+  return answer!;
+}
+
+function exportOf(service: number, leaving?: Leaving): Buffer {
+  const pieces: Uint8Array[] = [];
+  let reader = 0;
+  world.until(() => {
+    const page = readStatePage(
+      new ByteReader(transfer(holder, { kind: STATE_REQUEST.READ, service, reader, leaving })),
+    );
+    pieces.push(page.piece);
+    reader = page.reader;
+    return page.state === STATE.OK && page.isLast;
+  });
+  return Buffer.concat(pieces);
+}
+
+function noteRecords(stream: Uint8Array, part = ''): void {
+  for (const { kind, body } of new RecordReader().take(stream))
+    if (Buffer.from(body).includes(part)) world.note('exported', Buffer.concat([Uint8Array.of(kind), body]));
+}
+
+const exported = new Map<number, Buffer>();
+
+world.step(
+  'sessions and retained messages are exported',
+  () => {
+    attach('testator', { willDelaySeconds: 32, isStandalone: true });
+    gateway.call(OP.INBOX_SUBSCRIBE, writer => {
+      writeSubscriptions(writeAttachment(writer, of('testator')), SUBSCRIPTIONS);
+      writeQueueLimits(writer, QUEUE_LIMITS);
+    });
+    for (const payload of ['owed', 'sent', 'unsent']) insert(message('plant/export', payload, { qos: 2 }));
+    gateway.call(OP.INBOX_RECEIVED, writer => writeSeqs(writer, of('testator'), [1]));
+    detach('testator', 33_000, WILL.KEEP, 2);
+    for (const service of [SERVICE.SESSIONS, SERVICE.RETAINED]) {
+      exported.set(service, exportOf(service));
+      noteRecords(exported.get(service)!);
+    }
+  },
+  label => label === 'exported',
+);
+
+world.step(
+  'a tenant leaves its group of stores',
+  () => {
+    const placement = { tenant: TENANT, move: 1, phase: PHASE.LEAVING, to: 'gold', source: 34 };
+    // The first range takes the step first, and the other follows it.
+    for (let round = 0; round < 2; round++)
+      transfer(gateway, { kind: STATE_REQUEST.PLACE, service: SERVICE.SESSIONS, placement });
+    transfer(holder, { kind: STATE_REQUEST.PLACE, service: SERVICE.RETAINED, placement });
+  },
+  (label, bytes) => usual(label, bytes) && (label !== 'stored' || bytes[0] === 0x4c),
+);
+
+world.step('a client of a leaving tenant is refused', () =>
+  gateway.call(OP.INBOX_ATTACH, attachRequest('late')),
+);
+
+world.step('a gateway surveys tenants, placements and notes', () => {
+  const service = SERVICE.SESSIONS;
+  world.note('answer', transfer(gateway, { kind: STATE_REQUEST.PLACEMENTS, service, since: 0 }));
+  world.note('answer', transfer(gateway, { kind: STATE_REQUEST.TENANTS, service, after: '' }));
+  gateway.ranges.survey.notes(TENANT, () => undefined);
+});
+
+world.step(
+  'a leaving tenant is exported',
+  () => {
+    const stream = exportOf(SERVICE.SESSIONS, { tenant: TENANT, move: 1, takesReferences: true });
+    for (const clientId of ['stayer', 'testator']) noteRecords(stream, clientId);
+  },
+  label => label === 'exported',
+);
+
+/** Replaces all stores with an empty one. */
+function startAnew(id: number, version = 10): void {
+  world.stores.length = 0;
+  holder = gateway = world.add(id);
+  holder.bootstrap(SERVICE.SESSIONS, SESSIONS_RANGE, { version });
+  holder.bootstrap(SERVICE.RETAINED, RETAINED_RANGE);
+  world.gossip();
+  world.forget();
+}
+
+world.step('an export is imported', () => {
+  startAnew(0xb3);
+  holder.ranges.journal.stop();
+  const entry = writeTargetPart(new ByteWriter(), 1, false, [35]);
+  writeMessage(entry, message('plant/more', 'continues the queue'));
+  const queue = new ByteWriter();
+  writeQueueExport(queue, { tenant: TENANT, clientId: 'testator' }, [{ seq: 36, value: entry.view() }]);
+  const more = writeRecord(new ByteWriter(), { kind: EXPORTED.QUEUE, body: queue.view() }).view();
+  noteRecords(more);
+  for (const [service, stream] of exported) {
+    const piece = service === SERVICE.SESSIONS ? Buffer.concat([stream, more]) : stream;
+    const request = { kind: STATE_REQUEST.IMPORT, service, source: 37, at: 0 };
+    world.note('answer', transfer(holder, { ...request, piece }));
+  }
+});
+
+world.step('an import reports its progress', () => {
+  const request = { kind: STATE_REQUEST.IMPORT, service: SERVICE.SESSIONS, source: 37, at: 0 };
+  world.note('answer', transfer(holder, { ...request, piece: NO_BYTES }));
+});
+
+world.step('the pins of an import are removed', () => {
+  for (let second = 0; second <= PINNED_SECONDS; second++) holder.ranges.second();
+});
+
+// -- Other kinds of stores ---------------------------------------------------------------------------------------
+
+world.step('a client attaches to a standalone node', () => {
+  startAnew(0xb4);
+  holder.start({ isLone: true });
+  world.pass(1000);
+  world.forget();
+  attach('local', { willDelaySeconds: 38, isStandalone: true });
+});
+
+world.step(
+  'a message goes into the journal',
+  () => {
+    subscribe('local', 'journal');
+    world.forget();
+    insert(message('journal', 'in a tail'));
+  },
+  (label, key) => label === 'stored' && recordKindOf(key) === RECORD.JOURNAL,
+);
+
+world.step('a restarted store replays its journal and detaches its sessions', () => {
+  world.nowMs += 1000;
+  holder.start({ isLone: true });
+  holder.ranges.journal.stop();
+  world.pass(3000);
+});
+
+world.step(
+  'a leader grants room to backlogs',
+  () => {
+    world.freeDiskBytes = 1_000_000_000;
+    world.pass(2000);
+    world.freeDiskBytes = 0;
+  },
+  (label, bytes) =>
+    (label === 'stored' && isRoom(bytes)) || (label === 'inbox command' && bytes[0] === INBOX_COMMAND.ROOM),
+);
+
+world.step('a session of release 0.2.0 gets its present keys', () => {
+  startAnew(0xb5, 4);
+  // This release proposes nothing to such a range, but finds these commands in its log.
+  const command = new ByteWriter().u8(INBOX_COMMAND.ATTACH).u53(0xb9).u53(39).u32(40).u53(41);
+  attachRequest('veteran', { willDelaySeconds: 42 })(command);
+  holder.ranges.raft.propose(SESSIONS_RANGE, 1, 78, 1, command.view());
+  world.settle();
+  propose(holder, SESSIONS_RANGE, 1, raiseCommand(1, 10));
+  world.pass(2000);
+});
+
+world.step('the sessions of a lost store are detached', () => {
+  world.gone.add(0xb9);
+  advance(1);
+});

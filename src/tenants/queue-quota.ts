@@ -6,10 +6,8 @@
 import { NO_ROOM } from '../contract/message.js';
 import { AMOUNT, FIGURE, type Figures } from './tenants.js';
 
-/** The bytes that do not count are at most this multiple of the quota. */
+/** The bytes that do not count are at most this multiple of the quota, besides those of `extraBytesOf`. */
 const UNCOUNTED_SHARE = 2;
-/** The queues of absent clients and the broker's own may together grow by this share of the quota. */
-const OTHERS_SHARE = 1 / 2;
 /** The dead letters of one sink or queue may take this share of the quota. */
 const SOURCE_SHARE = 1 / 4;
 
@@ -23,17 +21,26 @@ export function countedBytesOf(figures: Figures): number {
   return (figures[AMOUNT.QUEUED_BYTES] ?? 0) - uncountedBytesOf(figures);
 }
 
+/**
+ * The queues of absent clients and the broker's own may fill the whole quota. Returns their growth within its second half,
+ * which takes no room from connected clients or from dead letters.
+ */
+function extraBytesOf(figures: Figures, quota: number): number {
+  const grownBytes = Math.min(figures[FIGURE.GROWN_OTHERS] ?? 0, quota);
+  return Math.max(0, grownBytes - Math.ceil(quota / 2));
+}
+
 /** Returns the bytes by which the queues that a flag of NO_ROOM names may still grow. */
 export function roomBytesOf(figures: Figures, quota: number | undefined, flag: number): number {
   if (quota === undefined) return Number.POSITIVE_INFINITY;
-  const leftBytes = quota * UNCOUNTED_SHARE - uncountedBytesOf(figures);
+  if (flag === NO_ROOM.OTHERS) return quota - (figures[AMOUNT.QUEUED_BYTES] ?? 0);
+  const extraBytes = extraBytesOf(figures, quota);
+  const leftBytes = quota * UNCOUNTED_SHARE + extraBytes - uncountedBytesOf(figures);
   // Connected clients may use the unused quota, whatever the others hold beyond it.
   if (flag === NO_ROOM.CONNECTED)
     return Math.min(leftBytes, quota - countedBytesOf(figures) - (figures[FIGURE.GROWN_CONNECTED] ?? 0));
-  const othersBytes = figures[FIGURE.GROWN_OTHERS] ?? 0;
-  if (flag === NO_ROOM.LETTERS)
-    return Math.min(leftBytes, quota - othersBytes - (figures[FIGURE.LETTER_BYTES] ?? 0));
-  return Math.min(quota - (figures[AMOUNT.QUEUED_BYTES] ?? 0), quota * OTHERS_SHARE - othersBytes);
+  const othersBytes = (figures[FIGURE.GROWN_OTHERS] ?? 0) - extraBytes;
+  return Math.min(leftBytes, quota - othersBytes - (figures[FIGURE.LETTER_BYTES] ?? 0));
 }
 
 const FLAGS = Object.values(NO_ROOM);

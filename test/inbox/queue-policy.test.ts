@@ -142,7 +142,7 @@ forAll('every store of a node sees the usage that a single store would', random 
 });
 
 forAll(
-  'growth and dead letters refuse nothing that the quota alone would take, and stay within twice the quota',
+  'growth and dead letters refuse nothing that the quota alone would take, and stay within 2.5 times the quota',
   random => {
     const quota = 4 + random.below(40);
     const figures: number[] = new Array(FIGURES_LENGTH).fill(0);
@@ -163,7 +163,8 @@ forAll(
       }
       const connected = figures[FIGURE.GROWN_CONNECTED];
       expect(countedBytesOf(figures)).toBe(withinLimits);
-      expect(figures[AMOUNT.QUEUED_BYTES] - withinLimits).toBeLessThanOrEqual(2 * quota);
+      expect(figures[AMOUNT.QUEUED_BYTES] - withinLimits).toBeLessThanOrEqual(Math.ceil(2.5 * quota));
+      if (figures[AMOUNT.QUEUED_BYTES] < quota) expect(noRoomOf(figures, quota)).toBe(0);
       if (!clientsLeave)
         expect(roomBytesOf(figures, quota, NO_ROOM.CONNECTED)).toBe(quota - withinLimits - connected);
       else if (random.chance(0.5)) {

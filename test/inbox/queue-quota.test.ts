@@ -50,13 +50,14 @@ function accepted(topic: string, count: number, payload = PAYLOAD, afterEach = (
   return sum;
 }
 
-it('an absent device grows by half of the quota, and a connected backend gets every message', () => {
+it('an absent device fills the whole quota, and a connected backend gets every message', () => {
   subscriber('display', 'plant').cut();
   const backend = subscriber('backend', 'plant');
   let received = 0;
   accepted('plant', 150, PAYLOAD, () => (received += backend.receive().length));
   expect(received).toBe(150);
-  expect(heldShare()).toBeCloseTo(0.58, 1);
+  expect(heldShare()).toBeCloseTo(1, 1);
+  expect(resume('display').receive().length).toBeGreaterThanOrEqual(95);
 });
 
 it('a backlog takes no room from other queues, whatever the sizes of its messages', () => {
@@ -72,24 +73,24 @@ it('a connected client may fall behind by the unused quota beside such a backlog
   accepted('away', 100);
   subscriber('stalled');
   expect(accepted('stalled', 150)).toBeGreaterThanOrEqual(90);
-  expect(heldShare()).toBeLessThan(1.6);
+  expect(heldShare()).toBeLessThan(2.1);
   subscriber('other').cut();
   expect(accepted('other', 10)).toBe(5);
 });
 
-it('clients that fall behind and leave, one after another, hold at most twice the quota beyond their limits', () => {
+it('clients that fall behind and leave, one after another, hold at most 2.5 times the quota beyond their limits', () => {
   for (const clientId of 'abc') {
     const client = subscriber(clientId);
     accepted(clientId, 110);
     client.cut();
     broker.advance(300);
   }
-  expect(heldShare() - countedBytesOf(figures()) / QUOTA).toBeCloseTo(2, 1);
+  expect(heldShare() - countedBytesOf(figures()) / QUOTA).toBeCloseTo(2.5, 1);
 });
 
 it('a restart remembers the growth, and the room returns when the backlog has been read', () => {
   subscriber('a').cut();
-  const count = accepted('a', 80);
+  const count = accepted('a', 120);
   const before = countedBytesOf(figures());
   broker = broker.crashed();
   setQuotas({ queuedBytesMax: QUOTA });
@@ -99,7 +100,7 @@ it('a restart remembers the growth, and the room returns when the backlog has be
   back.cut();
   broker.advance(1000);
   expect([countedBytesOf(figures()), heldShare()]).toEqual([0, 0]);
-  expect(accepted('a', 80)).toBe(count);
+  expect(accepted('a', 120)).toBe(count);
 });
 
 async function settled<T>(promise: Promise<T>): Promise<T> {
@@ -128,6 +129,14 @@ it('the dead letters of many sources stay near the quota, and refuse no message'
   expect(heldShare()).toBeCloseTo(1.15, 1);
   subscriber('backend');
   expect(accepted('backend', 20)).toBe(20);
+});
+
+it('a backlog that fills the quota leaves half of it to dead letters, and all of it to a connected client', async () => {
+  subscriber('away').cut();
+  expect(accepted('away', 120)).toBeGreaterThanOrEqual(95);
+  expect([await giveUp('a', 5), await giveUp('b', 4)]).toEqual(['queued', 'queued']);
+  subscriber('stalled');
+  expect(accepted('stalled', 150)).toBeGreaterThanOrEqual(90);
 });
 
 it('dead letters take none of the sessions that a tenant may have, also after a restart', async () => {

@@ -16,15 +16,26 @@ export interface BacklogUsage extends BudgetUsage {
   readonly ranges: number;
 }
 
-/** Readers share the budget equally once they exceed it. Clients that have stopped reading take nothing from them. */
-export function sharesOf(
-  { grownBytes, readingBytes, readers }: BudgetUsage,
-  budgetBytes: number,
-): BudgetShares {
-  return {
-    readers: readingBytes > budgetBytes ? readers : 1,
-    stopsStalled: grownBytes > 0 && grownBytes >= budgetBytes * STALLED_SHARE,
-  };
+/** Readers may together exceed the budget for this long, so that a short burst is kept. */
+export const GRACE_MS = 3000;
+
+/** Decides how the connected sessions share the budget. Replicas learn the result from the leader's grant. */
+export class BudgetDivider {
+  /** The time since which the readers have exceeded the budget, or undefined while they are within it. */
+  private exceededSinceMs: number | undefined;
+
+  /** Readers share the budget equally after the grace period. Clients that have stopped reading take nothing from them. */
+  divide(
+    { grownBytes, readingBytes, readers }: BudgetUsage,
+    budgetBytes: number,
+    nowMs: number,
+  ): BudgetShares {
+    this.exceededSinceMs = readingBytes > budgetBytes ? (this.exceededSinceMs ?? nowMs) : undefined;
+    return {
+      readers: nowMs - (this.exceededSinceMs ?? nowMs) >= GRACE_MS ? readers : 1,
+      stopsStalled: grownBytes > 0 && grownBytes >= budgetBytes * STALLED_SHARE,
+    };
+  }
 }
 
 /**

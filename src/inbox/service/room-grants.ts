@@ -14,7 +14,7 @@ import {
 import { INBOX_COMMAND } from '../state/commands.js';
 import type { Sessions } from '../state/sessions.js';
 import { Tally } from '../state/tallies.js';
-import { BudgetMeter, exchangeUsage, type SharedUsageSlot, sharesOf } from './backlog-usage.js';
+import { BudgetDivider, BudgetMeter, exchangeUsage, type SharedUsageSlot } from './backlog-usage.js';
 import type { ProposalLimits } from './proposal-limits.js';
 
 export interface RoomGrantsContext {
@@ -27,6 +27,7 @@ export interface RoomGrantsContext {
   readonly sharedUsage?: SharedUsageSlot | undefined;
   readonly clusterView?: () => ClusterView | undefined;
   store(): number;
+  monotonicMs(): number;
 }
 
 /** A figure is proposed or published anew when it is off by this share, so an idle store does neither. */
@@ -49,6 +50,7 @@ export class RoomGrants {
   publishedBytes: number | undefined;
   private readonly context: RoomGrantsContext;
   private readonly meter = new BudgetMeter();
+  private readonly divider = new BudgetDivider();
   private ownBytes = 0;
   /** The bytes of queues on this store's disk, when its ranges were last counted. */
   private diskBytes: number | undefined;
@@ -112,7 +114,7 @@ export class RoomGrants {
   }
 
   private measureNode(diskBytes: number): void {
-    const { proposer, memory, limits, freeDiskBytes, sharedUsage } = this.context;
+    const { proposer, memory, limits, freeDiskBytes, sharedUsage, monotonicMs } = this.context;
     const own = {
       ...this.meter.measure(memory.backlogged),
       diskBytes,
@@ -120,7 +122,7 @@ export class RoomGrants {
     };
     const usage = sharedUsage === undefined ? own : exchangeUsage(own, sharedUsage);
     this.ranges = usage.ranges;
-    this.shares = sharesOf(usage, limits.settings.connectedQueuesBytesMax ?? 0);
+    this.shares = this.divider.divide(usage, limits.settings.connectedQueuesBytesMax ?? 0, monotonicMs());
     this.ownBytes = Math.max(0, Math.floor(((freeDiskBytes?.() ?? 0) - usage.diskBytes) / 2));
     if (this.publishedBytes === undefined || isOff(this.ownBytes, this.publishedBytes))
       this.publishedBytes = this.ownBytes;

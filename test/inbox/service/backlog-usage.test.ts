@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { OP } from '../../../src/contract/contract.js';
 import { writeSeq } from '../../../src/contract/inbox-messages.js';
-import { BudgetMeter, sharesOf } from '../../../src/inbox/service/backlog-usage.js';
+import { BudgetDivider, BudgetMeter, GRACE_MS } from '../../../src/inbox/service/backlog-usage.js';
 import { budgetPartOf } from '../../../src/inbox/state/growth.js';
 import { Session } from '../../../src/inbox/state/session.js';
 import { SERVICE } from '../../../src/kv/keys.js';
@@ -45,7 +45,9 @@ it.each([
 
 function partsOf(meter: BudgetMeter, backlogged: Set<Session>): number[] {
   const budget = LIMITS.connectedQueuesBytesMax;
-  const shares = sharesOf(meter.measure(backlogged), budget);
+  const [divider, usage] = [new BudgetDivider(), meter.measure(backlogged)];
+  divider.divide(usage, budget, 0);
+  const shares = divider.divide(usage, budget, GRACE_MS);
   return [false, true].map(isStalled => budgetPartOf(holding(0, { isStalled }), budget, shares));
 }
 
@@ -57,24 +59,40 @@ it('a client that has acknowledged nothing takes nothing from readers, even befo
   expect(partsOf(meter, backlogged)).toEqual([10_000, 0]);
 });
 
-it('a gateway without replicas gives one reader the whole budget, and two readers half of it each', () => {
-  const cluster = new GatewayCluster();
-  for (const { ranges } of cluster.stores) ranges.inbox.limits.set(LIMITS);
-  const publish = (topic: string, count: number) => {
-    for (let n = 0; n < count; n++)
-      cluster.gateway.ask(1, OP.INBOX_INSERT, insertRequest(message(topic, 'x'.repeat(970))));
-    cluster.pass(500);
-    return cluster.stores[0].ranges.inbox.localSessions.messages;
-  };
-  const readers = ['ann', 'zoe'].map(clientId => cluster.connect(clientId, clientId));
-  expect([publish('ann', 20), publish('zoe', 4)]).toEqual([10, 14]);
-  for (const attachment of readers)
-    cluster.gateway.ask(1, OP.INBOX_ACKED, writer => writeSeq(writer, attachment, 1));
-  cluster.pass(1000);
-  expect([publish('ann', 20), publish('zoe', 20)]).toEqual([12, 14]);
-  const [first, ...others] = cluster.states(SERVICE.SESSIONS).slice(0, 3);
-  expect(others).toEqual([first, first]);
+it('each burst above the budget has a grace period of its own', () => {
+  const divider = new BudgetDivider();
+  const readersAt = (nowMs: number, readingBytes: number) =>
+    divider.divide({ grownBytes: readingBytes, readingBytes, readers: 4 }, 100, nowMs).readers;
+  for (const startMs of [10_000, 20_000]) {
+    expect([0, 2999, 3000].map(ms => readersAt(startMs + ms, 101))).toEqual([1, 1, 4]);
+    expect(readersAt(startMs + 4000, 100)).toBe(1);
+  }
 });
+
+it.each([
+  ['all of it during a short burst', 1000, [13, 20]],
+  ['half of it each afterwards', 4000, [12, 14]],
+])(
+  'a gateway without replicas gives one reader the whole budget, and two readers %s',
+  (_, exceededMs, queued) => {
+    const cluster = new GatewayCluster();
+    for (const { ranges } of cluster.stores) ranges.inbox.limits.set(LIMITS);
+    const publish = (topic: string, count: number) => {
+      for (let n = 0; n < count; n++)
+        cluster.gateway.ask(1, OP.INBOX_INSERT, insertRequest(message(topic, 'x'.repeat(970))));
+      cluster.pass(500);
+      return cluster.stores[0].ranges.inbox.localSessions.messages;
+    };
+    const readers = ['ann', 'zoe'].map(clientId => cluster.connect(clientId, clientId));
+    expect([publish('ann', 20), publish('zoe', 4)]).toEqual([10, 14]);
+    for (const attachment of readers)
+      cluster.gateway.ask(1, OP.INBOX_ACKED, writer => writeSeq(writer, attachment, 1));
+    cluster.pass(exceededMs);
+    expect([publish('ann', 20), publish('zoe', 20)]).toEqual(queued);
+    const [first, ...others] = cluster.states(SERVICE.SESSIONS).slice(0, 3);
+    expect(others).toEqual([first, first]);
+  },
+);
 
 it.each([
   [BACKLOG_VERSION - 1, 2],

@@ -46,6 +46,8 @@ export class PullReader {
 
 export const RUN_BYTES = 16;
 const ENTRY_COUNT_AT = 5;
+/** No connection has this attachment, so releases up to 0.6.0 ignore a part that begins with it. */
+const SKIP = 0;
 
 /** Builds an INBOX_BATCH frame. All entries must be added before the first connection. */
 export class BatchWriter {
@@ -75,6 +77,12 @@ export class BatchWriter {
   run(seq: number, index: number, count: number): void {
     this.frame.u53(seq).u32(index).u32(count);
   }
+
+  /** Adds a part which says that the connection's queue has nothing more to push up to `seq`. */
+  skip(attachment: number, recipient: number, seq: number): void {
+    this.connection(SKIP, recipient, 0, 1);
+    this.frame.u53(attachment).u53(seq);
+  }
 }
 
 /** Reads the body of an INBOX_BATCH frame. One instance is reused for all of them. */
@@ -83,6 +91,8 @@ export class BatchReader {
   recipient = 0;
   /** The credit that the connection's deliveries have used. */
   credit = 0;
+  /** If it is not 0, the part has no deliveries, and the queue has nothing more to push up to this sequence number. */
+  skippedSeq = 0;
   seq = 0;
   index = 0;
   /** The numbers of the connection's runs, and of the current run's deliveries, that have not been read. */
@@ -108,7 +118,11 @@ export class BatchReader {
     this.recipient = reader.u32();
     this.credit = reader.u32();
     this.runs = reader.u32();
-    this.left = 0;
+    this.left = this.skippedSeq = 0;
+    if (this.attachment !== SKIP) return true;
+    this.attachment = reader.u53();
+    this.skippedSeq = reader.u53();
+    this.runs = 0;
     return true;
   }
 

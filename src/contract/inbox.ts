@@ -79,6 +79,8 @@
  *         any number of (u53 attachment, u32 recipient, u32 credit used, u32 n, n × (u53 seq, u32 index, u32 count))
  * - Each triple is a run of deliveries with consecutive sequence numbers and consecutive entries, from that index on.
  * - The recipient is the digest of the session's tenant and client id. A connection of another client is closed.
+ * - A part (u53 0, u32 recipient, u32 0, u32 1, u53 attachment, u53 seq) follows the deliveries if the last messages up to
+ *   seq have expired or are gone. Releases up to 0.6.0 neither send nor heed it, so a thread also has a time-out.
  *
  * INBOX_READ
  *   request: u53 attachment, u32 n, n × u53 seq

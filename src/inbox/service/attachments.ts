@@ -375,6 +375,10 @@ export class Attachments {
     while (batch.nextConnection()) {
       const receiver = this.byNumber.get(batch.attachment);
       if (receiver?.pull !== pull) continue;
+      if (batch.skippedSeq > 0) {
+        batches.skip(receiver, batch.recipient, batch.skippedSeq);
+        continue;
+      }
       receiver.credit -= batch.credit;
       for (let { credit } = batch; batch.nextDelivery(); credit = 0)
         batches.add(receiver, batch.recipient, batch.seq, entries[batch.index]!, credit);

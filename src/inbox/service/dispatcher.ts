@@ -226,6 +226,7 @@ export class Dispatcher {
   private pumpOne(owner: Owner, session: Session, { journal }: Sessions, reader: KvReader): number {
     const { nextSeq, sentSeq } = session;
     let sent = 0;
+    let pushedSeq = 0;
     let last = nextSeq - 1;
     journal.scan(session, owner.cursor, reader, (seq, value) => {
       // A message whose delivery may have begun is completed even if it has expired [MQTT-4.3.3-7].
@@ -233,12 +234,17 @@ export class Dispatcher {
       else {
         this.push(owner, session, seq, owner.takesBatches ? value : expanded(value, reader));
         sent++;
+        pushedSeq = seq;
       }
       const hasRoom = owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.bytes <= PUMP_BYTES_MAX;
       if (!hasRoom) last = seq;
       return hasRoom;
     });
     owner.cursor = last + 1;
+    // The connection may hold back its answers until `last` arrives, unless the client has finished the whole queue.
+    const isAwaited = session.queueMessages > 0 || last > sentSeq;
+    if (pushedSeq < last && isAwaited && owner.takesBatches)
+      this.batches.skip(owner, session.recipient, last);
     if (this.expiredSeqs.length === 0) return sent;
     this.options.expired(session, this.expiredSeqs);
     this.expiredSeqs.length = 0;

@@ -22,12 +22,19 @@ export interface Deliveries {
   earlier: number[] | undefined;
 }
 
+interface Skip {
+  readonly attachment: number;
+  readonly recipient: number;
+  readonly seq: number;
+}
+
 const NONE: readonly number[] = [];
 
 /** The INBOX_BATCH frame for one peer. */
 class Batch {
   readonly writer = new BatchWriter();
   targets: PushTarget[] = [];
+  skips: Skip[] | undefined;
   private entries: Uint8Array[] = [];
   /** The index of each entry. It stays empty while the frame has a single connection. */
   private readonly indexes = new Map<Uint8Array, number>();
@@ -57,6 +64,8 @@ class Batch {
         writer.run(earlier[at]!, earlier[at + 1]!, earlier[at + 2]!);
       writer.run(seq, index, count);
     }
+    if (this.skips === undefined) return;
+    for (const { attachment, recipient, seq } of this.skips) writer.skip(attachment, recipient, seq);
   }
 
   reset(): void {
@@ -64,7 +73,7 @@ class Batch {
     this.targets = [];
     this.entries = [];
     if (this.indexes.size > 0) this.indexes.clear();
-    this.last = undefined;
+    this.last = this.skips = undefined;
     this.writer.reset();
   }
 }
@@ -89,6 +98,18 @@ export class PushBatches {
     else this.beginRun(deliveries, seq, batch.lastIndex);
   }
 
+  /** Tells a connection that its queue has nothing more to push up to `seq`. */
+  skip({ peer, attachment }: PushTarget, recipient: number, seq: number): void {
+    (this.batchFor(peer).skips ??= []).push({ attachment, recipient, seq });
+    this.bytes += RUN_BYTES;
+  }
+
+  private batchFor(peer: number): Batch {
+    let batch = this.byPeer.get(peer);
+    if (batch === undefined) this.byPeer.set(peer, (batch = this.spare.pop() ?? new Batch()));
+    return batch;
+  }
+
   private beginRun(deliveries: Deliveries, seq: number, index: number): void {
     if (deliveries.count > 0)
       (deliveries.earlier ??= []).push(deliveries.seq, deliveries.index, deliveries.count);
@@ -99,8 +120,7 @@ export class PushBatches {
   }
 
   private open(target: PushTarget, recipient: number): Deliveries {
-    let batch = this.byPeer.get(target.peer);
-    if (batch === undefined) this.byPeer.set(target.peer, (batch = this.spare.pop() ?? new Batch()));
+    const batch = this.batchFor(target.peer);
     batch.targets.push(target);
     return (target.deliveries = {
       batch,

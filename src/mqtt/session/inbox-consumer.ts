@@ -34,7 +34,7 @@ const NO_SEQS: number[] = [];
 /** The end of the inbox's queue at one moment. */
 export interface QueueMark {
   readonly lastSeq: number;
-  /** From this monotonic time on, a message that has not arrived is taken to have expired in the queue. */
+  /** From this monotonic time on, a missing message is taken to have expired. Stores up to release 0.6.0 do not say so. */
   readonly dueMs: number;
 }
 
@@ -66,6 +66,7 @@ export class InboxConsumer {
   private overtaken: Fifo<StoredDelivery> | null = null;
   /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
   resumedSeq = 0;
+  /** The inbox has pushed or skipped every message up to this sequence number. */
   private pushedSeq = 0;
   /** The size of the waiting deliveries in units of credit. */
   private waitingCredit = 0;
@@ -149,7 +150,8 @@ export class InboxConsumer {
   /** Returns whether the messages up to a mark have been sent or held. */
   hasReached({ lastSeq, dueMs }: QueueMark): boolean {
     if (Math.max(this.sentSeq, this.session.outputOrder?.held.lastSeq ?? 0) >= lastSeq) return true;
-    return this.nextToSend === undefined && this.session.shard.monotonicMs() >= dueMs;
+    if (this.nextToSend !== undefined) return false;
+    return this.pushedSeq >= lastSeq || this.session.shard.monotonicMs() >= dueMs;
   }
 
   /** Resends the PUBRELs that are owed [MQTT-4.4.0-1] and asks for the queue from its beginning. */
@@ -188,6 +190,11 @@ export class InboxConsumer {
     this.waitingCredit += entry.credit;
     this.pushedSeq = seq;
     this.waiting.push(new StoredDelivery(seq, entry));
+  }
+
+  /** Notes that the messages up to `seq` which have not arrived have expired or are gone. `onPushed` follows. */
+  skipTo(seq: number): void {
+    this.pushedSeq = Math.max(this.pushedSeq, seq);
   }
 
   onPushed(usedCredit: number): void {

@@ -48,6 +48,7 @@ export class InboxConsumers {
     while (batch.nextConnection()) {
       const consumer = this.receiverOf(store, batch.attachment, batch.recipient);
       if (consumer === undefined) continue;
+      if (batch.skippedSeq > 0) consumer.skipTo(batch.skippedSeq);
       while (batch.nextDelivery()) consumer.add(batch.seq, entries[batch.index]!);
       consumer.onPushed(batch.credit);
     }

@@ -35,12 +35,11 @@ function seen({ peer }: TestClient): string[] {
   return peer.packets.splice(0).map(({ cmd, payload }) => (cmd === 'publish' ? String(payload) : cmd));
 }
 
-function leaveQueue(payloads: readonly string[], properties?: object): void {
+function leaveQueue(payloads: readonly string[]): void {
   const device = broker.connect(DEVICE);
   device.subscribe('queued', { qos: 1 });
   device.disconnect();
-  for (const payload of payloads)
-    sender.publish('queued', payload, { qos: 1, ...(properties && { properties }) });
+  for (const payload of payloads) sender.publish('queued', payload, { qos: 1 });
 }
 
 /** Returns with a CONNECT and a PINGREQ in one piece. */
@@ -142,11 +141,17 @@ describe('the answers to later packets', () => {
     expect(seen(wakeUp())).toEqual(['connack', 'a', 'b', 'c', 'pingresp']);
   });
 
-  it('do not wait for queued messages that have expired', () => {
+  it.each([
+    [0, 1],
+    [0, 300],
+    [2, 300],
+  ])('follow %i queued messages, and do not wait for %i later ones that have expired', (kept, expired) => {
     open();
-    leaveQueue(['expires'], { messageExpiryInterval: 1 });
-    broker.wallMs += 2000;
-    expect(seen(wakeUp())).toEqual(['connack', 'pingresp']);
+    leaveQueue(numbered('kept', kept));
+    for (const payload of numbered('expires', expired))
+      sender.publish('queued', payload, { qos: 1, properties: { messageExpiryInterval: 1 } });
+    broker.advance(2000);
+    expect(seen(wakeUp())).toEqual(['connack', ...numbered('kept', kept), 'pingresp']);
   });
 
   it.each([

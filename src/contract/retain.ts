@@ -14,7 +14,8 @@ import { writeDeduplicationId } from './will.js';
  *   reply:   u8 STATUS, [u8 the exceeded quota]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
  * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
- *   or a quota. Older releases ignore the quotas. A message at QoS 0 may be flushed a second after its reply.
+ *   or a quota. The topic then has no message. Older releases ignore the quotas. A message at QoS 0 may be flushed a second
+ *   after its reply.
  * - The status is GONE if a newer connection has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
  *
  * RETAIN_LOOKUP

@@ -73,7 +73,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  * then returns a cursor with which the caller continues. 1,000 visits take 0.4 ms in memory (perf/micro/store.bench.ts)
  * and about 2 ms on LMDB with a million retained topics, whatever the filter. Each SET carries retainedMessagesMax and
  * retainedBytesMax, minus what the other ranges hold as far as the proposing node knows. A replacement that does not
- * grow is always accepted. The size of a message includes its key.
+ * grow is always accepted, and admission.ts clears the topic of one that is refused. The size of a message includes its key.
  *
  * No Local does not apply here: a subscription with that option receives the messages that its own client has retained.
  * [MQTT-3.8.3-3] forbids forwarding to the client id of "the publishing connection". A retained message is not

@@ -1,13 +1,12 @@
 import { BoundedWait } from '../base/bounded-wait.js';
-import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
-import { Message, readMessage } from '../contract/message.js';
+import { Message, readMessage, writeMessage } from '../contract/message.js';
 import { type Placement, writePlacement } from '../contract/placement.js';
 import {
-  type RetainQuota,
   readLookup,
   readRetainFence,
   readRetainQuotas,
@@ -31,8 +30,8 @@ import { contains, wholeService } from '../kv/kv.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
 import { FENCE_VERSION } from '../kv/replicated/records.js';
+import { Admissions, type Refusal, UNLIMITED } from './admission.js';
 import { Expiry } from './expiry.js';
-import { messageBytesOf } from './fence.js';
 import { RETAIN_COMMAND, RetainCoprocessor, type RetainLimits, SET_HEAD_BYTES } from './retain.js';
 import { topicKey } from './topic-key.js';
 
@@ -98,12 +97,16 @@ export class RetainService implements RangeProposerOwner {
     ({ peer, callId }) => this.reply(peer, callId, STATUS.NO_QUORUM),
     DELAYED_REFUSALS_MAX,
   );
+  private readonly admissions: Admissions;
+  /** The refused messages whose topics are being cleared, by peer and call id. Each has a command in the proposer. */
+  private readonly refusals = new Map<number, Map<number, Refusal>>();
   private readonly frame = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
   private readonly message = new Message();
 
   constructor(options: RetainServiceOptions) {
     this.options = options;
+    this.admissions = new Admissions(options.engine, options.limits);
     this.sys = new RetainCoprocessor(0, options.clock);
     this.sys.reset(wholeService(SERVICE.RETAINED), this.sysEngine);
   }
@@ -134,6 +137,7 @@ export class RetainService implements RangeProposerOwner {
   peerLost(peer: number): void {
     this.refused.take(one => one.peer === peer);
     this.parked.delete(peer);
+    this.refusals.delete(peer);
   }
 
   /** Proposes a command for whose result no caller waits. */
@@ -195,40 +199,38 @@ export class RetainService implements RangeProposerOwner {
     const at = body.position;
     const tenant = body.text();
     const messageAt = body.position;
-    if (isSys(readMessage(body, message).topic)) this.setSys(peer, callId, body, at);
-    else if (proposer.isFull) this.reply(peer, callId, STATUS.NO_QUORUM);
-    else {
-      const quota = this.exceededQuota(tenant, body.position - messageAt, body);
-      if (quota !== undefined) return this.reply(peer, callId, STATUS.LIMIT, quota);
-      const { version } = proposer.directory;
-      // Nothing in an older range would keep a late will from replacing the state of a newer connection.
-      if (readRetainFence(body)?.setBy === SET_BY.LATE_WILL && version > 0 && version < FENCE_VERSION)
-        return this.reply(peer, callId, STATUS.UNAVAILABLE);
-      this.beginSet(proposer.begin(peer, callId)).raw(body.bytes, at, body.end);
-      proposer.end();
+    readMessage(body, message);
+    const messageEnd = body.position;
+    const writeSet = (writer: ByteWriter, limits: RetainLimits) =>
+      beginSet(writer, limits).raw(body.bytes, at, body.end);
+    const writeClear = (writer: ByteWriter) => {
+      message.payload = message.properties = NO_BYTES;
+      writeMessage(beginSet(writer, this.options.limits).text(tenant), message);
+      return writer.raw(body.bytes, messageEnd, body.end);
+    };
+    if (isSys(message.topic)) {
+      const status = this.setSys(writeSet(new ByteWriter(256), this.options.limits));
+      if (status === STATUS.LIMIT) this.setSys(writeClear(new ByteWriter(256)));
+      return this.reply(peer, callId, status);
     }
-  }
-
-  /**
-   * Returns the tenant's quota that `this.message` would exceed. The local replicas decide, so the messages that are
-   * proposed and not applied yet do not count.
-   */
-  private exceededQuota(tenant: string, messageBytes: number, rest: ByteReader): RetainQuota | undefined {
-    readDeduplicationId(rest);
-    const quotas = readRetainQuotas(rest);
-    const { topic, payload } = this.message;
-    if (quotas === undefined || payload.length === 0) return undefined;
-    const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, topic).view();
-    const previous = this.options.engine.get(key);
-    const growth =
-      previous === undefined ? key.length + messageBytes : messageBytes - messageBytesOf(previous);
-    let [messages, bytes] = [0, 0];
-    for (const { tenants } of this.proposer.coprocessors) {
-      messages += tenants.byTenant.get(tenant)?.messages ?? 0;
-      bytes += tenants.byTenant.get(tenant)?.bytes ?? 0;
+    if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
+    const deduplicationId = readDeduplicationId(body);
+    const quotas = readRetainQuotas(body);
+    const { version } = proposer.directory;
+    // Nothing in an older range would keep a late will from replacing the state of a newer connection.
+    if (readRetainFence(body)?.setBy === SET_BY.LATE_WILL && version > 0 && version < FENCE_VERSION)
+      return this.reply(peer, callId, STATUS.UNAVAILABLE);
+    const request = { tenant, message, messageBytes: messageEnd - messageAt, deduplicationId, quotas };
+    const admission = this.admissions.decide(request, proposer);
+    if (typeof admission === 'string') {
+      if (callId !== 0)
+        this.refusals.set(peer, (this.refusals.get(peer) ?? new Map()).set(callId, admission));
+      writeClear(proposer.begin(peer, callId));
+    } else {
+      if (admission.clearsFirst) this.submit(writeClear);
+      writeSet(proposer.begin(peer, callId), admission.limits);
     }
-    if (previous === undefined && messages >= quotas.retainedMessagesMax) return 'retainedMessages';
-    return growth > 0 && bytes + growth > quotas.retainedBytesMax ? 'retainedBytes' : undefined;
+    proposer.end();
   }
 
   /** Continues to count the messages of each tenant in ranges that have just opened, which also fills `prefixes`. */
@@ -248,9 +250,8 @@ export class RetainService implements RangeProposerOwner {
     const all = wholeService(SERVICE.RETAINED);
     if (command[0] === RETAIN_COMMAND.SET) {
       const key = this.keyOf(command, SET_HEAD_BYTES);
-      proposer.forward(rangeRequest, key, writer =>
-        this.beginSet(writer, proposer.coprocessorFor(key)).raw(command, SET_HEAD_BYTES),
-      );
+      const limits = this.limitsFor(command, proposer.coprocessorFor(key));
+      proposer.forward(rangeRequest, key, writer => beginSet(writer, limits).raw(command, SET_HEAD_BYTES));
     } else if (command[0] === RETAIN_COMMAND.ADD) {
       const key = copyOf(this.keyOf(command, STEP_END));
       proposer.scatter(rangeRequest, all, (writer, _, range) =>
@@ -274,8 +275,8 @@ export class RetainService implements RangeProposerOwner {
     ).view();
   }
 
-  /** Writes the header of a SET. If `target` is given, its limits are reduced by what the other ranges hold. */
-  private beginSet(writer: ByteWriter, target?: RetainCoprocessor): ByteWriter {
+  /** Returns the limits of a SET for the range `target`, which are reduced by what the other ranges hold. */
+  private limitsFor(command: Uint8Array, target: RetainCoprocessor | undefined): RetainLimits {
     let { messagesMax, bytesMax } = this.options.limits;
     if (target !== undefined)
       for (const other of this.proposer.coprocessors) {
@@ -283,17 +284,20 @@ export class RetainService implements RangeProposerOwner {
         messagesMax = Math.max(0, messagesMax - other.messages);
         bytesMax = Math.max(0, bytesMax - other.bytes);
       }
-    return writer.u8(RETAIN_COMMAND.SET).u53(messagesMax).u53(bytesMax);
+    const head = this.reader.over(command, 1);
+    return {
+      messagesMax: head.u53() === UNLIMITED ? UNLIMITED : messagesMax,
+      bytesMax: head.u53() === UNLIMITED ? UNLIMITED : bytesMax,
+    };
   }
 
-  private setSys(peer: number, callId: number, body: ByteReader, at: number): void {
-    const command = this.beginSet(new ByteWriter(256)).raw(body.bytes, at, body.end).view();
+  private setSys(command: ByteWriter): Status {
     const output = new ByteWriter(8);
     this.sysEngine.write(
-      writer => this.sys.mutate(this.reader.over(command), writer, output),
+      writer => this.sys.mutate(this.reader.over(command.view()), writer, output),
       () => undefined,
     );
-    this.reply(peer, callId, output.bytes[0] as Status);
+    return output.bytes[0] as Status;
   }
 
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
@@ -321,10 +325,17 @@ export class RetainService implements RangeProposerOwner {
     this.refused.push({ peer, callId, dueMs: this.options.clock.monotonicMs() + waitMs });
   }
 
-  private reply(peer: number, callId: number, status: Status, quota?: RetainQuota): void {
+  private reply(peer: number, callId: number, status: Status): void {
     if (callId === 0) return;
-    const frame = this.frame.reset().u8(OP.REPLY).u32(callId).u8(status);
-    if (quota !== undefined) writeExceededQuota(frame, quota);
+    const refusal = this.refusals.get(peer)?.get(callId);
+    if (refusal !== undefined) this.refusals.get(peer)!.delete(callId);
+    const isRefused = refusal !== undefined && status === STATUS.OK;
+    const frame = this.frame
+      .reset()
+      .u8(OP.REPLY)
+      .u32(callId)
+      .u8(isRefused ? STATUS.LIMIT : status);
+    if (isRefused && refusal !== 'limit') writeExceededQuota(frame, refusal);
     this.options.send(peer, frame.bytes, 0, frame.length);
   }
 
@@ -409,6 +420,11 @@ export class RetainService implements RangeProposerOwner {
       proposer.end();
     }
   }
+}
+
+/** Writes the header of a SET. */
+function beginSet(writer: ByteWriter, { messagesMax, bytesMax }: RetainLimits): ByteWriter {
+  return writer.u8(RETAIN_COMMAND.SET).u53(messagesMax).u53(bytesMax);
 }
 
 /** The offset of the status in a reply frame, after the op code and the call id. */

@@ -69,6 +69,7 @@ export interface BrokerOptions {
   readonly keys?: HashKeys;
   readonly limits?: Partial<Limits> & {
     retainedMessagesMax?: number;
+    retainedBytesMax?: number;
     sharedGroupMembersMax?: number;
     connectRatePerSecondMax?: number;
   };

@@ -264,6 +264,11 @@ export class ProposalQueue<Call = number> {
     for (let i = 0; i < this.waiting.length; i++) forgetIn(this.waiting.at(i)!.callers);
   }
 
+  /** The size of all commands that are not applied yet, including those of the current batch. */
+  get unappliedBytes(): number {
+    return this.heldBytes + this.gathered.length;
+  }
+
   /** Closes the current batch, which becomes one log entry. */
   cut(): void {
     const { gathered, callers, callIds } = this;

@@ -364,6 +364,13 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     this.server.outcome(range, session, sequence, outcome, output);
   }
 
+  /** The size of all commands that are not applied yet. */
+  get unappliedBytes(): number {
+    let bytes = 0;
+    for (const { queue } of this.rangeQueues) bytes += queue.unappliedBytes;
+    return bytes;
+  }
+
   private get heldBytes(): number {
     let bytes = 0;
     for (const { queue } of this.rangeQueues) bytes += queue.heldBytes;

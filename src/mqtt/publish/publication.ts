@@ -33,7 +33,7 @@ export class Publication extends MessageContent {
    * nothing failed.
    */
   failure = 0;
-  /** Names the tenant's quota that refused the message. Such a message waits for a store, so it is never refilled. */
+  /** Names the quota or limit that refused the message. Such a message waits for a store, so it is never refilled. */
   quotaReason: string | null = null;
   /** In a burst, the indexes of the messages that a full queue has dropped. */
   queueFullIndexes: Set<number> | null = null;
@@ -102,7 +102,7 @@ export class Publication extends MessageContent {
     else (this.queueFullIndexes ??= new Set()).add(index);
   }
 
-  /** Records that a quota of the tenant has refused the message. */
+  /** Records that a quota or a limit has refused the message. */
   refuseForQuota(reason: string): void {
     this.refuse(REASON.quotaExceeded);
     this.quotaReason = reason;

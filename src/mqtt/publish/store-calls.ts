@@ -122,10 +122,7 @@ export abstract class AckCall implements Call {
 }
 
 export class RetainCall extends AckCall {
-  /**
-   * Treats LIMIT as success: the message is not retained, but it is still delivered (MQTT 5, 3.3.1.3). A client
-   * is told only if a quota of its tenant is the reason.
-   */
+  /** After LIMIT, the message is still delivered. Only a publisher with reason codes learns that it is not retained. */
   override onReply(status: Status, body: ByteReader): void {
     if (status === STATUS.GONE) {
       countRefusal(this.router.counters, status);
@@ -135,10 +132,8 @@ export class RetainCall extends AckCall {
     if (status === STATUS.LIMIT) {
       this.countRefusal(status);
       const quota = readExceededQuota(body);
-      if (quota !== undefined) {
-        this.tenant.account?.countRefusal();
-        this.publication.refuseForQuota(quotaReached(quota));
-      } else if (this.publisher.insistsOnRetain === true) this.publication.refuse(REASON.quotaExceeded);
+      if (quota !== undefined) this.tenant.account?.countRefusal();
+      this.publication.refuseForQuota(quota === undefined ? DROP_TEXTS.retain_limit : quotaReached(quota));
     }
     super.onReply(status === STATUS.LIMIT ? STATUS.OK : status, body);
   }

@@ -439,13 +439,13 @@ describe('retained messages', () => {
     broker.hasDiskSpace = true;
   });
 
-  it('above the limit are delivered and not kept, and acknowledged', () => {
+  it('above the limit are delivered and not kept, and their publisher is told', () => {
     open({ limits: { retainedMessagesMax: 1 } });
     const live = broker.connect();
     live.subscribe('r/#', { qos: 1 });
     const publisher = broker.connect();
     publisher.publish('r/1', '1', { qos: 1, retain: true });
-    expect(publisher.publish('r/2', '2', { qos: 2, retain: true }).reasonCode ?? 0).toBe(0);
+    expect(publisher.publish('r/2', '2', { qos: 2, retain: true }).reasonCode).toBe(0x97);
     expect(live.receive()).toEqual(['1', '2']);
     expect(broker.counter(DROPS + DROP.LIMIT)).toBe(1);
     publisher.publish('r/3', '3', { retain: true });
@@ -455,4 +455,32 @@ describe('retained messages', () => {
     late.subscribe('r/#');
     expect(late.payloads()).toEqual(['1']);
   });
+
+  it.each([
+    [5, 0, undefined],
+    [5, 1, 0x97],
+    [5, 2, 0x97],
+    [4, 1, undefined],
+    [4, 2, undefined],
+  ] as const)(
+    'that do not fit clear their topic and reach all subscribers (MQTT level %i, QoS %i)',
+    (version, qos, reasonCode) => {
+      open({ limits: { retainedBytesMax: 200 } });
+      const subscribers = [broker.connect(), broker.connect({ clientId: 'stored', expiry: 100 })];
+      const publisher = broker.connect({ version, clientId: 'door', clean: false, expiry: 100 });
+      publisher.publish('door', 'open', { qos: 1, retain: true });
+      for (const one of subscribers) one.subscribe('door', { qos: 2, rh: 2 });
+      const large = 'closed'.repeat(50);
+      const id = publisher.sendPublish('door', large, { qos, retain: true });
+      broker.pump();
+      if (qos > 0)
+        expect(publisher.take(qos === 1 ? 'puback' : 'pubrec', { messageId: id }).reasonCode).toBe(
+          reasonCode,
+        );
+      expect(subscribers.map(one => one.receive())).toEqual([[large], [large]]);
+      const late = broker.connect();
+      late.subscribe('door');
+      expect([late.payloads(), publisher.closed, broker.counter(DROPS + DROP.LIMIT)]).toEqual([[], false, 1]);
+    },
+  );
 });

@@ -204,6 +204,10 @@ describe('quotas of amounts', () => {
     for (const topic of ['a', 'b', 'a']) expect(retain(topic, 'x').reasonCode).toBeLessThan(0x80);
     expect(retain('c', 'x')).toMatchObject(naming('retainedMessagesMax'));
     expect(retain('a', 'x'.repeat(200))).toMatchObject(naming('retainedBytesMax'));
+    client.subscribe('a');
+    expect(client.payloads(), 'the value that the refused message has replaced').toEqual([]);
+    client.unsubscribe('a');
+    retain('a', 'x');
     retain('b', '');
     expect(retain('c', 'y').reasonCode).toBeLessThan(0x80);
     client.subscribe('#');

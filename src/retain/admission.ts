@@ -1,0 +1,101 @@
+/**
+ * Decides how a retained message is proposed, so that a topic never keeps a value that a refused message has replaced.
+ *
+ * A replica that refuses a SET keeps the topic's value, and replicas of all releases must apply a log alike. The proposing
+ * store therefore never lets them refuse a replacement: it either lifts the limit of bytes, or clears the topic first.
+ * That limit can be exceeded by the messages that other nodes are proposing at the same time.
+ */
+import { ByteWriter } from '../base/bytes.js';
+import type { Message } from '../contract/message.js';
+import type { RetainQuota, RetainQuotas } from '../contract/retain.js';
+import type { KvReader } from '../kv/engine/engine.js';
+import { KIND_TOPIC, SERVICE } from '../kv/keys.js';
+import type { RangeProposer } from '../kv/propose/range-proposer.js';
+import { messageBytesOf } from './fence.js';
+import type { RetainCoprocessor, RetainLimits } from './retain.js';
+import { topicKey } from './topic-key.js';
+
+/** The value of a limit that a SET does not apply. */
+export const UNLIMITED = Number.MAX_SAFE_INTEGER;
+
+export interface SetRequest {
+  readonly tenant: string;
+  readonly message: Message;
+  /** The size of the encoded message. */
+  readonly messageBytes: number;
+  readonly deduplicationId: number;
+  readonly quotas: Required<RetainQuotas> | undefined;
+}
+
+/** Names the tenant's quota that refuses a message, or a limit of the whole cluster. */
+export type Refusal = RetainQuota | 'limit';
+
+export interface Admission {
+  /** The limits with which the message is proposed. */
+  readonly limits: RetainLimits;
+  /** True if the replicas may refuse the message for its size, so that the topic must be cleared first. */
+  readonly clearsFirst: boolean;
+}
+
+/** A stored message has its topic twice, so it takes less than this multiple of its command. */
+const STORED_PER_PROPOSED = 2;
+
+export class Admissions {
+  /** The admission of a message that certainly fits. Replicas count only new topics against `messagesMax`. */
+  private readonly fitting: Admission;
+  private readonly engine: KvReader;
+  private readonly limits: RetainLimits;
+  private readonly key = new ByteWriter(256);
+
+  constructor(engine: KvReader, limits: RetainLimits) {
+    this.engine = engine;
+    this.limits = limits;
+    this.fitting = { limits: { messagesMax: limits.messagesMax, bytesMax: UNLIMITED }, clearsFirst: false };
+  }
+
+  /** Decides from the local replicas. The messages that are proposed and not applied yet do not count against a quota. */
+  decide(request: SetRequest, proposer: RangeProposer<RetainCoprocessor>): Admission | Refusal {
+    const { tenant, message, messageBytes, deduplicationId, quotas } = request;
+    if (message.payload.length === 0) return this.fitting;
+    const { coprocessors } = proposer;
+    let leftBytes = this.limits.bytesMax;
+    for (const { bytes } of coprocessors) leftBytes -= bytes;
+    const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic);
+    const hasRoom = key.length + messageBytes + STORED_PER_PROPOSED * proposer.unappliedBytes < leftBytes;
+    if (hasRoom && quotas === undefined) return this.fitting;
+    const previous = this.engine.get(key.view());
+    const isNew = previous === undefined;
+    const growth = isNew ? key.length + messageBytes : messageBytes - messageBytesOf(previous);
+    if (growth <= 0) return this.fitting;
+    const quota = quotas && exceededQuota(quotas, usageOf(tenant, coprocessors), isNew, growth);
+    if (quota !== undefined) return quota;
+    if (hasRoom) return this.fitting;
+    // A deduplication id lets only one command take effect, so such a message is decided here.
+    if (deduplicationId !== 0) return growth > leftBytes ? 'limit' : this.fitting;
+    return { limits: isNew ? this.limits : { ...this.limits, messagesMax: UNLIMITED }, clearsFirst: true };
+  }
+}
+
+interface Usage {
+  readonly messages: number;
+  readonly bytes: number;
+}
+
+function usageOf(tenant: string, coprocessors: readonly RetainCoprocessor[]): Usage {
+  let [messages, bytes] = [0, 0];
+  for (const { tenants } of coprocessors) {
+    messages += tenants.byTenant.get(tenant)?.messages ?? 0;
+    bytes += tenants.byTenant.get(tenant)?.bytes ?? 0;
+  }
+  return { messages, bytes };
+}
+
+function exceededQuota(
+  quotas: Required<RetainQuotas>,
+  { messages, bytes }: Usage,
+  isNew: boolean,
+  growth: number,
+): RetainQuota | undefined {
+  if (isNew && messages >= quotas.retainedMessagesMax) return 'retainedMessages';
+  return bytes + growth > quotas.retainedBytesMax ? 'retainedBytes' : undefined;
+}

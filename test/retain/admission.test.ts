@@ -1,0 +1,77 @@
+/** Retained messages at `limits.retainedBytesMax`. */
+import { expect, it } from 'vitest';
+import { OP, STATUS } from '../../src/contract/contract.js';
+import { WILL_ID_MIN, writeDeduplicationId } from '../../src/contract/will.js';
+import { SERVICE } from '../../src/kv/keys.js';
+import { keyWords } from '../../src/ops/storage/ranges.js';
+import { StoreHarness } from '../kv/store-harness.js';
+import { cases, SEED } from '../seed.js';
+import { SeededRandom } from '../sim/random.js';
+import { page, set, setRequest } from './retain-calls.js';
+
+const BYTES_MAX = 600;
+const TOPICS = [...'abcdef'];
+const open = () => new StoreHarness({ retain: { bytesMax: BYTES_MAX } });
+const served = (store: StoreHarness, topic: string) =>
+  page(store, topic)
+    .messages.map(({ payload }) => `${payload}`)
+    .join();
+
+it.each([1, 2])(
+  'pipelined messages leave each topic its last one or none, within the limit (%i ranges)',
+  ranges => {
+    const [store, random] = [open(), new SeededRandom(SEED)];
+    const { retain } = store.ranges;
+    for (const topic of TOPICS) set(store, topic, 'first');
+    if (ranges > 1) {
+      store.split(SERVICE.RETAINED, keyWords(retain.proposer.coprocessors[0].hints(store.engine).splitKey));
+      store.pass(200);
+    }
+    const statuses = new Set<number>();
+    for (let round = 0; round < 20 + cases(40); round++) {
+      const sent = Array.from({ length: 1 + random.below(5) }, (_, at) => {
+        const topic = random.pick(TOPICS);
+        const payload = random.chance(0.1) ? '' : `${round}.${at}`.padEnd(random.below(300), 'x');
+        return { topic, payload, call: store.ask(1, OP.RETAIN_SET, setRequest(topic, payload)) };
+      });
+      store.settle();
+      const wanted = new Map<string, string>();
+      for (const { topic, payload, call } of sent) {
+        const status = store.reply(call)!.u8();
+        statuses.add(status);
+        wanted.set(topic, status === STATUS.OK ? payload : '');
+      }
+      for (const [topic, payload] of wanted) expect(served(store, topic), `round ${round}`).toBe(payload);
+      if (ranges === 1) expect(retain.bytes, `round ${round}`).toBeLessThanOrEqual(BYTES_MAX);
+    }
+    expect(statuses).toEqual(new Set([STATUS.OK, STATUS.LIMIT]));
+  },
+);
+
+it('a deletion makes room for the message that is pipelined behind it', () => {
+  const store = open();
+  const large = 'x'.repeat(500);
+  set(store, 'a', large);
+  store.ask(1, OP.RETAIN_SET, setRequest('a', ''));
+  expect([set(store, 'b', large), served(store, 'b')]).toEqual([STATUS.OK, large]);
+});
+
+it('a will that does not fit clears its topic once, however often it is repeated', () => {
+  const store = open();
+  const retainWill = () =>
+    store.call(1, OP.RETAIN_SET, writer => {
+      setRequest('state', 'x'.repeat(BYTES_MAX))(writer);
+      writeDeduplicationId(writer, WILL_ID_MIN);
+    });
+  set(store, 'state', 'online');
+  expect([retainWill().u8(), served(store, 'state')]).toEqual([STATUS.LIMIT, '']);
+  set(store, 'state', 'back');
+  retainWill();
+  expect(served(store, 'state')).toBe('back');
+});
+
+it('a topic below $SYS loses its value too', () => {
+  const store = open();
+  set(store, '$SYS/a', 'old');
+  expect([set(store, '$SYS/a', 'x'.repeat(BYTES_MAX)), served(store, '$SYS/a')]).toEqual([STATUS.LIMIT, '']);
+});

@@ -50,6 +50,19 @@ groups:
         annotations:
           summary: "Sessions with full queues lose messages on {{ $labels.instance }}."
           description: Find them with "shoalmq clients list --largest-queues".
+      - alert: ShoalmqLimitFilling
+        expr: max by (job, instance) (shoalmq_alarms{name="limits"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has used 80 % of a limit or quota of stored data."
+          description: '"shoalmq status" names it.'
+      - alert: ShoalmqLimitReached
+        expr: max by (job, instance) (shoalmq_alarms{name="limit-drops"}) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} drops messages at a limit of retained, queued or delayed messages."
+          description: '"shoalmq status" says which limit to raise.'
       - alert: ShoalmqClientsRefused
         expr: max by (job, instance) (shoalmq_alarms{name="connections"}) == 1
         for: 5m

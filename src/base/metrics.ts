@@ -411,7 +411,17 @@ export const WEBHOOK_PENDING_BYTES = gauge(
 /** The order is that of `ALARM_NAMES` in ops/monitor/alarms.ts. */
 export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 1 or 0.', {
   name: 'name',
-  values: ['disk', 'memory', 'quorum', 'full-queues', 'certificate', 'backlogs', 'connections'],
+  values: [
+    'disk',
+    'memory',
+    'quorum',
+    'full-queues',
+    'certificate',
+    'backlogs',
+    'connections',
+    'limits',
+    'limit-drops',
+  ],
 });
 
 /** Every family, in the order of declaration. */

@@ -26,6 +26,10 @@ export class Budgets {
     return BAN_KEY.test(key) ? this.bans : this.access;
   }
 
+  get usage(): readonly Readonly<Budgets['access']>[] {
+    return [this.operator, this.bans, this.access];
+  }
+
   copy(): Budgets {
     return Object.assign(new Budgets(), structuredClone(this));
   }

@@ -110,7 +110,7 @@ export class Records {
   private lastCommit: Promise<unknown> = Promise.resolve();
   private hasSaveFailed = false;
   private readonly watchers: ((change: RecordChange) => void)[] = [];
-  private readonly budgets = new Budgets();
+  readonly budgets = new Budgets();
 
   /** Without a journal, the copy is kept in memory only. */
   constructor(journal: Journal | undefined, log: Log) {

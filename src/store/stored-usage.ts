@@ -41,7 +41,7 @@ export class StoredUsage {
   }
 }
 
-function measure({ raft }: StoreRanges): Map<string, number[]> {
+function measure({ raft, inbox }: StoreRanges): Map<string, number[]> {
   const byTenant = new Map<string, number[]>();
   const figuresOf = (tenant: string) => {
     let figures = byTenant.get(tenant);
@@ -67,6 +67,11 @@ function measure({ raft }: StoreRanges): Map<string, number[]> {
         figures[AMOUNT.RETAINED_MESSAGES]! += messages;
         figures[AMOUNT.RETAINED_BYTES]! += bytes;
       }
+  }
+  for (const [tenant, { messages, bytes }] of inbox.ledDelayed) {
+    const figures = figuresOf(tenant);
+    figures[FIGURE.DELAYED_MESSAGES] = messages;
+    figures[FIGURE.DELAYED_BYTES] = bytes;
   }
   return byTenant;
 }

@@ -81,9 +81,12 @@ export const FIGURE = {
   GROWN_OTHERS: 34,
   /** The queued bytes that are dead letters. */
   LETTER_BYTES: 35,
+  /** The delayed messages that wait. Releases up to 0.6.0 do not report them. */
+  DELAYED_MESSAGES: 36,
+  DELAYED_BYTES: 37,
 } as const;
 
-export const FIGURES_LENGTH = 36;
+export const FIGURES_LENGTH = 38;
 
 /** The usage of one tenant by one source, or a sum of sources. Zeros at the end are left out. */
 export type Figures = readonly number[];

@@ -8,11 +8,9 @@ import {
   QUEUED_BYTES,
   SESSIONS,
 } from '../../base/metrics.js';
-import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import type { DelayedMessages } from '../state/delayed-messages.js';
-import type { Client } from '../state/keys.js';
+import type { DelayedTotals } from '../state/delayed-messages.js';
 import { Tally } from '../state/tallies.js';
 
 /** The offset of the kind `persistent_stored` among the gauges of sessions. */
@@ -36,13 +34,11 @@ export function measureSessions(replicas: readonly Replica[], { values }: Counte
   values[LED_QUEUED_BYTES] = led.bytes;
 }
 
-/** Updates the gauges of delayed messages, which only the leaders of their ranges count. */
+/** Updates the gauges of delayed messages from the totals of the tenants whose ranges this store leads. */
 export function measureDelayed(
-  { totals }: DelayedMessages,
-  replicaOf: (client: Client) => Replica | undefined,
+  led: readonly (readonly [string, DelayedTotals])[],
   { values }: CounterBlock,
 ): void {
-  const led = [...totals].filter(([tenant]) => replicaOf({ tenant, clientId: DELAYED_ADDRESS })?.isLeader);
   values[DELAYED] = led.reduce((sum, [, { messages }]) => sum + messages, 0);
   values[DELAYED_BYTES] = led.reduce((sum, [, { bytes }]) => sum + bytes, 0);
 }

@@ -4,6 +4,7 @@ import { LimitedLog } from '../../base/limited-log.js';
 import { type CounterBlock, DROP, DROPS, type Drop } from '../../base/metrics.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import type { StoredQueue } from '../../clients/forecast.js';
+import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
 import { type Placement, writePlacement } from '../../contract/placement.js';
 import type { ClientCounters } from '../../contract/stored-clients.js';
@@ -21,6 +22,7 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { INBOX_COMMAND } from '../state/commands.js';
+import type { DelayedTotals } from '../state/delayed-messages.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { Client } from '../state/keys.js';
 import type { SessionEnd } from '../state/lifecycle.js';
@@ -250,9 +252,15 @@ export class InboxService implements ApplyListener {
     return stepsInAll(this.proposer.coprocessors, store, this.options.engine);
   }
 
+  /** The delayed messages of each tenant whose range this store leads. */
+  get ledDelayed(): (readonly [tenant: string, totals: DelayedTotals])[] {
+    const isLed = (tenant: string) => this.sweeper.replicaOf({ tenant, clientId: DELAYED_ADDRESS })?.isLeader;
+    return [...this.memory.delayed.totals].filter(([tenant]) => isLed(tenant));
+  }
+
   measure(counters: CounterBlock): void {
     measureSessions(this.proposer.directory.replicas, counters);
-    measureDelayed(this.memory.delayed, client => this.sweeper.replicaOf(client), counters);
+    measureDelayed(this.ledDelayed, counters);
     for (const [reason, count] of this.drops.entries()) counters.values[DROPS + reason]! += count;
     this.drops.fill(0);
   }

@@ -2,7 +2,15 @@ import type { Env } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import type { MemoryShare } from '../../base/memory-share.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
+import { list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
+import {
+  CUMULATIVE_DROPS,
+  type LimitDrop,
+  type LimitReading,
+  limitDropsProblem,
+  limitsProblem,
+} from './limit-alarms.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
 import type { Alarm } from './reports.js';
 
@@ -19,12 +27,17 @@ export interface Readings {
   readonly hasQuorum: boolean;
   /** The messages that full queues have dropped since the start. */
   readonly queueDrops: number;
+  readonly nearlyFullLimits: readonly LimitReading[];
+  /** The messages that cumulative limits have dropped since the start. */
+  readonly limitDrops: LimitDrops;
   readonly certificates: readonly CertificateReading[];
   /** The clients that were refused at a limit of connections since the start. */
   readonly refusals: number;
   /** The connections that the limit of open files allows, if it is the lower limit. */
   readonly connectionsFitting?: number | undefined;
 }
+
+export type LimitDrops = Readonly<Partial<Record<LimitDrop, number>>>;
 
 export interface DiskReading {
   readonly dataDir: string;
@@ -58,6 +71,8 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   certificate: 0,
   backlogs: 10_000,
   connections: 60_000,
+  limits: 10_000,
+  'limit-drops': 60_000,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -86,6 +101,9 @@ export class Alarms {
   private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
   private queueDrops = 0;
   private refusals = 0;
+  private limitDrops: LimitDrops = {};
+  /** The limits or reasons that the log has named since each of these alarms was raised. */
+  private readonly loggedCauses = { limits: new Set<string>(), 'limit-drops': new Set<string>() };
   /** The highest memory pressure that the log has named since the alarm was raised. */
   private loggedPressure = 0;
   private fullQueues: readonly FullQueue[] = [];
@@ -125,6 +143,8 @@ export class Alarms {
     sharedMemory,
     hasQuorum,
     queueDrops,
+    nearlyFullLimits,
+    limitDrops,
     certificates,
     refusals,
     connectionsFitting,
@@ -137,6 +157,11 @@ export class Alarms {
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
     this.set('connections', refusals > this.refusals ? refusalsProblem(connectionsFitting) : undefined);
+    const names = nearlyFullLimits.map(({ name }) => name);
+    this.setWithCauses('limits', names, limitsProblem(nearlyFullLimits));
+    const reasons = CUMULATIVE_DROPS.filter(one => (limitDrops[one] ?? 0) > (this.limitDrops[one] ?? 0));
+    this.setWithCauses('limit-drops', reasons, limitDropsProblem(reasons));
+    this.limitDrops = limitDrops;
     this.queueDrops = queueDrops;
     this.refusals = refusals;
   }
@@ -155,6 +180,21 @@ export class Alarms {
       this.env.log.warn({ alarm: 'memory', ...problem }, 'an alarm has become more severe');
     }
     this.set('memory', problem);
+  }
+
+  /** Logs each further cause of a raised alarm once, so that one full limit does not hide the next. */
+  private setWithCauses(
+    name: keyof Alarms['loggedCauses'],
+    causes: readonly string[],
+    problem: Problem | undefined,
+  ): void {
+    const logged = this.loggedCauses[name];
+    const added = causes.filter(cause => !logged.has(cause));
+    if (added.length > 0 && this.raised.has(name))
+      this.env.log.warn({ alarm: name, cause: list(added), ...problem }, 'an alarm has a further cause');
+    for (const cause of added) logged.add(cause);
+    this.set(name, problem);
+    if (!this.raised.has(name)) logged.clear();
   }
 
   private set(name: Alarm['name'], problem: Problem | undefined): void {

@@ -1,6 +1,7 @@
 import { clean, type Finding } from '../../control/finding.js';
 import type { Answers } from '../../control/nodes.js';
 import type { HistoryWindow, Series } from './history.js';
+import { isLimitAlarm } from './limit-alarms.js';
 import { eachFigure, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
@@ -83,16 +84,16 @@ export function fullDiskFindings({ answers }: Reports<NodeState>): Finding[] {
   });
 }
 
-/** Long queues and refusals are the doing of clients, so they do not make a node faulty. */
+/** Long queues, full limits and refusals are the doing of clients, so they do not make a node faulty. */
 export function isClientAlarm(name: string): boolean {
-  return name === 'full-queues' || name === 'backlogs' || name === 'connections';
+  return name === 'full-queues' || name === 'backlogs' || name === 'connections' || isLimitAlarm(name);
 }
 
 /** Returns the alarms of all nodes. */
 export function alarmFindings({ answers, missing }: Reports<NodeState>): Finding[] {
   const isLone = answers.length + missing.length === 1;
   return answers
-    .flatMap(({ value }) => value.alarms)
+    .flatMap(({ value }) => [...value.alarms, ...(value.limitAlarms ?? [])])
     .map(alarm => ({
       ...alarm,
       severity: isClientAlarm(alarm.name) ? 'note' : 'wrong',

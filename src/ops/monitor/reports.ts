@@ -68,7 +68,16 @@ export const historySchema = model('History', {
 export type HistoryReport = Data<typeof historySchema>;
 
 export interface Alarm {
-  readonly name: 'disk' | 'memory' | 'quorum' | 'full-queues' | 'certificate' | 'backlogs' | 'connections';
+  readonly name:
+    | 'disk'
+    | 'memory'
+    | 'quorum'
+    | 'full-queues'
+    | 'certificate'
+    | 'backlogs'
+    | 'connections'
+    | 'limits'
+    | 'limit-drops';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

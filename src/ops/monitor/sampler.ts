@@ -11,6 +11,8 @@ import {
   DROPS,
   HEAP_BYTES,
   LED_QUEUED,
+  LIMIT_DROP,
+  LIMIT_DROPS,
   LINK_DROPS,
   LOOP_UTILIZATION,
   MEMORY_PRESSURE,
@@ -36,6 +38,8 @@ import { AMOUNT, FIGURE, type Figures as UsageFigures } from '../../tenants/tena
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 import { History } from './history.js';
+import { CUMULATIVE_DROPS, isLimitAlarm, type LimitReading } from './limit-alarms.js';
+import { probeLimits } from './limit-probe.js';
 import { describeListener } from './listeners.js';
 import { Meter, rounded } from './meter.js';
 import type { NodeState } from './monitor.js';
@@ -67,6 +71,7 @@ export class Sampler {
   private disk: DiskReading | undefined;
   private memory: readonly MemoryReading[] = [];
   private certificates: readonly CertificateReading[] = [];
+  private nearlyFullLimits: readonly LimitReading[] = [];
 
   constructor(context: FeatureContext, usage: () => UsageFigures) {
     this.context = context;
@@ -99,6 +104,10 @@ export class Sampler {
       sharedMemory: node.sharedMemory(),
       hasQuorum: node.hasQuorum(),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
+      nearlyFullLimits: this.nearlyFullLimits,
+      limitDrops: Object.fromEntries(
+        CUMULATIVE_DROPS.map(one => [one, total(blocks, LIMIT_DROPS + LIMIT_DROP[one])]),
+      ),
       certificates,
       refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
       connectionsFitting:
@@ -130,6 +139,7 @@ export class Sampler {
       limitBytes,
     }));
     this.memory = [probeMemory(config), ...heaps];
+    this.nearlyFullLimits = probeLimits(this.context);
     this.certificates = await probeCertificates(config);
     this.samplesUntilProbe = SAMPLES_PER_PROBE - 1;
   }
@@ -167,7 +177,8 @@ export class Sampler {
         return { group, retainedMessages };
       }),
       dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
-      alarms: this.alarms.list,
+      alarms: this.alarms.list.filter(({ name }) => !isLimitAlarm(name)),
+      limitAlarms: this.alarms.list.filter(({ name }) => isLimitAlarm(name)),
       fullDiskHazard: this.fullDiskHazard,
       dataFiles: { bytes: total(blocks, STORE_FILE_BYTES), unusedBytes: total(blocks, STORE_UNUSED_BYTES) },
     };

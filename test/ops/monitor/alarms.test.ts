@@ -11,6 +11,8 @@ const WELL: Readings = {
   hasQuorum: true,
   queueDrops: 0,
   refusals: 0,
+  nearlyFullLimits: [],
+  limitDrops: {},
   certificates: [],
 };
 
@@ -49,6 +51,8 @@ it.each([
   [memory(9.5), 'The process uses 9728 MiB of at most 10240 MiB'],
   [memory(9.5, 'mqtt-0'), 'heap of thread mqtt-0'],
   [memory(8), undefined],
+  [{ nearlyFullLimits: [{ name: 'limits.x', used: 85, max: 100 }] }, 'limits.x (85 % of 100)'],
+  [{ limitDrops: { retain_limit: 1 } }, 'Messages were not retained'],
   [{ hasQuorum: false }, 'has no majority'],
   [{ refusals: 738, connectionsFitting: 762 }, 'limit of open files allows 762'],
   [certificate(13, 90), 'expires in 13 days'],
@@ -111,4 +115,17 @@ it('names a crowded control group, its limit and the share of the node', () => {
   );
   expect(whatAt(9.5, 20)).toContain('the kernel slows down its processes');
   expect(whatAt(8, 10, 2)).toMatch(/slows down publishers\. The control group/);
+});
+
+it('logs each further limit once, and clears the alarm of drops after a minute without one', () => {
+  const { alarms, lines, time } = watch();
+  const full = (names: string) => [...names].map(name => ({ name, used: 1, max: 1 }));
+  for (const names of ['a', 'ab', 'a', 'ab']) alarms.update({ ...WELL, nearlyFullLimits: full(names) });
+  expect(lines.splice(0)).toEqual(['limits: an alarm is raised', 'limits: an alarm has a further cause']);
+  for (time.ms of [0, 59_000, 60_000]) alarms.update({ ...WELL, limitDrops: { queue_quota: 3 } });
+  expect(lines).toEqual([
+    'limit-drops: an alarm is raised',
+    'limits: an alarm is cleared',
+    'limit-drops: an alarm is cleared',
+  ]);
 });

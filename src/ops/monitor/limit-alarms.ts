@@ -1,0 +1,87 @@
+/** Phrases the alarms `limits`, which comes before a cumulative limit is reached, and `limit-drops`, which comes afterwards. */
+import { clean, list } from '../../control/finding.js';
+import { countedBytesOf } from '../../tenants/queue-quota.js';
+import { quotaKey, type Settings } from '../../tenants/settings.js';
+import { AMOUNT, AMOUNTS, FIGURE, type Figures } from '../../tenants/tenants.js';
+import type { Alarm } from './reports.js';
+
+type Problem = Pick<Alarm, 'what' | 'remedy'>;
+
+/** The use of a limit that data fills over time. */
+export interface LimitReading {
+  /** The key of the limit and its tenant, or its description. */
+  readonly name: string;
+  readonly used: number;
+  readonly max: number;
+}
+
+export function isLimitAlarm(name: string): boolean {
+  return name === 'limits' || name === 'limit-drops';
+}
+
+const USED_SHARE_MAX = 0.8;
+
+/** A limit of 0 turns a feature off, so it cannot fill. */
+export function isNearlyFull({ used, max }: LimitReading): boolean {
+  return max > 0 && used >= max * USED_SHARE_MAX;
+}
+
+export interface TenantReading {
+  readonly tenant: string;
+  readonly settings: Settings | undefined;
+  readonly ofNode: Figures;
+  readonly ofCluster: Figures;
+}
+
+const DELAYED_LIMITS = [
+  ['delayedMessagesMax', FIGURE.DELAYED_MESSAGES],
+  ['delayedBytesMax', FIGURE.DELAYED_BYTES],
+] as const;
+
+/** Returns the tenant's cumulative limits against which this node holds something, so that not every node reports them. */
+export function tenantLimits(
+  { tenant, settings, ofNode, ofCluster }: TenantReading,
+  node: Readonly<Record<(typeof DELAYED_LIMITS)[number][0], number>>,
+): LimitReading[] {
+  const readings: LimitReading[] = [];
+  const add = (key: string, at: number, max: number | undefined) => {
+    if (max === undefined || !ofNode[at]) return;
+    const used = at === AMOUNT.QUEUED_BYTES ? countedBytesOf(ofCluster) : (ofCluster[at] ?? 0);
+    readings.push({ name: `${key} of the tenant ${tenant}`, used, max });
+  };
+  for (const [at, amount] of AMOUNTS.entries())
+    if (at !== AMOUNT.CONNECTIONS) add(quotaKey(amount), at, settings?.quotas[`${amount}Max`]);
+  for (const [key, at] of DELAYED_LIMITS) add(`limits.${key}`, at, settings?.limits[key] ?? node[key]);
+  return readings;
+}
+
+export function limitsProblem(nearlyFull: readonly LimitReading[]): Problem | undefined {
+  if (nearlyFull.length === 0) return undefined;
+  const uses = nearlyFull
+    .toSorted((one, other) => other.used / other.max - one.used / one.max)
+    .map(({ name, used, max }) => `${name} (${Math.floor((100 * used) / max)} % of ${max})`);
+  return {
+    what: clean(`These limits are nearly or fully used: ${list(uses)}.`),
+    remedy: 'Raise them, or delete what is no longer needed. A limit that is reached refuses new data.',
+  };
+}
+
+/** The reasons of `shoalmq_limit_drops_total` that a cumulative limit causes. */
+const DROP_EFFECTS = {
+  retain_limit:
+    'Messages were not retained, and their topics lost their retained message (retainedMessagesMax or retainedBytesMax, in limits or quotas).',
+  queue_quota: 'Stored sessions have missed messages (quotas.queuedBytesMax).',
+  delayed_limit: 'Delayed messages were refused (limits.delayedMessagesMax or limits.delayedBytesMax).',
+} as const;
+
+export type LimitDrop = keyof typeof DROP_EFFECTS;
+export const CUMULATIVE_DROPS = Object.keys(DROP_EFFECTS) as LimitDrop[];
+
+export function limitDropsProblem(reasons: readonly LimitDrop[]): Problem | undefined {
+  if (reasons.length === 0) return undefined;
+  return {
+    what: `A limit was reached within the last minute. ${reasons.map(reason => DROP_EFFECTS[reason]).join(' ')}`,
+    remedy:
+      'Raise the limit, or delete what is no longer needed. "shoalmq tenants" shows what each tenant holds.',
+  };
+}

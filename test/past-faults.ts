@@ -26,6 +26,7 @@ const OF_PRODUCT: readonly Fault[] = [
       edit('src/mqtt/connection/connection', 'this.shard.input.markResumed(this)', 'this.handleKeptInput()'),
       // The assertions would stop the thread before a client could see the fault.
       edit('src/mqtt/connection/connection', 'this.shard.input.source === this', 'true'),
+      edit('src/mqtt/tenant', 'ofMessage.name === ofReceiver.name', 'true'),
     ],
   },
   {

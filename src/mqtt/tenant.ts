@@ -1,3 +1,4 @@
+import { assert } from '../base/assert.js';
 import type { Addressee } from '../contract/inbox-messages.js';
 import type { EncodedSpans } from '../contract/spans.js';
 import { OPTION } from '../contract/subscription.js';
@@ -224,4 +225,13 @@ export class Tenant {
     this.nameBytes = Buffer.from(name, 'utf8');
     this.hash = hashBytes(keys, this.nameBytes, 0, this.nameBytes.length);
   }
+}
+
+/**
+ * Stops the thread before a message crosses to another tenant. A message that has waited may refer to a released object of
+ * its receiver's tenant, so different objects are compared by name.
+ */
+export function assertSameTenant(ofMessage: Tenant, ofReceiver: Tenant): void {
+  if (ofMessage !== ofReceiver)
+    assert(ofMessage.name === ofReceiver.name, 'a message and its receiver have the same tenant');
 }

@@ -253,6 +253,24 @@ it('emits events for connects, disconnects, subscriptions and publishes, and kic
   expect(broker.clients).toEqual([]);
 });
 
+it('lets a hook publish and kick a client while a message is being handled', async () => {
+  const published: Promise<void>[] = [];
+  const broker: Broker = await start({
+    authorize: (_client, action, topic) => {
+      if (action !== 'publish' || topic !== 'trigger') return true;
+      published.push(broker.publish('from/hook', 'x', { qos: 1, retain: true }));
+      return broker.kick('victim');
+    },
+  });
+  const topics: string[] = [];
+  await broker.subscribe('#', ({ topic }) => topics.push(topic));
+  await connectTo(broker, { clientId: 'victim', will: { topic: 'will', payload: Buffer.from('x') } });
+  await (await connectTo(broker)).publishAsync('trigger', 'x', { qos: 1 });
+  await Promise.all(published);
+  await until('the messages have arrived', () => topics.length === 3);
+  expect(topics.sort()).toEqual(['from/hook', 'trigger', 'will']);
+});
+
 describe('storage', () => {
   const session = { clientId: 'worker', clean: false, properties: { sessionExpiryInterval: 600 } };
 

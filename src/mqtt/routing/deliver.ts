@@ -3,7 +3,7 @@ import type { BurstParts } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { burstCapacity, deliverOrQueue, deliverQos0, sendBurst } from '../session/publish-out.js';
-import { merge, type Subscription } from '../tenant.js';
+import { assertSameTenant, merge, type Subscription } from '../tenant.js';
 
 /** Comparing all pairs of this many subscriptions is faster than a map. */
 const FEW_MAX = 16;
@@ -18,6 +18,7 @@ export function deliver(
   for (let i = 0; i < localSubscribers.length; i++) {
     let subscription = localSubscribers[i]!;
     const session = subscription.session;
+    assertSameTenant(publication.topic!.tenant, session.tenant);
     if ((session as unknown) === publisher) {
       if (retain) session.retainedFeed?.seen.noteOwn(publication);
       if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
@@ -53,6 +54,7 @@ export function deliverBurst(
   for (let i = 0; i < localSubscribers.length; i++) {
     const subscription = localSubscribers[i]!;
     const { session, ids } = subscription;
+    assertSameTenant(burst.topic!.tenant, session.tenant);
     // A session with several copies gets all copies of one message before the next message.
     const hasCopies =
       (i > 0 && localSubscribers[i - 1]!.session === session) ||
@@ -72,6 +74,7 @@ function deliverQos1Burst(
   parts: BurstParts,
 ): void {
   const { session } = localSubscribers[0]!;
+  assertSameTenant(burst.topic!.tenant, session.tenant);
   const capacity = burstCapacity(burst, localSubscribers, burst.passEnd - burst.passStart);
   if (capacity >= burst.count && session !== publisher) return sendBurst(session, burst);
   for (let part = parts.first(burst), index = 0; part !== null; part = parts.next(), index++) {

@@ -33,7 +33,7 @@ import { AckCall, DelayedCall, InsertCall, Qos0RetainCall, RetainCall } from '..
 import type { DropLog } from '../session/drop-log.js';
 import type { Fence } from '../session/fence.js';
 import type { DeduplicationIds, RetainWillStep } from '../session/will.js';
-import { type InboxTarget, Tenant, type Topic } from '../tenant.js';
+import { assertSameTenant, type InboxTarget, Tenant, type Topic } from '../tenant.js';
 import { CacheLease } from './cache-lease.js';
 import { deliver, deliverBurst } from './deliver.js';
 import { LocalRoutes } from './local-routes.js';
@@ -277,7 +277,7 @@ export class Router {
         publication.waits > 0);
     const isRepeatedLater = isFenced && publication.failure === STATUS.NO_QUORUM;
     if (publication.qos > 0 && !topic.isReserved && !isRepeatedLater)
-      this.insertAll(publication, spans, publisher, isDeferred);
+      this.insertAll(publication, topic.tenant, spans, publisher, isDeferred);
     if (publication.receivers === 0 && !topic.isReserved && spans === null) {
       this.counters.values[DROPS + DROP.NO_RECEIVER]! += publication.count;
       this.monitor?.droppedFrom(publisher, publication, 'no_receiver');
@@ -323,6 +323,7 @@ export class Router {
   /** Inserts a message for the stored sessions that subscribe to its topic or were chosen by shared groups. */
   private insertAll(
     publication: Publication,
+    tenant: Tenant,
     spans: EncodedSpans | null,
     publisher: Source,
     isDeferred: boolean,
@@ -330,6 +331,7 @@ export class Router {
     const mark = publication.markAttachment;
     const { chosen } = this;
     if (spans === null && mark === 0 && chosen.length === 0) return;
+    assertSameTenant(publication.topic!.tenant, tenant);
     const call = new InsertCall(this, publication, publisher, mark, spans);
     while (chosen.length > 0) call.add(chosen.shift()!);
     if (isDeferred) publication.deferredInsert = call;

@@ -15,7 +15,7 @@ import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import { failureOf, statusOf } from '../publish/store-calls.js';
 import { deliverOrQueue, deliverQos0 } from '../session/publish-out.js';
-import type { InboxTarget, Subscription } from '../tenant.js';
+import { assertSameTenant, type InboxTarget, type Subscription } from '../tenant.js';
 import { reportQueueFull } from './deliver.js';
 import type { Router } from './router.js';
 import type { LocalGroup, Offer, TopicGroup } from './shared-group.js';
@@ -244,6 +244,7 @@ export class SharedRouter {
   private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
     if (isProbe(publication)) return;
     const { session } = member;
+    assertSameTenant(publication.topic!.tenant, session.tenant);
     const effective = Math.min(publication.qos, member.qos);
     // A queue's member may lack rights, and a node that does not know the queue sends it messages all the same.
     if (

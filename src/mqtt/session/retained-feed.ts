@@ -5,7 +5,7 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { matches } from '../../topic/topic.js';
 import { countDenied } from '../auth/read-acl.js';
 import type { Publication } from '../publish/publication.js';
-import type { Subscription } from '../tenant.js';
+import type { Subscription, Tenant } from '../tenant.js';
 import { isLivePart, isStoredPart } from './handover.js';
 import type { QueueMark } from './inbox-consumer.js';
 import type { OrderedStep } from './output-order.js';
@@ -82,6 +82,10 @@ export class RetainedFeed implements PageReader {
     this.session = session;
     const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
+  }
+
+  get tenant(): Tenant {
+    return this.session.tenant;
   }
 
   // -- subscriptions -----------------------------------------------------------------------------------------

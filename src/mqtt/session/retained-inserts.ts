@@ -5,7 +5,7 @@ import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import type { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
-import { type Tenant, Topic } from '../tenant.js';
+import { assertSameTenant, type Tenant, Topic } from '../tenant.js';
 
 /** Further inserts wait while this many bytes are unanswered. */
 const UNANSWERED_BYTES_MAX = 2 * 1024 * 1024;
@@ -20,6 +20,7 @@ export interface Recipient {
   /** The insert goes through the session's own store, so that it precedes the session's DETACH. */
   readonly route: StoreRoute;
   readonly feed: {
+    readonly tenant: Tenant;
     readonly isEnded: boolean;
     /** Called when the insert has succeeded or failed. A failure loses nothing, because the message is still retained. */
     onInserted(): void;
@@ -57,6 +58,7 @@ export class RetainedInserts implements Source {
   }
 
   add(publication: Publication, recipient: Recipient): void {
+    assertSameTenant(this.topic.tenant, recipient.feed.tenant);
     const { buffer, costBytes } = publication;
     const latest = this.latest.get(buffer);
     if (latest !== undefined && canJoin(latest, publication, recipient)) {

@@ -6,7 +6,7 @@ import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.j
 import { callback } from '../peers/caller.js';
 import { Publication } from '../publish/publication.js';
 import type { Shard } from '../shard.js';
-import type { Tenant } from '../tenant.js';
+import { assertSameTenant, type Tenant } from '../tenant.js';
 import { intern } from './interned-bytes.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
@@ -32,6 +32,7 @@ export interface FilterPage {
 }
 
 export interface PageReader {
+  readonly tenant: Tenant;
   /** Takes the pages of the first filters, whose publications are its own. There are none unless the status is OK. */
   onPage(status: Status, pages: readonly FilterPage[]): void;
   onLost(): void;
@@ -69,8 +70,10 @@ export class RetainedLookups {
         if (status === STATUS.OK)
           for (let left = readPageCount(reply); left > 0; left--) pages.push(readFilterPage(reply));
         if (key !== null) this.sendWaiting(lookup, key);
-        for (const reader of readers)
+        for (const reader of readers) {
+          assertSameTenant(tenant, reader.tenant);
           reader.onPage(status, readers.length === 1 ? pages : pages.map(clonePage));
+        }
       },
       () => {
         if (key !== null) this.sendWaiting(lookup, key);

@@ -76,6 +76,7 @@ export class Port {
       this.congested = true;
     }
     this.backlog.append(bytes, start, end);
+    this.writer.announceBacklog(this.framesOut);
   }
 
   /** Publishes the frames in the ring, and wakes the peer if it sleeps. */
@@ -123,6 +124,16 @@ export class Port {
     return this.reader.depthBytes;
   }
 
+  /** Returns a function that tells whether all frames have been handled that the peer has published, or has in its backlog. */
+  mark(): () => boolean {
+    const { reader } = this;
+    // Frames move from the backlog into the ring, so the backlog is looked at first.
+    const frames = this.framesIn + reader.framesUntilBacklogEnd(this.framesIn);
+    const end = reader.position + reader.depthBytes;
+    // Positions wrap at 2^32.
+    return () => this.closed || (this.framesIn >= frames && ((reader.position - end) | 0) >= 0);
+  }
+
   /** Ends the port: nothing is handled or published any more. A congestion ends too, so `onDrained` is called. */
   close(): Discarded {
     this.closed = true;
@@ -151,6 +162,7 @@ export class Port {
   /** Ends the congestion if the backlog is empty. It calls `onDrained`, so a send must never lead here. */
   reportDrain(): void {
     if (!this.congested || this.backlog.frames > 0) return;
+    this.writer.endBacklog();
     this.congested = false;
     this.onDrained?.();
   }

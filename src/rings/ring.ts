@@ -7,6 +7,7 @@ import { FRAME_BYTES_MAX, type FrameHandler, RING_BYTES, type RingMemory } from 
  *
  * Header: three 32-bit words, each on a cache line pair of its own (adjacent lines are fetched together):
  * HEAD (bytes written, mod 2^32), TAIL (bytes read, mod 2^32), STARVING (the writer waits for room).
+ * BACKLOG follows STARVING. It is 0 unless frames wait outside the ring, and then twice the number of the last one, plus 1.
  * Data: records at offsets divisible by 8. A record is a 32-bit word and the payload after it:
  *
  *   word = length                   a whole frame of at most a quarter of the ring
@@ -24,6 +25,7 @@ import { FRAME_BYTES_MAX, type FrameHandler, RING_BYTES, type RingMemory } from 
 const HEAD = 0;
 const TAIL = 32;
 const STARVING = 64;
+const BACKLOG = 65;
 const HEADER_WORDS = 96;
 export const RING_HEADER_BYTES = HEADER_WORDS * 4;
 const RECORD_HEADER_BYTES = 4;
@@ -127,6 +129,17 @@ export class RingWriter {
   /** The writer found the ring full, and the reader has not said since that half of it is free. */
   get starving(): boolean {
     return Atomics.load(this.header, STARVING) === 1;
+  }
+
+  /** Tells the reader that frames wait outside the ring. `frames` counts all that were ever sent. */
+  announceBacklog(frames: number): void {
+    Atomics.store(this.header, BACKLOG, (frames << 1) | 1);
+  }
+
+  /** Tells the reader that the ring has all frames. They are published first, so that it finds each in one of the two. */
+  endBacklog(): void {
+    this.publish();
+    Atomics.store(this.header, BACKLOG, 0);
   }
 
   /** Returns whether `depthBytes` exceeds `bytes`. It looks at the reader's position only if the copy says so. */
@@ -305,6 +318,12 @@ export class RingReader {
   /** Bytes that wait to be read. */
   get depthBytes(): number {
     return (Atomics.load(this.header, HEAD) - this.tail) | 0;
+  }
+
+  /** Returns how many frames follow the first `frames`, up to the end of the writer's backlog, or 0 if it has none. */
+  framesUntilBacklogEnd(frames: number): number {
+    const word = Atomics.load(this.header, BACKLOG);
+    return word === 0 ? 0 : (word - (frames << 1)) >> 1;
   }
 
   /** Ends a drain that is under way and lets later ones do nothing; how many published frames go unread. */

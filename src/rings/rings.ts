@@ -15,7 +15,8 @@
  *   between different pairs.
  * - Nothing is dropped silently: what does not fit in a ring waits in the sender's backlog, and the port is
  *   `congested` until the backlog is empty. The owner then stops reading its sources. Only `remove` and
- *   `replace` discard frames (the peer is dead), and they return how many.
+ *   `replace` discard frames (the peer is dead), and they return how many. The ring's header says where the backlog ends,
+ *   so that the peer can wait for all frames that were sent so far (`Port.mark`).
  * - A frame is visible to the peer at the next `flush` at the latest, one flush per turn of the event loop.
  *   A turn that fills a quarter of a ring shows that part earlier, so that the peer can work alongside.
  * - The bytes that a handler gets are a view of the ring, valid until it returns: the writer may overwrite

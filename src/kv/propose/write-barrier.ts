@@ -12,7 +12,7 @@ export interface WriteBarrierWire {
 
 /** The rings from the other threads of the store's node. */
 export interface Rings {
-  /** Returns a function that tells whether all frames which are in the rings now have been read. */
+  /** Returns a function that tells whether all frames which are in the rings now, or wait for room in them, have been read. */
   mark(): () => boolean;
 }
 

@@ -47,10 +47,6 @@ export class StoreMesh extends Mesh implements Rings {
 
 /** Implements `Rings.mark` for a mesh. The frames of a thread that has died are not waited for. */
 export function markRings(mesh: Mesh): () => boolean {
-  const marks = Array.from({ length: mesh.shardCount }, (_, peer) => mesh.port(peer)).flatMap(port =>
-    port === undefined ? [] : [{ port, end: port.position + port.incomingBytes }],
-  );
-  // Positions wrap at 2^32.
-  return () =>
-    marks.every(({ port, end }) => ((port.position - end) | 0) >= 0 || mesh.port(port.peer) !== port);
+  const marks = Array.from({ length: mesh.shardCount }, (_, peer) => mesh.port(peer)?.mark() ?? []).flat();
+  return () => marks.every(isRead => isRead());
 }

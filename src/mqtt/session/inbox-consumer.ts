@@ -33,6 +33,7 @@ const NO_SEQS: number[] = [];
 
 /** The end of the inbox's queue at one moment. */
 export interface QueueMark {
+  /** It is -1 if the inbox has not said where its queue ends. */
   readonly lastSeq: number;
   /** From this monotonic time on, a missing message is taken to have expired. Stores up to release 0.6.0 do not say so. */
   readonly dueMs: number;
@@ -139,8 +140,8 @@ export class InboxConsumer {
     const { shard } = this.session;
     const mark = (lastSeq: number) => done({ lastSeq, dueMs: shard.monotonicMs() + REPLY_TIMEOUT_MS });
     const call = callback(
-      (status, body) => mark(status === STATUS.OK && body.remaining > 0 ? body.u53() - 1 : 0),
-      () => mark(0),
+      (status, body) => mark(status === STATUS.OK && body.remaining > 0 ? body.u53() - 1 : -1),
+      () => mark(-1),
     );
     const { caller } = shard.router;
     writeSubscriptions(writeAttachment(caller.begin(OP.INBOX_SUBSCRIBE, call), this.attachment), []);
@@ -210,7 +211,7 @@ export class InboxConsumer {
   private resume(): void {
     if (this.left !== null && this.left.filters.length > 0) this.returnLeft();
     this.pump();
-    this.session.outputOrder?.advance();
+    this.session.resumeOrdered();
   }
 
   private read(deliveries: readonly StoredDelivery[], from: number, countMax: number): void {

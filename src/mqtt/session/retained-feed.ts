@@ -70,9 +70,11 @@ export class RetainedFeed implements PageReader {
   private readonly unsent = new Fifo<Found>();
   /** The number of messages whose INBOX_INSERT is unanswered. */
   private inserting = 0;
+  /** True if one of these inserts was refused. */
+  private hasRefusal = false;
   /**
-   * The subscriptions of the messages that were inserted into the inbox and have not come back yet, by topic. If the
-   * inbox drops one, the feed lasts until the disconnect.
+   * The subscriptions of the messages that were inserted into the inbox and have not come back yet, by topic. The
+   * inbox may drop one, which the feed learns only through `awaitQueue`.
    */
   private readonly inInbox = new Map<string, Start[]>();
   /** The starts of the subscriptions that may have messages in a transient session's queue. */
@@ -151,7 +153,10 @@ export class RetainedFeed implements PageReader {
   pump(): void {
     const { session, marked } = this;
     if (session.ended) return;
-    if (marked !== null && session.inboxConsumer!.hasReached(marked.mark)) return this.takePage(marked.page);
+    if (marked !== null && session.inboxConsumer!.hasReached(marked.mark)) {
+      if (marked.mark.lastSeq >= 0) this.forgetDropped();
+      return this.takePage(marked.page);
+    }
     this.sendAnswered();
     if (session.outputOrder === null) this.requestPage();
     else session.outputOrder.advance();
@@ -219,15 +224,37 @@ export class RetainedFeed implements PageReader {
     this.current = current.slice(done);
     const freshMs = session.shard.wallMs() - FRESH_MS;
     const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
-    if (fresh.length === 0) return this.takePage(page);
+    const proceed = (): void => {
+      if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(page)) this.awaitQueue(page);
+      else this.takePage(page);
+    };
+    if (fresh.length === 0) return proceed();
     this.isAwaitingPage = true;
-    session.shard.flusher.cluster(() => {
-      if (!this.mayOvertakeInbox(fresh)) return this.takePage(page);
-      session.inboxConsumer!.markQueue(mark => {
-        this.marked = { page, mark };
-        this.pump();
-      });
+    session.shard.flusher.cluster(proceed);
+  }
+
+  /** Takes a page when the session has been sent all that its queue has now. No insert may be unanswered. */
+  private awaitQueue(page: readonly Found[]): void {
+    this.isAwaitingPage = true;
+    this.session.inboxConsumer!.markQueue(mark => {
+      this.marked = { page, mark };
+      this.pump();
     });
+  }
+
+  /** Returns whether a message could be mistaken for an earlier one of its topic, which the inbox may have dropped. */
+  private repeatsInserted(page: readonly Found[]): boolean {
+    if (this.inInbox.size === 0 || this.session.ended) return false;
+    return page.some(({ publication }) => this.inInbox.has(publication.topicBytes.toString('utf8')));
+  }
+
+  /** Stops waiting for the inserted messages that have not come back, although the end of the queue has. */
+  private forgetDropped(): void {
+    for (const { request } of [...this.inInbox.values()].flat()) {
+      request.stored--;
+      request.open--;
+    }
+    this.inInbox.clear();
   }
 
   /** Returns whether a message would be sent at QoS 0 while its live copy takes the inbox for an overlapping filter. */
@@ -314,8 +341,13 @@ export class RetainedFeed implements PageReader {
     return this.session.ended;
   }
 
-  onInserted(): void {
-    this.inserting--;
+  onInserted(isRefused: boolean): void {
+    this.hasRefusal ||= isRefused;
+    if (--this.inserting === 0 && this.hasRefusal && !this.session.ended) {
+      this.hasRefusal = false;
+      // Sessions share an insert, so the refusal may have been that of another queue.
+      this.awaitQueue([]);
+    }
     this.pump();
   }
 

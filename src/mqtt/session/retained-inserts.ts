@@ -23,7 +23,7 @@ export interface Recipient {
     readonly tenant: Tenant;
     readonly isEnded: boolean;
     /** Called when the insert has succeeded or failed. A failure loses nothing, because the message is still retained. */
-    onInserted(): void;
+    onInserted(isRefused: boolean): void;
   };
 }
 
@@ -108,7 +108,7 @@ export class RetainedInserts implements Source {
     this.unanswered.delete(publication);
     this.unansweredBytes -= publication.costBytes;
     this.sendWaiting();
-    for (const { feed } of recipients) feed.onInserted();
+    for (const { feed } of recipients) feed.onInserted(publication.failure !== 0);
   }
 
   onStoreLost(): void {}

@@ -1,6 +1,7 @@
 /** A lookup waits for the retained messages that are on their way, and a SUBSCRIBE does not wait for those that never come. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { Broker, type BrokerOptions } from '../harness.js';
+import type { TestClient } from '../test-client.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
@@ -27,5 +28,55 @@ describe('a subscriber gets a retained message that waits outside the full ring 
     for (let round = 0; round < 5; round++) for (const peer of [broker.storePeer, 2]) broker.turn(peer);
     broker.pump();
     expect(reader.payloads()).toEqual(['on']);
+  });
+});
+
+describe('a retained message that the queue of a persistent session has dropped', () => {
+  /** Subscribes, and returns what has come without any time passing, including the answer to a later PINGREQ. */
+  function subscribeAndPing(client: TestClient, filter: string): string[] {
+    client.sendSubscribe(filter, { qos: 1 });
+    client.send({ cmd: 'pingreq' });
+    broker.pump();
+    return takeAll(client);
+  }
+
+  function takeAll(client: TestClient): string[] {
+    const packets = client.peer.packets.splice(0);
+    for (const { cmd, messageId } of packets)
+      if (cmd === 'publish') client.send({ cmd: 'puback', messageId });
+    broker.pump();
+    return packets.map(({ cmd, payload }) => (cmd === 'publish' ? String(payload) : cmd));
+  }
+
+  it('delays neither its own SUBSCRIBE nor a later one, if it was refused', () => {
+    open({ limits: { queueBytesMax: 1000, queueDropPolicy: 'newest' } });
+    const [publisher, client] = [broker.connect(), broker.connect({ expiry: 100 })];
+    client.subscribe('filler', { qos: 1 });
+    publisher.publish('t', 'x'.repeat(600), { qos: 1, retain: true });
+    publisher.publish('filler', 'y'.repeat(600), { qos: 1 });
+    const filler = client.take('publish');
+    const first = subscribeAndPing(client, 't');
+    client.send({ cmd: 'puback', messageId: filler.messageId });
+    broker.advance(3000);
+    takeAll(client);
+    expect({ first, later: subscribeAndPing(client, 't') }).toEqual({
+      first: ['suback', 'pingresp'],
+      later: ['suback', 'x'.repeat(600), 'pingresp'],
+    });
+  });
+
+  it('delays no later SUBSCRIBE, if it has expired there', () => {
+    open({ limits: { inflightOutboundMax: 2 } });
+    const [publisher, client] = [broker.connect(), broker.connect({ expiry: 100 })];
+    // The fillers come first in the page, and use up the credit of the connection.
+    for (let at = 100; at < 220; at++) publisher.publish(`r/${at}`, 'x', { qos: 1, retain: true });
+    publisher.publish('r/last', 'old', { qos: 1, retain: true, properties: { messageExpiryInterval: 5 } });
+    broker.advance(2000);
+    client.subscribe('r/#', { qos: 1 });
+    broker.advance(5000);
+    expect(client.receive()).toEqual(Array(120).fill('x'));
+    client.unsubscribe('r/#');
+    publisher.publish('r/last', 'new', { qos: 1, retain: true });
+    expect(subscribeAndPing(client, 'r/last')).toEqual(['suback', 'new', 'pingresp']);
   });
 });

@@ -9,7 +9,8 @@ import { beforeAll, describe, expect, it } from 'vitest';
 import type { JsonAssertionResult } from 'vitest/reporters';
 import { HUNG_MS } from './hung.js';
 import { FAULTS } from './past-faults.js';
-import { applyEdits, bundle, ROOT } from './sim/bundle.js';
+import { ROOT } from './project-files.js';
+import { applyEdits, bundle } from './sim/bundle.js';
 
 /** Node.js loads the bundles itself, because vitest would transform each of them. */
 const CONFIG = `{

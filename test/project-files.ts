@@ -1,5 +1,9 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path/posix';
+import { fileURLToPath } from 'node:url';
+
+/** Tests load this file from test, and the commands of the simulator and the search load it from dist/test. */
+export const ROOT = fileURLToPath(new URL(import.meta.url.endsWith('.ts') ? '..' : '../..', import.meta.url));
 
 /** The folders that builds, benchmarks and tests write to. */
 const OUTPUT = ['native-bench/build', 'perf/results', 'test/results'];

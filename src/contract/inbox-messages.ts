@@ -42,7 +42,7 @@ export function writeInsert(
  */
 export const BURST_QOS = 3;
 /** The most messages in a burst. Together with the size of a chunk, this bounds the work of one command. */
-export const BURST_MESSAGES_MAX = 32;
+export const BURST_MESSAGES_MAX = 32; // @tiny 2 4
 /** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take bursts. */
 export const TAKES_BURSTS = 1;
 

@@ -16,7 +16,7 @@ export function recipientOf(tenant: string, clientId: string): number {
 // -- INBOX_PULL ------------------------------------------------------------------------------------------------
 
 /** One unit of credit stands for a pushed entry of up to this size. */
-export const CREDIT_BYTES = 4096;
+export const CREDIT_BYTES = 4096; // @tiny 64 512
 
 export function creditFor(entryBytes: number): number {
   return Math.ceil(entryBytes / CREDIT_BYTES);

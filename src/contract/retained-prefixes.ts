@@ -3,7 +3,7 @@ import { type HashKeys, mix } from '../topic/hash.js';
 import { PLUS, POUND, SEPARATOR, TextScratch } from '../topic/level-key.js';
 
 /** With a million retained topics, about one filter in five is a false positive. */
-const BITS = 1 << 23;
+const BITS = 1 << 23; // @tiny 32 256
 /** The index of the word that is 1 once the store has added the topics that it had at the node's start. */
 const COMPLETE = BITS / 32;
 

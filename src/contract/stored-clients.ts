@@ -2,7 +2,7 @@ import { hashText } from '../base/hash.js';
 import { type HashKeys, mix } from '../topic/hash.js';
 
 /** The number of a store's counters. With as many sessions in the store, two of three other clients are false positives. */
-const COUNTERS = 1 << 18;
+const COUNTERS = 1 << 18; // @tiny 2 16
 /** The index of the word that rises whenever the counters of a store become incomplete. */
 const GENERATION = 0;
 /** A store has a word that is 1 while its counters are complete, and then the counters. */

@@ -6,9 +6,9 @@ export interface FrameSink {
   onFrame(bytes: Buffer, start: number, end: number): boolean;
 }
 
-const PARTIAL_BYTES = 4096;
+const PARTIAL_BYTES = 4096; // @tiny 64 256
 /** A buffer up to this size is kept for the next partial frame, because under load most reads end inside a frame. */
-const PARTIAL_KEPT_MAX = 64 * 1024;
+const PARTIAL_KEPT_MAX = 64 * 1024; // @tiny 64 512
 
 /**
  * The receiving side of one stream. It reassembles frames from arbitrary pieces and delivers each once. A frame that an

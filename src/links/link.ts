@@ -3,9 +3,9 @@ import { type FrameSink, Incoming } from './incoming.js';
 import { Outgoing, type SlabPool } from './outgoing.js';
 
 /** After this many unacknowledged bytes have arrived, an ACK is sent without waiting for outgoing data. */
-const OWED_BYTES_MAX = 128 * 1024;
+const OWED_BYTES_MAX = 128 * 1024; // @tiny 256 1024
 /** A tick acknowledges this many bytes. Fewer cannot congest a link, and are not worth waking the other thread. */
-const OWED_BYTES_MIN = 4096;
+const OWED_BYTES_MIN = 4096; // @tiny 64 256
 /** A link is given up above this many pending bytes besides its largest frame. Only a user that ignores `congested` gets there. */
 const BACKLOG_BYTES_MAX = 256 * 1024 * 1024;
 /** A heartbeat is sent after this many ticks without a write. */
@@ -113,6 +113,7 @@ export class Link implements FrameSink {
   private checkCongested(): void {
     const { outgoing } = this;
     if (this.congested || outgoing.pendingBytes <= this.bytesMax) return;
+    // @full
     this.congested = true;
     this.stuckTicks = 0;
     this.stuckAt = outgoing.acknowledged;

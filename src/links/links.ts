@@ -81,8 +81,8 @@ import { SlabPool } from './outgoing.js';
  */
 
 /** A link is congested above this many unacknowledged bytes. The limit is lower when there are many hosts. */
-const LINK_BYTES_MAX = 4 * 1024 * 1024;
-const LINK_BYTES_MIN = 64 * 1024;
+const LINK_BYTES_MAX = 4 * 1024 * 1024; // @tiny 4096 16384
+const LINK_BYTES_MIN = 64 * 1024; // @tiny 4096 8192
 const LATE_TICKS = 15;
 const SILENT_TICKS = 30;
 /** The membership protocol needs about as long to declare a host dead. */

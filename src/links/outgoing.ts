@@ -2,9 +2,9 @@ import { assert } from '../base/assert.js';
 import { viewOf, WordCopy } from '../base/word-copy.js';
 import { HEADER_BYTES, KIND, kindAt, lengthAt, writeHeader, writeLength } from './frames.js';
 
-const SLAB_BYTES = 64 * 1024;
+const SLAB_BYTES = 64 * 1024; // @tiny 256 2048
 /** Slabs that a thread keeps for its next frames: 4 MiB. */
-const SPARE_MAX = 64;
+const SPARE_MAX = 64; // @tiny 0 1
 
 interface Slab {
   readonly bytes: Buffer;

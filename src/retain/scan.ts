@@ -9,7 +9,7 @@ import { prefixEnd } from '../kv/keys.js';
 import type { FilterWalk } from './topic-key.js';
 
 /** The budget of one scan, in visited entries. */
-const SCAN_VISITS_MAX = 1000;
+const SCAN_VISITS_MAX = 1000; // @tiny 8 16
 /** The time budget of one scan, in milliseconds. It is needed because a record may be large or its page not cached. */
 const SCAN_MS_MAX = 2;
 const CLOCK_CHECK_VISITS = 16;
@@ -18,7 +18,7 @@ const SEEK_VISITS = 4;
 /** The extra cost of a matching message, in visited entries. */
 const TAKE_VISITS = 1;
 /** After stepping over this many entries, a seek is cheaper than further steps. */
-const STEPS_MAX = 6;
+const STEPS_MAX = 6; // @tiny 0 1
 
 /** Scans retained messages for the filters of one lookup, within a shared budget. */
 export class Scan {

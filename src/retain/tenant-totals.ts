@@ -9,7 +9,7 @@ export interface Totals {
 }
 
 /** Counting this many entries takes about 2 ms. */
-const STEP_ENTRIES = 2_000;
+const STEP_ENTRIES = 2_000; // @tiny 2 16
 
 /**
  * The retained messages of each tenant in one range, in memory. They are counted in short steps after the range has

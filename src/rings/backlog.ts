@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import { Fifo } from '../base/fifo.js';
 
-const CHUNK_BYTES = 64 * 1024;
+const CHUNK_BYTES = 64 * 1024; // @tiny 128 1024
 const LENGTH_BYTES = 4;
 
 /** Frames one after another, each with a 32-bit length before it. */

@@ -72,6 +72,7 @@ export class Port {
       // The reader is to begin on a filling ring at once, not at the end of a turn that may be long.
       if (!isTaken || this.writer.isAhead) this.commit();
       if (isTaken) return;
+      // @full
       this.fullStalls++;
       this.congested = true;
     }

@@ -53,18 +53,18 @@
  */
 
 /** Default capacity of a ring in bytes, each way, a power of two. */
-export const RING_BYTES = 1 << 20;
+export const RING_BYTES = 1 << 20; // @tiny 256 1024 8192
 /** In a mesh of many threads the rings shrink, down to this capacity, until they fit into `MESH_BYTES_MAX` together. */
 export const RING_BYTES_MIN = 1 << 14;
 export const MESH_BYTES_MAX = 512 * 1024 * 1024;
 /** A reader is behind while more than this waits for it: a burst, or some fifty small messages. */
-export const BEHIND_BYTES = 4096;
+export const BEHIND_BYTES = 4096; // @tiny 0 128
 /** Default largest frame in bytes: an MQTT packet may have 256 MiB, and its envelope comes on top. */
 export const FRAME_BYTES_MAX = 300 * 1024 * 1024;
 /** Default number of frames that one poll handles at most. */
-export const POLL_FRAMES_MAX = 4096;
+export const POLL_FRAMES_MAX = 4096; // @tiny 1 8
 /** Default number of ring bytes that one poll takes in at most. */
-export const POLL_BYTES_MAX = 1 << 20;
+export const POLL_BYTES_MAX = 1 << 20; // @tiny 64 2048
 
 /** Takes one frame: `bytes` from `start` to `end`, valid only during the call. */
 export type FrameHandler = (bytes: Buffer, start: number, end: number) => void;

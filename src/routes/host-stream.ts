@@ -10,8 +10,8 @@ export interface InterestWire {
 }
 
 /** A filter set is sent in parts of about this size, of which PARTS_MAX may be unconfirmed. */
-export const PART_BYTES = 32 * 1024;
-const PARTS_MAX = 8;
+export const PART_BYTES = 32 * 1024; // @tiny 64 256
+const PARTS_MAX = 8; // @tiny 1 2
 
 /** A host's missing filter set is requested again after this many ticks, which is one second. */
 const LACKING_TICKS = 4;

@@ -241,4 +241,4 @@ function keyOf(
 
 /** A filter stays announced this long after its last subscriber left, so that a returning client need not wait. */
 const UNUSED_SECONDS = 30;
-const UNUSED_MAX = 65_536;
+const UNUSED_MAX = 65_536; // @tiny 2 8

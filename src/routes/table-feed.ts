@@ -7,9 +7,9 @@ import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { ClassTable } from './classes.js';
 
 /** A reply to ROUTES_LOAD ends after the step that exceeds this size. An mqtt thread applies it in about a millisecond. */
-const LOAD_BYTES = 128 * 1024;
+const LOAD_BYTES = 128 * 1024; // @tiny 32 256
 /** A buffer that has grown beyond this size is not kept. */
-const KEPT_BYTES_MAX = 1024 * 1024;
+const KEPT_BYTES_MAX = 1024 * 1024; // @tiny 0 4096
 const ID_MAX = 0x7fff_ffff;
 
 /** An mqtt thread that has a copy of the table, or is loading one. */

@@ -48,9 +48,9 @@ export interface LinkEvents {
   onLinkClosed(link: OutboundLink, unconfirmed: readonly DictMessage[], unsent: readonly DictMessage[]): void;
 }
 
-const BATCH_MESSAGES_MAX = 1_000;
+const BATCH_MESSAGES_MAX = 1_000; // @tiny 1 2
 /** Limits the bytes of wills in one batch. A single will may exceed the limit. */
-const BATCH_BYTES_MAX = 262_144;
+const BATCH_BYTES_MAX = 262_144; // @tiny 16 256
 /** A longer queue restarts the link, because the current state is smaller than the history of changes. */
 const QUEUED_MAX = 65_536;
 /** Background work, such as re-registration, pauses while a link has this many messages queued. */

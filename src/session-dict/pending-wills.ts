@@ -3,7 +3,7 @@ import { OP, STATUS, type Status } from '../contract/contract.js';
 
 /** The pseudo peer that owns a client id while the will of a dead node's client is published. */
 export const WILL_PEER = -1;
-const IN_FLIGHT_MAX = 256;
+const IN_FLIGHT_MAX = 256; // @tiny 1 2
 
 /** The will of a client whose node died. It owns the client id until it is published. */
 export interface PendingWill {

@@ -123,7 +123,7 @@ interface Probe {
 
 /** A kicked connection of this node may wait for a majority. An overdue claim gives it this much longer. */
 const EVICTION_WAIT_MS = 2 * TIMINGS.claimWaitMs;
-const ENTRIES_PER_TURN = 1_000;
+const ENTRIES_PER_TURN = 1_000; // @tiny 1 2
 /** The age with which a will backup claims a client id, so that it loses to every real connection. */
 const LONG_AGO_MS = 1e12;
 

@@ -32,7 +32,7 @@ interface Round {
   readonly answered: Set<number>;
 }
 
-const ROUND_CHECKS_MAX = 1_000;
+const ROUND_CHECKS_MAX = 1_000; // @tiny 1 2
 /** Two rounds fit into the wait of a claim, so a third node that is slow does not cost a takeover its will. */
 const ROUND_MS = TIMINGS.claimWaitMs / 3;
 const LOST_HOSTS_MAX = 1_024;

@@ -7,7 +7,7 @@ import { TopicTrie } from './trie.js';
 import type { ValueList } from './value-list.js';
 
 /** A topic costs a probe for each shape that fits it, so a tenant gets no further wildcard shape beyond this number. */
-const SHAPES_MAX = 32;
+const SHAPES_MAX = 32; // @tiny 2 4
 /** One step of `copyTo` visits this many nodes of a trie. */
 const COPY_NODES = 1024;
 

@@ -6,7 +6,7 @@ export const EXACT = 0;
 /** Stands for the shape of a filter with wildcards that has too many levels for a code. */
 export const TOO_DEEP = -1;
 /** The most levels of a shape with wildcards, not counting a final `#`. Its code then fits into 30 bits. */
-const SHAPE_LEVELS_MAX = 28;
+const SHAPE_LEVELS_MAX = 28; // @tiny 2 3
 
 /** Each half of a fingerprint uses half of the keys. */
 const HALF_KEYS = 128;

@@ -1,4 +1,4 @@
-const INSERTION_SORT_MAX = 16;
+const INSERTION_SORT_MAX = 16; // @tiny 1 2
 
 /** A list of 32-bit integers that is refilled for each look-up. Unlike an array, it keeps its memory when it is emptied. */
 export class ValueList {

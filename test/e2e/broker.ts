@@ -12,6 +12,7 @@ import { join, resolve } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect } from 'vitest';
 import { HAS_PROC, IS_POSIX } from '../requirements.js';
 import { withSourceFrames } from '../source-frames.js';
+import { tinyCommand } from '../tiny/command.js';
 import { type Certificates, makeCertificates, removeCertificates } from './certificates.js';
 import { cutAllClients, sleep } from './client/client.js';
 import type { Target, Transport } from './client/wire.js';
@@ -30,7 +31,7 @@ export interface BrokerOptions {
   readonly transports?: readonly Transport[];
   /** Limit of open files for the process. */
   readonly openFilesMax?: number;
-  /** Environment variables in addition to those of the test process. */
+  /** Environment variables in addition to those of the test process. `SHOALMQ_TINY` selects a tiny build. */
   readonly env?: Readonly<Record<string, string>>;
   /** The tests provoke errors, so `useBroker` accepts them in the log. */
   readonly logsErrors?: boolean;
@@ -154,6 +155,7 @@ export class Broker implements Target {
       this.certificates = makeCertificates();
       this.ca = this.certificates.ca;
     }
+    if (this.cli === CLI && environment(this.options.env).SHOALMQ_TINY) this.cli = await tinyCommand();
     this.prepare(join(this.dataDir, 'data'));
     for (let attempt = 1; ; attempt++) {
       for (const transport of transports) this.ports[transport] = await freePort();

@@ -1,8 +1,10 @@
 /** `npm run fuzz` searches for faults with new seeds. It goes on after a failure, and lists each with the command that replays it. */
 import { spawnSync } from 'node:child_process';
 import { randomInt } from 'node:crypto';
-import { appendFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { Command } from 'commander';
+import { allBranches } from '../tiny/tiny.js';
 import { duration, whole } from './arguments.js';
 import { allJobs } from './jobs.js';
 import { runLogged } from './logged-command.js';
@@ -10,6 +12,8 @@ import { type Job, search } from './search.js';
 
 const FOLDER = 'test/results/fuzz';
 const FAILURES_FILE = `${FOLDER}/failures.txt`;
+/** Tiny builds add each "full" branch that they take to this file. */
+const REACHED_FILE = resolve(FOLDER, 'reached.txt');
 /** Seeds that are counted up from this one stay within 31 bits. */
 const SEED_MAX = 2 ** 30;
 
@@ -40,6 +44,7 @@ Failures are added to ${FAILURES_FILE}. The exit code is 1 if this search has fo
 Examples:
   npm run fuzz -- --for 1h                         the search before a release
   npm run fuzz -- --for 10m simulations/sessions   one suite of the simulator
+  npm run fuzz -- --for 10m tiny/                  tiny bounds, and the branches that they never reach
   npm run fuzz -- mutants                          shows that each mutant is caught`,
   )
   .parse();
@@ -72,10 +77,26 @@ async function play(job: Job, seed: number): Promise<void> {
   console.log(`[${run}] ${hasPassed ? `passed ${what}, in ${seconds} s` : failure}`);
 }
 
+/** Prints the "full" branches that no job has taken. It prints nothing if no job had tiny sizes. */
+function printUnreached(branches: ReadonlyMap<string, string>): void {
+  const reached = new Set(readFileSync(REACHED_FILE, 'utf8').match(/.+/g));
+  if (reached.size === 0) return;
+  const others = [...branches].filter(([place]) => !reached.has(place));
+  console.log(
+    `Of ${branches.size} branches for a bound that is reached, the jobs never took ${others.length}.`,
+  );
+  for (const [place, line] of others) console.log(`  ${place}: ${line}`);
+}
+
 if (list) console.log(chosen.map(titleOf).join('\n'));
 else {
   console.log(`Searching commit ${commit} with ${chosen.length} jobs, from the seed ${firstSeed} on.`);
+  const branches = allBranches();
+  mkdirSync(FOLDER, { recursive: true });
+  writeFileSync(REACHED_FILE, '');
+  process.env.SHOALMQ_REACHED = REACHED_FILE;
   await search(chosen, { seed: firstSeed, jobs, forMs, nowMs: () => performance.now() }, play);
+  printUnreached(branches);
   console.log(
     [`${played.size} of ${chosen.length} jobs have run. Failures: ${failures.length}.`, ...failures].join(
       '\n',

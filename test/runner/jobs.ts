@@ -1,7 +1,7 @@
 /** The jobs of `npm run fuzz`. They follow from the scenarios, the mutants and the test files, so a new one needs no entry. */
 import { filesIn, isTestFile } from '../project-files.js';
 import { MUTABLE_SUITES, mutationsOf } from '../sim/mutants.js';
-import { PLANS, type Variant } from '../sim/plans.js';
+import { PLANS, TINY_SCENARIOS, type Variant } from '../sim/plans.js';
 import { flagsOf } from '../sim/playable.js';
 import { SUITES } from '../sim/suites.js';
 import type { Job } from './search.js';
@@ -18,8 +18,11 @@ function simulations(): Job[] {
     const others = scenarios
       .filter(({ name }) => !planned.some(({ scenario }) => scenario === name))
       .map(({ name }): Variant => ({ scenario: name, seeds: 1 }));
-    return [...planned, ...others].map(variant => ({
-      kind: 'simulations',
+    const tiny = (TINY_SCENARIOS[suite] ?? []).map(
+      (scenario): Variant => ({ scenario, seeds: 2, isTiny: true }),
+    );
+    return [...planned, ...others, ...tiny].map(variant => ({
+      kind: variant.isTiny ? 'tiny' : 'simulations',
       name: [suite, variant.scenario, variant.hosts].filter(Boolean).join('/'),
       command: (seed: number) => `${SIM} ${flagsOf(suite, { ...variant, seed })} --seeds ${variant.seeds}`,
     }));
@@ -42,7 +45,7 @@ function tests(): Job[] {
     .filter(isTestFile)
     .map(path => (WITH_PROCESSES.test(path) ? path : /^test\/[^/]+\/?/.exec(path)![0]));
   return [...new Set(names)].map(name => ({
-    kind: WITH_PROCESSES.test(name) ? 'processes' : 'units',
+    kind: name.includes('model-tiny') ? 'tiny' : WITH_PROCESSES.test(name) ? 'processes' : 'units',
     name,
     command: seed => `SHOALMQ_SEED=${seed} SHOALMQ_CASES=10 SHOALMQ_TIME_SCALE=1 ${VITEST} ${name}`,
   }));

@@ -7,6 +7,7 @@ import { loadSuite } from './bundle.js';
 import { MUTATIONS as DEVICES } from './devices/mutations.js';
 import { MUTATIONS as INTEREST } from './interest/mutations.js';
 import type { Mutation } from './mutation.js';
+import { MUTATIONS as OVERLOAD } from './overload/mutations.js';
 import { flagsOf, type Playable, playRun, type Run } from './playable.js';
 import { MUTATIONS as KV } from './raft/mutations.js';
 import { MUTATIONS as RANGES } from './ranges/mutations.js';
@@ -15,7 +16,7 @@ import { MUTATIONS as SESSIONS } from './sessions/mutations.js';
 interface MutableSuite {
   readonly mutations: readonly Mutation[];
   /** The settings that keep each run of a search short. */
-  readonly brief: Pick<Run, 'hosts' | 'forMs'>;
+  readonly brief: Pick<Run, 'hosts' | 'forMs' | 'isTiny'>;
 }
 
 const SUITES: Readonly<Record<string, MutableSuite>> = {
@@ -23,6 +24,7 @@ const SUITES: Readonly<Record<string, MutableSuite>> = {
   ranges: { mutations: RANGES, brief: { hosts: 3, forMs: 300_000 } },
   sessions: { mutations: SESSIONS, brief: { hosts: 3, forMs: 30_000 } },
   devices: { mutations: DEVICES, brief: { hosts: 3 } },
+  overload: { mutations: OVERLOAD, brief: { isTiny: true } },
   interest: { mutations: INTEREST, brief: { forMs: 12_000 } },
 };
 
@@ -43,7 +45,7 @@ const holding = new Set<string>();
 async function mustHoldUnmutated(suite: string, run: Run): Promise<void> {
   const flags = flagsOf(suite, run);
   if (holding.has(flags)) return;
-  if (!unmutated.has(suite)) unmutated.set(suite, await loadSuite(suite));
+  if (!unmutated.has(suite)) unmutated.set(suite, await loadSuite(suite, [], run.isTiny));
   const { failure } = playRun(unmutated.get(suite)!, run);
   if (failure !== undefined)
     throw new Error(`a run fails without any mutation: ${failure}\nreplay: npm run sim -- ${flags}`);
@@ -57,7 +59,7 @@ async function catchMutant(
   firstSeed: number,
   seeds: number,
 ): Promise<Finding | undefined> {
-  const mutated = await loadSuite(suite, edits);
+  const mutated = await loadSuite(suite, edits, SUITES[suite]!.brief.isTiny);
   for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
     const run = { ...SUITES[suite]!.brief, scenario, seed };
     const { failure } = playRun(mutated, run);

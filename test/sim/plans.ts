@@ -14,7 +14,7 @@ export interface Variant extends Omit<Run, 'seed'> {
 export interface Plan {
   readonly variants: (scenarios: readonly Playable[]) => readonly Variant[];
   readonly briefRuns: number;
-  /** The run that is played twice, to show that the seed decides everything. */
+  /** The run that is played twice, to show that the seed decides everything. If it is tiny, all runs of the tests are. */
   readonly repeated: Omit<Run, 'seed'> & { readonly isLong?: boolean };
 }
 
@@ -111,6 +111,15 @@ const INTEREST: Plan = {
   repeated: { scenario: 'interest-chaos', forMs: 12_000, isLong: true },
 };
 
+const OVERLOAD: Plan = {
+  variants: () => [
+    { scenario: 'overload-node', isTiny: true, seeds: 15 },
+    { scenario: 'overload-cluster', isTiny: true, seeds: 5 },
+  ],
+  briefRuns: 4,
+  repeated: { scenario: 'overload-node', isTiny: true, isLong: true },
+};
+
 export const PLANS: Readonly<Record<string, Plan>> = {
   underlay: UNDERLAY,
   overlay: OVERLAY,
@@ -120,4 +129,13 @@ export const PLANS: Readonly<Record<string, Plan>> = {
   devices: DEVICES,
   disasters: DISASTERS,
   interest: INTEREST,
+  overload: OVERLOAD,
+};
+
+/** The search plays these scenarios with tiny sizes too, so that faults meet full buffers. */
+export const TINY_SCENARIOS: Readonly<Record<string, readonly string[]>> = {
+  sessions: ['session-chaos', 'gateway-chaos'],
+  devices: ['device-faults'],
+  interest: ['interest-chaos'],
+  'client-ids': ['ids-chaos'],
 };

@@ -37,6 +37,8 @@ export const withStores = (settings: RunSettings) =>
 export interface Run extends Omit<RunSettings, 'hosts'> {
   readonly scenario: string;
   readonly hosts?: number;
+  /** The run belongs into a tiny build (test/tiny). */
+  readonly isTiny?: boolean;
 }
 
 export function playRun(suite: readonly Playable[], { scenario: name, ...settings }: Run): Outcome {
@@ -46,10 +48,12 @@ export function playRun(suite: readonly Playable[], { scenario: name, ...setting
 }
 
 /** Returns the arguments with which `npm run sim` replays a run. */
-export function flagsOf(suite: string, { scenario, seed, hosts, forMs, isThorough, isEncoded }: Run): string {
+export function flagsOf(suite: string, run: Run): string {
+  const { scenario, seed, hosts, forMs, isThorough, isEncoded, isTiny } = run;
   const words = [`--suite ${suite} --scenario ${scenario} --seed ${seed}`];
   if (hosts !== undefined && hosts !== 0) words.push(`--hosts ${hosts}`);
   if (forMs !== undefined) words.push(`--simulated ${forMs / 1000}s`);
+  if (isTiny === true) words.push('--tiny');
   if (isThorough === true) words.push('--thorough');
   if (isEncoded !== undefined) words.push(isEncoded ? '--codec' : '--no-codec');
   return words.join(' ');

@@ -7,6 +7,7 @@ import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { formatTime } from '../../perf/progress.js';
 import { duration, whole } from '../runner/arguments.js';
+import { loadSuite } from './bundle.js';
 import { MUTABLE_SUITES, printMutants, SEARCH_SEEDS } from './mutants.js';
 import { flagsOf, type Playable, type Run } from './playable.js';
 import type { Outcome } from './played.js';
@@ -31,6 +32,7 @@ interface Options {
   readonly scenario?: readonly string[];
   readonly table?: true;
   readonly trace?: true;
+  readonly tiny?: true;
   readonly codec?: boolean;
   readonly thorough?: true;
   readonly mutants?: true | readonly string[];
@@ -78,6 +80,9 @@ ${listOf(SUITES.interest!)}
 The suite client-ids plays clients that use the same client id on several nodes:
 ${listOf(SUITES['client-ids']!)}
 
+The suite overload plays tenants with floods, slow receivers and pipelined changes, and is meant for --tiny:
+${listOf(SUITES.overload!)}
+
 The seed decides a run, and a failure prints the command that replays it. The trace shows the last packets ("->" is a
 datagram, "=>" a stream) and the last events: starts, deaths, cuts, and each change of a host's view.
 A host that restarts at the address of h3 is called h3.2, and the next one h3.3.
@@ -89,6 +94,7 @@ Examples:
   npm run sim -- --suite kv --for 8h                       new seeds for a night
   npm run sim -- --scenario halves --seed 7 --trace        every packet of one run (much text)
   npm run sim -- --suite interest --scenario interest-wide --hosts 1000   the cost of a large cluster for one node
+  npm run sim -- --suite overload --tiny --seeds 20        twenty runs with rings, tables and batches that fill
   npm run sim -- --suite kv --mutants                      shows which checker catches each mutant
   npm run sim -- --table                                   the table of docs/simulation.md (an hour; with --hosts 100 half a minute)
 
@@ -137,6 +143,7 @@ function parse(): Options {
       duration,
     )
     .option('--trace', 'prints everything as it happens')
+    .option('--tiny', 'lets the seed draw tiny sizes for rings, tables, credits, batches and caches')
     .option('--thorough', 'repeats the steps of a scenario as often as --table does')
     .option(
       '--mutants [names...]',
@@ -154,12 +161,13 @@ function parse(): Options {
   return { ...options, seed: isNew ? randomInt(2 ** 47) : options.seed };
 }
 
-function runOf(scenario: Playable, seed: number, { hosts, simulated, codec, thorough }: Options) {
+function runOf(scenario: Playable, seed: number, { hosts, simulated, codec, thorough, tiny }: Options) {
   return {
     scenario: scenario.name,
     seed,
     hosts: hosts ?? scenario.hosts,
     isThorough: thorough === true,
+    isTiny: tiny === true,
     ...(simulated === undefined ? {} : { forMs: simulated }),
     ...(codec === undefined ? {} : { isEncoded: codec }),
   };
@@ -182,15 +190,14 @@ function printFailure(what: string, command: string, outcome: Outcome): void {
   );
 }
 
-function scenariosOf({ suite, scenario, hosts }: Options): readonly Playable[] {
-  return SUITES[suite]!.filter(
+async function scenariosOf({ suite, scenario, hosts, tiny }: Options): Promise<readonly Playable[]> {
+  return (tiny ? await loadSuite(suite, [], true) : SUITES[suite]!).filter(
     ({ name, hostsMin }) => scenario?.includes(name) !== false && (hosts ?? hostsMin) >= hostsMin,
   );
 }
 
-function playAll(options: Options): number {
+function playAll(scenarios: readonly Playable[], options: Options): number {
   let failures = 0;
-  const scenarios = scenariosOf(options);
   const total = options.seeds * scenarios.length;
   const bar = new SingleBar({
     format: '{bar} {value}/{total} {what}, {eta_formatted} left',
@@ -211,8 +218,7 @@ function playAll(options: Options): number {
 }
 
 /** Plays consecutive seeds until the time is over. Prints each failure at once, and its replay command again at the end. */
-function playFor(options: Options, forMs: number): number {
-  const scenarios = scenariosOf(options);
+function playFor(scenarios: readonly Playable[], options: Options, forMs: number): number {
   const startMs = performance.now();
   const failed: string[] = [];
   let played = 0;
@@ -303,8 +309,9 @@ process.stdout.on('error', () => process.exit());
 const options = parse();
 if (options.mutants === undefined) {
   const { table: isTable, for: forMs } = options;
-  const failures =
-    isTable === true ? printTable(options) : forMs === undefined ? playAll(options) : playFor(options, forMs);
+  const scenarios = await scenariosOf(options);
+  const play = () => (forMs === undefined ? playAll(scenarios, options) : playFor(scenarios, options, forMs));
+  const failures = isTable === true ? printTable(options) : play();
   process.exitCode = failures === 0 ? 0 : 1;
 } else {
   const seeds = options.seeds === 1 ? SEARCH_SEEDS : options.seeds;

@@ -1,8 +1,9 @@
-import { IDS_SCENARIOS, playIds } from './client-ids/scenarios.js';
+import { SUITE as CLIENT_IDS } from './client-ids/suite.js';
 import { SUITE as DEVICES } from './devices/suite.js';
 import { SUITE as DISASTERS } from './disasters/suite.js';
 import { SUITE as INTEREST } from './interest/suite.js';
 import { SUITE as OVERLAY } from './overlay/suite.js';
+import { SUITE as OVERLOAD } from './overload/suite.js';
 import type { Playable } from './playable.js';
 import { SUITE as KV } from './raft/suite.js';
 import { SUITE as RANGES } from './ranges/suite.js';
@@ -19,8 +20,6 @@ export const SUITES: Readonly<Record<string, readonly Playable[]>> = {
   devices: DEVICES,
   disasters: DISASTERS,
   interest: INTEREST,
-  'client-ids': IDS_SCENARIOS.map(one => ({
-    ...one,
-    play: (settings, follow) => playIds(one, settings, follow),
-  })),
+  'client-ids': CLIENT_IDS,
+  overload: OVERLOAD,
 };

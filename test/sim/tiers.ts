@@ -19,8 +19,8 @@ function itHolds(suite: string, scenarios: readonly Playable[], run: Run): void 
 
 /** Declares the tests of a suite, and returns its scenarios. */
 export async function describeSuite(suite: string): Promise<readonly Playable[]> {
-  const scenarios = await loadSuite(suite);
   const { variants, briefRuns, repeated } = PLANS[suite]!;
+  const scenarios = await loadSuite(suite, [], repeated.isTiny);
 
   describe(`the suite ${suite}`, () => {
     const cheap = variants(scenarios).filter(({ isLong }) => isLong !== true);

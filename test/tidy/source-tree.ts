@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { posix } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { parseAst } from 'rolldown/parseAst';
+import { ROOT } from '../project-files.js';
 
 /** A node of the syntax tree (ESTree with TypeScript), as far as these checks look at it. */
 export interface SyntaxNode {
@@ -29,7 +29,6 @@ export interface SourceFile {
   readonly imports: readonly Import[];
 }
 
-const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 /** Written by the FlatBuffers compiler. */
 const GENERATED = /^src\/schema\/gen\//;
 

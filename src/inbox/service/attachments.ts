@@ -85,7 +85,7 @@ export interface AttachmentsContext {
 }
 
 const NOWHERE = unknownRange(wholeService(SERVICE.SESSIONS));
-const GRANTS_BYTES_MAX = 128 * 1024;
+const GRANTS_BYTES_MAX = 128 * 1024; // @tiny 16 64
 /** The requests of a connection that has lost its session are recognized for this long. */
 const LOST_MS = 6 * TIMINGS.refuseAfterMs;
 

@@ -96,15 +96,15 @@ export interface ChunkedFanoutOptions {
  * Queuing a message for this many sessions takes under 10 ms (perf/micro/store.bench.ts). Each chunk costs a commit, so
  * smaller ones slow a wide message down.
  */
-const CHUNK_SESSIONS = 1000;
+const CHUNK_SESSIONS = 1000; // @tiny 1 2
 /** Each chunk carries the message through the log, so a large message gets a session for so many bytes, up to a limit. */
 const LOGGED_BYTES_PER_SESSION = 256;
-const CHUNK_SESSIONS_MAX = 8000;
+const CHUNK_SESSIONS_MAX = 8000; // @tiny 2 3
 /** A range below version 9 stores a copy for each session. The copies of one chunk take about this much. */
 const COPIED_BYTES_MAX = 8 * 1024 * 1024;
 /** A step takes up to so many messages of a burst, which then share a commit and a write to each socket. */
 const STEP_MESSAGES_MAX = BURST_MESSAGES_MAX;
-const STEP_BYTES_MAX = 256 * 1024;
+const STEP_BYTES_MAX = 256 * 1024; // @tiny 128 2048
 /** New requests are refused while the waiting jobs exceed this size, as they are when the proposal queue is full. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 

@@ -26,7 +26,7 @@ const [NOTHING, STORED, OTHER_RANGE] = [0, 1, 2];
 /** A lookup waits this long for a current answer, and then this long for that of any replica. */
 const WAITS = { staleAfterMs: 1000, timeoutMs: 1300 };
 /** The last client of a READ may exceed this size. */
-const READ_BYTES_MAX = 32 * 1024;
+const READ_BYTES_MAX = 32 * 1024; // @tiny 32 64
 
 /**
  * Finds out whether clients have a session or a will in the store. The lookups of one turn share a READ.CLIENTS for each

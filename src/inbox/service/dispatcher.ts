@@ -53,12 +53,12 @@ export class Owner implements PushTarget {
   }
 }
 
-const PUMP_MESSAGES_MAX = 256;
+const PUMP_MESSAGES_MAX = 256; // @tiny 1 4
 /** Shared entries add few bytes to a turn, so their number has a bound too. */
-const PUMP_TURN_MESSAGES_MAX = 16_384;
-const PUMP_BYTES_MAX = 256 * 1024;
+const PUMP_TURN_MESSAGES_MAX = 16_384; // @tiny 1 8
+const PUMP_BYTES_MAX = 256 * 1024; // @tiny 256 4096
 /** Once a turn has produced this much, connections get their messages from storage in later turns. */
-const TURN_BYTES_MAX = 1024 * 1024;
+const TURN_BYTES_MAX = 1024 * 1024; // @tiny 256 8192
 
 export interface DispatcherOptions {
   readonly send: FrameSender;

@@ -12,10 +12,10 @@ interface DueTenant extends Client {
 }
 
 /** One step takes at most this many messages, and stops when they exceed the size. */
-const STEP_MESSAGES_MAX = 512;
-const STEP_BYTES_MAX = 256 * 1024;
+const STEP_MESSAGES_MAX = 512; // @tiny 1 4
+const STEP_BYTES_MAX = 256 * 1024; // @tiny 128 2048
 /** The most tenants that have a step in progress. */
-const STEPS_MAX = 64;
+const STEPS_MAX = 64; // @tiny 1 2
 const KEYS = new InboxKeys();
 
 /**

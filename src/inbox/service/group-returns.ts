@@ -12,10 +12,10 @@ import type { Session } from '../state/session.js';
 import { type PartDone, type StepContext, StepLoop } from './step-loop.js';
 
 /** One step reads at most this many messages of a client, and stops when they exceed the size. */
-const STEP_MESSAGES_MAX = 256;
-const STEP_BYTES_MAX = 128 * 1024;
+const STEP_MESSAGES_MAX = 256; // @tiny 1 4
+const STEP_BYTES_MAX = 128 * 1024; // @tiny 128 2048
 /** The most clients that have a step in progress. */
-const STEPS_MAX = 16;
+const STEPS_MAX = 16; // @tiny 1 2
 /** One tick visits at most this many away members. */
 const AWAY_PER_TICK = 1000;
 

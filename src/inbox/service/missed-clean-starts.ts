@@ -6,7 +6,7 @@ import type { ClientLookups } from './client-lookups.js';
 const BYTES_MAX = 16 * 1024 * 1024;
 const REQUEST_BYTES = 128;
 /** While ranges stay silent, each lookup lasts until its time-out, so this also limits their rate. */
-const LOOKUPS_MAX = 256;
+const LOOKUPS_MAX = 256; // @tiny 1 2
 
 /**
  * Remembers the Clean Starts that were accepted although no replica could say whether their clients had sessions. It asks

@@ -16,7 +16,7 @@ export const RELEASE = 0xffff_ffff;
 /** A gateway adds this to a credit to ask for INBOX_BATCH, from range version 9 on. */
 export const TAKES_BATCHES = 0x8000_0000;
 /** At most about this many bytes are pushed beyond those that the gateway has passed on. */
-export const WINDOW_BYTES = 1024 * 1024;
+export const WINDOW_BYTES = 1024 * 1024; // @tiny 256 4096
 /** Both ends of a pull speak at least this often, so that a lost last message shows as a gap. */
 export const HEARTBEAT_MS = 2 * TIMINGS.raftHeartbeatMs;
 /** The offset of the body in a frame of the dispatcher. */

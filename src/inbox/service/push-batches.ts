@@ -79,7 +79,7 @@ class Batch {
 }
 
 /** At most this many batches keep their buffers for later turns. */
-const SPARE_MAX = 8;
+const SPARE_MAX = 8; // @tiny 0 1
 
 /** Gathers deliveries into one frame for each peer. A frame has each entry once, however many connections get it. */
 export class PushBatches {

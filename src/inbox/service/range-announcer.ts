@@ -54,11 +54,11 @@ class Announcement {
   }
 }
 
-const FRAME_BYTES = 32 * 1024;
+const FRAME_BYTES = 32 * 1024; // @tiny 64 256
 /** One turn lists the filters in about this many nodes of the tries. */
 const LISTED_NODES = 1024;
 /** The count of a filter is kept if the store has more subscriptions to it than this. */
-const RECOUNTED_MAX = 64;
+const RECOUNTED_MAX = 64; // @tiny 0 1
 
 /**
  * Announces the filters of the ranges that this store leads to its node's match thread, as range sets

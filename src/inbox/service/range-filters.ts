@@ -20,7 +20,7 @@ export interface RangeFiltersOptions {
 }
 
 /** A READ that would name more bytes of filters waits for the whole set instead. */
-const NAMED_BYTES_MAX = 256 * 1024;
+const NAMED_BYTES_MAX = 256 * 1024; // @tiny 8 64
 
 /**
  * Connects range sets (routes/range-sets.ts) to the ranges of a store. As a leader, the store announces its ranges and

@@ -26,7 +26,7 @@ export interface SweeperContext {
 
 const TENANTS_PER_TICK = 512;
 const DUE_PER_TICK = 1000;
-const DUE_PER_COMMAND = 20;
+const DUE_PER_COMMAND = 20; // @tiny 1 2
 const REKEYS_PER_TICK = 16;
 /** Each kind of deadline entry, with the command that handles it when it is due. */
 const DEADLINE_COMMANDS = [
@@ -41,7 +41,7 @@ const RETRY_TICKS = 1;
  * started, or in a stop of all nodes. The wait lets the status and the host of a running store become known.
  */
 const UNKNOWN_TICKS_MAX = 10;
-const VISITS_PER_TURN = 512;
+const VISITS_PER_TURN = 512; // @tiny 1 2
 
 /**
  * Runs the background work of the ranges that this store leads, about once a second. It expires sessions, deletes their

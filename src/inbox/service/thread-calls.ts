@@ -3,7 +3,7 @@ import { type Op, STATUS, type Status } from '../../contract/contract.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 
 /** The most requests that mqtt threads may be working on at once. */
-const IN_FLIGHT_MAX = 256;
+const IN_FLIGHT_MAX = 256; // @tiny 1 2
 /** The highest call id, after which the ids wrap around to 1. */
 const CALL_ID_MAX = 0xffff_ffff;
 /** A call fails after this many ticks, and its sender repeats it. Receivers drop a repeat by its deduplication id. */

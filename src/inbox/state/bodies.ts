@@ -28,7 +28,7 @@ const PART = {
 } as const;
 
 /** A snapshot or an export remembers this many bodies that it has sent. After that, it sends them again. */
-const SENT_MAX = 65_536;
+const SENT_MAX = 65_536; // @tiny 1 4
 const KEY = new ByteWriter(64);
 
 /**

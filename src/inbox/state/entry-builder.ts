@@ -12,7 +12,7 @@ import type { RangeMeta } from './range-meta.js';
  * digest and two keys cost more than the copies. All replicas must decide alike, so a change needs a new range version.
  */
 const BODY_BYTES_MIN = 256;
-const SAVED_BYTES_MIN = 16 * 1024;
+const SAVED_BYTES_MIN = 16 * 1024; // @tiny 256 2048
 
 /** Builds the queue entries of the message that is being inserted. Receivers with the same options share one object. */
 export class EntryBuilder {

@@ -28,7 +28,7 @@ const LINE = {
 /** A record counts as at least this large, which bounds the number of records. */
 const RECORD_BYTES_MIN = 512;
 /** A larger value bypasses the journal, because it fills pages of its own anyway. */
-export const VALUE_BYTES_MAX = 64 * 1024;
+export const VALUE_BYTES_MAX = 64 * 1024; // @tiny 1024 4096
 const SLAB_BYTES = VALUE_BYTES_MAX;
 
 /** Receives the lines of a record that is replayed. */

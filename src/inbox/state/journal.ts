@@ -21,10 +21,10 @@ export interface JournalLimits {
 }
 
 export const JOURNAL_LIMITS: JournalLimits = {
-  recordsBytes: 32 * 1024 * 1024,
-  tailsBytes: 64 * 1024 * 1024,
-  tailBytesMax: 1024 * 1024,
-  stepBytes: 256 * 1024,
+  recordsBytes: 32 * 1024 * 1024, // @tiny 4096 65536
+  tailsBytes: 64 * 1024 * 1024, // @tiny 8192 65536
+  tailBytesMax: 1024 * 1024, // @tiny 1024 8192
+  stepBytes: 256 * 1024, // @tiny 512 4096
 };
 
 /** A store needs this much memory for the full limits, so that its journal takes a tenth of it at most. */
@@ -37,7 +37,7 @@ export function journalLimitsFor(memoryBytes: number): Partial<JournalLimits> {
 }
 
 /** Further receipts get keys, because a tail searches its receipts one by one. */
-const TAIL_RECEIPTS_MAX = 1024;
+const TAIL_RECEIPTS_MAX = 1024; // @tiny 1 4
 /** The deletion of a record counts as this much of a step. */
 const DELETION_BYTES = 256;
 /** A checkpoint starts when no queue has changed for this long. */

@@ -32,7 +32,7 @@ import type { Sessions } from './sessions.js';
 /** One command deletes at most this many sessions of a tenant that has moved out. */
 const CLEARED_MAX = 16;
 /** An ATTACH looks for expired messages in a queue of at most this length. */
-const SCANNED_MAX = 256;
+const SCANNED_MAX = 256; // @tiny 1 8
 
 /** The first byte of the output of an ATTACH command. */
 export const ATTACH = {

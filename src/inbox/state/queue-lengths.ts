@@ -3,7 +3,7 @@ import type { Session } from './session.js';
 /** One pass over more queues than this would make a turn too long. */
 const RANKED_QUEUES_MAX = 500_000;
 /** The index catches up when this many sessions have changed, which bounds the time that it takes. */
-const RESIZED_MAX = 32_768;
+const RESIZED_MAX = 32_768; // @tiny 1 4
 
 /**
  * The lengths of a tenant's queues that are not empty, by which an operator finds the longest. The queue of a connected

@@ -1,7 +1,7 @@
 /** A shorter list is merged anew each time. */
 export const RECENT_MATCH_MIN = 64;
 /** The most subscriptions that the lists of one tenant hold together. */
-const SUBSCRIPTIONS_MAX = 100_000;
+const SUBSCRIPTIONS_MAX = 100_000; // @tiny 1 8
 
 interface Entry<Result> {
   readonly subscriptions: readonly string[];

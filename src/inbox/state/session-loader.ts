@@ -17,7 +17,7 @@ import type { Session } from './session.js';
 import type { FiredWill, Sessions } from './sessions.js';
 
 /** One turn loads or forgets about this many entries. */
-const SLICE_ENTRIES = 1_000;
+const SLICE_ENTRIES = 1_000; // @tiny 2 16
 const ALL = wholeService(SERVICE.SESSIONS);
 
 /** Receives the stored entries of which `Sessions` keeps something in memory. */

@@ -21,7 +21,7 @@ import { Tallies } from './tallies.js';
 import { TenantState } from './tenant-state.js';
 
 /** Detached sessions are evicted from memory after this many sessions have been loaded. */
-const DETACHED_MAX = 50_000;
+const DETACHED_MAX = 50_000; // @tiny 1 4
 
 /** A will that has fired and is being published. Its client id cannot attach until the will has been published. */
 export type FiredWill = SessionAddress;

@@ -19,7 +19,7 @@ export const EVERYBODY: Chunk = { from: '', to: '' };
 const HIGH_REST = /[\ud800-\uffff].*/s;
 const KEYS = new InboxKeys();
 /** Decoding the edges of a span costs as much as building this many keys. */
-const KEY_TESTS_MAX = 8;
+const KEY_TESTS_MAX = 8; // @tiny 1 2
 
 type ClientTest = (clientId: string) => boolean;
 

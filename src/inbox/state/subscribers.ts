@@ -254,7 +254,7 @@ export class Subscribers {
 }
 
 /** The most topics whose matches are cached at once. Each gateway has one chunked message in progress per range. */
-const CACHED_TOPICS_MAX = 16;
+const CACHED_TOPICS_MAX = 16; // @tiny 0 1
 const SECTION_SUBSCRIPTIONS = 1000;
 const SAMPLES_PER_CHUNK = 32;
 

@@ -24,7 +24,7 @@ const TAIL_BYTES = 512;
 const ENTRY_BYTES = 96;
 const SLICED_SHARE = 32;
 /** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
-const SEQS_MAX = 8192;
+const SEQS_MAX = 8192; // @tiny 4 32
 /** The limits of a tail are so many times higher while its client reads, and its whole queue stays below them. */
 const READ_FACTOR = 4;
 

@@ -74,7 +74,7 @@ export class RangeTally {
 }
 
 /** One turn counts about this many entries. */
-const STEP_ENTRIES = 1_000;
+const STEP_ENTRIES = 1_000; // @tiny 2 16
 
 /**
  * Keeps the tallies of a store's ranges. Commands update the tally of their range. A range that has been loaded, split

@@ -203,4 +203,4 @@ function emptyChunk(): Chunk {
   return { keys: [], values: [], age: 0 };
 }
 
-const CHUNK_MAX = 512;
+const CHUNK_MAX = 512; // @tiny 4 16

@@ -38,14 +38,14 @@ export interface LmdbOptions {
 }
 
 /** The size of the log, which also bounds the pages that a commit of the buffer dirties. */
-const LOG_BYTES = 8 * 1024 * 1024;
-const BUFFER_BYTES_MAX = 2 * 1024 * 1024;
+const LOG_BYTES = 8 * 1024 * 1024; // @tiny 131072 524288
+const BUFFER_BYTES_MAX = 2 * 1024 * 1024; // @tiny 8192 65536
 /** A larger write is committed at once, because writing it twice would cost more than the commit. */
-const RECORD_BYTES_MAX = 64 * 1024;
+const RECORD_BYTES_MAX = 64 * 1024; // @tiny 1024 8192
 /** So is a write with more changes, unless the durability is `async`, which rather spends CPU time than waits. */
-const RECORD_CHANGES_MAX = 128;
+const RECORD_CHANGES_MAX = 128; // @tiny 4 16
 /** The buffer is committed once its removals have cost scans as much as a commit does. */
-const SKIPPED_BYTES_MAX = 1024 * 1024;
+const SKIPPED_BYTES_MAX = 1024 * 1024; // @tiny 256 4096
 const COMMIT_SECONDS = 300;
 /** There is no log on a disk with less free space. */
 const DISK_BYTES_MIN = 64 * 1024 * 1024;

@@ -104,21 +104,21 @@ interface Unapplied<Call> {
 }
 
 /** A batch is closed once it exceeds this size. A single command may be larger. */
-const BATCH_BYTES_MAX = 128 * 1024;
+const BATCH_BYTES_MAX = 128 * 1024; // @tiny 128 2048
 /**
  * Deferrable commands are proposed once they exceed this size, about 60 acknowledgements. A session's queue must shrink
  * as fast as its client reads.
  */
 const DEFERRED_BYTES_MAX = 512;
 /** The most batches that may be proposed and not yet applied. */
-const IN_FLIGHT_MAX = 32;
+const IN_FLIGHT_MAX = 32; // @tiny 1 2
 /**
  * While this many batches are on their way, further commands are gathered until a batch is full. An
  * entry costs each replica far more than a command does, so batches must grow with the load.
  */
 const GATHER_IN_FLIGHT = 2;
 /** The queue applies back-pressure above this backlog, provided that the range is making progress. */
-const BEHIND_BYTES = 1024 * 1024;
+const BEHIND_BYTES = 1024 * 1024; // @tiny 512 8192
 const PROGRESS_MS = 250;
 /** The pause before batches are proposed again starts at the minimum and doubles with each attempt. */
 const RETRY_MS_MIN = 20;

@@ -4,7 +4,7 @@ import { ConfigurationHistory } from './configuration-history.js';
 import { ENTRY, type Entry, type SnapshotMeta, type StoredLog } from './ready.js';
 import { ENTRY_OVERHEAD_BYTES } from './settings.js';
 
-const SCAN_BYTES_MAX = 1024 * 1024;
+const SCAN_BYTES_MAX = 1024 * 1024; // @tiny 64 1024
 
 export function entryBytes(entry: Entry): number {
   return entry.data.length + ENTRY_OVERHEAD_BYTES;

@@ -61,15 +61,15 @@ export const RAFT_TIMING: RaftTiming = {
 };
 
 export const RAFT_LIMITS: RaftLimits = {
-  appendBytesMax: 256 * 1024,
-  windowMessagesMax: 64,
-  windowBytesMax: 4 * 1024 * 1024,
-  burstBytesMax: 1024 * 1024,
+  appendBytesMax: 256 * 1024, // @tiny 256 4096
+  windowMessagesMax: 64, // @tiny 2 4
+  windowBytesMax: 4 * 1024 * 1024, // @tiny 4096 16384
+  burstBytesMax: 1024 * 1024, // @tiny 1024 8192
   uncommittedBytesMax: 16 * 1024 * 1024,
   uncommittedCountMax: 4_096,
-  applyBytesMax: 4 * 1024 * 1024,
+  applyBytesMax: 4 * 1024 * 1024, // @tiny 256 4096
   readsMax: 4_096,
-  cacheBytesMax: 4 * 1024 * 1024,
+  cacheBytesMax: 4 * 1024 * 1024, // @tiny 256 8192
 };
 
 /** All limits count an entry as its data plus this estimate for its other fields. */

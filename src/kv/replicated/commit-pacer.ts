@@ -2,7 +2,7 @@ import type { Clock } from '../../base/env.js';
 
 /** A commit with this many requests, or this many bytes, is large enough that its fixed cost no longer dominates. */
 export const REQUESTS_ENOUGH = 16;
-export const BYTES_ENOUGH = 32 * 1024;
+export const BYTES_ENOUGH = 32 * 1024; // @tiny 128 1024
 /** The credit grows by itself at this share of the elapsed time, so that a pause is tried again now and then. */
 const TRIAL_SHARE = 0.001;
 /** The credit is at most the length of this many pauses. */

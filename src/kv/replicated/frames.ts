@@ -23,7 +23,7 @@ export type ItemKind = (typeof ITEM)[keyof typeof ITEM];
 
 const FRAME_VERSION = 1;
 /** A frame that exceeds this size is sent before the next item is added. */
-const FRAME_BYTES_MAX = 1024 * 1024;
+const FRAME_BYTES_MAX = 1024 * 1024; // @tiny 128 2048
 
 /** Hands a frame to the transport, which may keep the bytes and may drop a frame that it cannot send. */
 export type StoreSender = (store: number, frame: Uint8Array) => void;

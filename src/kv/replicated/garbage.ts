@@ -7,7 +7,7 @@ import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span } from './spans.js';
 
 /** One turn deletes at most this many keys. */
-const GARBAGE_KEYS_MAX = 512;
+const GARBAGE_KEYS_MAX = 512; // @tiny 2 16
 
 /**
  * Deletes the keys of destroyed replicas in steps, so that removing a large range does not stall the store. The

@@ -56,9 +56,9 @@ const PHASE = { RECEIVING: 0, CLEARING: 1, PLACING: 2 } as const;
 type Phase = (typeof PHASE)[keyof typeof PHASE];
 
 /** These limits bound one turn's work on a snapshot to about a quarter of a megabyte. */
-const CLEAR_KEYS_MAX = 1000;
+const CLEAR_KEYS_MAX = 1000; // @tiny 2 16
 const PLACE_CHUNKS_MAX = 1;
-const STAGE_CHUNKS_MAX = 16;
+const STAGE_CHUNKS_MAX = 16; // @tiny 1 2
 
 /**
  * Receives a snapshot from another replica, chunk by chunk, and installs it.

@@ -29,9 +29,9 @@ export interface LogLimits {
 }
 
 export const LOG_LIMITS: LogLimits = {
-  tailBytesMax: 256 * 1024,
-  batchBytesMax: 64 * 1024,
-  batchEntriesMax: 512,
+  tailBytesMax: 256 * 1024, // @tiny 512 4096
+  batchBytesMax: 64 * 1024, // @tiny 256 2048
+  batchEntriesMax: 512, // @tiny 1 4
 };
 
 interface StoredBatch {

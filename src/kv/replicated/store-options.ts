@@ -31,13 +31,13 @@ export interface RaftStoreOptions extends StoreParts {
 
 export const REPLICA_LIMITS: ReplicaLimits = {
   ...LOG_LIMITS,
-  logBytesMax: 8 * 1024 * 1024,
+  logBytesMax: 8 * 1024 * 1024, // @tiny 8192 65536
   logBehindBytesMax: 256 * 1024 * 1024,
-  trimRecordsMax: 64,
+  trimRecordsMax: 64, // @tiny 2 8
   proposalTimeoutMs: TIMINGS.refuseAfterMs,
 };
 
 /** One turn applies at most this many bytes per range, so that the thread returns to its event loop. */
-export const APPLY_BYTES_MAX = 1024 * 1024;
+export const APPLY_BYTES_MAX = 1024 * 1024; // @tiny 256 4096
 /** After a transaction has run out of space, the store waits this long before it tries the next one. */
 export const FULL_PAUSE_MS = 1000;

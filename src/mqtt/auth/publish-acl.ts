@@ -1,7 +1,7 @@
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
 
 /** The most topics whose decisions one session caches. */
-const DECISIONS_MAX = 1024;
+const DECISIONS_MAX = 1024; // @tiny 1 4
 /** An authorizer may decide differently for each combination of QoS (0 to 2) and RETAIN. */
 const VARIANTS = 6;
 

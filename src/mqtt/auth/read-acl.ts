@@ -7,7 +7,7 @@ import type { Subscription } from '../tenant.js';
 import { confirm, type Decision, failUndecided, whenDecided } from './async-acl.js';
 
 /** The most decisions that one session caches. */
-const DECISIONS_MAX = 1024;
+const DECISIONS_MAX = 1024; // @tiny 1 4
 
 /** The share of a subscription's topics that its client may read. */
 export type Extent = 'all' | 'some' | 'none';

@@ -2,7 +2,7 @@
 const BITS_MIN = 8;
 const BITS_MAX = 18;
 /** The most spare buffers of one size. All sizes together then take 4 MiB. */
-const SPARE_MAX = 8;
+const SPARE_MAX = 8; // @tiny 0 1
 
 /** The size of the largest buffer that is reused. */
 export const SPARE_BYTES_MAX = 1 << BITS_MAX;

@@ -5,12 +5,12 @@ import type { Peer } from './transport.js';
 import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /** From this length on, bytes cost less as a part of `writev` than as a copy. */
-export const PART_BYTES_MIN = 2048;
+export const PART_BYTES_MIN = 2048; // @tiny 32 256
 /** From this length on, bytes cost less as a write of their own than as a copy. It fits into one TLS record. */
-export const WRITE_BYTES_MIN = 16_000;
+export const WRITE_BYTES_MIN = 16_000; // @tiny 256 1024
 /** With parts of `PART_BYTES_MIN`, such a write stays within the kernel's limit of 1,024 parts. */
-const WRITE_BYTES_MAX = 1000 * 1024;
-const CHUNK_BYTES_MAX = 8 * 1024;
+const WRITE_BYTES_MAX = 1000 * 1024; // @tiny 1000 4096
+const CHUNK_BYTES_MAX = 8 * 1024; // @tiny 64 512
 const ID_BYTES = 2;
 
 /** The plan of the current write: lengths to pass by reference, and negated lengths to copy. */

@@ -73,7 +73,7 @@ const PAUSE = {
   MEMORY: 256,
 } as const;
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
-const CONTROLS_MAX = 64;
+const CONTROLS_MAX = 64; // @tiny 1 2
 /** Deliveries stop at connectionBufferBytesMax; answers to the client's own packets may add as much again. */
 const BUFFERS_MAX = 2;
 /** A longer read probably holds a burst, which gains more from sharing a turn than from ending its own at once. */

@@ -2,7 +2,7 @@
 const [OFFSET, ID, PREVIOUS, WORDS] = [0, 1, 2, 3];
 const PATCHES_MIN = 1024;
 /** This many patches take 3 MiB. */
-const PATCHES_MAX = 256 * 1024;
+const PATCHES_MAX = 256 * 1024; // @tiny 1 8
 
 /**
  * The packet ids in which the output of this turn differs from the bytes that connections share. The patches of one

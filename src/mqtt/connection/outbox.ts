@@ -20,16 +20,16 @@ import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
  */
 const REUSED_EXTENTS = 32;
 /** Output is written before the end of its turn when it has this many extents, and a few more for each connection. */
-const EXTENTS_MAX = 32 * 1024;
-const EXTENTS_PER_WRITER = 8;
+const EXTENTS_MAX = 32 * 1024; // @tiny 1 16
+const EXTENTS_PER_WRITER = 8; // @tiny 0 1
 
 /** A turn ends early when it has this much input, and enough of it for an average write that is worth its system call. */
-const TURN_BYTES = 256 * 1024;
-const WRITE_BYTES = 2 * 1024;
+const TURN_BYTES = 256 * 1024; // @tiny 256 4096
+const WRITE_BYTES = 2 * 1024; // @tiny 16 128
 /** A turn writes this much of new large output, and as much again of older backlogs. */
-const BUDGET_BYTES = 2 * 1024 * 1024;
+const BUDGET_BYTES = 2 * 1024 * 1024; // @tiny 1024 16384
 /** Connections with equal output share one copy of it, unless so many are behind that each would keep its own. */
-const COPYING_BACKLOGS_MAX = 128;
+const COPYING_BACKLOGS_MAX = 128; // @tiny 0 1
 /** A closed connection may take this many ticks of 100 ms to write its backlog. */
 const ENDING_TICKS = 50;
 

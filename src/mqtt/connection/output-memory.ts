@@ -5,11 +5,11 @@ import { WriteBuffers } from './write-buffers.js';
 import { WriteParts } from './write-parts.js';
 
 /** Connections share bytes from this length on. A reference to fewer would cost about as much as their copy. */
-export const SHARED_BYTES_MIN = 512;
+export const SHARED_BYTES_MIN = 512; // @tiny 32 128
 /** An extent of this length is worth the rest of its buffer, however large that is. */
-const LARGE_BYTES = 128 * 1024;
-const ENCODED_BYTES_MIN = 128 * 1024;
-const ENCODED_BYTES_MAX = 4 * 1024 * 1024;
+const LARGE_BYTES = 128 * 1024; // @tiny 512 2048
+const ENCODED_BYTES_MIN = 128 * 1024; // @tiny 64 1024
+const ENCODED_BYTES_MAX = 4 * 1024 * 1024; // @tiny 1024 8192
 
 /** The memory that a thread reuses for the output of each turn. It also makes extents last that cannot be written yet. */
 export class OutputMemory {

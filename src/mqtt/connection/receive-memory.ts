@@ -2,12 +2,12 @@ import { assert } from '../../base/assert.js';
 import { viewOf, WordCopy } from '../../base/word-copy.js';
 
 /** Bytes of one slab. */
-const SLAB_BYTES = 256 * 1024;
+const SLAB_BYTES = 256 * 1024; // @tiny 65536 70000
 /** The most spare slabs. Together with the slab in use they take 2 MiB per thread. */
-const SPARE_MAX = 7;
+const SPARE_MAX = 7; // @tiny 0 1
 
 /** The most full slabs that wait for their loans to end. Further ones are left to the garbage collector. */
-const LENT_MAX = 16;
+const LENT_MAX = 16; // @tiny 0 1
 /** A loan count that never falls to 0. It marks a slab that must not be reused. */
 const FOR_EVER = 2 ** 29;
 

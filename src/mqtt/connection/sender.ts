@@ -28,7 +28,7 @@ import { SHARED_BYTES_MIN } from './output-memory.js';
 import { Slab } from './slab.js';
 
 const NO_IDS: readonly number[] = [];
-const ACK_SLAB_BYTES = 16 * 1024;
+const ACK_SLAB_BYTES = 16 * 1024; // @tiny 64 256
 
 /** The settings that a connection negotiated at CONNECT, and its outgoing topic aliases. */
 export interface Receiver extends Writer, ConnectionStats {

@@ -2,8 +2,8 @@ const BITS_MAX = 16;
 /** The most bytes that are copied for one write. */
 export const COPIED_BYTES_MAX = 1 << BITS_MAX;
 /** The limits for the spare buffers of one size. All sizes together then take 5 MiB. */
-const SPARE_BYTES_MAX = 1024 * 1024;
-const SPARE_COUNT_MAX = 128;
+const SPARE_BYTES_MAX = 1024 * 1024; // @tiny 256 4096
+const SPARE_COUNT_MAX = 128; // @tiny 1 2
 
 export interface WriteBuffer {
   readonly whole: Buffer;

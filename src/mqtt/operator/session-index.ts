@@ -1,7 +1,7 @@
 import { partitionPoint } from '../../base/search.js';
 import { type ClientKey, compareClients } from '../../clients/scan.js';
 
-const CHUNK_MAX = 256;
+const CHUNK_MAX = 256; // @tiny 2 4
 
 /**
  * The connected sessions of a shard in the order of tenant and client id, so that a page of them can be read without

@@ -1,4 +1,4 @@
-const SLOTS_MIN = 1024;
+const SLOTS_MIN = 1024; // @tiny 2 8
 const ID_MAX = 0xffff_ffff;
 
 /**

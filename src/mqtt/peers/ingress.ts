@@ -13,10 +13,10 @@ import type { Remote } from './remote.js';
 /** The sources of one link are hashed onto this many queues. */
 const SOURCE_QUEUES = 64;
 /** Reading from a link pauses above this many pending messages or bytes, and resumes at half of both. */
-const PENDING_MAX = 16_384;
-const PENDING_BYTES_MAX = 8 * 1024 * 1024;
+const PENDING_MAX = 16_384; // @tiny 2 16
+const PENDING_BYTES_MAX = 8 * 1024 * 1024; // @tiny 1024 16384
 /** A larger frame is copied into its own buffer instead of the receive memory. */
-const TAKEN_BYTES_MAX = 64 * 1024;
+const TAKEN_BYTES_MAX = 64 * 1024; // @tiny 128 1024
 
 /** The state of one link from a thread of another node. */
 class IncomingLink {

@@ -16,8 +16,8 @@ import { Publication } from './publication.js';
  * checked.
  */
 
-/** The largest burst. A ring or a link may be filled this far beyond its limit. */
-export const BURST_BYTES_MAX = 16 * 1024;
+/** The largest burst. It must fit into one SHARD_PACKETS. A ring or a link may be filled this far beyond its limit. */
+export const BURST_BYTES_MAX = 16 * 1024; // @tiny 128 1024
 const PLAIN_PUBLISH = 0x30;
 
 /**

@@ -11,7 +11,7 @@ const COPY_SLAB = new Slab(2048);
 /** The approximate memory of the objects around a queued message. */
 const OBJECT_BYTES = 256;
 /** The copy of a payload of this size includes the header of its packet. */
-const PASSED_BYTES_MIN = 8 * 1024;
+const PASSED_BYTES_MIN = 8 * 1024; // @tiny 128 1024
 /** A longer topic name may lie in Node's pool of small buffers, and keep 8 KiB alive. */
 const UNPOOLED_BYTES_MAX = 64;
 

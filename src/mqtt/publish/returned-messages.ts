@@ -11,7 +11,7 @@ import { Publication } from './publication.js';
 import { mustBeRepeated } from './store-calls.js';
 
 /** A request whose messages take this much memory is a part of a backlog. */
-const BACKLOG_BYTES = 64 * 1024;
+const BACKLOG_BYTES = 64 * 1024; // @tiny 512 4096
 
 export class MovePublisher extends ReportingPublisher {
   readonly isMove = true;

@@ -108,4 +108,4 @@ export class CacheLease {
 const STALL_MS = 500;
 const LEASE_MS = 500;
 const RENEW_MS = 250;
-const PENDING_RENEWALS_MAX = 8;
+const PENDING_RENEWALS_MAX = 8; // @tiny 1 2

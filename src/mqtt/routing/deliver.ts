@@ -6,7 +6,7 @@ import { burstCapacity, deliverOrQueue, deliverQos0, sendBurst } from '../sessio
 import { assertSameTenant, merge, type Subscription } from '../tenant.js';
 
 /** Comparing all pairs of this many subscriptions is faster than a map. */
-const FEW_MAX = 16;
+const FEW_MAX = 16; // @tiny 1 2
 
 /** Hands a message to the sessions of this shard that subscribe to its topic. */
 export function deliver(

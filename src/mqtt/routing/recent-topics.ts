@@ -1,9 +1,9 @@
 import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
 import { type Tenant, Topic } from '../tenant.js';
 
-const PLACES = 16_384;
+const PLACES = 16_384; // @tiny 2 16
 /** Longer names are not remembered, so that the names take at most 8 MiB. */
-const NAME_BYTES_MAX = 512;
+const NAME_BYTES_MAX = 512; // @tiny 8 16
 /** V8 keeps typed arrays up to this size on its heap, where they are cheap and keep no other memory alive. */
 const HEAP_BYTES_MAX = 64;
 

@@ -18,7 +18,7 @@ import type { TopicGroup } from './shared-group.js';
 import type { ThreadFilters } from './thread-filters.js';
 
 /** A longer walk over a tenant's unusual filters is left to the match thread, so that it delays no other client. */
-const WALK_NODES_MAX = 256;
+const WALK_NODES_MAX = 256; // @tiny 1 4
 /** Stands for the key of a topic whose signature this thread cannot find. */
 const NO_KEY = -1;
 

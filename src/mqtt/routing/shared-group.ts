@@ -10,7 +10,7 @@ import type { Session } from '../session/session.js';
 import type { Subscription } from '../tenant.js';
 
 /** The most messages that one destination or member gets in a row. */
-const STREAK_MAX = 16;
+const STREAK_MAX = 16; // @tiny 1 2
 /**
  * A busy member gets this many milliseconds' worth of its messages in a row, so that one write sends them and one
  * acknowledges them.
@@ -19,12 +19,12 @@ const TOGETHER_MS = 10;
 /** The interval at which a group's message rate is measured. */
 const PACE_MS = 100;
 /** The most members that are checked for capacity before another shard is asked or the message is queued. */
-const MEMBERS_TRIED_MAX = 64;
+const MEMBERS_TRIED_MAX = 64; // @tiny 1 2
 /** An idle member may queue this many moved messages within this time, so that it stays busy until it is offered more. */
-const IDLE_CREDIT = 256;
+const IDLE_CREDIT = 256; // @tiny 1 4
 const IDLE_CREDIT_MS = 500;
 /** A stored backlog stays on disk while every member has this much in memory. */
-const SHORT_QUEUE_BYTES = 8 * 1024 * 1024;
+const SHORT_QUEUE_BYTES = 8 * 1024 * 1024; // @tiny 1024 16384
 
 /** A shared group's members on this shard. */
 export class LocalGroup {

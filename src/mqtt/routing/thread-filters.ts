@@ -9,11 +9,11 @@ import type { Tenant, Topic } from '../tenant.js';
 
 /** The head has the version in its first row. Each further row lists the codes of shapes, and ends at a 0. */
 const VERSION = 0;
-const ROWS = 1024;
+const ROWS = 1024; // @tiny 1 2
 /** A topic costs a probe for each shape that fits it, and a row has this many shapes with wildcards. */
-const ROW_WORDS = 16;
+const ROW_WORDS = 16; // @tiny 2 4
 /** A publisher probes a changing table this often for one message, and then sends it to all threads. */
-const ATTEMPTS_MAX = 4;
+const ATTEMPTS_MAX = 4; // @tiny 1 2
 /**
  * This bit of a filter's value says that its subscribers get QoS 1 and 2 from their inboxes, so that the thread needs only
  * QoS 0. It replaces the same bit of the fingerprint.

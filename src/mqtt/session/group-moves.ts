@@ -19,8 +19,8 @@ import { QueuedMessage, SendQueue } from './queue.js';
 import type { Session } from './session.js';
 
 /** A move has at most this many unanswered messages, and sends no further one above this size. */
-export const WINDOW_MESSAGES = 512;
-export const WINDOW_BYTES = 512 * 1024;
+export const WINDOW_MESSAGES = 512; // @tiny 1 4
+export const WINDOW_BYTES = 512 * 1024; // @tiny 256 4096
 /** A move repeats failed messages at this interval, in ticks of 100 ms. It gives up a minute after its last success. */
 const REPEAT_TICKS = 10;
 const FAILING_TICKS_MAX = 600;

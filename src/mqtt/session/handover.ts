@@ -14,7 +14,7 @@ export type Replaced = ReadonlyMap<string, Subscription | undefined>;
 export type Effect = (done: () => void) => void;
 
 /** With more pairs of filters than this, an overlap is assumed, because the search would block the thread. */
-const PAIRS_MAX = 4096;
+const PAIRS_MAX = 4096; // @tiny 0 2
 
 /** A live copy that waits for the end of the handover. */
 interface Held {

@@ -12,7 +12,7 @@ import type { StoredDelivery } from './stored-delivery.js';
 /** The held messages take at most `connectionBufferBytesMax` divided by this number, so that they fit when they pass. */
 const BUFFER_DIVISOR = 2;
 /** With more new filters than this, a stored message is assumed to match, because the search would block the thread. */
-const COMPARED_MAX = 64;
+const COMPARED_MAX = 64; // @tiny 1 2
 
 /** The inbox's next message is sent, stops the inbox, or is set aside until `InboxConsumer.sendOvertaken`. */
 export type Verdict = 'send' | 'wait' | 'held';

@@ -21,12 +21,12 @@ import type { Session } from './session.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
 
 /** The credit beyond the in-flight limit, so that the next message is always at hand. */
-const CREDIT_AHEAD = 64;
+const CREDIT_AHEAD = 64; // @tiny 1 4
 /** Near the memory limit, a connection gets only this credit, and only when it has sent all that it has. */
 const CREDIT_MIN = 8;
 const NAMED_MS = 1000;
 /** A connection remembers this many of the shared groups that it has left. */
-const LEFT_GROUPS_MAX = 256;
+const LEFT_GROUPS_MAX = 256; // @tiny 1 2
 /** The number of packet ids. */
 const IDS = 65_535;
 const NO_SEQS: number[] = [];

@@ -1,7 +1,7 @@
 import { copyAll } from '../../base/word-copy.js';
 import { hashBytes, hashKeys } from '../../topic/hash.js';
 
-const ENTRIES_MAX = 4096;
+const ENTRIES_MAX = 4096; // @tiny 1 4
 /** The key covers this many bytes at the start, in the middle and at the end. A collision only costs a copy. */
 const SAMPLE_BYTES = 64;
 const KEYS = hashKeys(0);

@@ -3,10 +3,10 @@ import { bodyBytes, bodyId, bodyLifetime, REFERENCE_BYTES } from '../../contract
 import { Publication } from '../publish/publication.js';
 
 /** The unsent messages of a thread's persistent sessions take at most this much, or that much near the memory limit. */
-const CACHE_BYTES_MAX = 16 * 1024 * 1024;
+const CACHE_BYTES_MAX = 16 * 1024 * 1024; // @tiny 1024 16384
 const CACHE_BYTES_MIN = 1024 * 1024;
 /** A body of this size is found again for as long as a socket holds its bytes. */
-const WEAK_BYTES_MIN = 1024;
+const WEAK_BYTES_MIN = 1024; // @tiny 64 256
 /** Keeps each such publication alive for as long as its bytes are. */
 const PUBLICATIONS = new WeakMap<ArrayBufferLike, Publication>();
 

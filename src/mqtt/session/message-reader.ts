@@ -9,8 +9,8 @@ import type { MessageCache, StoredMessage } from './message-cache.js';
 import type { StoredDelivery } from './stored-delivery.js';
 
 /** One request ends with the message that reaches this size, and no request starts while that much is under way. */
-const REQUEST_BYTES = 512 * 1024;
-const UNDER_WAY_BYTES = 4 * 1024 * 1024;
+const REQUEST_BYTES = 512 * 1024; // @tiny 256 4096
+const UNDER_WAY_BYTES = 4 * 1024 * 1024; // @tiny 256 8192
 /** A request counts as under way until the end of its period, which has this many ticks of 100 ms. */
 const PERIOD_TICKS = 10;
 

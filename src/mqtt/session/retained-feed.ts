@@ -17,12 +17,12 @@ import { SeenMessages } from './seen-messages.js';
 import type { Session } from './session.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
-const PAGE_MESSAGES = 128;
+const PAGE_MESSAGES = 128; // @tiny 1 4
 /** A page holds at most `queueMessagesMax` divided by this number. */
 const QUEUE_DIVISOR = 4;
 /** One lookup holds at most this many filters, and ends once they exceed this many characters. */
-const FILTERS_MAX = 1024;
-const FILTER_LENGTH_MAX = 64 * 1024;
+const FILTERS_MAX = 1024; // @tiny 1 2
+const FILTER_LENGTH_MAX = 64 * 1024; // @tiny 8 32
 /** A younger retained message may still be on its way to the session as a live message. */
 const FRESH_MS = 1000;
 const NO_IDS: readonly number[] = [];

@@ -8,10 +8,10 @@ import type { Shard } from '../shard.js';
 import { assertSameTenant, type Tenant, Topic } from '../tenant.js';
 
 /** Further inserts wait while this many bytes are unanswered. */
-const UNANSWERED_BYTES_MAX = 2 * 1024 * 1024;
-const TARGETS_MAX = 256;
+const UNANSWERED_BYTES_MAX = 2 * 1024 * 1024; // @tiny 256 4096
+const TARGETS_MAX = 256; // @tiny 1 2
 /** A message of this size that was inserted before waits while further sessions join it, for some ticks of 100 ms. */
-const GATHERED_BYTES_MIN = 64 * 1024;
+const GATHERED_BYTES_MIN = 64 * 1024; // @tiny 2048 4096
 const GATHERED_TICKS_MAX = 10;
 
 /** A persistent session for which a retained message was found. */

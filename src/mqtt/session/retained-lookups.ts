@@ -10,11 +10,11 @@ import { assertSameTenant, type Tenant } from '../tenant.js';
 import { intern } from './interned-bytes.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
-const PAGE_BYTES = 256 * 1024;
+const PAGE_BYTES = 256 * 1024; // @tiny 128 2048
 /** One reply serves at most this many sessions, so that its turn stays short. */
-const READERS_MAX = 64;
+const READERS_MAX = 64; // @tiny 1 2
 /** Sessions share the bytes of a message, or of adjacent smaller messages, from this length on. */
-const INTERNED_BYTES_MIN = 2048;
+const INTERNED_BYTES_MIN = 2048; // @tiny 128 512
 /** These objects are used within one synchronous call only. */
 const HEAD = new MessageHead();
 const COPY = new ByteReader();

@@ -15,7 +15,7 @@ import type { Session } from './session.js';
 
 /** A member is slow if its next message has waited this long. */
 const SLOW_MS = 1000;
-const ROUNDS_PER_TICK = 64;
+const ROUNDS_PER_TICK = 64; // @tiny 1 2
 
 export class SlowMembers {
   private readonly router: Router;

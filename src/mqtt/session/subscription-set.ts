@@ -1,6 +1,6 @@
 import type { Subscription } from '../tenant.js';
 
-const FEW_MAX = 8;
+const FEW_MAX = 8; // @tiny 1 2
 
 /**
  * A session's subscriptions by filter. Up to FEW_MAX are kept in a list that is searched linearly, because most

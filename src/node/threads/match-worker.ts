@@ -29,7 +29,7 @@ import {
 
 const TICK_MS = 1000;
 /** The limit on frames in one poll. This many match requests take about 3 ms. */
-const POLL_FRAMES_MAX = 1024;
+const POLL_FRAMES_MAX = 1024; // @tiny 1 8
 
 /**
  * Runs the match thread, which knows all filters of the cluster, until it is told to stop. Rejects if an invariant is

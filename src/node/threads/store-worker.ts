@@ -82,7 +82,7 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
 
 const TICK_MS = 100;
 const TICKS_A_SECOND = 10;
-const POLL_FRAMES_MAX = 4096;
+const POLL_FRAMES_MAX = 4096; // @tiny 1 8
 /** The mesh index of the main thread. */
 const MAIN = 0;
 /** The limit on turns during opening. A new range with one replica elects its leader in four. */

@@ -41,7 +41,7 @@ const FIRST_BACKEND_WAIT_MS = 30_000;
 /** New requests are refused at once while the waiting frames exceed this size. */
 const HELD_BYTES_MAX = 64 * 1024 * 1024;
 /** Above this backlog the thread stops reading its rings, provided that the backend is making progress. */
-const BEHIND_BYTES = 1024 * 1024;
+const BEHIND_BYTES = 1024 * 1024; // @tiny 256 4096
 const PROGRESS_MS = 250;
 /** The client abandons a backend whose link has been down for this long. The only candidate is kept until its link stalls. */
 const BROKEN_MS = 1_000;

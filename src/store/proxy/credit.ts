@@ -3,7 +3,7 @@ import { OP } from '../../contract/contract.js';
 import { beginProxyFrame } from '../../contract/store-proxy.js';
 
 /** The most unacknowledged bytes that a frontend or its backend may send to the other. */
-const WINDOW_BYTES = 4 * 1024 * 1024;
+const WINDOW_BYTES = 4 * 1024 * 1024; // @tiny 1024 16384
 /** A receiver sends PROXY_ACK after it has consumed this many bytes. */
 const ACK_BYTES = WINDOW_BYTES / 8;
 

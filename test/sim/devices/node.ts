@@ -261,7 +261,7 @@ export class WholeNode {
     });
     const shard: Shard = new Shard({
       env,
-      limits,
+      limits: { ...limits, ...this.world.settings.limits },
       features,
       counters,
       keys,
@@ -276,7 +276,7 @@ export class WholeNode {
         places: new Map(),
       },
       wire: { send: this.ringsOf(PEER.MQTT), publish: () => undefined, congested: false },
-      authenticator: acceptAll,
+      authenticator: this.world.settings.authenticator ?? acceptAll,
       authorizer: permitAll,
       observer: null,
       takeConnect: () => true,

@@ -1,3 +1,4 @@
+import { CounterBlock } from '../../../src/base/metrics.js';
 import { VarintReader } from '../../../src/base/varint.js';
 import { SOLE_THREAD } from '../../../src/contract/hosts.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
@@ -43,6 +44,7 @@ export class StoreThread {
   readonly wire: StoreWire;
   readonly ranges: StoreRanges;
   readonly manager: StoreManager;
+  readonly counters = new CounterBlock();
   readonly #at: WholeNode;
   readonly #thread: Thread;
   readonly #gossip: Gossip;
@@ -108,7 +110,7 @@ export class StoreThread {
       isLone: false,
       tuning: { commitDelayMs: 0 },
       nowMs: env.clock.wallMs,
-      limits: { inbox: shard.limits, retain: { messagesMax: 1000, bytesMax: 1 << 20 } },
+      limits: { inbox: shard.limits, retain: { messagesMax: 1000, bytesMax: 1 << 26 } },
       hashKeys: keys,
       mqttPeers: [PEER.MQTT],
       matchPeer: PEER.MATCH,

@@ -1,7 +1,9 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { KIND_TOPIC, SERVICE } from '../../../src/kv/keys.js';
+import type { Limits } from '../../../src/mqtt/mqtt.js';
 import { keyOf } from '../../../src/ops/storage/ranges.js';
+import type { Authenticator } from '../../../src/plugin/plugin.js';
 import { topicKey } from '../../../src/retain/topic-key.js';
 import { LAN, type LinkRule, Network } from '../network.js';
 import { NodeClock } from '../node.js';
@@ -14,6 +16,12 @@ import { WholeNode } from './node.js';
 const FORMED_MS_MAX = 60_000;
 const VOTERS = 3;
 
+/** The settings in which all nodes differ from the defaults. */
+export interface NodeSettings {
+  readonly limits?: Partial<Limits>;
+  readonly authenticator?: Authenticator;
+}
+
 /** Ends a fault. */
 export type Repair = () => void;
 
@@ -23,9 +31,11 @@ export class DeviceWorld {
   readonly network: Network;
   readonly random: SeededRandom;
   readonly nodes: WholeNode[] = [];
+  readonly settings: NodeSettings;
   isFormed = false;
 
-  constructor(seed: number, size: number, delayMs = LAN.delayMs) {
+  constructor(seed: number, size: number, delayMs = LAN.delayMs, settings: NodeSettings = {}) {
+    this.settings = settings;
     const time = (this.time = new World(seed));
     const random = (this.random = time.random.fork('devices'));
     this.network = new Network(time);

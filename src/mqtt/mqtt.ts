@@ -29,8 +29,8 @@
  *
  * **Order.** SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`. A step begins when the messages
  * before it are dispatched, and later messages wait until it ends after its SUBACK. A will waits in the same way. While
- * no step is in progress, a message bypasses the empty queue. An UNSUBSCRIBE also waits until earlier SUBSCRIBE packets are
- * in effect. Retained messages and a resumed queue precede later answers and live messages (session/output-order.ts).
+ * no step is in progress, a message bypasses the empty queue. An UNSUBSCRIBE also waits until the steps of earlier SUBSCRIBE
+ * packets have ended. Retained messages and a resumed queue precede later answers and live messages (session/output-order.ts).
  *
  * **Acknowledgement.** PUBACK or PUBREC is sent only after every awaited reply was OK. If a store dies with a message,
  * it is unknown whether the message was stored, so the publisher's connection is closed and the client resends. A QoS 2

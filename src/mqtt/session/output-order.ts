@@ -59,6 +59,10 @@ export abstract class OrderedStep extends Step {
   endIfDone(): void {
     if (this.isOrdered || !this.isReady || this.state !== 'running') return;
     this.answerOnce();
+    this.end();
+  }
+
+  protected end(): void {
     this.session.end(this);
   }
 }

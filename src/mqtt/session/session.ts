@@ -58,7 +58,7 @@ export class Session extends Publisher {
   inboxConsumer: InboxConsumer | null = null;
   /** Set while a change of subscriptions moves topics between the live path and the inbox. */
   handover: Handover | null = null;
-  /** The number of SUBSCRIBE packets that have begun and are not in effect yet. */
+  /** The number of SUBSCRIBE packets whose step has begun and not ended. */
   pendingSubscribes = 0;
   /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
   retainedFeed: RetainedFeed | null = null;

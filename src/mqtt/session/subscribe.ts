@@ -103,7 +103,7 @@ abstract class Control extends OrderedStep {
     this.isRunning = false;
   }
 
-  protected finish(): void {
+  private finish(): void {
     const { session } = this;
     if (!session.ended) this.conclude();
     this.onFinished?.(this.codes);
@@ -163,14 +163,9 @@ export class Subscribing extends Control {
     });
   }
 
-  protected override finish(): void {
-    const { session } = this;
-    session.pendingSubscribes--;
-    super.finish();
-    // An UNSUBSCRIBE may begin now, although this step lasts until its retained messages are sent.
-    if (this.state === 'ended') return;
-    session.advance();
-    session.shard.endTurn();
+  protected override end(): void {
+    this.session.pendingSubscribes--;
+    super.end();
   }
 
   /** Replaces the short filters of queues. One that names no queue gets a reason, and is refused. */
@@ -629,7 +624,8 @@ export class Unsubscribing extends Control {
 
   /**
    * A removal takes effect at once, but an addition may need the match thread, the store or an authorizer. The removal
-   * waits for it, so that a client that swaps two overlapping filters always has one of them.
+   * waits for it, so that a client that swaps two overlapping filters always has one of them. It also waits for the
+   * addition's retained messages, because a later lookup could find one that is newer than the last live message.
    */
   override get followsSteps(): boolean {
     return this.session.pendingSubscribes > 0;

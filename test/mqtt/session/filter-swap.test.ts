@@ -101,3 +101,24 @@ it('an UNSUBSCRIBE does not overtake the later parts of a long SUBSCRIBE', () =>
   broker.connect().publish(TOPIC, 'unwanted');
   expect(client.payloads()).toEqual([]);
 });
+
+it('a retained message that is published after an UNSUBSCRIBE does not overtake an older live one', () => {
+  broker = new Broker();
+  const [publisher, reader] = [broker.connect(), broker.connect()];
+  publisher.publish('other', 'x', { retain: true });
+  publisher.publish('t', 'old', { retain: true });
+  // The reader's lookup waits for the one before it, so it finds what is retained in the meantime.
+  broker.hold(broker.storePeer);
+  reader.sendSubscribe('other');
+  broker.pump();
+  reader.sendSubscribe('t');
+  for (const payload of ['1', '2']) {
+    broker.advance(100);
+    publisher.sendPublish('t', payload, { retain: true });
+    broker.pump();
+    if (payload === '1') reader.send({ cmd: 'unsubscribe', messageId: 99, unsubscriptions: ['t'] });
+  }
+  broker.release(broker.storePeer);
+  broker.pump();
+  expect(reader.payloads()).toEqual(['x', '1', '2']);
+});

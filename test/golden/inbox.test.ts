@@ -1,4 +1,5 @@
 /** Plays the life of sessions and retained messages on a store, through a gateway that has no replica. */
+import { expect } from 'vitest';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
 import { OP } from '../../src/contract/contract.js';
 import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/contract/delayed.js';
@@ -550,7 +551,7 @@ world.step('old entries of publishers are forgotten', () => {
 
 // -- Retained messages -------------------------------------------------------------------------------------------
 
-world.step('messages are retained', () => {
+function retainMessages(): void {
   const quotas = { retainedMessagesMax: 2, retainedBytesMax: 28_000 };
   const fence = { stamp: STAMP, setBy: SET_BY.LATE_WILL, sentMs: world.nowMs };
   const brief = message('plant/brief', 'expires', { publishedAtMs: world.nowMs, expirySeconds: 29 });
@@ -560,7 +561,18 @@ world.step('messages are retained', () => {
   holder.call(OP.RETAIN_SET, writer => writeRetain(writer, TENANT, brief));
   holder.ranges.retain.countTenants();
   holder.call(OP.RETAIN_SET, writer => writeRetain(writer, TENANT, message('over', 'quota'), 0, quotas));
-});
+}
+
+/** Unlike release 0.6.0, a store clears the topic of a refused message, and lifts the limit of bytes for one that fits. */
+function withoutAdmission(lines: readonly string[]): string[] {
+  const head = 'retain command: 01a50f000000000000';
+  const [limited, unlimited] = [`${head} 464b4c0000000000`, `${head} ffffffffffff1f00`];
+  const clear = `${limited} 04000000 'acme' 010182e1d08b010000 0400 'over' ${'00'.repeat(16)} 0200000000000000 606d000000000000 => 00`;
+  expect(lines.filter(line => line.startsWith(limited))).toEqual([clear]);
+  return lines.filter(line => line !== clear).map(line => line.replace(unlimited, limited));
+}
+
+world.step('messages are retained', retainMessages, undefined, withoutAdmission);
 
 world.step('retained messages are looked up', () => {
   const request = { tenant: TENANT, nowMs: world.nowMs, messagesMax: 1, bytesMax: 30_000, cursor: NO_BYTES };

@@ -221,12 +221,20 @@ export class Stores {
 
   // -- Recording -----------------------------------------------------------------------------------------------
 
-  /** Declares the next step of the scenario as a test, which also plays the earlier steps if they have not run. */
-  step(name: string, play: () => unknown, selects = this.selects): void {
+  /**
+   * Declares the next step of the scenario as a test, which also plays the earlier steps if they have not run. If today's
+   * code decides differently within the same formats, `asReleased` checks the difference and takes it out of the lines.
+   */
+  step(
+    name: string,
+    play: () => unknown,
+    selects = this.selects,
+    asReleased = (lines: readonly string[]) => lines,
+  ): void {
     const at = this.steps.push(() => this.record(play, selects)) - 1;
     this.golden.lines(name, () => {
       while (this.records.length <= at) this.records.push(this.steps[this.records.length]!());
-      return this.records[at]!;
+      return asReleased(this.records[at]!);
     });
   }
 

@@ -68,7 +68,7 @@ it.each([
   ['socket buffers take the rest', 121, 110, 254, 130, NO_CONNECTIONS, true],
   ['connections take much', 200, 190, 220, 0, NONE, false],
   ['connections reach the reserve', 205, 190, 226, 0, NO_CONNECTIONS, false],
-  ['the kernel's memory takes the rest', 120, 110, 245, 0, NO_CONNECTIONS, true],
+  ["the kernel's memory takes the rest", 120, 110, 245, 0, NO_CONNECTIONS, true],
   ['malloc keeps what the messages took', 230, 110, 235, 0, NONE, false],
 ])('judges a container when %s', (_, resident, state, used, sockets, pressure, isExhausted) => {
   expect(inContainer(resident, state, used, sockets)).toMatchObject({ pressure, isExhausted });

@@ -358,8 +358,8 @@ describe('style', () => {
       for (const { from, file } of imports)
         if (file !== undefined && !byPath.has(file)) yield `imports ${from}`;
     });
-    // Built entry points and worker files are reached by path in some tests; generated code is not read here.
-    const isKnown = /^test\/.*dist\/|\/schema\/gen\/[a-z-]+\.js$/;
+    // Built entry points and worker files are reached by path in some tests; generated code and plugins in JavaScript are not read here.
+    const isKnown = /^test\/.*(dist\/|\/mixed\/plugin\.js$)|\/schema\/gen\/[a-z-]+\.js$/;
     expect(faults.filter(fault => !isKnown.test(fault))).toEqual([]);
   });
 

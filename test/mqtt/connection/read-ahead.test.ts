@@ -376,12 +376,12 @@ describe('a member of a shared group that has left', () => {
   /** Returns two members. The first waits for a rate, with a kept message. */
   function openMembers(clean: boolean) {
     broker = new Broker(PAUSES['a rate'].options);
-    const [leaver, other] = [broker.connect({ version: 4, clean }), broker.connect()];
-    for (const member of [leaver, other]) member.subscribe('$share/crew/job', { qos: 1 });
-    PAUSES['a rate'].begin(leaver);
-    leaver.sendPublish('reading', 'kept');
+    const [leaving, other] = [broker.connect({ version: 4, clean }), broker.connect()];
+    for (const member of [leaving, other]) member.subscribe('$share/crew/job', { qos: 1 });
+    PAUSES['a rate'].begin(leaving);
+    leaving.sendPublish('reading', 'kept');
     broker.advance(2000);
-    return { leaver, other, publisher: broker.connect() };
+    return { leaving, other, publisher: broker.connect() };
   }
 
   it.each([
@@ -389,30 +389,30 @@ describe('a member of a shared group that has left', () => {
     ['cut', 1, false],
     ['disconnect', 0, false],
   ] as const)('by a %s gets none of its messages of QoS %i (clean: %s)', (ending, qos, clean) => {
-    const { leaver, other, publisher } = openMembers(clean);
-    leaver[ending]();
+    const { leaving, other, publisher } = openMembers(clean);
+    leaving[ending]();
     for (const payload of 'abcd') publisher.publish('job', payload, { qos });
     expect(other.payloads()).toEqual([...'abcd']);
     broker.advance(10_000);
   });
 
   it('returns the unacknowledged messages of a clean session at once', () => {
-    const { leaver, other, publisher } = openMembers(true);
+    const { leaving, other, publisher } = openMembers(true);
     for (const payload of 'abcd') publisher.publish('job', payload, { qos: 1 });
-    expect(leaver.messages().length).toBe(2);
-    leaver.cut();
+    expect(leaving.messages().length).toBe(2);
+    leaving.cut();
     expect(other.payloads().sort()).toEqual([...'abcd']);
     broker.advance(10_000);
     expect([other.payloads(), broker.drops(DROP.SESSION_GONE)]).toEqual([[], 0]);
   });
 
   it('keeps its stored subscription', () => {
-    const { leaver, other, publisher } = openMembers(false);
-    leaver.cut();
+    const { leaving, other, publisher } = openMembers(false);
+    leaving.cut();
     other.disconnect();
     publisher.publish('job', 'a', { qos: 1 });
     broker.advance(10_000);
-    const back = broker.connect({ version: 4, clean: false, clientId: leaver.clientId });
+    const back = broker.connect({ version: 4, clean: false, clientId: leaving.clientId });
     publisher.publish('job', 'b', { qos: 1 });
     expect(back.messages().map(({ payload, dup }) => `${payload} ${dup}`)).toEqual(['a false', 'b false']);
   });

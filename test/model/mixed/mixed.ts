@@ -14,7 +14,10 @@ import type { SeededRandom } from '../../sim/random.js';
 import { type ClientOptions, MixedClient, type Socket, type SocketHandler } from './client.js';
 import { type Debt, describe, Ledger, type Message, NEVER, type Qos } from './ledger.js';
 
-/** Describes what the load still waits for, or returns undefined. `dropped` is the broker's count of {@link DROP_REASONS}. */
+/**
+ * Describes what the load still waits for, or returns undefined. `dropped` is the broker's count of {@link DROP_REASONS}
+ * and of the drops at full links.
+ */
 export type Wait = (dropped: number) => string | undefined;
 
 export interface LoadOptions {

@@ -50,7 +50,12 @@ async function expectLoad(nodes: readonly Broker[], setup: MixedSetup, label: st
     note: (who, words) => notes.push(`${who} ${words}`),
   });
   const dropped = async () => {
-    const counts = await Promise.all(nodes.map(node => node.metric('shoalmq_drops_total', DROPPED)));
+    const counts = await Promise.all(
+      nodes.flatMap(node => [
+        node.metric('shoalmq_drops_total', DROPPED),
+        node.metric('shoalmq_link_drops_total'),
+      ]),
+    );
     return counts.reduce((sum, count) => sum + count);
   };
   const droppedBefore = await dropped();

@@ -1,5 +1,5 @@
 /** Plays the mixed load (test/model/mixed) on simulated nodes. Its runs are meant for tiny builds, in which all buffers fill. */
-import { DROP, DROPS } from '../../../src/base/metrics.js';
+import { DROP, DROPS, LINK_DROPS } from '../../../src/base/metrics.js';
 import { POLL_FRAMES_MAX, RING_BYTES } from '../../../src/rings/rings.js';
 import type { Socket, SocketHandler } from '../../model/mixed/client.js';
 import { DROP_REASONS, drawLimits, MixedLoad } from '../../model/mixed/mixed.js';
@@ -26,7 +26,7 @@ interface Deployment {
   readonly step: (load: MixedLoad) => void;
   /** Lets the nodes work for one tick. */
   readonly tick: (load: MixedLoad) => void;
-  readonly drops: (reason: number) => number;
+  readonly dropped: () => number;
 }
 
 type Deploy = (
@@ -79,7 +79,7 @@ const standalone: Deploy = (seed, random, limits, size) => {
       if (random.chance(0.2)) running = random.sample(node.peers, node.peers.length - random.below(3));
       for (let turns = random.pick([1, 3, 10, 30]); turns > 0; turns--) work(load);
     },
-    drops: reason => node.drops(reason),
+    dropped: () => DROP_REASONS.reduce((sum, reason) => sum + node.drops(DROP[reason]), 0),
   };
 };
 
@@ -108,11 +108,14 @@ const cluster: Deploy = (seed, random, limits, size) => {
     },
     step: load => run(load, random.pick([0, 0, 1, 1, 3, 20])),
     tick: load => run(load, TICK_MS),
-    drops: reason =>
-      world.nodes.reduce((sum, { counters, store }) => {
-        store.ranges.inbox.measure(store.counters);
-        return sum + counters.values[DROPS + reason]! + store.counters.values[DROPS + reason]!;
-      }, 0),
+    dropped: () => {
+      const slots = [LINK_DROPS, ...DROP_REASONS.map(reason => DROPS + DROP[reason])];
+      for (const { store } of world.nodes) store.ranges.inbox.measure(store.counters);
+      const blocks = world.nodes.flatMap(({ counters, store }) => [counters, store.counters]);
+      return blocks
+        .flatMap(({ values }) => slots.map(slot => values[slot]!))
+        .reduce((sum, count) => sum + count);
+    },
   };
 };
 
@@ -132,7 +135,7 @@ export function playOverload(
 ): Outcome {
   const random = new SeededRandom(seed);
   const { limits, mayOverflow } = drawLimits(random.fork('limits'));
-  const { time, open, step, tick, drops } = deploy(seed, random.fork('nodes'), limits, hosts);
+  const { time, open, step, tick, dropped } = deploy(seed, random.fork('nodes'), limits, hosts);
   time.trace.follow = follow;
   const note = (who: string, words: string) => time.trace.note('event', who, words);
   note('node', `has the limits ${JSON.stringify(limits)}`);
@@ -145,7 +148,6 @@ export function playOverload(
     open,
     note,
   });
-  const dropped = () => DROP_REASONS.reduce((sum, reason) => sum + drops(DROP[reason]), 0);
   const check = () => load.ledger.faults.length === 0 || fail(load.ledger.faults[0]!);
   return played(time, () => {
     for (const wait of load.play()) {

@@ -202,6 +202,14 @@ const OF_PRODUCT: readonly Fault[] = [
       edit('src/mqtt/session/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
     ],
   },
+  {
+    about: "a tenant's quota counted the connections of another tenant that had got its entry",
+    file: 'test/tenants/admissions.test',
+    test: 'goes to another tenant while it is read',
+    edits: [
+      edit('src/tenants/admissions', 'if (this.tables.releases === releases) return sum;', 'return sum;'),
+    ],
+  },
 ];
 
 const OF_SIMULATOR: readonly Fault[] = [

@@ -28,10 +28,12 @@ const [NUMBER, BASE, COUNT, PERIOD_WORDS] = [0, 1, 2, 3];
 const [UNUSED, RELEASED] = [0, 2];
 const TABLE_WORDS = ENTRIES * ENTRY_WORDS;
 const NOT_FOUND = -1;
+/** The counter of releases follows the tables. */
+const RELEASES_BYTES = 4;
 
 /** Allocates the tables of `threads` mqtt threads. A page uses physical memory only once it is written. */
 export function admissionTablesMemory(threads: number): SharedArrayBuffer {
-  return new SharedArrayBuffer(threads > 1 ? threads * TABLE_WORDS * 4 : 0);
+  return new SharedArrayBuffer((threads > 1 ? threads * TABLE_WORDS * 4 : 0) + RELEASES_BYTES);
 }
 
 /** One thread's view of the tables. */
@@ -40,14 +42,27 @@ export class AdmissionTables {
   /** The offset of this thread's table. */
   readonly own: number;
   readonly keys: HashKeys;
+  private readonly releaseCounter: Int32Array;
 
   constructor(memory: SharedArrayBuffer, thread: number, keys: HashKeys) {
-    const words = (this.words = new Int32Array(memory));
+    const tablesBytes = memory.byteLength - RELEASES_BYTES;
+    const words = (this.words = new Int32Array(memory, 0, tablesBytes / 4));
+    this.releaseCounter = new Int32Array(memory, tablesBytes, 1);
     this.own = thread * TABLE_WORDS;
     this.keys = keys;
     // The clients of the thread's previous incarnation are gone.
     for (let at = this.own; at < Math.min(words.length, this.own + TABLE_WORDS); at += ENTRY_WORDS)
       if (words[at + KEY] !== UNUSED) Atomics.store(words, at + KEY, UNUSED);
+    this.countRelease();
+  }
+
+  /** Changes after any thread has released an entry, and before it gives the entry to another tenant. */
+  get releases(): number {
+    return Atomics.load(this.releaseCounter, 0);
+  }
+
+  countRelease(): void {
+    Atomics.add(this.releaseCounter, 0, 1);
   }
 
   /** Returns the offset of a tenant's entry in the table at the offset `table`, or NOT_FOUND. */
@@ -128,10 +143,15 @@ export class TenantAdmissions {
     const held = HELD_AMOUNTS.indexOf(amount);
     const isStored = STORED_AMOUNTS.includes(amount);
     if (held < 0 && !isStored) return reported;
-    const entries = this.entries();
-    let sum = isStored ? estimateStored(entries, amount, reported, nowMs) : reported;
-    if (held >= 0) for (const entry of entries) sum += Atomics.load(entry, HELD + held);
-    return sum;
+    // An entry that is released meanwhile may show the amounts of another tenant. Only idle tenants are released, so a
+    // repetition is rare.
+    for (;;) {
+      const { releases } = this.tables;
+      const entries = this.entries();
+      let sum = isStored ? estimateStored(entries, amount, reported, nowMs) : reported;
+      if (held >= 0) for (const entry of entries) sum += Atomics.load(entry, HELD + held);
+      if (this.tables.releases === releases) return sum;
+    }
   }
 
   private entries(): Int32Array[] {
@@ -147,6 +167,7 @@ export class TenantAdmissions {
   /** Frees the entry for another tenant. */
   release(): void {
     Atomics.store(this.entry, KEY, RELEASED);
+    this.tables.countRelease();
   }
 }
 

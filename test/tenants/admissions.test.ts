@@ -1,4 +1,5 @@
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
+import { hashText } from '../../src/base/hash.js';
 import { AdmissionTables, admissionTablesMemory, TenantAdmissions } from '../../src/tenants/admissions.js';
 import { AMOUNT } from '../../src/tenants/tenants.js';
 import { hashKeys } from '../../src/topic/hash.js';
@@ -49,4 +50,20 @@ it('thousands of tenants keep their own counts while others are released and rep
   for (const at of numbers) open(0, `later${at}`, 1_000_000);
   const seen = numbers.map(at => open(1, `t${at}`, 0).total(CONNECTIONS, 0, 0));
   expect(seen).toEqual(numbers.map(at => (at % 2 === 0 ? 0 : at + 1)));
+});
+
+it('a total leaves out an entry that goes to another tenant while it is read', () => {
+  const { tables, acme } = node(2);
+  const placeOf = (tenant: string) => hashText(tenant, KEYS[0]!) & 0xffff;
+  let other = 0;
+  while (placeOf(`t${other}`) !== placeOf('acme')) other++;
+  const find = tables[0]!.find.bind(tables[0]);
+  vi.spyOn(tables[0]!, 'find').mockImplementationOnce((...entry) => {
+    const at = find(...entry);
+    acme[1]!.release();
+    new TenantAdmissions(tables[1]!, `t${other}`).setHeld(CONNECTIONS, 100);
+    return at;
+  });
+  acme[0]!.setHeld(CONNECTIONS, 1);
+  expect(acme[0]!.total(CONNECTIONS, 0, 0)).toBe(1);
 });

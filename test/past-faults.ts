@@ -203,6 +203,14 @@ const OF_PRODUCT: readonly Fault[] = [
     ],
   },
   {
+    about: 'the handover of a persistent session began before a pipelined subscription had its route',
+    file: 'test/mqtt/session/filter-swap.test',
+    test: 'if the handover of its persistent session',
+    edits: [
+      edit('src/mqtt/session/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+    ],
+  },
+  {
     about: "a tenant's quota counted the connections of another tenant that had got its entry",
     file: 'test/tenants/admissions.test',
     test: 'goes to another tenant while it is read',

@@ -19,7 +19,8 @@
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { compileFunction } from 'node:vm';
-import { bundle, ROOT } from '../sim/bundle.js';
+import { ROOT } from '../project-files.js';
+import { bundle } from '../sim/bundle.js';
 import type { Edit } from '../sim/mutation.js';
 import type { Protocol, Scenario, Thread } from './protocol.js';
 import {

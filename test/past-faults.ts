@@ -59,8 +59,8 @@ const OF_PRODUCT: readonly Fault[] = [
     file: 'test/inbox/gateway.test',
     test: 'does not let a clean start that was held up',
     edits: [
-      edit('src/inbox/service/claims', 'context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS', 'false'),
-      edit('src/inbox/service/claims', 'isNewer(otherMs, request.nowMs)', 'false'),
+      edit('src/inbox/attach/claims', 'context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS', 'false'),
+      edit('src/inbox/attach/claims', 'isNewer(otherMs, request.nowMs)', 'false'),
     ],
   },
   {
@@ -73,7 +73,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a client that only listened was not told of a detachment that came with a snapshot',
     file: 'test/inbox/gateway.test',
     test: 'a detachment that it learns from a snapshot',
-    edits: [edit('src/inbox/service/pull-server', 'else context.lost(attachment);', '')],
+    edits: [edit('src/inbox/push/pull-server', 'else context.lost(attachment);', '')],
   },
   {
     about: 'a SUBACK waited 5 s for a replaced match thread that had fallen silent',

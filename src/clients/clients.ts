@@ -18,7 +18,7 @@
  * | cluster-clients.ts | the implementation of `Clients`, which joins these files |
  *
  * The mqtt threads answer for connections (mqtt/operator/), and the stores for the sessions in the ranges of which they
- * have replicas (inbox/service/session-reader.ts). Both keep their clients in the order of tenant and client id. A page
+ * have replicas (inbox/operator/session-reader.ts). Both keep their clients in the order of tenant and client id. A page
  * is the merge of one slice from every thread of every node, so its cost does not depend on the number of clients, and
  * no node needs to hold all sessions.
  *

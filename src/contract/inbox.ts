@@ -59,7 +59,7 @@
  * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a
  *   message, or a will, twice.
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
- *   cannot hear a refusal (inbox/service/waiting-inserts.ts). Empty lists of targets and groups may be omitted before it.
+ *   cannot hear a refusal (inbox/insert/waiting-inserts.ts). Empty lists of targets and groups may be omitted before it.
  * - The Message may be a burst (inbox-messages.ts) while the store's replies end with TAKES_BURSTS. If no session matches
  *   a burst, the reply has only one `Inserted`.
  *

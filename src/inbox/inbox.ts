@@ -18,11 +18,11 @@ import {
 } from '../kv/kv.js';
 import { BACKLOG_VERSION, POLICY_VERSION, ROOM_VERSION } from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
+import { INBOX_COMMAND } from './format/commands.js';
+import { KIND } from './format/keys.js';
 import { BodyPins } from './state/body-pins.js';
-import { INBOX_COMMAND } from './state/commands.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
-import { KIND } from './state/keys.js';
 import { type LifecycleListener, SessionLifecycle } from './state/lifecycle.js';
 import { PublisherDedup } from './state/publisher-dedup.js';
 import { Queue, type QueueListener } from './state/queue.js';
@@ -40,14 +40,14 @@ import { RangeTally } from './state/tallies.js';
  *
  * | file | purpose |
  * | --- | --- |
- * | state/keys.ts, state/commands.ts | the layouts of stored entries and of commands |
+ * | inbox/format/keys.ts, inbox/format/commands.ts | the layouts of stored entries and of commands |
  * | state/range-meta.ts | a range's boundary, version and counter |
  * | state/session.ts | the record of one session |
  * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
  * | state/garbage.ts | deleting the entries of ended sessions |
- * | state/group-messages.ts, service/group-returns.ts | giving a member's messages to the rest of its shared group |
- * | state/delayed-messages.ts, service/due-messages.ts | storing delayed messages, and publishing them when they are due |
- * | service/step-loop.ts | scheduling the publication of returned and delayed messages |
+ * | state/group-messages.ts, inbox/background/group-returns.ts | giving a member's messages to the rest of its shared group |
+ * | state/delayed-messages.ts, inbox/background/due-messages.ts | storing delayed messages, and publishing them when they are due |
+ * | inbox/background/step-loop.ts | scheduling the publication of returned and delayed messages |
  * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
  * | state/tallies.ts | the totals of each range and tenant |
  * | state/session-loader.ts | reading and forgetting the sessions of ranges that arrive and leave |
@@ -61,36 +61,36 @@ import { RangeTally } from './state/tallies.js';
  * | state/subscribers.ts, state/recent-matches.ts | the index of subscriptions |
  * | state/deadlines.ts | the index of expiries, will delays and pending deletions |
  * | state/insertion.ts | putting a message into the queues of its receivers |
- * | state/delivered-set.ts | the clients that already have a message |
- * | state/progress.ts | the number, members and receivers of a message that takes several entries |
+ * | inbox/format/delivered-set.ts | the clients that already have a message |
+ * | inbox/format/progress.ts | the number, members and receivers of a message that takes several entries |
  * | state/publisher-dedup.ts | QoS 2 and message order across several ranges |
  * | state/import.ts, state/rekey.ts | importing sessions, and converting the keys of older releases |
  * | service/service.ts | joins the parts below, and orders their work in each turn |
  * | service/requests.ts | the requests of mqtt threads |
- * | service/claims.ts, service/attachment-numbers.ts | ATTACH, and the numbers that identify connections |
- * | service/attachments.ts | the gateway's connections, and the replicas from which their messages come |
- * | service/restart.ts | detaching the connections of the thread's earlier incarnations |
- * | service/read-kinds.ts | the READ requests that ranges answer |
- * | service/range-router.ts | routing commands to ranges |
- * | service/delivery.ts, service/insert-total.ts | the steps of a message whose tenant spans several ranges |
- * | service/waiting-inserts.ts | the messages that must not time out |
- * | service/publisher-lines.ts | the order of a publisher's commands during those steps |
- * | service/group-members.ts | drawing a stored member of a shared group from several ranges |
- * | service/note-sweep.ts | deleting the QoS 2 notes that no release has removed |
- * | service/dispatcher.ts, service/pull-server.ts | pushing queued messages to local connections and to other gateways |
- * | service/push-batches.ts, service/message-reads.ts | the frames of those pushes, and the content that threads ask for |
- * | service/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
- * | service/range-announcer.ts, service/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
- * | service/key-space-reports.ts | telling match threads whose range sets they need |
- * | service/served-reports.ts | telling mqtt threads which keys they should bring straight to this store |
- * | service/session-reader.ts, service/delayed-reader.ts | an operator's questions about sessions and delayed messages |
- * | service/proposal-limits.ts, state/growth.ts | the settings of queues in each proposal, and growth beyond their limits |
- * | state/backlog-room.ts, service/room-grants.ts | the share of the disk into which backlogs may grow |
- * | service/backlog-usage.ts | what the queues of all stores of a node take |
- * | service/backlogs.ts, service/fill-forecast.ts | how far a queue is from its bound, and when it will get there |
- * | service/gauges.ts | the metrics of stored sessions |
- * | service/sweeper.ts | background work: expiry, wills and deletion |
- * | service/thread-calls.ts | the store's requests to mqtt threads |
+ * | inbox/attach/claims.ts, inbox/attach/attachment-numbers.ts | ATTACH, and the numbers that identify connections |
+ * | inbox/push/attachments.ts | the gateway's connections, and the replicas from which their messages come |
+ * | inbox/attach/restart.ts | detaching the connections of the thread's earlier incarnations |
+ * | inbox/format/read-kinds.ts | the READ requests that ranges answer |
+ * | inbox/insert/range-router.ts | routing commands to ranges |
+ * | inbox/insert/delivery.ts, inbox/insert/insert-total.ts | the steps of a message whose tenant spans several ranges |
+ * | inbox/insert/waiting-inserts.ts | the messages that must not time out |
+ * | inbox/insert/publisher-lines.ts | the order of a publisher's commands during those steps |
+ * | inbox/insert/group-members.ts | drawing a stored member of a shared group from several ranges |
+ * | inbox/insert/note-sweep.ts | deleting the QoS 2 notes that no release has removed |
+ * | inbox/push/dispatcher.ts, inbox/push/pull-server.ts | pushing queued messages to local connections and to other gateways |
+ * | inbox/push/push-batches.ts, inbox/push/message-reads.ts | the frames of those pushes, and the content that threads ask for |
+ * | inbox/insert/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
+ * | inbox/announce/range-announcer.ts, inbox/announce/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
+ * | inbox/announce/key-space-reports.ts | telling match threads whose range sets they need |
+ * | inbox/announce/served-reports.ts | telling mqtt threads which keys they should bring straight to this store |
+ * | inbox/operator/session-reader.ts, inbox/operator/delayed-reader.ts | an operator's questions about sessions and delayed messages |
+ * | inbox/backlog/proposal-limits.ts, state/growth.ts | the settings of queues in each proposal, and growth beyond their limits |
+ * | state/backlog-room.ts, inbox/backlog/room-grants.ts | the share of the disk into which backlogs may grow |
+ * | inbox/backlog/backlog-usage.ts | what the queues of all stores of a node take |
+ * | inbox/backlog/backlogs.ts, inbox/backlog/fill-forecast.ts | how far a queue is from its bound, and when it will get there |
+ * | inbox/operator/gauges.ts | the metrics of stored sessions |
+ * | inbox/background/sweeper.ts | background work: expiry, wills and deletion |
+ * | inbox/background/thread-calls.ts | the store's requests to mqtt threads |
  *
  * Invariants
  * - A message is one command per range for up to a thousand matching sessions; each replica finds the sessions when it

@@ -54,7 +54,7 @@ class KeySpace {
 
 /**
  * Keeps the range sets that this match thread has received. A range set holds the filters and shared groups of the
- * sessions in one range, each with a weight. The range's leader announces it (inbox/service/range-announcer.ts) through
+ * sessions in one range, each with a weight. The range's leader announces it (inbox/announce/range-announcer.ts) through
  * the match thread of its node (own-ranges.ts, range-sender.ts). It is named by boundary, epoch and term. The sets may
  * say too much, because a range matches each message again, but these rules keep them from saying too little:
  *

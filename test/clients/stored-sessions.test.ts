@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { SessionReader } from '../../src/inbox/service/session-reader.js';
+import { SessionReader } from '../../src/inbox/operator/session-reader.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { attach, detach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { StoreCluster } from '../kv/store-cluster.js';

@@ -26,7 +26,7 @@ export const FORMAT_CHANGES: readonly Fault[] = [
     'inbox',
     'a will goes to a group',
     [
-      'inbox/service/delivery',
+      'inbox/insert/delivery',
       '.u53(deduplicationId).u53(this.publishedAtMs)',
       '.u53(this.publishedAtMs).u53(deduplicationId)',
     ],

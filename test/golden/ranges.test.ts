@@ -3,11 +3,11 @@ import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { VarintReader, VarintWriter } from '../../src/base/varint.js';
 import { PHASE } from '../../src/contract/placement.js';
 import * as state from '../../src/contract/state.js';
+import { progressBytes, readProgress } from '../../src/inbox/format/progress.js';
 import { BacklogRoom, writeGrant } from '../../src/inbox/state/backlog-room.js';
 import { readSessionExport, writeSessionExport } from '../../src/inbox/state/import.js';
 import { JournalRecord } from '../../src/inbox/state/journal-record.js';
 import { ATTACH } from '../../src/inbox/state/lifecycle.js';
-import { progressBytes, readProgress } from '../../src/inbox/state/progress.js';
 import { Session } from '../../src/inbox/state/session.js';
 import { Tail } from '../../src/inbox/state/tail.js';
 import {

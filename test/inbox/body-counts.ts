@@ -1,6 +1,6 @@
 import { ByteReader } from '../../src/base/bytes.js';
 import { bodyId, isReference } from '../../src/contract/queue-entry.js';
-import { holdsEntry } from '../../src/inbox/state/keys.js';
+import { holdsEntry } from '../../src/inbox/format/keys.js';
 import type { KvReader } from '../../src/kv/engine/engine.js';
 import { RECORD_RANGE_AT, readOrdered53, recordSpan } from '../../src/kv/keys.js';
 import { entriesIn } from '../../src/kv/kv.js';

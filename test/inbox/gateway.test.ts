@@ -4,7 +4,7 @@ import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import { WAITS, writeDetach } from '../../src/contract/inbox.js';
 import { writeInsert } from '../../src/contract/inbox-messages.js';
 import { readPushHead } from '../../src/contract/inbox-push.js';
-import { Source } from '../../src/inbox/service/pull-server.js';
+import { Source } from '../../src/inbox/push/pull-server.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';

@@ -14,7 +14,7 @@ import {
   type BacklogUsage,
   backlogUsageMemory,
   exchangeUsage,
-} from '../../src/inbox/service/backlog-usage.js';
+} from '../../src/inbox/backlog/backlog-usage.js';
 import { countedBytesOf, noRoomOf, roomBytesOf } from '../../src/tenants/queue-quota.js';
 import { AMOUNT, FIGURE, FIGURES_LENGTH } from '../../src/tenants/tenants.js';
 import { cases, randomFor } from '../seed.js';

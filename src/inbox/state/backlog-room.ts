@@ -77,7 +77,7 @@ function keyOf(rangeId: number): Uint8Array {
 }
 
 /**
- * The disk space into which a range's queues may grow beyond their limits. The leader grants it (service/room-grants.ts),
+ * The disk space into which a range's queues may grow beyond their limits. The leader grants it (inbox/backlog/room-grants.ts),
  * and each such message is charged to it. It is stored as `L s range 0x72` → u53 chargedBytes, RoomGrant.
  *
  * A backlog's bound is a multiple of the room that is left, as with the dynamic thresholds of a switch's shared buffer. So

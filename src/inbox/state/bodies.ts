@@ -16,7 +16,7 @@ import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, recordKey } from '../../kv/keys.js';
 import type { SharedValues, ValueEncoder } from '../../kv/kv.js';
 import { RECORD } from '../../kv/replicated/records.js';
-import { holdsEntry } from './keys.js';
+import { holdsEntry } from '../format/keys.js';
 
 /** The records under `RECORD.BODY`. The last two have a Reference at the end of their keys. */
 const PART = {

@@ -3,8 +3,8 @@ import { isReference, referenceIn, splitBody } from '../../contract/queue-entry.
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, localKey, prefixEnd, SERVICE } from '../../kv/keys.js';
 import { type Boundary, entriesIn, isEmpty } from '../../kv/kv.js';
+import { KIND_PIN } from '../format/keys.js';
 import type { Bodies } from './bodies.js';
-import { KIND_PIN } from './keys.js';
 
 /** The pins are removed when the range has seen no step of any import for this long. */
 export const PINNED_SECONDS = 300;

@@ -2,7 +2,7 @@ import { hashText } from '../../base/hash.js';
 import { partitionPoint } from '../../base/search.js';
 import { latin1 } from '../../kv/keys.js';
 import type { Boundary } from '../../kv/kv.js';
-import { type Client, InboxKeys } from './keys.js';
+import { type Client, InboxKeys } from '../format/keys.js';
 
 /** With this many, a range that holds a tenth of a store's sessions has its median within 5 % of the middle. */
 const CLIENTS_MAX = 4096;

@@ -2,7 +2,7 @@ import { readUtf8 } from '../../base/short-text.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, kindAt, prefixEnd } from '../../kv/keys.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
-import { DATA, KIND, NUMBER_BYTES } from './keys.js';
+import { DATA, KIND, NUMBER_BYTES } from '../format/keys.js';
 
 /** After stepping over this many queued messages, a seek is cheaper than further steps. */
 const STEPS_MAX = 4;

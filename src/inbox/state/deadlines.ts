@@ -1,5 +1,5 @@
 import { latin1 } from '../../kv/keys.js';
-import { dueMsOf } from './keys.js';
+import { dueMsOf } from '../format/keys.js';
 
 /**
  * An in-memory index of deadline entries, bucketed by second. The entries are stored under their clients, so a scan

@@ -4,7 +4,7 @@ import { type DelayedId, readDelayedId, readDelayedLimits } from '../../contract
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { entriesIn } from '../../kv/kv.js';
-import { dueMsOf, InboxKeys } from './keys.js';
+import { dueMsOf, InboxKeys } from '../format/keys.js';
 import type { RangeMeta } from './range-meta.js';
 
 /** The totals of one tenant's delayed messages. */

@@ -4,8 +4,8 @@ import { groupOfEntry } from '../../contract/queue-entry.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
 import { isEmpty } from '../../kv/kv.js';
+import { type Client, InboxKeys, NUMBER_BYTES, nameOf } from '../format/keys.js';
 import { expanded } from './bodies.js';
-import { type Client, InboxKeys, NUMBER_BYTES, nameOf } from './keys.js';
 import type { Session } from './session.js';
 
 /** A detached session whose queue may hold messages of shared groups. Only its range's leader uses the last two fields. */
@@ -27,7 +27,7 @@ export interface ReturnedMessage {
  *
  * One command takes a message out of a queue and writes it as an `h` entry (keys.ts), which belongs to no session. The
  * client can therefore reconnect at any time, and never gets a message that is on its way to another member. The entry
- * is deleted when the group has the message (service/group-returns.ts). A message is returned when
+ * is deleted when the group has the message (inbox/background/group-returns.ts). A message is returned when
  * - its session has ended (garbage.ts), also if that happened between the choice of the member and the insert,
  * - its connection has unsubscribed from the group, and lists it in INBOX_ACKED,
  * - its session has been detached for `TIMINGS.memberAwayMs`, and the leader lists it in RETURN.

@@ -9,10 +9,10 @@ import { behindStep, type ImportProgress, peekSource } from '../../kv/coprocesso
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { bytesOf, type DeliveredSet, readDeliveredSet } from '../format/delivered-set.js';
+import { DATA } from '../format/keys.js';
 import { messageOf } from './bodies.js';
 import type { BodyPins } from './body-pins.js';
-import { bytesOf, type DeliveredSet, readDeliveredSet } from './delivered-set.js';
-import { DATA } from './keys.js';
 import type { SessionLifecycle } from './lifecycle.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';

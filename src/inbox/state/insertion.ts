@@ -7,8 +7,14 @@ import { isReturnedId } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
 import { DELAYED_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
-import { type DeliveredSet, hasServed, join, memberName, NO_RECEIVERS, unserved } from './delivered-set.js';
-import { EntryBuilder } from './entry-builder.js';
+import {
+  type DeliveredSet,
+  hasServed,
+  join,
+  memberName,
+  NO_RECEIVERS,
+  unserved,
+} from '../format/delivered-set.js';
 import {
   addMembers,
   deliveredIn,
@@ -17,7 +23,8 @@ import {
   progressBytes,
   readMembers,
   readProgress,
-} from './progress.js';
+} from '../format/progress.js';
+import { EntryBuilder } from './entry-builder.js';
 import { type PublisherDedup, readStamp } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
@@ -84,7 +91,7 @@ export class Insertion {
     writer.put(keys.received(session, packetId), value);
   }
 
-  /** Applies BEGIN, the first step of a QoS 2 message for several ranges (inbox/service/delivery.ts). */
+  /** Applies BEGIN, the first step of a QoS 2 message for several ranges (inbox/insert/delivery.ts). */
   begin(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions, meta } = this;
     const session = sessions.attachedIn(meta, input.u53());
@@ -140,7 +147,7 @@ export class Insertion {
   }
 
   /**
-   * Applies an INSERT_PART, which serves some clients of a tenant that spans several ranges (inbox/service/delivery.ts).
+   * Applies an INSERT_PART, which serves some clients of a tenant that spans several ranges (inbox/insert/delivery.ts).
    */
   insertPart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { publishers, meta, sessions } = this;

@@ -4,9 +4,9 @@ import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, isEmpty, overlap, type StoreJournal, wholeService } from '../../kv/kv.js';
 import { RECORD } from '../../kv/replicated/records.js';
+import { DATA, InboxKeys } from '../format/keys.js';
 import { Bodies } from './bodies.js';
 import { JournalRecord, type LineVisitor, VALUE_BYTES_MAX } from './journal-record.js';
-import { DATA, InboxKeys } from './keys.js';
 import { Session } from './session.js';
 import { copyCounters, getKeyed, type QueueOwner, type QueueVisitor, scanKeys, Tail } from './tail.js';
 

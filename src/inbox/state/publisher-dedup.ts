@@ -11,10 +11,10 @@ import {
   overlap,
   type RangeSplit,
 } from '../../kv/kv.js';
-import { INBOX_COMMAND } from './commands.js';
-import { type DeliveredSet, hasNoReceivers, join } from './delivered-set.js';
-import type { Client } from './keys.js';
-import { foldNotes, NO_PROGRESS, type Note, progressBytes, readProgress } from './progress.js';
+import { INBOX_COMMAND } from '../format/commands.js';
+import { type DeliveredSet, hasNoReceivers, join } from '../format/delivered-set.js';
+import type { Client } from '../format/keys.js';
+import { foldNotes, NO_PROGRESS, type Note, progressBytes, readProgress } from '../format/progress.js';
 import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
 import type { Sessions } from './sessions.js';

@@ -1,7 +1,7 @@
 import { compareKeys } from '../../kv/keys.js';
 import { type Boundary, NO_HINTS, type RangeHints } from '../../kv/kv.js';
+import { InboxKeys } from '../format/keys.js';
 import type { ClientSample } from './client-sample.js';
-import { InboxKeys } from './keys.js';
 import type { RangeTally, Tally } from './tallies.js';
 
 /** The approximate size of a session record with one subscription. */

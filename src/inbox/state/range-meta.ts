@@ -5,9 +5,9 @@ import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
 import type { Replay } from '../../kv/replicated/replay.js';
+import { type Client, InboxKeys } from '../format/keys.js';
+import { joinProgress, progressBytes, readProgress } from '../format/progress.js';
 import { BacklogRoom } from './backlog-room.js';
-import { type Client, InboxKeys } from './keys.js';
-import { joinProgress, progressBytes, readProgress } from './progress.js';
 
 const KIND_COUNTER = 0x6e;
 const ALL = wholeService(SERVICE.SESSIONS);

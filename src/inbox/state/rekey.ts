@@ -2,7 +2,7 @@ import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, kindAt } from '../../kv/keys.js';
 import { entriesIn, overlap } from '../../kv/kv.js';
 import { removeSome } from '../../kv/replicated/spans.js';
-import { KIND } from './keys.js';
+import { KIND } from '../format/keys.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';

@@ -11,8 +11,8 @@ import {
   type StoreCache,
   wholeService,
 } from '../../kv/kv.js';
+import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { clientOf, walkClients } from './client-walk.js';
-import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES } from './keys.js';
 import type { Session } from './session.js';
 import type { FiredWill, Sessions } from './sessions.js';
 

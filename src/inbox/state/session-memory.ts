@@ -1,8 +1,8 @@
 import type { KvReader } from '../../kv/engine/engine.js';
 import { SERVICE, tenantOf } from '../../kv/keys.js';
 import { entriesIn, wholeService } from '../../kv/kv.js';
+import { DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { walkClients } from './client-walk.js';
-import { DATA, InboxKeys, KIND, NUMBER_BYTES } from './keys.js';
 
 /** The growth of a node that has loaded 21,700 sessions with one filter, or 3,900 with fifty (Node.js 24). */
 export const SESSION_BYTES = 1700;

@@ -2,7 +2,7 @@ import { partitionPoint } from '../../base/search.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { compareKeys, copyOf, kindAt } from '../../kv/keys.js';
 import { type Boundary, contains } from '../../kv/kv.js';
-import { InboxKeys, KIND } from './keys.js';
+import { InboxKeys, KIND } from '../format/keys.js';
 
 /** The client ids in [from, to), compared by UTF-16 code units. An empty string leaves that end open. */
 export interface Chunk {
@@ -64,7 +64,7 @@ export function keysOfChunk(tenant: string, { from, to }: Chunk, all: Boundary):
 
 /**
  * Caches the subscriptions that match a topic, bucketed by client id. A message for very many sessions takes one log
- * entry per chunk (inbox/service/chunked-fanout.ts), and matching all subscriptions again for each chunk would take as
+ * entry per chunk (inbox/insert/chunked-fanout.ts), and matching all subscriptions again for each chunk would take as
  * long as storing the message.
  */
 export class SubscriberChunks {

@@ -2,7 +2,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
-import { DATA, type InboxKeys, NUMBER_BYTES, type SessionAddress } from './keys.js';
+import { DATA, type InboxKeys, NUMBER_BYTES, type SessionAddress } from '../format/keys.js';
 
 /** The fields of a session's record that change with each message. */
 export interface QueueCounters {

@@ -3,9 +3,9 @@ import { readUtf8 } from '../../base/short-text.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, kindAt, prefixEnd, tenantOf } from '../../kv/keys.js';
 import { type Boundary, entriesIn, intersection, onlyKey, overlap } from '../../kv/kv.js';
+import { DATA, InboxKeys, KIND } from '../format/keys.js';
 import { clientOf, walkClients } from './client-walk.js';
 import type { QueueJournal } from './journal.js';
-import { DATA, InboxKeys, KIND } from './keys.js';
 import { Session } from './session.js';
 
 /** The totals of some sessions. `messages` and `bytes` are those of their queues. */

@@ -1,6 +1,6 @@
 import type { Boundary } from '../../kv/kv.js';
+import { DUE_BYTES } from '../format/keys.js';
 import { Deadlines } from './deadlines.js';
-import { DUE_BYTES } from './keys.js';
 import { QueueLengths } from './queue-lengths.js';
 import type { Session } from './session.js';
 import type { Subscribers } from './subscribers.js';

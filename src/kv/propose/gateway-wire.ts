@@ -20,7 +20,7 @@ export const GATEWAY_MESSAGE = {
   PROPOSE: 5,
   /** Layout: u53 session, u53 sequence, u8 OUTCOME, output. */
   OUTCOME: 6,
-  /** PULL, PUSH and PULL_ENDED are described in inbox/service/pull-server.ts. */
+  /** PULL, PUSH and PULL_ENDED are described in inbox/push/pull-server.ts. */
   PULL: 7,
   PUSH: 8,
   PULL_ENDED: 9,

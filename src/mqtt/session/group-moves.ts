@@ -1,6 +1,6 @@
 /**
  * Moves the messages of transient sessions to other members of their shared groups. Ranges do the same for persistent
- * sessions (inbox/service/group-returns.ts).
+ * sessions (inbox/background/group-returns.ts).
  *
  * A move sends a window of messages, and more as members take them, so it follows the pace of the links and the stores.
  * The rest stays in the queue budget, which may drop it like any queue that lags. Each message has the id of a returned

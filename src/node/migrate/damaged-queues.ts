@@ -1,9 +1,9 @@
 /** Makes the queues of a salvaged database readable, although any of its records may be missing. */
 
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { holdsEntry, InboxKeys, nameOf } from '../../inbox/format/keys.js';
 import { lacksBody } from '../../inbox/state/bodies.js';
 import { JournalRecord, type LineVisitor } from '../../inbox/state/journal-record.js';
-import { holdsEntry, InboxKeys, nameOf } from '../../inbox/state/keys.js';
 import { Session } from '../../inbox/state/session.js';
 import { copyCounters, Tail } from '../../inbox/state/tail.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';

@@ -1,6 +1,6 @@
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import { INBOX_COMMAND } from '../../inbox/state/commands.js';
+import { INBOX_COMMAND } from '../../inbox/format/commands.js';
 import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';

@@ -11,7 +11,7 @@ import { OP, STATUS } from '../../contract/contract.js';
 import { writeAttach } from '../../contract/inbox.js';
 import type { Message } from '../../contract/message.js';
 import { writeRetain } from '../../contract/retain.js';
-import { INBOX_COMMAND } from '../../inbox/state/commands.js';
+import { INBOX_COMMAND } from '../../inbox/format/commands.js';
 import {
   type QueuedEntry,
   type SessionExport,

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { readUtf8 } from '../../base/short-text.js';
 import type { StateRecord } from '../../contract/state.js';
-import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../../inbox/state/keys.js';
+import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../../inbox/format/keys.js';
 import type { Damage } from '../../kv/io/lmdb-check.js';
 import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
 import { LOG_FILE } from '../../kv/io/redo-log.js';

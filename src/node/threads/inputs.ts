@@ -2,7 +2,7 @@ import type { TimeOrigin } from '../../base/io/steady-clock.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { forGroup, type HostList } from '../../contract/hosts.js';
-import { backlogUsageMemory } from '../../inbox/service/backlog-usage.js';
+import { backlogUsageMemory } from '../../inbox/backlog/backlog-usage.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../rings/mesh.js';
 import { configOfExtraStore, type ExtraStore, type Gateways } from '../extra-stores.js';

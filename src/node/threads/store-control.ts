@@ -4,7 +4,7 @@ import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
 import type { AnswerEnvelope, Envelope } from '../../control/worker.js';
-import type { SharedUsageSlot } from '../../inbox/service/backlog-usage.js';
+import type { SharedUsageSlot } from '../../inbox/backlog/backlog-usage.js';
 import { pinThread } from '../../rings/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../rings/rings.js';
 import type { OpenedStore } from '../cluster/stored-data.js';

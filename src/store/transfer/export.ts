@@ -14,6 +14,7 @@ import {
   writeRecord,
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
+import { InboxKeys } from '../../inbox/format/keys.js';
 import { entryEncoder, expanded } from '../../inbox/state/bodies.js';
 import {
   type QueuedEntry,
@@ -21,7 +22,6 @@ import {
   writeQueueExport,
   writeSessionExport,
 } from '../../inbox/state/import.js';
-import { InboxKeys } from '../../inbox/state/keys.js';
 import { Placements } from '../../kv/coprocessor/placements.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, SERVICE } from '../../kv/keys.js';

@@ -23,8 +23,8 @@ import {
   type TransferState,
 } from '../../contract/state.js';
 import { readWillOrigin } from '../../contract/will.js';
+import { INBOX_COMMAND } from '../../inbox/format/commands.js';
 import { referenceTo } from '../../inbox/state/bodies.js';
-import { INBOX_COMMAND } from '../../inbox/state/commands.js';
 import {
   type QueuedEntry,
   readEntries,

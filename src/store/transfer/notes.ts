@@ -1,5 +1,5 @@
-import { nameOf } from '../../inbox/state/keys.js';
-import type { Note } from '../../inbox/state/progress.js';
+import { nameOf } from '../../inbox/format/keys.js';
+import type { Note } from '../../inbox/format/progress.js';
 import { type NoteEntry, readNote, type SessionInstance } from '../../inbox/state/publisher-dedup.js';
 
 type PacketNote = Note & { readonly packetId: number };

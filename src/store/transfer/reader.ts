@@ -3,11 +3,11 @@ import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { Subscription } from '../../contract/subscription.js';
+import type { DeliveredSet } from '../../inbox/format/delivered-set.js';
+import { DATA, InboxKeys, KIND, type SessionAddress } from '../../inbox/format/keys.js';
+import { foldNotes, type Note, readProgress } from '../../inbox/format/progress.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
-import type { DeliveredSet } from '../../inbox/state/delivered-set.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/state/import.js';
-import { DATA, InboxKeys, KIND, type SessionAddress } from '../../inbox/state/keys.js';
-import { foldNotes, type Note, readProgress } from '../../inbox/state/progress.js';
 import { Session } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {

@@ -1,8 +1,8 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { type Placement, readPlacement, writePlacement } from '../../contract/placement.js';
+import { InboxKeys } from '../../inbox/format/keys.js';
+import { READ } from '../../inbox/format/read-kinds.js';
 import { InboxCoprocessor } from '../../inbox/inbox.js';
-import { READ } from '../../inbox/service/read-kinds.js';
-import { InboxKeys } from '../../inbox/state/keys.js';
 import { notesIn } from '../../inbox/state/publisher-dedup.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, SERVICE, TENANT_SERVICES } from '../../kv/keys.js';

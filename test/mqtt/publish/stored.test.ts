@@ -2,7 +2,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { OP } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { WHOLE_TENANT } from '../../../src/contract/spans.js';
-import { INBOX_COMMAND } from '../../../src/inbox/state/commands.js';
+import { INBOX_COMMAND } from '../../../src/inbox/format/commands.js';
 import { HostTarget } from '../../../src/mqtt/tenant.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';

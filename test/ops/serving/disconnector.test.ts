@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished } from 'vitest';
-import { InboxKeys } from '../../../src/inbox/state/keys.js';
+import { InboxKeys } from '../../../src/inbox/format/keys.js';
 import { latin1 } from '../../../src/kv/keys.js';
 import { Disconnector } from '../../../src/ops/serving/disconnector.js';
 import { ALL_SESSIONS } from '../../../src/ops/serving/unreached.js';

@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { RangeSetId } from '../../../src/contract/range-sets.js';
 import { readMatched, STORE_HOST, writeMatch } from '../../../src/contract/routes.js';
 import { type EncodedSpans, readSpans, WHOLE_TENANT } from '../../../src/contract/spans.js';
-import { InboxKeys } from '../../../src/inbox/state/keys.js';
+import { InboxKeys } from '../../../src/inbox/format/keys.js';
 import { compareKeys, copyOf } from '../../../src/kv/keys.js';
 import { type Boundary, contains } from '../../../src/kv/kv.js';
 import { ALL_SESSIONS } from '../../../src/routes/range-sets.js';

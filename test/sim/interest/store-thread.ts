@@ -2,7 +2,7 @@ import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP } from '../../../src/contract/contract.js';
 import { isSameSet, type RangeSetId } from '../../../src/contract/range-sets.js';
 import { writeKeySpace } from '../../../src/contract/routes.js';
-import { RangeAnnouncer } from '../../../src/inbox/service/range-announcer.js';
+import { RangeAnnouncer } from '../../../src/inbox/announce/range-announcer.js';
 import { Subscribers } from '../../../src/inbox/state/subscribers.js';
 import { contains, overlap } from '../../../src/kv/kv.js';
 import { keysOf } from '../../../src/routes/range-sets.js';

@@ -33,11 +33,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'messages that were sent to a lost connection are not sent again',
     scenario: 'session-peace',
     edits: [
-      edit(
-        'src/inbox/service/dispatcher',
-        'if (seq > sentSeq && this.isExpired(value))',
-        'if (seq <= sentSeq)',
-      ),
+      edit('src/inbox/push/dispatcher', 'if (seq > sentSeq && this.isExpired(value))', 'if (seq <= sentSeq)'),
     ],
   },
   {
@@ -45,7 +41,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
     scenario: 'session-crashes',
-    edits: [edit('src/inbox/service/restart', 'if (hasAny === 0 && !isAlone)', 'if (!isAlone)')],
+    edits: [edit('src/inbox/attach/restart', 'if (hasAny === 0 && !isAlone)', 'if (!isAlone)')],
   },
   {
     name: 'will-outlives-return',
@@ -83,7 +79,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-peace',
     edits: [
       edit(
-        'src/inbox/service/chunked-fanout',
+        'src/inbox/insert/chunked-fanout',
         '++section.chunksDone > section.bounds!.length',
         '++section.chunksDone >= section.bounds!.length',
       ),

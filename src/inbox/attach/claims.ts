@@ -1,0 +1,249 @@
+import { BoundedWait } from '../../base/bounded-wait.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { STATUS } from '../../contract/contract.js';
+import { isNewer, SKEW_MS } from '../../contract/fence.js';
+import {
+  type AttachRequest,
+  NOT_ATTACHED,
+  readAttach,
+  readAttached,
+  WILL,
+  writeAttach,
+  writeAttached,
+} from '../../contract/inbox.js';
+import type { Subscription } from '../../contract/subscription.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { onlyKey } from '../../kv/kv.js';
+import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
+import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
+import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/propose/range-reads.js';
+import { FENCE_VERSION } from '../../kv/replicated/records.js';
+import type { RangeFilters } from '../announce/range-filters.js';
+import { INBOX_COMMAND, OWNER_BYTES } from '../format/commands.js';
+import { type Client, InboxKeys, nameOf } from '../format/keys.js';
+import { READ } from '../format/read-kinds.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import type { Attachments, Connection } from '../push/attachments.js';
+import { ATTACH, SEEN_ALL } from '../state/lifecycle.js';
+import type { Sessions } from '../state/sessions.js';
+import type { AttachmentNumbers } from './attachment-numbers.js';
+import { ClientLookups } from './client-lookups.js';
+import { MissedCleanStarts } from './missed-clean-starts.js';
+
+export interface ClaimsContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly numbers: AttachmentNumbers;
+  readonly reads: RangeReads;
+  readonly attachments: Attachments;
+  readonly rangeFilters: RangeFilters;
+  readonly engine: KvReader;
+  store(): number;
+  sessions(): Sessions;
+  nowMs(): number;
+  monotonicMs(): number;
+  reply(peer: number, callId: number, body: Uint8Array): void;
+  /** Detaches a session whose connection is gone. `will` is one of WILL. */
+  detachOrphan(connection: Connection, will: number): void;
+}
+
+/**
+ * Unless it is known to be the newer one, a superseded ATTACH older than this is not retried. Its client may have given
+ * up, and a retry would end the newer session.
+ */
+const SUPERSEDED_RETRY_MS = 1000;
+/** A replica holds a READ.WILL_PUBLISHED until the gateway has repeated it. */
+const PARKED_MS = 2000;
+
+/**
+ * Handles INBOX_ATTACH. A connection that asks for no session costs no command unless its client has something stored,
+ * which `ClientLookups` finds out.
+ */
+export class Claims {
+  private readonly context: ClaimsContext;
+  private readonly lookups: ClientLookups;
+  private readonly missed: MissedCleanStarts;
+  private lastClaim = 0;
+  /** The number of times that each thread has died. */
+  private readonly deaths = new Map<number, number>();
+  private readonly parked = new BoundedWait<{ name: string; read: ServedRead; dueMs: number }>(
+    () => undefined,
+  );
+  private readonly keys = new InboxKeys();
+  private readonly command = new ByteWriter(256);
+
+  constructor(context: ClaimsContext) {
+    this.context = context;
+    this.lookups = new ClientLookups(context);
+    this.missed = new MissedCleanStarts(this.lookups, (request, newest) =>
+      this.endEarlierSession(request, newest),
+    );
+    context.reads.serve(READ.WILL_PUBLISHED, read => {
+      const { tenant, clientId } = readAttach(new ByteReader(read.body));
+      this.parked.push({ name: nameOf(tenant, clientId), read, dueMs: context.monotonicMs() + PARKED_MS });
+    });
+  }
+
+  /** `body` need only be valid during the call. */
+  attach(peer: number, callId: number, body: ByteReader): void {
+    const bytes = body.bytes.subarray(body.position, body.end);
+    const request = readAttach(body);
+    if (request.expirySeconds > 0 || request.hasWill) return this.claim(peer, callId, request, bytes);
+    const kept = Buffer.from(bytes);
+    const deaths = this.deaths.get(peer);
+    this.lookups.ask(request, (newest, isAnswered) => {
+      if (this.deaths.get(peer) !== deaths) return;
+      const isFenced = this.context.proposer.directory.version >= FENCE_VERSION;
+      if (!isAnswered && request.cleanStart && isFenced) this.missed.add(request);
+      if (newest === undefined) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
+      this.context.attachments.heard(request, newest);
+      this.claim(peer, callId, request, kept);
+    });
+  }
+
+  /** Applies a missed Clean Start. It is dated back, so that it ends only a session that is certainly older. */
+  private endEarlierSession(request: AttachRequest, newest: number): void {
+    const body = new ByteWriter(64);
+    writeAttach(body, { ...request, nowMs: request.nowMs - 2 * SKEW_MS });
+    this.claim(NO_CALLER, 0, request, body.view(), newest);
+  }
+
+  /** Asks the client's range, and calls `done` unless the thread `peer` has died by then. */
+  private ask(
+    peer: number,
+    { tenant, clientId }: Client,
+    request: Omit<ReadRequest, 'span'>,
+    done: (answer: ReadAnswer | undefined) => void,
+  ): void {
+    const deaths = this.deaths.get(peer);
+    this.context.reads.ask({ ...request, span: onlyKey(this.keys.client(tenant, clientId)) }, answer => {
+      if (this.deaths.get(peer) === deaths) done(answer);
+    });
+  }
+
+  private claim(
+    peer: number,
+    callId: number,
+    client: Client,
+    body: Uint8Array,
+    newest = this.context.attachments.newestFor(client),
+  ): void {
+    const { proposer, numbers, store } = this.context;
+    this.lastClaim = (this.lastClaim + 1) >>> 0;
+    const command = this.command.reset().u8(INBOX_COMMAND.ATTACH);
+    command.u53(store()).u53(proposer.incarnation).u32(this.lastClaim).u53(newest).raw(body);
+    numbers.route(new RangeRequest(peer, callId, command.copy()));
+  }
+
+  /** Handles the result of an ATTACH. `command` is positioned behind its kind. */
+  applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
+    const { context } = this;
+    if (output === undefined) {
+      // The same owner fields return the output again.
+      const again = this.command
+        .reset()
+        .u8(INBOX_COMMAND.ATTACH)
+        .raw(command.bytes, command.position, command.end);
+      return context.numbers.route(new RangeRequest(peer, callId, again.copy()));
+    }
+    const body = command.bytes.subarray((command.position += OWNER_BYTES), command.end);
+    const request = readAttach(command);
+    const outcome = output.u8();
+    if (outcome === ATTACH.DONE) return this.attached(peer, callId, request, output);
+    if (peer === NO_CALLER) return;
+    if (outcome === ATTACH.SUPERSEDED) return this.superseded(peer, callId, request, body, output);
+    const kept = Buffer.from(body);
+    this.ask(peer, request, { kind: READ.WILL_PUBLISHED, body: kept }, answer =>
+      answer === undefined
+        ? context.reply(peer, callId, UNAVAILABLE)
+        : this.claim(peer, callId, request, kept),
+    );
+  }
+
+  /** Repeats or refuses an ATTACH that has met another connection's, by the rule of contract/fence.ts. */
+  private superseded(
+    peer: number,
+    callId: number,
+    request: AttachRequest,
+    body: Uint8Array,
+    output: ByteReader,
+  ): void {
+    const { context } = this;
+    context.attachments.heard(request, output.u53());
+    const otherMs = output.remaining > 0 ? output.u53() : request.nowMs;
+    const isLate = context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS;
+    // A time in the future shows that the cluster's time has gone back, which must not lock the client out.
+    if (isNewer(otherMs, context.nowMs()) && !isLate) this.claim(peer, callId, request, body, SEEN_ALL);
+    else if (isNewer(otherMs, request.nowMs)) context.reply(peer, callId, GONE);
+    else if (isLate && !isNewer(request.nowMs, otherMs)) context.reply(peer, callId, UNAVAILABLE);
+    else this.claim(peer, callId, request, body);
+  }
+
+  private attached(
+    peer: number,
+    callId: number,
+    { tenant, clientId, expirySeconds }: Client & { expirySeconds: number },
+    output: ByteReader,
+  ): void {
+    const { context } = this;
+    const start = output.position;
+    const { attachment, sessionPresent, subscriptions } =
+      output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
+    if (attachment === 0) {
+      if (peer !== NO_CALLER) context.reply(peer, callId, output.bytes.subarray(start, output.end));
+      return;
+    }
+    const fields = output.bytes.subarray(start, output.position);
+    const connection = {
+      tenant,
+      clientId,
+      attachment,
+      expirySeconds,
+      instance: output.u53(),
+      lastAttachment: output.u53(),
+    };
+    const reply = Buffer.concat([fields, output.raw(output.remaining)]);
+    const mustWait = subscriptions.length > 0;
+    if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
+    context.attachments.add(peer, connection);
+    // The caller is gone. This ATTACH discarded any will of an existing session, so keep the new will in its place.
+    if (peer === NO_CALLER) context.detachOrphan(connection, sessionPresent ? WILL.KEEP : WILL.DISCARD);
+    else if (mustWait) this.resume(peer, callId, connection, subscriptions, reply);
+  }
+
+  /** Replies once a session's subscriptions are in effect. The client relies on them, even if it missed a SUBACK. */
+  private resume(
+    peer: number,
+    callId: number,
+    connection: Connection,
+    subscriptions: readonly Subscription[],
+    reply: Buffer,
+  ): void {
+    const { context } = this;
+    context.rangeFilters.whenInEffect(peer, connection, subscriptions, isInEffect => {
+      const isOwner = context.attachments.get(connection.attachment) !== undefined;
+      context.reply(peer, callId, isOwner && isInEffect ? reply : UNAVAILABLE);
+      if (isOwner && !isInEffect) context.detachOrphan(connection, WILL.KEEP);
+    });
+  }
+
+  peerLost(peer: number): void {
+    this.deaths.set(peer, (this.deaths.get(peer) ?? 0) + 1);
+  }
+
+  /** Sends the lookups, and answers the gateways whose clients have waited for their wills. Call it after each turn. */
+  turned({ firedWills }: Sessions): void {
+    this.missed.turned();
+    this.lookups.flush();
+    if (this.parked.length === 0) return;
+    for (const { read } of this.parked.take(({ name }) => !firedWills.has(name))) read.answer();
+    this.parked.refuseOverdue(this.context.monotonicMs());
+  }
+}
+
+const GONE = Uint8Array.of(STATUS.GONE);
+const UNAVAILABLE = Uint8Array.of(STATUS.UNAVAILABLE);
+const NOT_ATTACHED_REPLY = (() => {
+  const writer = new ByteWriter(64).u8(STATUS.OK);
+  writeAttached(writer, NOT_ATTACHED);
+  return writer.copy();
+})();

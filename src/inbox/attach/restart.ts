@@ -1,0 +1,83 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { SERVICE } from '../../kv/keys.js';
+import { wholeService } from '../../kv/kv.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import { INBOX_COMMAND } from '../format/commands.js';
+import { READ } from '../format/read-kinds.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import type { Sessions } from '../state/sessions.js';
+
+export interface RestartContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly reads: RangeReads;
+  store(): number;
+  sessions(): Sessions;
+  nowMs(): number;
+}
+
+/** Commands of an earlier incarnation may still be applied for a minute, so the ranges are asked again and again. */
+const ROUND_SECONDS: ReadonlySet<number> = new Set([1, 2, 3, 5, 8, 12, 20, 35, 60]);
+
+/**
+ * Detaches the sessions of this thread's earlier incarnations, in all ranges. It proposes nothing to a range that has
+ * none: if two ranges were bootstrapped separately, only one that was never written to can be discarded.
+ */
+export class Restart {
+  private readonly context: RestartContext;
+  private seconds = 0;
+  /** The number of rounds that a range has yet to answer. */
+  private openRounds = 0;
+
+  constructor(context: RestartContext) {
+    this.context = context;
+    context.reads.serve(READ.EARLIER, read => this.describe(read));
+  }
+
+  /** Asks all ranges. Call it once, when they are known. */
+  begin(): void {
+    this.ask(true);
+  }
+
+  /** Call it once a second after `begin`. */
+  second(): void {
+    if (ROUND_SECONDS.has(++this.seconds)) this.ask(false);
+  }
+
+  /** True if all ranges have answered the rounds so far, and have applied what this store has proposed. */
+  get isSettled(): boolean {
+    return this.openRounds === 0 && this.context.proposer.isEmpty;
+  }
+
+  private ask(isFirst: boolean): void {
+    const { proposer, reads, store, nowMs } = this.context;
+    const body = new ByteWriter(8).u53(proposer.incarnation).view();
+    this.openRounds++;
+    reads.askEach(
+      { kind: READ.EARLIER, span: wholeService(SERVICE.SESSIONS), body, timeoutMs: Number.POSITIVE_INFINITY },
+      ({ span, body: [hasAny, hasDeferred] }) => {
+        const isAlone = isFirst && hasDeferred === 1;
+        if (hasAny === 0 && !isAlone) return;
+        const command = new ByteWriter(32)
+          .u8(INBOX_COMMAND.DETACH_STORE)
+          .u53(store())
+          .u53(proposer.incarnation);
+        proposer.submitIn(span, command.u53(nowMs()).u8(Number(isAlone)).view());
+      },
+      () => this.openRounds--,
+    );
+  }
+
+  private describe({ from, body, replica, answer }: ServedRead): void {
+    const incarnation = new ByteReader(body).u53();
+    const { meta } = replica.state!.coprocessor as InboxCoprocessor;
+    const { attached, deferredWills } = this.context.sessions();
+    let hasAny = false;
+    for (const session of attached.values())
+      hasAny ||= session.store === from && session.storeIncarnation !== incarnation && meta.holds(session);
+    // No client could reconnect while the range's only store was down.
+    const isAlone =
+      replica.descriptor!.members.every(({ store }) => store === from) && deferredWills.size > 0;
+    answer(Uint8Array.of(Number(hasAny), Number(isAlone)));
+  }
+}

@@ -1,0 +1,272 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
+import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import type { Replica } from '../../kv/replicated/replica.js';
+import { INBOX_COMMAND } from '../format/commands.js';
+import { type Client, InboxKeys, type KeyKind, KIND, nameOf } from '../format/keys.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import { deduplicationIdOfWill } from '../state/lifecycle.js';
+import { REKEYED_MAX } from '../state/rekey.js';
+import type { Session } from '../state/session.js';
+import type { FiredWill, Sessions } from '../state/sessions.js';
+import type { TenantState } from '../state/tenant-state.js';
+import type { ThreadCalls } from './thread-calls.js';
+
+export interface SweeperContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly threads: ThreadCalls;
+  isGone(store: number): boolean;
+  readonly clusterView?: () => ClusterView | undefined;
+  monotonicMs(): number;
+}
+
+const TENANTS_PER_TICK = 512;
+const DUE_PER_TICK = 1000;
+const DUE_PER_COMMAND = 20; // @tiny 1 2
+const REKEYS_PER_TICK = 16;
+/** Each kind of deadline entry, with the command that handles it when it is due. */
+const DEADLINE_COMMANDS = [
+  [KIND.EXPIRY, INBOX_COMMAND.EXPIRE],
+  [KIND.WILL_DUE, INBOX_COMMAND.WILLS_DUE],
+  [KIND.GARBAGE, INBOX_COMMAND.COLLECT],
+] as const;
+/** A will that could not be published is retried after this many ticks. */
+const RETRY_TICKS = 1;
+/**
+ * A store that has not been seen alive counts as gone after this many ticks. It may have been lost before this one
+ * started, or in a stop of all nodes. The wait lets the status and the host of a running store become known.
+ */
+const UNKNOWN_TICKS_MAX = 10;
+const VISITS_PER_TURN = 512; // @tiny 1 2
+
+/**
+ * Runs the background work of the ranges that this store leads, about once a second. It expires sessions, deletes their
+ * entries, detaches those of gateways that are gone, and has an mqtt thread publish their wills, on the same node if
+ * possible.
+ *
+ * Receivers drop a will that a previous leader has already published (contract/will.ts), but shared groups of clean
+ * sessions cannot. For their sake a new leader gives its predecessor time to report the wills that it has published.
+ */
+export class Sweeper {
+  private readonly context: SweeperContext;
+  /** The wills that were handed to a thread, by {@link idOf}, each with the tick from which it may be retried. */
+  private readonly retryTicks = new Map<string, number>();
+  /** The position of the round-robin iteration over the tenants. */
+  private round: Iterator<TenantState> | undefined;
+  /** The fired wills that `publish` has yet to visit. */
+  private unvisited: Iterator<ReadonlyMap<number, FiredWill>> | undefined;
+  private ticks = 0;
+  /** The replicas that lead, each with its term and the time from which it may publish wills. */
+  private led = new Map<Replica, { readonly term: number; readonly publishesMs: number }>();
+  private seenChanges = 0;
+  /** The stores that have attached sessions, each with the number of ticks for which it has not been seen alive. */
+  private absentTicks = new Map<number, number>();
+  private readonly reader = new ByteReader();
+  private readonly keys = new InboxKeys();
+
+  constructor(context: SweeperContext) {
+    this.context = context;
+  }
+
+  sweeps(replica: Replica | undefined): boolean {
+    return this.context.proposer.directory.leads(replica);
+  }
+
+  replicaOf({ tenant, clientId }: Client): Replica | undefined {
+    return this.context.proposer.directory.replicaAt(this.keys.client(tenant, clientId));
+  }
+
+  tick(sessions: Sessions, nowMs: number): void {
+    const { proposer } = this.context;
+    const { directory } = proposer;
+    this.ticks++;
+    if (!directory.replicas.some(replica => this.sweeps(replica))) return this.absentTicks.clear();
+    let work = 0;
+    let rekeys = REKEYS_PER_TICK;
+    for (
+      let left = Math.min(TENANTS_PER_TICK, sessions.tenantStates.size);
+      left > 0 && work < DUE_PER_TICK;
+      left--
+    ) {
+      const { tenant, span, deadlines, byInstance } = this.nextOf(sessions);
+      for (const [kind, command] of DEADLINE_COMMANDS) {
+        const due = deadlines.get(kind)?.due(nowMs, DUE_PER_TICK, key => this.isOwn(key, tenant, kind)) ?? [];
+        this.proposeDue(command, tenant, due, nowMs);
+        work += due.length;
+      }
+      if (byInstance === 0 || !this.isOwn(span.start, tenant, KIND.SESSION)) continue;
+      for (let rest = byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
+        proposer.submitTo(span.start, new ByteWriter(64).u8(INBOX_COMMAND.REKEY).text(tenant).view());
+    }
+    this.detachGone(sessions, nowMs);
+    for (const replica of directory.replicas)
+      if (this.sweeps(replica) && (replica.state!.coprocessor as InboxCoprocessor).pins.second())
+        proposer.submitIn(replica.heldBoundary!, Uint8Array.of(INBOX_COMMAND.UNPIN));
+  }
+
+  /** Returns true if this store takes care of an entry. Only garbage is deleted after its tenant has moved out. */
+  private isOwn(key: Uint8Array, tenant: string, kind: KeyKind): boolean {
+    const replica = this.context.proposer.directory.replicaAt(key);
+    if (replica === undefined || !this.sweeps(replica)) return false;
+    return (
+      kind === KIND.GARBAGE || !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant)
+    );
+  }
+
+  private detachGone({ attached }: Sessions, nowMs: number): void {
+    const { proposer } = this.context;
+    const gone = this.goneAmong(attached.values());
+    if (gone.size === 0) return;
+    const proposed = new Set<string>();
+    for (const session of attached.values()) {
+      const replica = gone.has(session.store) ? this.replicaOf(session) : undefined;
+      if (replica === undefined || !this.sweeps(replica)) continue;
+      if (proposed.size === proposed.add(`${replica.rangeId} ${session.store}`).size) continue;
+      const command = new ByteWriter(32).u8(INBOX_COMMAND.DETACH_STORE).u53(session.store).u53(0);
+      proposer.submitIn(replica.heldBoundary!, command.u53(nowMs).u8(0).view());
+    }
+  }
+
+  /** Returns the sessions' gateways that are gone. Call it once in each tick. */
+  private goneAmong(sessions: Iterable<Session>): Set<number> {
+    const view = this.context.clusterView?.();
+    const before = this.absentTicks;
+    const gone = new Set<number>();
+    this.absentTicks = new Map();
+    for (const { store } of sessions) {
+      if (this.absentTicks.has(store)) continue;
+      const isAbsent = view !== undefined && statusOf(view, store)?.alive !== true;
+      const ticks = isAbsent ? (before.get(store) ?? 0) + 1 : 0;
+      this.absentTicks.set(store, ticks);
+      if (ticks > UNKNOWN_TICKS_MAX || this.context.isGone(store)) gone.add(store);
+    }
+    return gone;
+  }
+
+  private nextOf(sessions: Sessions): TenantState {
+    const next = this.round?.next();
+    if (next?.done === false) return next.value;
+    this.round = sessions.tenantStates.values();
+    return this.nextOf(sessions);
+  }
+
+  private proposeDue(command: number, tenant: string, due: readonly Uint8Array[], nowMs: number): void {
+    const { proposer } = this.context;
+    const byReplica = new Map<Replica, Uint8Array[]>();
+    for (const key of due) {
+      const replica = proposer.directory.replicaAt(key)!;
+      if (byReplica.get(replica)?.push(key) === undefined) byReplica.set(replica, [key]);
+    }
+    for (const [{ heldBoundary }, keys] of byReplica)
+      for (let i = 0; i < keys.length; i += DUE_PER_COMMAND) {
+        const batch = keys.slice(i, i + DUE_PER_COMMAND);
+        const writer = new ByteWriter(1024).u8(command);
+        if (command !== INBOX_COMMAND.COLLECT) writer.u53(nowMs);
+        writer.u32(batch.length);
+        for (const key of batch) writer.text(tenant).blob(key);
+        proposer.submitIn(heldBoundary!, writer.view());
+      }
+  }
+
+  // -- Wills ---------------------------------------------------------------------------------------------------
+
+  /** Notes since when each local replica leads. */
+  private followLeaders(): void {
+    const { proposer, monotonicMs } = this.context;
+    if (this.seenChanges === proposer.directory.changes) return;
+    this.seenChanges = proposer.directory.changes;
+    const before = this.led;
+    this.led = new Map();
+    for (const replica of proposer.directory.replicas) {
+      if (!replica.isLeader) continue;
+      const { term, configuration } = replica.raft;
+      const known = before.get(replica);
+      const isAlone = configuration.voters.length + configuration.learners.length === 1;
+      const publishesMs = isAlone ? 0 : monotonicMs() + TIMINGS.newLeaderPauseMs;
+      this.led.set(replica, known?.term === term ? known : { term, publishesMs });
+    }
+  }
+
+  /**
+   * Asks mqtt threads to publish the wills that have fired. Call it in every turn. A turn visits only some of them,
+   * because very many may belong to ranges that other stores lead.
+   */
+  publish(sessions: Sessions, reader: KvReader): void {
+    this.followLeaders();
+    if (sessions.firedWills.size === 0 || this.led.size === 0) {
+      this.unvisited = undefined;
+      return;
+    }
+    const nowMs = this.context.monotonicMs();
+    const unvisited = (this.unvisited ??= sessions.firedWills.values());
+    for (let left = VISITS_PER_TURN; left > 0 && this.context.threads.hasRoom; left--) {
+      const next = unvisited.next();
+      if (next.done === true) {
+        this.unvisited = undefined;
+        return;
+      }
+      for (const will of next.value.values())
+        if (this.isDue(will, nowMs)) this.publishOne(will, sessions, reader);
+    }
+  }
+
+  /** True if `publish` needs another turn to visit all wills. */
+  get behind(): boolean {
+    return this.unvisited !== undefined && this.context.threads.hasRoom;
+  }
+
+  /** Returns true if this store leads a client's range, and its predecessor has had time to finish. */
+  publishesFor(client: Client, nowMs = this.context.monotonicMs()): boolean {
+    const leader = this.replicaOf(client);
+    const led = leader && this.led.get(leader);
+    return led !== undefined && nowMs >= led.publishesMs;
+  }
+
+  private isDue(will: FiredWill, nowMs: number): boolean {
+    return this.publishesFor(will, nowMs) && (this.retryTicks.get(idOf(will)) ?? 0) <= this.ticks;
+  }
+
+  private publishOne(will: FiredWill, { keys }: Sessions, reader: KvReader): void {
+    const stored = reader.get(keys.ofInstance(will, KIND.FIRED_WILL));
+    if (stored === undefined) return;
+    this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
+    const value = this.reader.over(stored);
+    value.text();
+    const deduplicationId = deduplicationIdOfWill(stored);
+    this.context.threads.ask(
+      OP.INBOX_WILL,
+      body => body.text(will.tenant).raw(value.bytes, value.position, value.end),
+      status => this.answered(will, deduplicationId, status),
+    );
+  }
+
+  private answered(will: FiredWill, deduplicationId: number, status: Status | undefined): void {
+    const { tenant, clientId, instance } = will;
+    // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
+    if (status === STATUS.OK || status === STATUS.FULL) {
+      const { proposer } = this.context;
+      proposer
+        .begin(NO_CALLER, 0)
+        .u8(INBOX_COMMAND.WILL_DONE)
+        .text(tenant)
+        .text(clientId)
+        .u53(instance)
+        .u53(deduplicationId);
+      proposer.end();
+    } else if (status === undefined) this.retryTicks.delete(idOf(will));
+    else this.retryTicks.set(idOf(will), this.ticks + RETRY_TICKS);
+  }
+
+  /** Forgets a will once its WILL_DONE command has been applied. */
+  willDone(will: Omit<FiredWill, 'isByClient'>): void {
+    this.retryTicks.delete(idOf(will));
+  }
+}
+
+function idOf({ tenant, clientId, instance }: Omit<FiredWill, 'isByClient'>): string {
+  return `${instance} ${nameOf(tenant, clientId)}`;
+}

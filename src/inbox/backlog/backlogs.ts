@@ -1,0 +1,177 @@
+import { ByteReader } from '../../base/bytes.js';
+import { admissionOf } from '../../base/queue-limits.js';
+import { boundOf } from '../../base/queue-policy.js';
+import type { StoredQueue } from '../../clients/forecast.js';
+import { STATUS } from '../../contract/contract.js';
+import type { FillingQueue } from '../../contract/events.js';
+import { remedyFor } from '../../contract/queue-remedies.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { copyOf } from '../../kv/keys.js';
+import { onlyKey } from '../../kv/kv.js';
+import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import type { Replica } from '../../kv/replicated/replica.js';
+import { type Client, nameOf } from '../format/keys.js';
+import { READ } from '../format/read-kinds.js';
+import { growthBytesOf, WHOLE_BUDGET } from '../state/backlog-room.js';
+import { awayMsOf, budgetPartOf, policyOf } from '../state/growth.js';
+import type { Session } from '../state/session.js';
+import type { Sessions } from '../state/sessions.js';
+import { FillForecast, type FillSample } from './fill-forecast.js';
+import type { ProposalLimits } from './proposal-limits.js';
+import { type RoomGrants, roomOf } from './room-grants.js';
+
+export interface BacklogsContext {
+  readonly engine: KvReader;
+  readonly reads: RangeReads;
+  readonly limits: ProposalLimits;
+  readonly grants: RoomGrants;
+  /** Receives the queues that will be full first, once a second while there are any. */
+  readonly onFillingQueues?: ((queues: readonly FillingQueue[]) => void) | undefined;
+  sessions(): Sessions;
+  replicaOf(client: Client): Replica | undefined;
+  nowMs(): number;
+  monotonicMs(): number;
+}
+
+/** The store follows this many queues, and prefers the broker's own and the largest. */
+const WATCHED_MAX = 1024;
+const REPORTED_MAX = 3;
+
+/** Tells how far queues are from their bounds: for Explain, for publishers that wait, and for the alarm `backlogs`. */
+export class Backlogs {
+  private readonly context: BacklogsContext;
+  /** The filling queues that have got a message in this second. */
+  private readonly noted = new Set<Session>();
+  private largestBytes = 0;
+  private watched = new Map<string, { readonly client: Client; readonly forecast: FillForecast }>();
+
+  constructor(context: BacklogsContext) {
+    this.context = context;
+    context.reads.serve(READ.HAS_ROOM, read => this.serveHasRoom(read));
+  }
+
+  /** Describes a session's queue with the bounds that this store's next proposal would give it. */
+  describe(session: Session): Omit<StoredQueue, 'isUnavailable'> {
+    const { limits, replicaOf, nowMs } = this.context;
+    const policy = policyOf(session, limits.settings);
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull = false } = policy.limits;
+    const bound = boundOf(policy, awayMsOf(session, nowMs()));
+    const replica = replicaOf(session);
+    const room = replica && roomOf(replica);
+    const shares = room?.grant.shares ?? WHOLE_BUDGET;
+    return {
+      messages: session.queueMessages,
+      bytes: session.queueBytes,
+      limits: { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull },
+      bound,
+      hasOwnLimits: session.queueLimits !== undefined,
+      allowanceBytes: policy.budgetBytes > 0 ? budgetPartOf(session, policy.budgetBytes, shares) : undefined,
+      growthBytes: room && bound === 'disk' ? growthBytesOf(session, room.leftBytes) : undefined,
+    };
+  }
+
+  /** Answers INBOX_HAS_ROOM from the session's range, local or remote. */
+  askHasRoom(request: Uint8Array, reply: (body: Uint8Array) => void): void {
+    const { reads, sessions } = this.context;
+    const names = new ByteReader(request);
+    const span = onlyKey(sessions().keys.client(names.text(), names.text()));
+    reads.ask({ kind: READ.HAS_ROOM, span, body: copyOf(request) }, answer =>
+      reply(answer?.body ?? Uint8Array.of(STATUS.NO_QUORUM)),
+    );
+  }
+
+  private serveHasRoom({ body, answer }: ServedRead): void {
+    const names = new ByteReader(body);
+    const session = this.context.sessions().load(names.text(), names.text(), this.context.engine);
+    const isFull = session !== undefined && this.holdsPublishers(session);
+    if (isFull) this.note(session);
+    answer(Uint8Array.of(isFull ? STATUS.FULL : STATUS.OK));
+  }
+
+  private holdsPublishers(session: Session): boolean {
+    const { queueLimits, queueMessages, queueBytes } = session;
+    return (
+      queueLimits?.waitsWhenFull === true &&
+      admissionOf(queueLimits, queueMessages, queueBytes, 1) !== 'fits' &&
+      (this.describe(session).growthBytes ?? 0) <= 0
+    );
+  }
+
+  /** Takes note of a queue that is filling. It is called for each of its messages. */
+  note(session: Session): void {
+    const isLargest = session.queueBytes > this.largestBytes;
+    if (isLargest) this.largestBytes = session.queueBytes;
+    if (this.noted.size < WATCHED_MAX || isLargest || (session.queueLimits !== undefined && session.isOwn))
+      this.noted.add(session);
+  }
+
+  /** Samples the queues. Every replica does that, so that a new leader knows their rates, but only the leader reports. */
+  second(): void {
+    const { watched: before, context } = this;
+    if (before.size + this.noted.size === 0) return;
+    const filling: FillingQueue[] = [];
+    const sessions = this.takeCandidates();
+    this.watched = new Map();
+    for (const session of sessions) {
+      const { tenant, clientId, queueMessages: messages } = session;
+      const replica = context.replicaOf(session);
+      // An own session without a connection is a leftover or holds dead letters, and has findings of its own.
+      if (replica === undefined || (session.isOwn && !session.isAttached)) continue;
+      const sample = this.sampleOf(session, replica);
+      const forecast = before.get(nameOf(tenant, clientId))?.forecast ?? new FillForecast(sample);
+      forecast.add(sample);
+      const { warning } = forecast;
+      const waitsWhenFull = session.queueLimits?.waitsWhenFull === true;
+      // The alarm `full-queues` reports a queue that is losing messages.
+      const isReported =
+        warning !== undefined && (waitsWhenFull || (warning.leftMs > 0 && !forecast.hasDropped));
+      if (isReported && replica.isLeader)
+        filling.push({
+          tenant,
+          clientId,
+          messages,
+          waitsWhenFull,
+          ...warning,
+          remedy: this.remedyFor(session, warning.bound),
+        });
+      if (isReported || !forecast.isIdle)
+        this.watched.set(nameOf(tenant, clientId), { client: { tenant, clientId }, forecast });
+    }
+    filling.sort((one, other) => one.leftMs - other.leftMs);
+    if (filling.length > 0) context.onFillingQueues?.(filling.slice(0, REPORTED_MAX));
+  }
+
+  /** A queue that will stop at its limits may have a part of the budget, or be past the time in which it could grow. */
+  private remedyFor(session: Session, bound: FillingQueue['bound']): string {
+    const node = this.context.limits.settings;
+    const queue = { clientId: session.clientId, hasOwnLimits: session.queueLimits !== undefined, node };
+    return remedyFor(bound === 'limits' ? boundOf(policyOf(session, node), Number.MAX_VALUE) : bound, queue);
+  }
+
+  private takeCandidates(): Session[] {
+    const { sessions, engine } = this.context;
+    const clients = [...this.noted, ...Array.from(this.watched.values(), ({ client }) => client)];
+    this.noted.clear();
+    this.largestBytes = 0;
+    const found = clients.flatMap(({ tenant, clientId }) => sessions().load(tenant, clientId, engine) ?? []);
+    return [...new Set(found)]
+      .sort((one, other) => Number(other.isOwn) - Number(one.isOwn) || other.queueBytes - one.queueBytes)
+      .slice(0, WATCHED_MAX);
+  }
+
+  private sampleOf(session: Session, replica: Replica): FillSample {
+    const { limits, grants, nowMs, monotonicMs } = this.context;
+    const { queueMessages, queueBytes } = session;
+    const { limits: queueLimits, budgetBytes, growthSeconds } = policyOf(session, limits.settings);
+    return {
+      atMs: monotonicMs(),
+      messages: queueMessages,
+      dropped: session.dropped,
+      leftMessages: queueLimits.queueMessagesMax - queueMessages,
+      leftBytes: queueLimits.queueBytesMax - queueBytes,
+      leftBudgetBytes: budgetPartOf(session, budgetBytes, roomOf(replica).grant.shares) - queueBytes,
+      leftDiskBytes: this.holdsPublishers(session) ? 0 : growthBytesOf(session, grants.roomFor(replica)),
+      leftGrowthMs: growthSeconds * 1000 - awayMsOf(session, nowMs()),
+    };
+  }
+}

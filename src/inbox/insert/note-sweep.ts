@@ -1,0 +1,70 @@
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { KvReader } from '../../kv/engine/engine.js';
+import { onlyKey } from '../../kv/kv.js';
+import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import { INBOX_COMMAND } from '../format/commands.js';
+import { InboxKeys } from '../format/keys.js';
+import { readProgress } from '../format/progress.js';
+import { READ } from '../format/read-kinds.js';
+import type { InboxCoprocessor } from '../inbox.js';
+import { type PublisherEntry, releaseCommand } from '../state/publisher-dedup.js';
+import type { Sessions } from '../state/sessions.js';
+
+/** A question that is not answered within one sweep is asked again when the sweeps return to its note. */
+const ANSWER_MS = 1000;
+const KEYS = new InboxKeys();
+
+export interface SweepContext {
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly reads: RangeReads;
+  readonly engine: KvReader;
+  readonly nowMs: () => number;
+}
+
+/**
+ * Checks the next few publisher entries of a range, and proposes to delete the obsolete ones. A note is left over if
+ * its gateway died before the release, or if a later attempt did not reach its range. It is obsolete once a READ has
+ * shown that no partial mark has its number, because a number never returns to a mark.
+ *
+ * An earlier connection may still have a part of the message under way, which only the note would stop. So the note is
+ * released under the stamp of the publisher's latest connection.
+ */
+export function sweepPublishers(context: SweepContext, { publishers, meta }: InboxCoprocessor): void {
+  const { proposer, reads, engine, nowMs } = context;
+  const { expired, notes } = publishers.sweep(engine, nowMs());
+  const key = meta.boundary.start;
+  if (expired.length > 0) proposer.submitTo(key, forgetCommand(expired));
+  for (const note of notes) {
+    const { tenant, clientId, instance, packetId, number } = note;
+    const body = new ByteWriter(64).text(tenant).text(clientId).u53(instance).u16(packetId).u53(number);
+    const span = onlyKey(KEYS.client(tenant, clientId));
+    reads.ask({ kind: READ.NOTE, span, body: body.view(), timeoutMs: ANSWER_MS }, answer => {
+      if (answer === undefined || answer.body.length === 0) return;
+      const stamp = { ...note, lastAttachment: new ByteReader(answer.body).u53(), nowMs: nowMs() };
+      proposer.submitTo(key, number === 0 ? forgetCommand([note]) : releaseCommand(stamp, packetId, number));
+    });
+  }
+}
+
+function forgetCommand(entries: readonly PublisherEntry[]): Uint8Array {
+  const command = new ByteWriter(256).u8(INBOX_COMMAND.FORGET);
+  for (const { name, value } of entries) command.blob(name).blob(value);
+  return command.view();
+}
+
+/**
+ * Answers READ.NOTE with nothing if the note is still needed, and otherwise with a number that exceeds the
+ * `lastAttachment` of all the publisher's earlier connections. A note without a number lasts as long as its session.
+ */
+export function serveNote({ body, replica, answer }: ServedRead, sessions: Sessions, engine: KvReader): void {
+  const reader = new ByteReader(body);
+  const session = sessions.load(reader.text(), reader.text(), engine);
+  const [instance, packetId, number] = [reader.u53(), reader.u16(), reader.u53()];
+  const isNeeded =
+    session?.instance === instance &&
+    (number === 0 || readProgress(engine.get(KEYS.received(session, packetId))).number === number);
+  if (isNeeded) return answer();
+  const { meta } = replica.state!.coprocessor as InboxCoprocessor;
+  answer(new ByteWriter(8).u53(session?.lastAttachment ?? meta.newest + 1).view());
+}

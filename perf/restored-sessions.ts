@@ -5,7 +5,7 @@ import { promisify } from 'node:util';
 import { ByteWriter } from '../src/base/bytes.js';
 import { BackupWriter } from '../src/cli/state/backup-file.js';
 import { RECORD, writeRecord } from '../src/contract/state.js';
-import { writeSessionExport } from '../src/inbox/state/import.js';
+import { writeSessionExport } from '../src/inbox/format/import-commands.js';
 import { topicOf } from './stored.js';
 import { ROOT } from './targets.js';
 

@@ -52,6 +52,27 @@ export function readDelayedId(reader: ByteReader): DelayedId {
   return { dueMs: reader.u53(), deduplicationId: reader.u53() };
 }
 
+/** Writes the body of INBOX_DELAYED_DELETE. */
+export function writeDelayedDeletion(
+  writer: ByteWriter,
+  tenant: string,
+  ids: readonly DelayedId[],
+): ByteWriter {
+  writer.text(tenant);
+  for (const id of ids) writeDelayedId(writer, id);
+  return writer;
+}
+
+export function readDelayedDeletion(reader: ByteReader): {
+  readonly tenant: string;
+  readonly ids: DelayedId[];
+} {
+  const tenant = reader.text();
+  const ids: DelayedId[] = [];
+  while (reader.remaining > 0) ids.push(readDelayedId(reader));
+  return { tenant, ids };
+}
+
 export function writeEnvelope(
   writer: ByteWriter,
   limits: DelayedLimits,
@@ -63,9 +84,14 @@ export function writeEnvelope(
   return writer;
 }
 
-/** Reads the limits of an Envelope, and leaves the reader at its DelayedMessage. */
-export function readDelayedLimits(reader: ByteReader): DelayedLimits {
-  return { delayedMessagesMax: reader.u53(), delayedBytesMax: reader.u53() };
+/** Reads an Envelope. Its DelayedMessage is a view of `bytes`. */
+export function readEnvelope(bytes: Uint8Array): DelayedLimits & { readonly delayed: Uint8Array } {
+  const reader = new ByteReader(bytes);
+  return {
+    delayedMessagesMax: reader.u53(),
+    delayedBytesMax: reader.u53(),
+    delayed: reader.raw(reader.remaining),
+  };
 }
 
 /** Reads a DelayedMessage. The arrays of its message are views of `bytes`. */

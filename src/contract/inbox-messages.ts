@@ -34,6 +34,21 @@ export function writeInsert(
   writeMessage(writer.u8(isForAll ? 1 : 0), message, noRoom);
 }
 
+/** Copies what {@link writeInsert} wrote at [start, messageEnd) of `bytes`, and replaces its `isForAll`. */
+export function copyInsert(
+  writer: ByteWriter,
+  bytes: Uint8Array,
+  start: number,
+  messageAt: number,
+  messageEnd: number,
+  isForAll: boolean,
+): void {
+  writer
+    .raw(bytes, start, messageAt - 1)
+    .u8(Number(isForAll))
+    .raw(bytes, messageAt, messageEnd);
+}
+
 /**
  * A burst stands for several QoS 1 messages that differ only in their payloads. It is one Message with this QoS, whose
  * payload has the layout u8 n, n × blob payload. Gateways treat it as one message, so it is stored, refused or repeated
@@ -338,6 +353,15 @@ export function writeSeqs(writer: ByteWriter, attachment: number, seqs: readonly
 export function writeSeqList(writer: ByteWriter, seqs: readonly number[]): void {
   writer.u32(seqs.length);
   for (const seq of seqs) writer.u53(seq);
+}
+
+export function readSeqList(reader: ByteReader): number[] {
+  return Array.from({ length: reader.u32() }, () => reader.u53());
+}
+
+/** Returns true if an INBOX_ACKED continues with its second list. */
+export function hasReturnedSeqs(reader: ByteReader): boolean {
+  return reader.remaining > 0;
 }
 
 export function writeSeq(writer: ByteWriter, attachment: number, seq: number): void {

@@ -309,6 +309,25 @@ export function readQueueLimits(reader: ByteReader): QueueLimits | undefined {
   );
 }
 
+/** Appends the optional end of INBOX_SUBSCRIBE. */
+export function writeQueueReport(
+  writer: ByteWriter,
+  limits: QueueLimits | undefined,
+  isStalled: boolean,
+): void {
+  const flags = queueFlagsOf(limits);
+  writeQueueLimits(writer, limits, 0);
+  writer.u8(Number(isStalled));
+  if (flags !== 0) writer.u8(flags);
+}
+
+export function readQueueReport(reader: ByteReader) {
+  if (reader.remaining === 0) return undefined;
+  const limits = readQueueLimits(reader);
+  const isStalled = reader.remaining > 0 ? reader.u8() === 1 : undefined;
+  return { limits, isStalled, flags: reader.remaining > 0 ? reader.u8() : undefined };
+}
+
 export interface DetachRequest {
   readonly attachment: number;
   readonly expirySeconds: number;
@@ -337,4 +356,9 @@ export function readDetach(reader: ByteReader): DetachRequest {
 /** Starts the body of INBOX_SUBSCRIBE or INBOX_UNSUBSCRIBE. The caller appends the subscriptions or filters. */
 export function writeAttachment(writer: ByteWriter, attachment: number): ByteWriter {
   return writer.u53(attachment);
+}
+
+/** Reads the attachment with which every request of a connection begins. */
+export function readAttachment(reader: ByteReader): number {
+  return reader.u53();
 }

@@ -1,9 +1,10 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
+import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
 import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
-import { type Message, writeMessage } from './message.js';
-import { writeDeduplicationId } from './will.js';
+import { Message, readMessage, writeMessage } from './message.js';
+import { readDeduplicationId, writeDeduplicationId } from './will.js';
 
 /**
  * Defines the requests for retained messages, of which there is one per tenant and topic.
@@ -75,16 +76,50 @@ export function writeRetain(
   if (fence !== undefined) writeConnectionStamp(writer, fence.stamp).u8(fence.setBy).u53(fence.sentMs);
 }
 
-/** Reads the fields of a RETAIN_SET after its deduplication id. */
-export function readRetainQuotas(reader: ByteReader): Required<RetainQuotas> | undefined {
-  if (reader.remaining === 0) return undefined;
-  return { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
-}
+/** Reads RETAIN_SET requests in place. One instance is reused for request after request. */
+export class RetainReader {
+  readonly message = new Message();
+  /** The offsets at which the Message begins and ends. */
+  messageAt = 0;
+  messageEnd = 0;
+  deduplicationId = 0;
+  quotas: Required<RetainQuotas> | undefined;
+  fence: RetainFence | undefined;
+  private reader!: ByteReader;
+  private tenantAt = 0;
 
-/** Reads the fields of a RETAIN_SET after its quotas. */
-export function readRetainFence(reader: ByteReader): RetainFence | undefined {
-  const stamp = readConnectionStamp(reader);
-  return stamp === null ? undefined : { stamp, setBy: reader.u8(), sentMs: reader.u53() };
+  /** Reads a request up to its deduplication id. */
+  over(reader: ByteReader): this {
+    this.reader = reader;
+    const tenantBytes = reader.u32();
+    this.tenantAt = reader.skip(tenantBytes);
+    this.messageAt = reader.position;
+    readMessage(reader, this.message);
+    this.messageEnd = reader.position;
+    this.deduplicationId = readDeduplicationId(reader);
+    return this;
+  }
+
+  /** Reads `quotas` and `fence`. */
+  readRest(): this {
+    const { reader } = this;
+    this.quotas =
+      reader.remaining === 0
+        ? undefined
+        : { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
+    const stamp = readConnectionStamp(reader);
+    this.fence = stamp === null ? undefined : { stamp, setBy: reader.u8(), sentMs: reader.u53() };
+    return this;
+  }
+
+  get bytes(): Uint8Array {
+    return this.reader.bytes;
+  }
+
+  /** Decodes the tenant anew on each use. */
+  get tenant(): string {
+    return readUtf8(this.bytes, this.tenantAt, this.messageAt);
+  }
 }
 
 export function writeExceededQuota(writer: ByteWriter, quota: RetainQuota): void {

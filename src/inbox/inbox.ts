@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
-import { readQueueLimits, withQueueFlags } from '../contract/inbox.js';
+import { readAttachment, readQueueReport, withQueueFlags } from '../contract/inbox.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
 import { ImportProgress } from '../kv/coprocessor/import-progress.js';
 import type { Placements } from '../kv/coprocessor/placements.js';
@@ -19,7 +19,12 @@ import {
 import { BACKLOG_VERSION, POLICY_VERSION, ROOM_VERSION } from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
 import { INBOX_COMMAND } from './format/commands.js';
+import { readPin } from './format/import-commands.js';
 import { KIND } from './format/keys.js';
+import { readChunk } from './format/message-commands.js';
+import { readLimits } from './format/queue-commands.js';
+import { readDue, readNumbers, readRekey } from './format/session-commands.js';
+import { readSubscriptionValue, subscriptionValue } from './format/values.js';
 import { BodyPins } from './state/body-pins.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
@@ -177,7 +182,7 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.INSERT:
         return insertion.insert(input, writer, output);
       case INBOX_COMMAND.INSERT_CHUNK:
-        return insertion.insert(input, writer, output, { from: input.text(), to: input.text() });
+        return insertion.insert(input, writer, output, readChunk(input));
       case INBOX_COMMAND.ACKED:
         return queue.acked(input, writer);
       case INBOX_COMMAND.RECEIVED:
@@ -185,7 +190,8 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.RELEASED:
         return queue.released(input, writer, output);
       case INBOX_COMMAND.LIMITS:
-        return queue.growth.setLimits(input);
+        queue.growth.settings = readLimits(input, this.meta.version);
+        return;
       case INBOX_COMMAND.ROOM:
         return this.meta.room.applyGrant(input);
       case INBOX_COMMAND.ATTACH:
@@ -199,13 +205,13 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.DETACH_STORE:
         return lifecycle.detachStore(input, writer);
       case INBOX_COMMAND.EXPIRE:
-        return lifecycle.expire(input, writer);
+        return lifecycle.expire(readDue(kind, input), writer);
       case INBOX_COMMAND.WILLS_DUE:
-        return lifecycle.willsDue(input, writer);
+        return lifecycle.willsDue(readDue(kind, input), writer);
       case INBOX_COMMAND.WILL_DONE:
         return lifecycle.willDone(input, writer);
       case INBOX_COMMAND.COLLECT:
-        return lifecycle.garbage.collect(input, writer);
+        return lifecycle.garbage.collect(readDue(kind, input), writer);
       case INBOX_COMMAND.PLACE:
         return lifecycle.applyPlacement(input, writer);
       case INBOX_COMMAND.INSERT_PART:
@@ -221,9 +227,9 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.FORGET:
         return this.publishers.forget(input, writer);
       case INBOX_COMMAND.NUMBERS:
-        return void output.u53(this.meta.nextNumber(input.u32()));
+        return void output.u53(this.meta.nextNumber(readNumbers(input)));
       case INBOX_COMMAND.ATTACH_AS:
-        return lifecycle.attach(input, writer, output, input.u53());
+        return lifecycle.attach(input, writer, output, readAttachment(input));
       case INBOX_COMMAND.RETURN:
         return queue.returnAway(input, writer);
       case INBOX_COMMAND.RETURN_DONE:
@@ -244,12 +250,11 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.ADD_DELAYED:
         return this.importer.addDelayed(input, writer);
       case INBOX_COMMAND.PIN:
-        input.text();
-        return this.pins.pin(input.raw(input.remaining), writer);
+        return this.pins.pin(readPin(input).value, writer);
       case INBOX_COMMAND.UNPIN:
         return this.pins.unpin(writer);
       case INBOX_COMMAND.REKEY:
-        return rekey(this.sessions, this.meta, input.text(), writer);
+        return rekey(this.sessions, this.meta, readRekey(input), writer);
       default:
         assert(false, 'an inbox command is one of INBOX_COMMAND');
     }
@@ -257,7 +262,7 @@ export class InboxCoprocessor implements Coprocessor {
 
   private subscribe(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
-    const session = sessions.attachedIn(this.meta, input.u53());
+    const session = sessions.attachedIn(this.meta, readAttachment(input));
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     output.u53(session.nextSeq);
@@ -266,19 +271,20 @@ export class InboxCoprocessor implements Coprocessor {
       const key = sessions.keys.filter(session, filter);
       const previous = writer.get(key);
       if (previous !== undefined) {
-        const view = sessions.reader.over(previous);
-        const replaced = { filter, options: view.u8(), subscriptionId: view.u32() };
+        const replaced = readSubscriptionValue(filter, previous);
         if (replaced.options === options && replaced.subscriptionId === subscriptionId) continue;
         sessions.unsubscribed(session, replaced);
       }
-      writer.put(key, sessions.value.reset().u8(options).u32(subscriptionId).view());
+      writer.put(key, subscriptionValue(sessions.value, subscription));
       sessions.subscribed(session, subscription);
     }
-    if (input.remaining === 0 || this.meta.replay) return;
-    session.queueLimits = readQueueLimits(input);
-    if (input.remaining > 0 && this.meta.version >= BACKLOG_VERSION) session.isStalled = input.u8() === 1;
-    if (input.remaining > 0 && this.meta.version >= ROOM_VERSION) {
-      session.queueLimits &&= withQueueFlags(session.queueLimits, input.u8());
+    const report = this.meta.replay ? undefined : readQueueReport(input);
+    if (report === undefined) return;
+    const { limits, isStalled, flags } = report;
+    session.queueLimits = limits;
+    if (isStalled !== undefined && this.meta.version >= BACKLOG_VERSION) session.isStalled = isStalled;
+    if (flags !== undefined && this.meta.version >= ROOM_VERSION) {
+      session.queueLimits &&= withQueueFlags(session.queueLimits, flags);
       output.u8(1);
     }
     sessions.touch(session);
@@ -286,15 +292,14 @@ export class InboxCoprocessor implements Coprocessor {
 
   private unsubscribe(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions } = this;
-    const session = sessions.attachedIn(this.meta, input.u53());
+    const session = sessions.attachedIn(this.meta, readAttachment(input));
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     for (const filter of readFilters(input)) {
       const key = sessions.keys.filter(session, filter);
       const previous = writer.get(key);
       if (previous === undefined) continue;
-      const view = sessions.reader.over(previous);
-      sessions.unsubscribed(session, { filter, options: view.u8(), subscriptionId: view.u32() });
+      sessions.unsubscribed(session, readSubscriptionValue(filter, previous));
       writer.remove(key);
     }
   }

@@ -11,8 +11,9 @@ import type { RetainQuota, RetainQuotas } from '../contract/retain.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import type { RangeProposer } from '../kv/propose/range-proposer.js';
+import type { RetainLimits } from './commands.js';
 import { messageBytesOf } from './fence.js';
-import type { RetainCoprocessor, RetainLimits } from './retain.js';
+import type { RetainCoprocessor } from './retain.js';
 import { topicKey } from './topic-key.js';
 
 /** The value of a limit that a SET does not apply. */

@@ -3,6 +3,7 @@ import { Message, readMessage } from '../contract/message.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { copyOf, KIND_TOPIC, kindAt, ordered53, SERVICE, tenantKey, tenantOf } from '../kv/keys.js';
 import { entriesIn, wholeService } from '../kv/kv.js';
+import type { Due } from './commands.js';
 import { dueKey, dueOf, KIND_DUE } from './retain.js';
 
 /** One call of `Expiry.due` examines at most this many tenants, entries and bytes. */
@@ -10,12 +11,6 @@ const TENANTS_MAX = 512;
 const ENTRIES_MAX = 2000;
 const SWEPT_BYTES_MAX = 1024 * 1024;
 const ALL = wholeService(SERVICE.RETAINED);
-
-interface Due {
-  readonly tenant: string;
-  /** The key of the expired message's `x` entry. */
-  readonly key: Uint8Array;
-}
 
 /**
  * Finds retained messages that have expired. Each call does a bounded amount of work, and the next call resumes there.

@@ -5,10 +5,9 @@ import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
-import { beginPage, endPage, readLookup, readRetainFence, readRetainQuotas } from '../contract/retain.js';
+import { beginPage, endPage, RetainReader, readLookup } from '../contract/retain.js';
 import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
-import { readDeduplicationId } from '../contract/will.js';
-import { ImportProgress, peekSource } from '../kv/coprocessor/import-progress.js';
+import { ImportProgress, peekSource, peekStepBody } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
 import { Placements } from '../kv/coprocessor/placements.js';
 import { SeenIds } from '../kv/coprocessor/seen-ids.js';
@@ -36,6 +35,8 @@ import {
 } from '../kv/kv.js';
 import { FENCE_VERSION } from '../kv/replicated/records.js';
 import { type Replay, replayOf } from '../kv/replicated/replay.js';
+import type { RetainLimits } from './commands.js';
+import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { fencedStatus, messageBytesOf, writeSetter } from './fence.js';
 import { Scan } from './scan.js';
 import { TenantTotals } from './tenant-totals.js';
@@ -54,16 +55,8 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  * | `t tenant 0 x due topic` | empty; marks an expiry time, if the key lies in the message's range (otherwise see expiry.ts) |
  * | `L t range 0x63` | u53 messages, u53 bytes: the range's totals, written once per transaction |
  *
- * | command (u8) | body | output | effect |
- * | --- | --- | --- | --- |
- * | SET | u53 messagesMax, u53 bytesMax, body of RETAIN_SET | u8 STATUS | replaces the topic's message |
- * | ADD | step header, tenant, Message | u8 STATUS | imports a message, ignoring limits, unless a newer one exists |
- * | EXPIRE | u32 n, n × (text tenant, blob key of an `x` entry) | none | deletes expired messages |
- * | PLACE | Placement | none | takes one step of a tenant's move (kv/coprocessor/placements.ts) |
- *
- * For ADD, a range that does not hold the topic gets only the step header (kv/coprocessor/import-progress.ts). The only
- * query has the body and the reply of RETAIN_LOOKUP. A lookup continues from one range into the next, because all of
- * them are in the local engine.
+ * commands.ts encodes the commands. The only query has the body and the reply of RETAIN_LOOKUP. A lookup continues from
+ * one range into the next, because all of them are in the local engine.
  *
  * A scan (scan.ts) is a skip-scan. `FilterWalk` computes where the next match can be, so `+/status` over a million
  * topics touches one entry per first level and nothing below it. The scan steps to near keys and seeks to far ones.
@@ -84,14 +77,6 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *
  * Difference from BifroMQ: BifroMQ consults an index per tenant, whereas here the store's key order is the index.
  */
-export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
-/** The size of a SET command before the tenant: the command byte and two limits. */
-export const SET_HEAD_BYTES = 1 + 8 + 8;
-
-export interface RetainLimits {
-  readonly messagesMax: number;
-  readonly bytesMax: number;
-}
 
 export const KIND_DUE = 0x78;
 const KIND_COUNTS = 0x63;
@@ -121,7 +106,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly key = new Writer(256);
   private readonly value = new Writer(1024);
   private readonly reader = new Reader();
-  private readonly message = new Message();
+  private readonly request = new RetainReader();
 
   /** Only scans read `clock`, and they change nothing, so replicas stay deterministic. */
   constructor(rangeId: number, clock: Pick<Clock, 'monotonicMs'>, prefixes?: RetainedPrefixes) {
@@ -136,43 +121,34 @@ export class RetainCoprocessor implements Coprocessor {
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const command = input.u8();
     if (command === RETAIN_COMMAND.SET) {
-      const limits = { messagesMax: input.u53(), bytesMax: input.u53() };
-      const tenant = input.text();
-      output.u8(
-        this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, input, writer),
-      );
+      const limits = readSetLimits(input);
+      const { tenant } = this.request.over(input);
+      output.u8(this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, writer));
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
     else if (command === RETAIN_COMMAND.PLACE) this.applyPlacement(readPlacement(input), writer);
-    else for (let left = input.u32(); left > 0; left--) this.expire(input.text(), input.blob(), writer);
+    else for (const { tenant, key } of readExpire(input)) this.expire(tenant, key, writer);
   }
 
   /** Nobody is owed an acknowledgement for a message at QoS 0. An operator waits for a deletion, and a store for its will. */
   needsFlush(command: ByteReader): boolean {
     if (command.u8() !== RETAIN_COMMAND.SET) return true;
     command.skip(SET_HEAD_BYTES - 1);
-    command.skip(command.u32()); // the tenant
-    const { qos, payload } = readMessage(command, this.message);
-    return qos > 0 || payload.length === 0 || readDeduplicationId(command) !== 0;
+    const { message, deduplicationId } = this.request.over(command);
+    return message.qos > 0 || message.payload.length === 0 || deduplicationId !== 0;
   }
 
   private add(input: ByteReader, writer: KvWriter): number {
     const source = peekSource(input);
-    if (!this.importProgress.acceptStep(input, writer) || input.remaining === 0) return STATUS.OK;
-    const tenant = input.text();
-    return this.placements.admits(tenant, source) ? this.set(undefined, tenant, input, writer) : STATUS.OK;
+    const tenant = peekStepBody(input, body => this.request.over(body).tenant);
+    if (!this.importProgress.acceptStep(input, writer) || tenant === undefined) return STATUS.OK;
+    return this.placements.admits(tenant, source) ? this.set(undefined, tenant, writer) : STATUS.OK;
   }
 
-  /**
-   * Sets or clears a topic's retained message. Without `limits` it is an import, which never replaces a newer message.
-   */
-  private set(limits: RetainLimits | undefined, tenant: string, input: ByteReader, writer: KvWriter): number {
-    const { message } = this;
-    const messageAt = input.position;
-    readMessage(input, message);
-    const messageEnd = input.position;
-    const deduplicationId = readDeduplicationId(input);
-    readRetainQuotas(input);
-    const fence = this.version >= FENCE_VERSION ? readRetainFence(input) : undefined;
+  /** Applies `request` to its topic. Without `limits` it is an import, which never replaces a newer message. */
+  private set(limits: RetainLimits | undefined, tenant: string, writer: KvWriter): number {
+    const request = this.request.readRest();
+    const { message, deduplicationId } = request;
+    const fence = this.version >= FENCE_VERSION ? request.fence : undefined;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
     const isRepeated = this.isRepeated(deduplicationId, message, writer);
     const previous = writer.get(key);
@@ -193,7 +169,7 @@ export class RetainCoprocessor implements Coprocessor {
       this.countTopic(tenant, key, -1, -previousBytes);
       return STATUS.OK;
     }
-    this.value.reset().raw(input.bytes, messageAt, messageEnd);
+    this.value.reset().raw(request.bytes, request.messageAt, request.messageEnd);
     const grows = previous === undefined || this.value.length > messageBytesOf(previous);
     if (fence !== undefined) writeSetter(this.value, fence);
     const newBytes = key.length + this.value.length;

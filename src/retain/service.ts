@@ -4,19 +4,12 @@ import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
-import { Message, readMessage, writeMessage } from '../contract/message.js';
-import { type Placement, writePlacement } from '../contract/placement.js';
-import {
-  readLookup,
-  readRetainFence,
-  readRetainQuotas,
-  SET_BY,
-  writeExceededQuota,
-} from '../contract/retain.js';
+import { writeMessage } from '../contract/message.js';
+import type { Placement } from '../contract/placement.js';
+import { RetainReader, readLookup, SET_BY, writeExceededQuota } from '../contract/retain.js';
 import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
-import { readDeduplicationId } from '../contract/will.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
-import { STEP_END, stepsInAll, writeStep } from '../kv/coprocessor/import-progress.js';
+import { STEP_END, stepsInAll } from '../kv/coprocessor/import-progress.js';
 import {
   DELAYED_REFUSALS_MAX,
   type DelayedRefusal,
@@ -31,8 +24,18 @@ import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/prop
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
 import { FENCE_VERSION } from '../kv/replicated/records.js';
 import { Admissions, type Refusal, UNLIMITED } from './admission.js';
+import type { RetainLimits } from './commands.js';
+import {
+  beginSet,
+  placeCommand,
+  RETAIN_COMMAND,
+  readSetLimits,
+  SET_HEAD_BYTES,
+  writeAdd,
+  writeExpire,
+} from './commands.js';
 import { Expiry } from './expiry.js';
-import { RETAIN_COMMAND, RetainCoprocessor, type RetainLimits, SET_HEAD_BYTES } from './retain.js';
+import { RetainCoprocessor } from './retain.js';
 import { topicKey } from './topic-key.js';
 
 interface Lookup {
@@ -102,7 +105,7 @@ export class RetainService implements RangeProposerOwner {
   private readonly refusals = new Map<number, Map<number, Refusal>>();
   private readonly frame = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
-  private readonly message = new Message();
+  private readonly request = new RetainReader();
 
   constructor(options: RetainServiceOptions) {
     this.options = options;
@@ -127,10 +130,7 @@ export class RetainService implements RangeProposerOwner {
 
   /** Proposes one step of a tenant's move to the range that contains `key`. */
   proposePlacement(placement: Placement, key: Uint8Array): void {
-    this.proposer.submitTo(
-      key,
-      writePlacement(new ByteWriter(64).u8(RETAIN_COMMAND.PLACE), placement).view(),
-    );
+    this.proposer.submitTo(key, placeCommand(placement));
   }
 
   /** Drops the delayed refusals and the parked lookups of an mqtt thread that has died. */
@@ -173,8 +173,7 @@ export class RetainService implements RangeProposerOwner {
   /** Returns true if a request concerns `$SYS/`, which each node stores for itself. */
   isNodeLocal(op: Op, body: ByteReader): boolean {
     if (op === OP.RETAIN_LOOKUP) return isSys(readLookup(body, 1).filters[0]!);
-    body.text();
-    return isSys(readMessage(body, this.message).topic);
+    return isSys(this.request.over(body).message.topic);
   }
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
@@ -195,12 +194,11 @@ export class RetainService implements RangeProposerOwner {
   // -- Writes --------------------------------------------------------------------------------------------------
 
   private set(peer: number, callId: number, body: ByteReader): void {
-    const { proposer, message } = this;
+    const { proposer } = this;
     const at = body.position;
-    const tenant = body.text();
-    const messageAt = body.position;
-    readMessage(body, message);
-    const messageEnd = body.position;
+    const { tenant, message, messageAt, messageEnd, deduplicationId, quotas, fence } = this.request
+      .over(body)
+      .readRest();
     const writeSet = (writer: ByteWriter, limits: RetainLimits) =>
       beginSet(writer, limits).raw(body.bytes, at, body.end);
     const writeClear = (writer: ByteWriter) => {
@@ -214,11 +212,10 @@ export class RetainService implements RangeProposerOwner {
       return this.reply(peer, callId, status);
     }
     if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
-    const deduplicationId = readDeduplicationId(body);
-    const quotas = readRetainQuotas(body);
+
     const { version } = proposer.directory;
     // Nothing in an older range would keep a late will from replacing the state of a newer connection.
-    if (readRetainFence(body)?.setBy === SET_BY.LATE_WILL && version > 0 && version < FENCE_VERSION)
+    if (fence?.setBy === SET_BY.LATE_WILL && version > 0 && version < FENCE_VERSION)
       return this.reply(peer, callId, STATUS.UNAVAILABLE);
     const request = { tenant, message, messageBytes: messageEnd - messageAt, deduplicationId, quotas };
     const admission = this.admissions.decide(request, proposer);
@@ -264,15 +261,8 @@ export class RetainService implements RangeProposerOwner {
    * Returns the topic key for the tenant and message at offset `at` of a command. The key is valid until the next call.
    */
   private keyOf(command: Uint8Array, at: number): Uint8Array {
-    const reader = this.reader.over(command, at);
-    const tenant = reader.text();
-    return topicKey(
-      this.key,
-      SERVICE.RETAINED,
-      tenant,
-      KIND_TOPIC,
-      readMessage(reader, this.message).topic,
-    ).view();
+    const { tenant, message } = this.request.over(this.reader.over(command, at));
+    return topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
   }
 
   /** Returns the limits of a SET for the range `target`, which are reduced by what the other ranges hold. */
@@ -284,11 +274,10 @@ export class RetainService implements RangeProposerOwner {
         messagesMax = Math.max(0, messagesMax - other.messages);
         bytesMax = Math.max(0, bytesMax - other.bytes);
       }
-    const head = this.reader.over(command, 1);
-    return {
-      messagesMax: head.u53() === UNLIMITED ? UNLIMITED : messagesMax,
-      bytesMax: head.u53() === UNLIMITED ? UNLIMITED : bytesMax,
-    };
+    const limits = readSetLimits(this.reader.over(command, 1));
+    if (limits.messagesMax !== UNLIMITED) limits.messagesMax = messagesMax;
+    if (limits.bytesMax !== UNLIMITED) limits.bytesMax = bytesMax;
+    return limits;
   }
 
   private setSys(command: ByteWriter): Status {
@@ -310,8 +299,9 @@ export class RetainService implements RangeProposerOwner {
   /** Infers the status of a SET that was applied but whose output was lost. */
   private inferStatus(command: ByteReader): Status {
     if (!this.proposer.hasAllRanges) return STATUS.UNAVAILABLE;
-    command.position += SET_HEAD_BYTES;
-    return isMovedOutInAny(this.proposer.coprocessors, command.text()) ? STATUS.NO_QUORUM : STATUS.OK;
+    command.skip(SET_HEAD_BYTES);
+    const { tenant } = this.request.over(command);
+    return isMovedOutInAny(this.proposer.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
   /** Refuses a command that has timed out. An import step is submitted only once, so it must still be applied. */
@@ -341,7 +331,7 @@ export class RetainService implements RangeProposerOwner {
 
   /** Proposes an import step for a retained message, which never replaces a newer message. */
   importMessage(store: number, step: number, tenant: string, message: Uint8Array): void {
-    this.submit(command => writeStep(command.u8(RETAIN_COMMAND.ADD), store, step).text(tenant).raw(message));
+    this.submit(command => writeAdd(command, store, step, tenant, message));
   }
 
   /** Returns the number of import steps from the source `store` that all ranges have applied. */
@@ -414,17 +404,9 @@ export class RetainService implements RangeProposerOwner {
     const wasSplit = proposer.ranges[0]!.descriptor?.epoch !== 1;
     const due = this.expiry.due(options.engine, nowMs, wasSplit);
     for (let i = 0; i < due.length; i += EXPIRED_PER_COMMAND) {
-      const batch = due.slice(i, i + EXPIRED_PER_COMMAND);
-      const command = proposer.begin(SELF, 0).u8(RETAIN_COMMAND.EXPIRE).u32(batch.length);
-      for (const { tenant, key } of batch) command.text(tenant).blob(key);
-      proposer.end();
+      this.submit(command => writeExpire(command, due.slice(i, i + EXPIRED_PER_COMMAND)));
     }
   }
-}
-
-/** Writes the header of a SET. */
-function beginSet(writer: ByteWriter, { messagesMax, bytesMax }: RetainLimits): ByteWriter {
-  return writer.u8(RETAIN_COMMAND.SET).u53(messagesMax).u53(bytesMax);
 }
 
 /** The offset of the status in a reply frame, after the op code and the call id. */

@@ -25,12 +25,12 @@ export const FORMAT_CHANGES: readonly Fault[] = [
     'two fields of BEGIN_WILL',
     'inbox',
     'a will goes to a group',
+    ['inbox/format/message-commands', '.u53(deduplicationId).u53(nowMs)', '.u53(nowMs).u53(deduplicationId)'],
     [
-      'inbox/insert/delivery',
-      '.u53(deduplicationId).u53(this.publishedAtMs)',
-      '.u53(this.publishedAtMs).u53(deduplicationId)',
+      'inbox/format/message-commands',
+      'deduplicationId: reader.u53(), nowMs: reader.u53()',
+      'nowMs: reader.u53(), deduplicationId: reader.u53()',
     ],
-    ['inbox/state/insertion', 'const [deduplicationId, nowMs] =', 'const [nowMs, deduplicationId] ='],
   ),
   change(
     'the totals of retained messages',

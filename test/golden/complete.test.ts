@@ -12,7 +12,7 @@ import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
 import { MESSAGE } from '../../src/kv/raft/message.js';
 import { COMMAND } from '../../src/kv/replicated/commands.js';
 import { RECORD } from '../../src/kv/replicated/records.js';
-import { RETAIN_COMMAND } from '../../src/retain/retain.js';
+import { RETAIN_COMMAND } from '../../src/retain/commands.js';
 import { Message as GOSSIP } from '../../src/schema/gen/message.js';
 import { Packet } from '../../src/schema/gen/packet.js';
 import { CheckedBuffer } from '../../src/schema/schema.js';

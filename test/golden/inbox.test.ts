@@ -47,12 +47,12 @@ import {
 import { writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
 import { WILL_ID_MIN, writeWillOrigin } from '../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
+import { writeQueueExport } from '../../src/inbox/format/import-commands.js';
 import { InboxKeys } from '../../src/inbox/format/keys.js';
+import { releaseCommand } from '../../src/inbox/format/message-commands.js';
 import { READ } from '../../src/inbox/format/read-kinds.js';
 import { PINNED_SECONDS } from '../../src/inbox/state/body-pins.js';
 import { COLLECT_MAX } from '../../src/inbox/state/garbage.js';
-import { writeQueueExport } from '../../src/inbox/state/import.js';
-import { releaseCommand } from '../../src/inbox/state/publisher-dedup.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
 import { raiseCommand, splitCommand } from '../../src/kv/replicated/commands.js';

@@ -3,11 +3,12 @@ import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { VarintReader, VarintWriter } from '../../src/base/varint.js';
 import { PHASE } from '../../src/contract/placement.js';
 import * as state from '../../src/contract/state.js';
+import { readSessionExport, writeSessionExport } from '../../src/inbox/format/import-commands.js';
 import { progressBytes, readProgress } from '../../src/inbox/format/progress.js';
-import { BacklogRoom, writeGrant } from '../../src/inbox/state/backlog-room.js';
-import { readSessionExport, writeSessionExport } from '../../src/inbox/state/import.js';
+import { writeGrant } from '../../src/inbox/format/queue-commands.js';
+import { ATTACH } from '../../src/inbox/format/session-commands.js';
+import { BacklogRoom } from '../../src/inbox/state/backlog-room.js';
 import { JournalRecord } from '../../src/inbox/state/journal-record.js';
-import { ATTACH } from '../../src/inbox/state/lifecycle.js';
 import { Session } from '../../src/inbox/state/session.js';
 import { Tail } from '../../src/inbox/state/tail.js';
 import {

@@ -8,7 +8,7 @@ import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { contains } from '../../src/kv/kv.js';
 import { NO_RINGS } from '../../src/kv/propose/write-barrier.js';
 import { keyOf, keyWords } from '../../src/ops/storage/ranges.js';
-import type { RetainLimits } from '../../src/retain/retain.js';
+import type { RetainLimits } from '../../src/retain/commands.js';
 import { StoreRanges, type StoreRangesOptions } from '../../src/store/store.js';
 import { hashKeys } from '../../src/topic/hash.js';
 import { passBarrier } from '../routes/instant-barrier.js';

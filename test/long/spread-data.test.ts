@@ -9,7 +9,7 @@ import { afterAll, expect, it, onTestFinished } from 'vitest';
 import { ByteReader } from '../../src/base/bytes.js';
 import { readBackup } from '../../src/cli/state/backup-file.js';
 import { RECORD } from '../../src/contract/state.js';
-import { readSessionExport } from '../../src/inbox/state/import.js';
+import { readSessionExport } from '../../src/inbox/format/import-commands.js';
 import type { Broker } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';

@@ -1,11 +1,12 @@
 import { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
+import { readAttach } from '../../contract/inbox.js';
 import { SERVICE } from '../../kv/keys.js';
 import { onlyKey, wholeService } from '../../kv/kv.js';
 import type { CommandEncoder, RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import { randomU53 } from '../../kv/replicated/identity.js';
-import { INBOX_COMMAND, OWNER_BYTES } from '../format/commands.js';
 import { InboxKeys } from '../format/keys.js';
+import { readClaim, writeAttachAs } from '../format/session-commands.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 /** The counters of ranges stay below this number, also after a recovery. */
@@ -39,10 +40,11 @@ export class AttachmentNumbers {
     const { proposer } = this;
     if (proposer.countIn(ALL) === 1 && this.isOnlyStore) return proposer.forward(request, ALL.start);
     const attachment = ++this.last;
-    const names = new ByteReader(request.command, 1 + OWNER_BYTES);
-    const key = onlyKey(this.keys.client(names.text(), names.text()));
-    const write: CommandEncoder = writer =>
-      writer.u8(INBOX_COMMAND.ATTACH_AS).u53(attachment).raw(request.command, 1);
+    const command = new ByteReader(request.command, 1);
+    readClaim(command);
+    const { tenant, clientId } = readAttach(command);
+    const key = onlyKey(this.keys.client(tenant, clientId));
+    const write: CommandEncoder = writer => writeAttachAs(writer, attachment, request.command);
     proposer.scatter(request, key, write, ([output]) => proposer.finish(request, output));
   }
 }

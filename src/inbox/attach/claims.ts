@@ -6,7 +6,6 @@ import {
   type AttachRequest,
   NOT_ATTACHED,
   readAttach,
-  readAttached,
   WILL,
   writeAttach,
   writeAttached,
@@ -19,12 +18,18 @@ import { type RangeProposer, RangeRequest } from '../../kv/propose/range-propose
 import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/propose/range-reads.js';
 import { FENCE_VERSION } from '../../kv/replicated/records.js';
 import type { RangeFilters } from '../announce/range-filters.js';
-import { INBOX_COMMAND, OWNER_BYTES } from '../format/commands.js';
 import { type Client, InboxKeys, nameOf } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
+import {
+  ATTACH,
+  readAttachDone,
+  readClaim,
+  readSuperseded,
+  SEEN_ALL,
+  writeClaim,
+} from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Attachments, Connection } from '../push/attachments.js';
-import { ATTACH, SEEN_ALL } from '../state/lifecycle.js';
 import type { Sessions } from '../state/sessions.js';
 import type { AttachmentNumbers } from './attachment-numbers.js';
 import { ClientLookups } from './client-lookups.js';
@@ -129,23 +134,22 @@ export class Claims {
   ): void {
     const { proposer, numbers, store } = this.context;
     this.lastClaim = (this.lastClaim + 1) >>> 0;
-    const command = this.command.reset().u8(INBOX_COMMAND.ATTACH);
-    command.u53(store()).u53(proposer.incarnation).u32(this.lastClaim).u53(newest).raw(body);
+    const id = { store: store(), storeIncarnation: proposer.incarnation, claim: this.lastClaim };
+    const command = writeClaim(this.command.reset(), id, newest).raw(body);
     numbers.route(new RangeRequest(peer, callId, command.copy()));
   }
 
   /** Handles the result of an ATTACH. `command` is positioned behind its kind. */
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     const { context } = this;
+    const { id, seen } = readClaim(command);
+    const body = command.bytes.subarray(command.position, command.end);
     if (output === undefined) {
-      // The same owner fields return the output again.
-      const again = this.command
-        .reset()
-        .u8(INBOX_COMMAND.ATTACH)
-        .raw(command.bytes, command.position, command.end);
+      // A range returns the output again for the same claim.
+      const again = writeClaim(this.command.reset(), id, seen).raw(body);
       return context.numbers.route(new RangeRequest(peer, callId, again.copy()));
     }
-    const body = command.bytes.subarray((command.position += OWNER_BYTES), command.end);
+
     const request = readAttach(command);
     const outcome = output.u8();
     if (outcome === ATTACH.DONE) return this.attached(peer, callId, request, output);
@@ -168,8 +172,8 @@ export class Claims {
     output: ByteReader,
   ): void {
     const { context } = this;
-    context.attachments.heard(request, output.u53());
-    const otherMs = output.remaining > 0 ? output.u53() : request.nowMs;
+    const { newest, connectedMs: otherMs = request.nowMs } = readSuperseded(output);
+    context.attachments.heard(request, newest);
     const isLate = context.nowMs() - request.nowMs > SUPERSEDED_RETRY_MS;
     // A time in the future shows that the cluster's time has gone back, which must not lock the client out.
     if (isNewer(otherMs, context.nowMs()) && !isLate) this.claim(peer, callId, request, body, SEEN_ALL);
@@ -185,23 +189,13 @@ export class Claims {
     output: ByteReader,
   ): void {
     const { context } = this;
-    const start = output.position;
-    const { attachment, sessionPresent, subscriptions } =
-      output.u8() === STATUS.OK ? readAttached(output) : NOT_ATTACHED;
+    const { attached, instance, lastAttachment, reply } = readAttachDone(output);
+    const { attachment, sessionPresent, subscriptions } = attached;
     if (attachment === 0) {
-      if (peer !== NO_CALLER) context.reply(peer, callId, output.bytes.subarray(start, output.end));
+      if (peer !== NO_CALLER) context.reply(peer, callId, reply);
       return;
     }
-    const fields = output.bytes.subarray(start, output.position);
-    const connection = {
-      tenant,
-      clientId,
-      attachment,
-      expirySeconds,
-      instance: output.u53(),
-      lastAttachment: output.u53(),
-    };
-    const reply = Buffer.concat([fields, output.raw(output.remaining)]);
+    const connection = { tenant, clientId, attachment, expirySeconds, instance, lastAttachment };
     const mustWait = subscriptions.length > 0;
     if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
     context.attachments.add(peer, connection);
@@ -216,7 +210,7 @@ export class Claims {
     callId: number,
     connection: Connection,
     subscriptions: readonly Subscription[],
-    reply: Buffer,
+    reply: Uint8Array,
   ): void {
     const { context } = this;
     context.rangeFilters.whenInEffect(peer, connection, subscriptions, isInEffect => {

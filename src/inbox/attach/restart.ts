@@ -3,8 +3,8 @@ import { SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
-import { INBOX_COMMAND } from '../format/commands.js';
 import { READ } from '../format/read-kinds.js';
+import { detachStoreCommand } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Sessions } from '../state/sessions.js';
 
@@ -58,11 +58,8 @@ export class Restart {
       ({ span, body: [hasAny, hasDeferred] }) => {
         const isAlone = isFirst && hasDeferred === 1;
         if (hasAny === 0 && !isAlone) return;
-        const command = new ByteWriter(32)
-          .u8(INBOX_COMMAND.DETACH_STORE)
-          .u53(store())
-          .u53(proposer.incarnation);
-        proposer.submitIn(span, command.u53(nowMs()).u8(Number(isAlone)).view());
+        const { incarnation } = proposer;
+        proposer.submitIn(span, detachStoreCommand({ store: store(), incarnation, nowMs: nowMs(), isAlone }));
       },
       () => this.openRounds--,
     );

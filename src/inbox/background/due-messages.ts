@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { DELAYED_ADDRESS, readDelayedId, writeDelayedId } from '../../contract/delayed.js';
+import { DELAYED_ADDRESS, readDelayedId, writeDelayedDeletion } from '../../contract/delayed.js';
 import { copyOf } from '../../kv/keys.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import { type Client, InboxKeys } from '../format/keys.js';
@@ -83,8 +83,12 @@ export class DueMessages {
   }
 
   private delete(owner: DueTenant, published: readonly Uint8Array[], done: PartDone): void {
-    const writer = new ByteWriter(256).u8(INBOX_COMMAND.DELAYED_DELETE).text(owner.tenant);
-    for (const delayed of published) writeDelayedId(writer, readDelayedId(new ByteReader(delayed)));
+    const ids = published.map(delayed => readDelayedId(new ByteReader(delayed)));
+    const writer = writeDelayedDeletion(
+      new ByteWriter(256).u8(INBOX_COMMAND.DELAYED_DELETE),
+      owner.tenant,
+      ids,
+    );
     owner.countMax = Math.min(2 * owner.countMax, STEP_MESSAGES_MAX);
     this.loop.propose(owner, writer.view(), done);
   }

@@ -1,12 +1,11 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { hashText } from '../../base/hash.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
 import { groupOfEntry, skipTarget } from '../../contract/queue-entry.js';
 import { RETURNED_ID_MIN } from '../../contract/will.js';
-import { type CommandKind, INBOX_COMMAND } from '../format/commands.js';
 import { type Client, nameOf } from '../format/keys.js';
+import { returnCommand, returnDoneCommand } from '../format/queue-commands.js';
 import { type AwayMember, type ReturnedMessage, returnableTo } from '../state/group-messages.js';
 import type { Session } from '../state/session.js';
 import { type PartDone, type StepContext, StepLoop } from './step-loop.js';
@@ -93,7 +92,7 @@ export class GroupReturns {
     this.context.threads.ask(OP.INBOX_RETURNED, write, status => {
       if (status !== STATUS.OK) return done(false);
       const numbers = messages.map(({ number }) => number);
-      this.propose(client, INBOX_COMMAND.RETURN_DONE, body => writeSeqList(body, numbers), done);
+      this.loop.propose(client, returnDoneCommand(client, numbers), done);
     });
   }
 
@@ -138,7 +137,7 @@ export class GroupReturns {
     if (endSeq < session.nextSeq) member.groups.set(group, endSeq);
     else member.groups.delete(group);
     if (seqs.length === 0) return done(true);
-    this.propose(member, INBOX_COMMAND.RETURN, body => writeSeqs(body, session.lastAttachment, seqs), done);
+    this.loop.propose(member, returnCommand(member, session.lastAttachment, seqs), done);
   }
 
   /** Visits the returnable messages in one step's part of a queue, and returns the sequence number behind that part. */
@@ -156,18 +155,6 @@ export class GroupReturns {
       return false;
     });
     return endSeq;
-  }
-
-  private propose(
-    client: Client,
-    kind: CommandKind,
-    write: (body: ByteWriter) => void,
-    done: PartDone,
-  ): void {
-    const { tenant, clientId } = client;
-    const writer = new ByteWriter(256).u8(kind).text(tenant).text(clientId);
-    write(writer);
-    this.loop.propose(client, writer.view(), done);
   }
 }
 

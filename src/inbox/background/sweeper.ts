@@ -1,4 +1,3 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
@@ -6,10 +5,13 @@ import type { KvReader } from '../../kv/engine/engine.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { Replica } from '../../kv/replicated/replica.js';
+import type { CommandKind } from '../format/commands.js';
 import { INBOX_COMMAND } from '../format/commands.js';
+import type { SessionInstance } from '../format/keys.js';
 import { type Client, InboxKeys, type KeyKind, KIND, nameOf } from '../format/keys.js';
+import { detachStoreCommand, dueCommand, rekeyCommand, writeWillDone } from '../format/session-commands.js';
+import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { deduplicationIdOfWill } from '../state/lifecycle.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import type { Session } from '../state/session.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
@@ -65,7 +67,7 @@ export class Sweeper {
   private seenChanges = 0;
   /** The stores that have attached sessions, each with the number of ticks for which it has not been seen alive. */
   private absentTicks = new Map<number, number>();
-  private readonly reader = new ByteReader();
+
   private readonly keys = new InboxKeys();
 
   constructor(context: SweeperContext) {
@@ -100,7 +102,7 @@ export class Sweeper {
       }
       if (byInstance === 0 || !this.isOwn(span.start, tenant, KIND.SESSION)) continue;
       for (let rest = byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
-        proposer.submitTo(span.start, new ByteWriter(64).u8(INBOX_COMMAND.REKEY).text(tenant).view());
+        proposer.submitTo(span.start, rekeyCommand(tenant));
     }
     this.detachGone(sessions, nowMs);
     for (const replica of directory.replicas)
@@ -126,8 +128,8 @@ export class Sweeper {
       const replica = gone.has(session.store) ? this.replicaOf(session) : undefined;
       if (replica === undefined || !this.sweeps(replica)) continue;
       if (proposed.size === proposed.add(`${replica.rangeId} ${session.store}`).size) continue;
-      const command = new ByteWriter(32).u8(INBOX_COMMAND.DETACH_STORE).u53(session.store).u53(0);
-      proposer.submitIn(replica.heldBoundary!, command.u53(nowMs).u8(0).view());
+      const command = detachStoreCommand({ store: session.store, incarnation: 0, nowMs, isAlone: false });
+      proposer.submitIn(replica.heldBoundary!, command);
     }
   }
 
@@ -154,7 +156,7 @@ export class Sweeper {
     return this.nextOf(sessions);
   }
 
-  private proposeDue(command: number, tenant: string, due: readonly Uint8Array[], nowMs: number): void {
+  private proposeDue(command: CommandKind, tenant: string, due: readonly Uint8Array[], nowMs: number): void {
     const { proposer } = this.context;
     const byReplica = new Map<Replica, Uint8Array[]>();
     for (const key of due) {
@@ -163,12 +165,8 @@ export class Sweeper {
     }
     for (const [{ heldBoundary }, keys] of byReplica)
       for (let i = 0; i < keys.length; i += DUE_PER_COMMAND) {
-        const batch = keys.slice(i, i + DUE_PER_COMMAND);
-        const writer = new ByteWriter(1024).u8(command);
-        if (command !== INBOX_COMMAND.COLLECT) writer.u53(nowMs);
-        writer.u32(batch.length);
-        for (const key of batch) writer.text(tenant).blob(key);
-        proposer.submitIn(heldBoundary!, writer.view());
+        const entries = keys.slice(i, i + DUE_PER_COMMAND).map(key => ({ tenant, key }));
+        proposer.submitIn(heldBoundary!, dueCommand(command, { nowMs, entries }));
       }
   }
 
@@ -234,39 +232,31 @@ export class Sweeper {
     const stored = reader.get(keys.ofInstance(will, KIND.FIRED_WILL));
     if (stored === undefined) return;
     this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
-    const value = this.reader.over(stored);
-    value.text();
+    const { bytes, position, end } = readWillValue(stored).will;
     const deduplicationId = deduplicationIdOfWill(stored);
     this.context.threads.ask(
       OP.INBOX_WILL,
-      body => body.text(will.tenant).raw(value.bytes, value.position, value.end),
+      body => body.text(will.tenant).raw(bytes, position, end),
       status => this.answered(will, deduplicationId, status),
     );
   }
 
   private answered(will: FiredWill, deduplicationId: number, status: Status | undefined): void {
-    const { tenant, clientId, instance } = will;
     // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
     if (status === STATUS.OK || status === STATUS.FULL) {
       const { proposer } = this.context;
-      proposer
-        .begin(NO_CALLER, 0)
-        .u8(INBOX_COMMAND.WILL_DONE)
-        .text(tenant)
-        .text(clientId)
-        .u53(instance)
-        .u53(deduplicationId);
+      writeWillDone(proposer.begin(NO_CALLER, 0), will, deduplicationId);
       proposer.end();
     } else if (status === undefined) this.retryTicks.delete(idOf(will));
     else this.retryTicks.set(idOf(will), this.ticks + RETRY_TICKS);
   }
 
   /** Forgets a will once its WILL_DONE command has been applied. */
-  willDone(will: Omit<FiredWill, 'isByClient'>): void {
+  willDone(will: SessionInstance): void {
     this.retryTicks.delete(idOf(will));
   }
 }
 
-function idOf({ tenant, clientId, instance }: Omit<FiredWill, 'isByClient'>): string {
+function idOf({ tenant, clientId, instance }: SessionInstance): string {
   return `${instance} ${nameOf(tenant, clientId)}`;
 }

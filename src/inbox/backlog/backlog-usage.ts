@@ -1,5 +1,6 @@
 /** Adds up what the queues of a node's stores take of the disk and of the budget, which all of them share. */
-import type { BudgetShares } from '../state/backlog-room.js';
+
+import type { BudgetShares } from '../format/queue-commands.js';
 import { STALLED_SHARE } from '../state/growth.js';
 import type { Session } from '../state/session.js';
 

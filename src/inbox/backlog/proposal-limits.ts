@@ -1,6 +1,5 @@
-import { ByteWriter } from '../../base/bytes.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
-import { INBOX_COMMAND } from '../format/commands.js';
+import { limitsCommand } from '../format/queue-commands.js';
 import { STALLED_SHARE } from '../state/growth.js';
 
 /** The settings of queues that a gateway puts at the head of each proposal, so that all replicas apply the same ones. */
@@ -11,26 +10,17 @@ export class ProposalLimits {
 
   constructor(settings: QueueSettings) {
     this.settings = settings;
-    this.prelude = limitsCommand(settings);
+    this.prelude = preludeOf(settings);
   }
 
   /** Changes the settings for later proposals. */
   set(settings: QueueSettings): void {
     this.settings = settings;
-    this.prelude.set(limitsCommand(settings));
+    this.prelude.set(preludeOf(settings));
   }
 }
 
-function limitsCommand(settings: QueueSettings): Buffer {
-  const { connectedQueuesBytesMax = 0, backlogAwaySecondsMax = 0, backlogWhileConnected = false } = settings;
-  return new ByteWriter(64)
-    .u8(INBOX_COMMAND.LIMITS)
-    .u53(settings.queueMessagesMax)
-    .u53(settings.queueBytesMax)
-    .u8(settings.queueDropPolicy === 'newest' ? 0 : 1)
-    .u53(connectedQueuesBytesMax)
-    .u53(Math.floor(connectedQueuesBytesMax * STALLED_SHARE))
-    .u32(backlogAwaySecondsMax)
-    .u8(Number(backlogWhileConnected))
-    .copy();
+function preludeOf(settings: QueueSettings): Buffer {
+  const stalledBytes = Math.floor((settings.connectedQueuesBytesMax ?? 0) * STALLED_SHARE);
+  return limitsCommand({ ...settings, stalledBytes });
 }

@@ -1,17 +1,11 @@
-import { ByteWriter } from '../../base/bytes.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import { POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
-import { INBOX_COMMAND } from '../format/commands.js';
+import type { RoomGrant } from '../format/queue-commands.js';
+import { grantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import {
-  type BacklogRoom,
-  diskBytesOf,
-  type RoomGrant,
-  WHOLE_BUDGET,
-  writeGrant,
-} from '../state/backlog-room.js';
+import { type BacklogRoom, diskBytesOf } from '../state/backlog-room.js';
 import type { Sessions } from '../state/sessions.js';
 import { Tally } from '../state/tallies.js';
 import { BudgetDivider, BudgetMeter, exchangeUsage, type SharedUsageSlot } from './backlog-usage.js';
@@ -144,8 +138,7 @@ export class RoomGrants {
     const isDue = isCreditOff || areSharesOff || isOff(roomBytes, leftBytes);
     if (!isDue || this.replaced.get(replica) === grant) return;
     this.replaced.set(replica, grant);
-    const command = new ByteWriter(64).u8(INBOX_COMMAND.ROOM).u53(replica.rangeId);
-    writeGrant(command, { baseBytes: chargedBytes, roomBytes, creditBytes, shares });
-    this.context.proposer.submitIn(replica.heldBoundary!, command.view());
+    const next = { baseBytes: chargedBytes, roomBytes, creditBytes, shares };
+    this.context.proposer.submitIn(replica.heldBoundary!, grantCommand(replica.rangeId, next));
   }
 }

@@ -15,22 +15,22 @@ import type { Boundary } from '../../kv/kv.js';
 
 /**
  * The kinds of stored entries. Every key starts with `s tenant 0 z client-id 0`, so a range can end between any two
- * clients.
+ * clients. values.ts encodes the values for which the tables name no other file.
  *
  * | rest of the key | value | meaning |
  * | --- | --- | --- |
  * | s | Session (session.ts) | the session's record |
- * | d instance f filter | u8 options, u32 subscription id | a subscription |
+ * | d instance f filter | subscription options | a subscription |
  * | d instance q seq | Entry (contract/queue-entry.ts) | a queued or in-flight message |
  * | d instance o seq | empty | PUBREC has arrived, and PUBREL is owed |
  * | d instance r packet id | empty | a QoS 2 publish was received, and its PUBREL was not |
  * | d instance r packet id | Progress (progress.ts) | a partial mark: not all receivers have the QoS 2 message yet |
- * | w instance | text client id, Message | the will |
- * | l instance | text client id, Message | a will that has fired and is being published |
+ * | w instance | StoredWill | the will |
+ * | l instance | StoredWill | a will that has fired and is being published |
  * | v due instance | client id | the time at which the will fires |
  * | x due instance | client id | the time at which the session expires |
  * | g 0 instance | empty | entries under `d instance` remain to be deleted |
- * | g 0 instance | text client id, u53 sentSeq | the same, and messages of shared groups among them to be returned |
+ * | g 0 instance | EndedMember | the same, and messages of shared groups among them to be returned |
  * | h number | Entry with its Message | a message that was returned to its shared group (group-messages.ts) |
  *
  * A tenant's delayed messages follow the prefix of `DELAYED_ADDRESS`, and so read as entries of an empty client id.
@@ -38,7 +38,7 @@ import type { Boundary } from '../../kv/kv.js';
  * | rest of the key | value | meaning |
  * | --- | --- | --- |
  * | t due id | DelayedMessage (contract/delayed.ts) | a delayed message |
- * | u | u53 messages, u53 bytes, u53 first due time | their totals |
+ * | u | DelayedTotals | their totals |
  *
  * Sessions that were created below range version 5 are keyed by instance until rekey.ts converts them. Their keys have
  * the same endings directly after `s tenant 0`, and the client id follows the `s` of the record. That layout also had
@@ -85,9 +85,13 @@ export function nameOf(tenant: string, clientId: string): string {
   return `${tenant}\0${clientId}`;
 }
 
-/** The fields that determine the keys of a session's entries. */
-export interface SessionAddress extends Client {
+/** Identifies one session of a client, as distinct from the client's earlier and later sessions. */
+export interface SessionInstance extends Client {
   readonly instance: number;
+}
+
+/** The fields that determine the keys of a session's entries. */
+export interface SessionAddress extends SessionInstance {
   readonly isByClient: boolean;
 }
 
@@ -239,6 +243,16 @@ export function holdsEntry(key: Uint8Array): boolean {
 /** Returns the deadline in a key that `InboxKeys.due` or `InboxKeys.delayed` built. */
 export function dueMsOf(key: Uint8Array): number {
   return readOrdered53(key, key.length - 2 * NUMBER_BYTES);
+}
+
+/** Returns the instance in a key that `InboxKeys.due` built. */
+export function instanceOf(key: Uint8Array): number {
+  return readOrdered53(key, key.length - NUMBER_BYTES);
+}
+
+/** Returns the packet id in a key that `InboxKeys.received` built. */
+export function packetIdOf(key: Uint8Array): number {
+  return (key[key.length - 2]! << 8) | key[key.length - 1]!;
 }
 
 function under(prefix: ByteWriter): Boundary {

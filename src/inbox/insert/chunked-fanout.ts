@@ -8,9 +8,11 @@ import type { Span } from '../../contract/spans.js';
 import { type Boundary, intersection, overlap } from '../../kv/kv.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import { InboxKeys } from '../format/keys.js';
+import type { Chunk } from '../format/message-commands.js';
+import { EVERYBODY } from '../format/message-commands.js';
 import { READ } from '../format/read-kinds.js';
 import type { Sessions } from '../state/sessions.js';
-import { boundAt, type Chunk, clientsIn, EVERYBODY, keysOfChunk } from '../state/subscriber-chunks.js';
+import { boundAt, clientsIn, keysOfChunk } from '../state/subscriber-chunks.js';
 import { InsertTotal } from './insert-total.js';
 
 /** An INBOX_INSERT request that is proposed in chunks. */

@@ -1,8 +1,9 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import {
   type Addressee,
+  copyInsert,
   type InsertReader,
   isToBeDrawn,
   writeAddressees,
@@ -11,13 +12,22 @@ import type { InsertSpans, Span } from '../../contract/spans.js';
 import { type Boundary, contains, covers, intersection, onlyKey, overlap } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type CommandEncoder, type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
-import { INBOX_COMMAND } from '../format/commands.js';
 import { unserved } from '../format/delivered-set.js';
 import { InboxKeys } from '../format/keys.js';
-import { NO_PROGRESS, type Progress, progressBytes, readProgress, writeMembers } from '../format/progress.js';
+import type { Chunk, Stamp } from '../format/message-commands.js';
+import {
+  EVERYBODY,
+  releaseCommand,
+  writeBegin,
+  writeBeginWill,
+  writeMark,
+  writePartHead,
+  writePartProgress,
+} from '../format/message-commands.js';
+import { NO_PROGRESS, type Progress, readProgress } from '../format/progress.js';
+import { numbersCommand } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { releaseCommand, type Stamp, writeStamp } from '../state/publisher-dedup.js';
-import { type Chunk, EVERYBODY, keysOfChunk } from '../state/subscriber-chunks.js';
+import { keysOfChunk } from '../state/subscriber-chunks.js';
 import { type DrawContext, drawMember } from './group-members.js';
 import { InsertTotal } from './insert-total.js';
 import { LineCommand, type PublisherLine } from './publisher-lines.js';
@@ -43,10 +53,7 @@ export interface RoutedInsert {
 
 const KEYS = new InboxKeys();
 const NONE: readonly never[] = [];
-const ADVANCE_COUNTER = new ByteWriter(8)
-  .u8(INBOX_COMMAND.NUMBERS)
-  .u32(2 ** 20)
-  .copy();
+const ADVANCE_COUNTER = numbersCommand(2 ** 20);
 
 /**
  * Brings one message to the ranges that overlap its spans or hold its addressees. It uses only commands and READs,
@@ -142,10 +149,7 @@ export class Delivery extends LineCommand {
     const { tenant, tenantSpan, chunk } = this.insert;
     if (packetId === 0) {
       const write: CommandEncoder = writer =>
-        writeMembers(
-          writer.u8(INBOX_COMMAND.BEGIN_WILL).text(tenant).u53(deduplicationId).u53(this.publishedAtMs),
-          members,
-        );
+        writeBeginWill(writer, { tenant, deduplicationId, nowMs: this.publishedAtMs, members });
       return this.step(onlyKey(tenantSpan.start), write, output => this.begun(output));
     }
     this.isWhole = chunk === EVERYBODY && addressees.length === 0;
@@ -154,7 +158,7 @@ export class Delivery extends LineCommand {
     const write: CommandEncoder = (writer, _, range) => {
       this.isWhole &&= this.ahead?.isWhole !== false && this.spans.every(span => covers(range, span));
       if (this.isWhole) writer.raw(this.request.command);
-      else writeMembers(writer.u8(INBOX_COMMAND.BEGIN).u53(this.source).u16(packetId), members);
+      else writeBegin(writer, this.source, packetId, members);
     };
     this.step(this.publisherKey, write, output =>
       this.isWhole ? this.context.proposer.finish(this.request, output) : this.begun(output),
@@ -240,20 +244,17 @@ export class Delivery extends LineCommand {
     const { messageAt, messageEnd, packetId } = this;
     const isInScope = ({ clientId }: Addressee) =>
       clientId !== '' && contains(scope, KEYS.client(tenant, clientId));
-    writeStamp(writer.u8(INBOX_COMMAND.INSERT_PART).blob(scope.start).blob(scope.end), stamp);
-    writer.text(chunk.from).text(chunk.to);
-    writer.raw(request.command, bodyAt, messageAt - 1).u8(Number(isForAll));
-    writer.raw(request.command, messageAt, messageEnd);
+    writePartHead(writer, scope, stamp, chunk);
+    copyInsert(writer, request.command, bodyAt, messageAt, messageEnd, isForAll);
     writeAddressees(writer, this.addressees.filter(isInScope), this.deduplicationId, packetId !== 0);
-    if (packetId !== 0) writer.raw(progressBytes({ ...this.progress, members: NONE }));
+    if (packetId !== 0) writePartProgress(writer, this.progress);
   }
 
   private mark(): void {
     const { packetId } = this;
     const { chunk, stamp } = this.insert;
     if (packetId === 0 || chunk.to !== '') return this.answer();
-    const write: CommandEncoder = writer =>
-      writeStamp(writer.u8(INBOX_COMMAND.MARK), stamp).u16(packetId).u8(1);
+    const write: CommandEncoder = writer => writeMark(writer, stamp!, packetId);
     this.step(this.publisherKey, write, () => {
       this.release();
       this.answer();

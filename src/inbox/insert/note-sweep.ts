@@ -3,12 +3,11 @@ import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
-import { INBOX_COMMAND } from '../format/commands.js';
 import { InboxKeys } from '../format/keys.js';
+import { forgetCommand, releaseCommand } from '../format/message-commands.js';
 import { readProgress } from '../format/progress.js';
 import { READ } from '../format/read-kinds.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { type PublisherEntry, releaseCommand } from '../state/publisher-dedup.js';
 import type { Sessions } from '../state/sessions.js';
 
 /** A question that is not answered within one sweep is asked again when the sweeps return to its note. */
@@ -45,12 +44,6 @@ export function sweepPublishers(context: SweepContext, { publishers, meta }: Inb
       proposer.submitTo(key, number === 0 ? forgetCommand([note]) : releaseCommand(stamp, packetId, number));
     });
   }
-}
-
-function forgetCommand(entries: readonly PublisherEntry[]): Uint8Array {
-  const command = new ByteWriter(256).u8(INBOX_COMMAND.FORGET);
-  for (const { name, value } of entries) command.blob(name).blob(value);
-  return command.view();
 }
 
 /**

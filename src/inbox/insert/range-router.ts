@@ -1,6 +1,7 @@
 import { ByteReader } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
-import { DELAYED_ADDRESS } from '../../contract/delayed.js';
+import { DELAYED_ADDRESS, readDelayedDeletion } from '../../contract/delayed.js';
+import { readAttachment } from '../../contract/inbox.js';
 import { InsertReader } from '../../contract/inbox-messages.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader } from '../../kv/engine/engine.js';
@@ -11,12 +12,15 @@ import type { Outputs, RangeProposer, RangeRequest } from '../../kv/propose/rang
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { type CommandKind, INBOX_COMMAND } from '../format/commands.js';
+import { clientOfStep, readPin } from '../format/import-commands.js';
+import type { Client } from '../format/keys.js';
 import { InboxKeys, nameOf } from '../format/keys.js';
+import type { Chunk, Stamp } from '../format/message-commands.js';
+import { EVERYBODY, readChunk } from '../format/message-commands.js';
+import { readWillDone } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Attachments, Connection } from '../push/attachments.js';
-import type { Stamp } from '../state/publisher-dedup.js';
 import type { Sessions } from '../state/sessions.js';
-import { type Chunk, EVERYBODY } from '../state/subscriber-chunks.js';
 import { Delivery, type DeliveryContext } from './delivery.js';
 import { sweepPublishers } from './note-sweep.js';
 import { KeyCommand, PublisherLines } from './publisher-lines.js';
@@ -96,7 +100,7 @@ export class RangeRouter {
       case INBOX_COMMAND.INSERT:
         return this.insert(routed, EVERYBODY, body.position);
       case INBOX_COMMAND.INSERT_CHUNK:
-        return this.insert(routed, { from: body.text(), to: body.text() }, body.position);
+        return this.insert(routed, readChunk(body), body.position);
       case INBOX_COMMAND.DETACH:
       case INBOX_COMMAND.SUBSCRIBE:
       case INBOX_COMMAND.UNSUBSCRIBE:
@@ -105,27 +109,26 @@ export class RangeRouter {
       case INBOX_COMMAND.RELEASED:
         return this.routeByAttachment(routed, body);
       case INBOX_COMMAND.WILL_DONE:
-        return proposer.forward(routed, this.clientAt(command, 1));
+        return proposer.forward(routed, this.keyOf(readWillDone(body)));
       case INBOX_COMMAND.DELAYED_DELETE:
-        return proposer.forward(routed, this.keys.client(body.text(), DELAYED_ADDRESS));
+        return proposer.forward(routed, this.keys.client(readDelayedDeletion(body).tenant, DELAYED_ADDRESS));
       case INBOX_COMMAND.ADD:
       case INBOX_COMMAND.ADD_DELAYED:
       case INBOX_COMMAND.ADD_QUEUED: {
-        const key = this.clientAt(command, STEP_END);
+        const key = this.keyOf(clientOfStep(command));
         return proposer.scatter(routed, ALL, (writer, _, range) =>
           writer.raw(command, 0, contains(range, key) ? command.length : STEP_END),
         );
       }
       case INBOX_COMMAND.PIN:
-        return proposer.scatter(routed, this.spanOf(body.text()), writer => writer.raw(command));
+        return proposer.scatter(routed, this.spanOf(readPin(body).tenant), writer => writer.raw(command));
       default:
         proposer.scatter(routed, ALL, writer => writer.raw(command));
     }
   }
 
-  private clientAt(command: Uint8Array, at: number): Uint8Array {
-    const names = this.reader.over(command, at);
-    return copyOf(this.keys.client(names.text(), names.text()));
+  private keyOf({ tenant, clientId }: Client): Uint8Array {
+    return copyOf(this.keys.client(tenant, clientId));
   }
 
   private spanOf(tenant: string): Boundary {
@@ -141,7 +144,7 @@ export class RangeRouter {
   private routeByAttachment(routed: RangeRequest, body: ByteReader): void {
     const { proposer } = this;
     const [kind] = routed.command;
-    const session = this.context.attachments.get(body.u53());
+    const session = this.context.attachments.get(readAttachment(body));
     if (session === undefined) {
       if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return this.end(routed, STATUS.GONE);
       // The connection has attached through another store, and nobody retries a DETACH or an ACKED.

@@ -9,8 +9,8 @@ import {
   SESSIONS,
 } from '../../base/metrics.js';
 import type { Replica } from '../../kv/replicated/replica.js';
+import type { DelayedTotals } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import type { DelayedTotals } from '../state/delayed-messages.js';
 import { Tally } from '../state/tallies.js';
 
 /** The offset of the kind `persistent_stored` among the gauges of sessions. */

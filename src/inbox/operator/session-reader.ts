@@ -36,6 +36,7 @@ import { type Boundary, contains, entriesIn, intersection, onlyKey, overlap } fr
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import { DATA, type DataKind, InboxKeys, KIND } from '../format/keys.js';
+import { readSubscriptionValue } from '../format/values.js';
 import { expanded } from '../state/bodies.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
 import type { QueueJournal } from '../state/journal.js';
@@ -127,12 +128,7 @@ export class SessionReader implements Responder<StoreKind> {
       if (session.isExpired(nowMs())) return found;
       const { start, end } = this.dataOf(session, DATA.FILTER);
       this.options.engine.scan(copyOf(this.keys.filter(session, fromFilter)), end, (key, value) => {
-        const view = this.reader.over(value);
-        const stored = {
-          filter: readUtf8(key, start.length),
-          options: view.u8(),
-          subscriptionId: view.u32(),
-        };
+        const stored = readSubscriptionValue(readUtf8(key, start.length), value);
         const subscription = wantedSubscription(wanted, client, stored);
         return subscription === undefined || found.push(subscription) < count;
       });

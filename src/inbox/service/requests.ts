@@ -2,7 +2,7 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
-import { WILL, writeDetach } from '../../contract/inbox.js';
+import { readAttachment, WILL, writeDetach } from '../../contract/inbox.js';
 import { InsertReader, TAKES_BURSTS } from '../../contract/inbox-messages.js';
 import { PullReader } from '../../contract/inbox-push.js';
 import { readSubscriptions } from '../../contract/subscription.js';
@@ -20,6 +20,8 @@ import { Claims } from '../attach/claims.js';
 import type { Sweeper } from '../background/sweeper.js';
 import type { Backlogs } from '../backlog/backlogs.js';
 import { CANCELLABLE, COMMAND_OF, type CommandKind, INBOX_COMMAND } from '../format/commands.js';
+import { writeChunk } from '../format/message-commands.js';
+import { readWillDone } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { ChunkedFanout } from '../insert/chunked-fanout.js';
 import { FullRanges } from '../insert/full-ranges.js';
@@ -81,7 +83,7 @@ export class InboxRequests implements RangeProposerOwner {
       chunkSessions: options.chunkSessions,
       hasBodies: () => this.proposer.directory.version >= BODIES_VERSION,
       propose: (number, from, to, body) => {
-        this.proposer.begin(SELF, number).u8(INBOX_COMMAND.INSERT_CHUNK).text(from).text(to).raw(body);
+        writeChunk(this.proposer.begin(SELF, number), from, to).raw(body);
         this.proposer.end();
       },
       waits: body => waitsForRanges(new ByteReader(body), this.proposer, this.attachments),
@@ -169,7 +171,7 @@ export class InboxRequests implements RangeProposerOwner {
   private isOfLost(kind: CommandKind, body: ByteReader): boolean {
     if (kind !== INBOX_COMMAND.DETACH && kind !== INBOX_COMMAND.ACKED) return false;
     const { position } = body;
-    const attachment = body.u53();
+    const attachment = readAttachment(body);
     body.position = position;
     return this.attachments.isLost(attachment);
   }
@@ -195,13 +197,8 @@ export class InboxRequests implements RangeProposerOwner {
     const kind = command.u8() as CommandKind;
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.applied(peer, callId, command, output);
     if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output);
-    if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(command.u53());
-    else if (kind === INBOX_COMMAND.WILL_DONE)
-      this.parts.sweeper.willDone({
-        tenant: command.text(),
-        clientId: command.text(),
-        instance: command.u53(),
-      });
+    if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(readAttachment(command));
+    else if (kind === INBOX_COMMAND.WILL_DONE) this.parts.sweeper.willDone(readWillDone(command));
     if (peer === SELF || callId === 0) return;
     // Without its output, nobody knows whether the range has refused the command.
     if (output === undefined)
@@ -229,7 +226,7 @@ export class InboxRequests implements RangeProposerOwner {
 
   /** Replies to a SUBSCRIBE that has been applied, once all nodes send its messages. */
   private subscribed(peer: number, callId: number, command: ByteReader, reply: Uint8Array): void {
-    const client = this.attachments.get(command.u53());
+    const client = this.attachments.get(readAttachment(command));
     if (client === undefined) return this.reply(peer, callId, STATUS.GONE);
     this.parts.rangeFilters.whenInEffect(peer, client, readSubscriptions(command), isInEffect =>
       this.replyWith(peer, callId, isInEffect ? reply : Uint8Array.of(STATUS.NO_QUORUM)),

@@ -6,7 +6,7 @@ import type { QueueSettings } from '../../base/queue-policy.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
-import { type Placement, writePlacement } from '../../contract/placement.js';
+import type { Placement } from '../../contract/placement.js';
 import type { ClientCounters } from '../../contract/stored-clients.js';
 import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
@@ -34,6 +34,8 @@ import { RoomGrants, type RoomGrantsContext } from '../backlog/room-grants.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import type { Client } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
+import { placeCommand } from '../format/session-commands.js';
+import type { DelayedTotals } from '../format/values.js';
 import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
 import { serveBounds } from '../insert/chunked-fanout.js';
 import { serveMember } from '../insert/group-members.js';
@@ -42,7 +44,6 @@ import { measureDelayed, measureSessions } from '../operator/gauges.js';
 import { Attachments } from '../push/attachments.js';
 import { Dispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
-import type { DelayedTotals } from '../state/delayed-messages.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionEnd } from '../state/lifecycle.js';
 import type { Session } from '../state/session.js';
@@ -238,8 +239,7 @@ export class InboxService implements ApplyListener {
 
   /** Proposes one step of a tenant's move to the range that contains `key`. */
   proposePlacement(placement: Placement, key: Uint8Array): void {
-    const command = writePlacement(new ByteWriter(64).u8(INBOX_COMMAND.PLACE), placement);
-    this.proposer.submitTo(key, command.u53(this.options.nowMs()).view());
+    this.proposer.submitTo(key, placeCommand(placement, this.options.nowMs()));
   }
 
   /** Returns the number of sessions in the local replicas. */

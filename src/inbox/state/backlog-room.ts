@@ -1,6 +1,9 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
+import type { RoomGrant } from '../format/queue-commands.js';
+import { readGrantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
+import { chargesValue, readChargesValue } from '../format/values.js';
 import type { Session } from './session.js';
 
 const KIND_ROOM = 0x72;
@@ -29,48 +32,7 @@ export function growthBytesOf(
   return roomBytes - diskBytesOf(queueMessages, queueBytes) / sizePerRoom - OVERHEAD_BYTES;
 }
 
-/** Says how the connected sessions of the leader's node share `limits.connectedQueuesBytesMax`. */
-export interface BudgetShares {
-  /** A session whose client reads may hold the budget divided by this number. */
-  readonly readers: number;
-  /** True if the sessions whose clients have stopped reading get no more of the budget. */
-  readonly stopsStalled: boolean;
-}
-
-export const WHOLE_BUDGET: BudgetShares = { readers: 1, stopsStalled: false };
-
-export interface RoomGrant {
-  /** The range's `chargedBytes` when the leader measured, so that the messages under way count against the grant. */
-  readonly baseBytes: number;
-  /** The unused part of the backlogs' share, on the fullest disk among the range's replicas. */
-  readonly roomBytes: number;
-  /** The part of that room which this range may use before its next grant, because other ranges use it too. */
-  readonly creditBytes: number;
-  /** It is WHOLE_BUDGET below range version 10. That value is not written. */
-  readonly shares: BudgetShares;
-}
-
 const NO_GRANT: RoomGrant = { baseBytes: 0, roomBytes: 0, creditBytes: 0, shares: WHOLE_BUDGET };
-
-export function writeGrant(
-  writer: ByteWriter,
-  { baseBytes, roomBytes, creditBytes, shares }: RoomGrant,
-): ByteWriter {
-  writer.u53(baseBytes).u53(roomBytes).u53(creditBytes);
-  return shares.readers > 1 || shares.stopsStalled
-    ? writer.u32(shares.readers).u8(Number(shares.stopsStalled))
-    : writer;
-}
-
-function readGrant(reader: ByteReader): RoomGrant {
-  return {
-    baseBytes: reader.u53(),
-    roomBytes: reader.u53(),
-    creditBytes: reader.u53(),
-    shares:
-      reader.remaining === 0 ? WHOLE_BUDGET : { readers: reader.u32(), stopsStalled: reader.u8() === 1 },
-  };
-}
 
 function keyOf(rangeId: number): Uint8Array {
   return localKey(new ByteWriter(16), SERVICE.SESSIONS, rangeId, KIND_ROOM).copy();
@@ -78,7 +40,7 @@ function keyOf(rangeId: number): Uint8Array {
 
 /**
  * The disk space into which a range's queues may grow beyond their limits. The leader grants it (inbox/backlog/room-grants.ts),
- * and each such message is charged to it. It is stored as `L s range 0x72` → u53 chargedBytes, RoomGrant.
+ * and each such message is charged to it. Its key is `L s range 0x72`.
  *
  * A backlog's bound is a multiple of the room that is left, as with the dynamic thresholds of a switch's shared buffer. So
  * the largest backlogs stop first and leave room for smaller ones, and no replica needs to rank them.
@@ -116,8 +78,9 @@ export class BacklogRoom {
 
   /** Applies ROOM. After a split or a merge, the command may reach a range whose charges it does not know. */
   applyGrant(input: ByteReader): void {
-    if (input.u53() !== this.rangeId) return;
-    this.grant = readGrant(input);
+    const { range, grant } = readGrantCommand(input);
+    if (range !== this.rangeId) return;
+    this.grant = grant;
     this.isDirty = true;
   }
 
@@ -125,20 +88,19 @@ export class BacklogRoom {
   split(child: number, writer: KvWriter): void {
     const creditBytes = Math.max(0, Math.floor((this.grant.creditBytes - this.spentBytes) / 2));
     const grant = { ...this.grant, baseBytes: 0, roomBytes: Math.max(0, this.leftBytes), creditBytes };
-    writer.put(keyOf(child), writeGrant(this.value.reset().u53(0), grant).view());
+    writer.put(keyOf(child), chargesValue(this.value, 0, grant));
   }
 
   finish(writer: KvWriter): void {
-    if (this.isDirty)
-      writer.put(this.key, writeGrant(this.value.reset().u53(this.chargedBytes), this.grant).view());
+    if (this.isDirty) writer.put(this.key, chargesValue(this.value, this.chargedBytes, this.grant));
     this.isDirty = false;
   }
 
   reset(reader: KvReader): void {
     const stored = reader.get(this.key);
-    const value = stored && new ByteReader(stored);
-    this.chargedBytes = value?.u53() ?? 0;
-    this.grant = value === undefined ? NO_GRANT : readGrant(value);
+    const value = stored && readChargesValue(stored);
+    this.chargedBytes = value?.chargedBytes ?? 0;
+    this.grant = value?.grant ?? NO_GRANT;
     this.isDirty = false;
   }
 }

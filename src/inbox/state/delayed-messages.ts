@@ -1,18 +1,13 @@
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';
-import { type DelayedId, readDelayedId, readDelayedLimits } from '../../contract/delayed.js';
+import { type DelayedId, readDelayedDeletion, readDelayedId, readEnvelope } from '../../contract/delayed.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { entriesIn } from '../../kv/kv.js';
 import { dueMsOf, InboxKeys } from '../format/keys.js';
+import type { DelayedTotals } from '../format/values.js';
+import { delayedTotalsValue, readDelayedTotalsValue } from '../format/values.js';
 import type { RangeMeta } from './range-meta.js';
-
-/** The totals of one tenant's delayed messages. */
-export interface DelayedTotals {
-  readonly messages: number;
-  readonly bytes: number;
-  readonly firstDueMs: number;
-}
 
 const NO_TOTALS: DelayedTotals = { messages: 0, bytes: 0, firstDueMs: Number.POSITIVE_INFINITY };
 /** One command deletes at most this many messages of a tenant that has moved out. */
@@ -29,18 +24,16 @@ export class DelayedMessages {
 
   /** Takes the value of a `u` entry that was read from storage. */
   load(tenant: string, value: Uint8Array): void {
-    const reader = new ByteReader(value);
-    this.totals.set(tenant, { messages: reader.u53(), bytes: reader.u53(), firstDueMs: reader.u53() });
+    this.totals.set(tenant, readDelayedTotalsValue(value));
   }
 
   /** Stores the message in an Envelope unless it would exceed the limits. */
   insert(tenant: string, envelope: Uint8Array, writer: KvWriter): InsertResult {
-    const reader = new ByteReader(envelope);
-    const { delayedMessagesMax, delayedBytesMax } = readDelayedLimits(reader);
+    const { delayedMessagesMax, delayedBytesMax, delayed } = readEnvelope(envelope);
     const { messages, bytes } = this.totals.get(tenant) ?? NO_TOTALS;
-    if (messages >= delayedMessagesMax || bytes + reader.remaining > delayedBytesMax)
+    if (messages >= delayedMessagesMax || bytes + delayed.length > delayedBytesMax)
       return INSERT_RESULT.DROPPED_NEWEST;
-    this.add(tenant, reader.raw(reader.remaining), writer);
+    this.add(tenant, delayed, writer);
     return INSERT_RESULT.QUEUED;
   }
 
@@ -59,10 +52,9 @@ export class DelayedMessages {
 
   /** Applies DELAYED_DELETE. A tenant that is moving stays as it is, because every export of it must be the same. */
   delete(input: ByteReader, meta: RangeMeta, writer: KvWriter, output: ByteWriter): void {
-    const tenant = input.text();
+    const { tenant, ids } = readDelayedDeletion(input);
     if (meta.placements.isMovedOut(tenant)) return void output.u8(STATUS.NO_QUORUM);
-    const ids: DelayedId[] = [];
-    while (input.remaining > 0) ids.push(readDelayedId(input));
+
     output.u8(STATUS.OK).u32(this.remove(tenant, ids, writer));
   }
 
@@ -105,14 +97,13 @@ export class DelayedMessages {
   }
 
   private setTotals(tenant: string, totals: DelayedTotals, writer: KvWriter): void {
-    const { messages, bytes, firstDueMs } = totals;
     const key = this.keys.delayedTotals(tenant);
-    if (messages === 0) {
+    if (totals.messages === 0) {
       this.totals.delete(tenant);
       writer.remove(key);
     } else {
       this.totals.set(tenant, totals);
-      writer.put(key, new ByteWriter(24).u53(messages).u53(bytes).u53(firstDueMs).view());
+      writer.put(key, delayedTotalsValue(totals));
     }
   }
 }

@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { NO_BYTES } from '../../base/bytes.js';
 import { DROP } from '../../base/metrics.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
@@ -6,6 +6,9 @@ import { copyOf, readOrdered53, tenantOf } from '../../kv/keys.js';
 import { ROOM_VERSION } from '../../kv/replicated/records.js';
 import { removeSome } from '../../kv/replicated/spans.js';
 import { DATA, KIND } from '../format/keys.js';
+import type { DueEntries } from '../format/session-commands.js';
+import type { EndedMember } from '../format/values.js';
+import { garbageValue, readGarbageValue } from '../format/values.js';
 import { returnableTo } from './group-messages.js';
 import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
@@ -35,23 +38,21 @@ export class Garbage {
 
   /** Takes the first step for a session that has been removed. If it `hasMoved`, another store has its messages. */
   add(session: Session, hasMoved: boolean, writer: KvWriter): void {
-    const { clientId, sentSeq, queueMessages, hasGroupMessages } = session;
+    const { queueMessages, hasGroupMessages } = session;
     const messages = hasMoved ? 0 : queueMessages;
     const mayReturn = hasGroupMessages && messages > 0;
     if (!mayReturn && messages > 0) this.onDropped(session, DROP.SESSION_GONE, messages);
     const key = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
-    const value = mayReturn ? new ByteWriter(64).text(clientId).u53(sentSeq).view() : NO_BYTES;
+    const value = garbageValue(mayReturn ? session : undefined);
     if (!this.step(key, value, COLLECT_MAX, writer)) this.sessions.putDue(key, value, writer);
   }
 
   /** Applies COLLECT: takes the next step for each of the listed `g` entries. */
-  collect(input: ByteReader, writer: KvWriter): void {
-    const count = input.u32();
+  collect({ entries }: DueEntries, writer: KvWriter): void {
+    const count = entries.length;
     const isFast = count <= FEW_SESSIONS && this.meta.version >= ROOM_VERSION;
     const entriesMax = isFast ? Math.floor(BACKLOG_COLLECT_MAX / count) : COLLECT_MAX;
-    for (let left = count; left > 0; left--) {
-      input.text();
-      const key = copyOf(input.blob());
+    for (const { key } of entries) {
       if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, entriesMax, writer))
         this.sessions.removeDue(key, writer);
     }
@@ -59,15 +60,15 @@ export class Garbage {
 
   /** Deletes some entries of the session with the given `g` entry. Returns true when none is left. */
   private step(key: Uint8Array, value: Uint8Array, entriesMax: number, writer: KvWriter): boolean {
-    if (value.length > 0) return this.stepWithGroups(key, new ByteReader(value), writer);
+    const member = readGarbageValue(value);
+    if (member !== undefined) return this.stepWithGroups(key, member, writer);
     const { keys, journal } = this.sessions;
     return removeSome(writer, keys.dataBeside(key), entriesMax, journal.bodies) < entriesMax;
   }
 
-  private stepWithGroups(garbage: Uint8Array, value: ByteReader, writer: KvWriter): boolean {
+  private stepWithGroups(garbage: Uint8Array, { clientId, sentSeq }: EndedMember, writer: KvWriter): boolean {
     const { sessions, meta } = this;
-    const client = { tenant: tenantOf(garbage), clientId: value.text() };
-    const sentSeq = value.u53();
+    const client = { tenant: tenantOf(garbage), clientId };
     const { start, end } = sessions.keys.dataBeside(garbage);
     const found: (readonly [key: Uint8Array, entry: Uint8Array])[] = [];
     let bytes = 0;

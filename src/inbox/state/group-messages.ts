@@ -1,10 +1,10 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { readSeq, readSeqCount } from '../../contract/inbox-messages.js';
 import { groupOfEntry } from '../../contract/queue-entry.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53 } from '../../kv/keys.js';
 import { isEmpty } from '../../kv/kv.js';
 import { type Client, InboxKeys, NUMBER_BYTES, nameOf } from '../format/keys.js';
+import { readReturnDone } from '../format/queue-commands.js';
 import { expanded } from './bodies.js';
 import type { Session } from './session.js';
 
@@ -65,9 +65,8 @@ export class GroupMessages {
 
   /** Applies RETURN_DONE. */
   done(input: ByteReader, writer: KvWriter): void {
-    const client = { tenant: input.text(), clientId: input.text() };
-    for (let left = readSeqCount(input); left > 0; left--)
-      writer.remove(this.keys.returned(client, readSeq(input)));
+    const { client, numbers } = readReturnDone(input);
+    for (const number of numbers) writer.remove(this.keys.returned(client, number));
     if (isEmpty(writer, this.keys.allReturned(client)))
       this.returners.delete(nameOf(client.tenant, client.clientId));
   }

@@ -1,4 +1,3 @@
-import type { ByteReader } from '../../base/bytes.js';
 import type { QueueLimits } from '../../base/queue-limits.js';
 import {
   boundOf,
@@ -9,8 +8,9 @@ import {
 } from '../../base/queue-policy.js';
 import { type MessageHead, NO_ROOM } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
-import { BACKLOG_VERSION, POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
-import { type BudgetShares, SIZE_PER_ROOM } from './backlog-room.js';
+import { POLICY_VERSION } from '../../kv/replicated/records.js';
+import type { BudgetShares, EntryLimits } from '../format/queue-commands.js';
+import { SIZE_PER_ROOM } from './backlog-room.js';
 import type { RangeMeta } from './range-meta.js';
 import { NOT_GROWN, type Session } from './session.js';
 import type { Sessions } from './sessions.js';
@@ -39,10 +39,13 @@ export function budgetPartOf(
 
 /** Decides whether a queue of one range may take a message beyond its limits (base/queue-policy.ts). */
 export class Growth {
-  /** The settings of the node that proposed the current log entry. */
-  settings: QueueSettings = { queueMessagesMax: 0, queueBytesMax: 0, queueDropPolicy: 'newest' };
-  /** The gateways of releases 0.4.0 and 0.5.0 varied this number, and the budget, from one log entry to the next. */
-  private stalledBytes = 0;
+  /** The settings of the node that proposed the current log entry, from its LIMITS. */
+  settings: EntryLimits = {
+    queueMessagesMax: 0,
+    queueBytesMax: 0,
+    queueDropPolicy: 'newest',
+    stalledBytes: 0,
+  };
   /** The message that is being queued, or undefined during an import. */
   private message: MessageHead | undefined;
   /** True once the room has been charged for that message, so that its body counts only once. */
@@ -53,25 +56,6 @@ export class Growth {
   constructor(sessions: Sessions, meta: RangeMeta) {
     this.sessions = sessions;
     this.meta = meta;
-  }
-
-  /** Applies LIMITS. */
-  setLimits(input: ByteReader): void {
-    const queueMessagesMax = input.u53();
-    const queueBytesMax = input.u53();
-    const queueDropPolicy = input.u8() === 0 ? 'newest' : 'oldest';
-    const hasBudget = input.remaining > 0 && this.meta.version >= BACKLOG_VERSION;
-    const connectedQueuesBytesMax = hasBudget ? input.u53() : 0;
-    this.stalledBytes = hasBudget ? input.u53() : 0;
-    const hasGrowth = input.remaining > 0 && this.meta.version >= ROOM_VERSION;
-    this.settings = {
-      queueMessagesMax,
-      queueBytesMax,
-      queueDropPolicy,
-      connectedQueuesBytesMax,
-      backlogAwaySecondsMax: hasGrowth ? input.u32() : 0,
-      backlogWhileConnected: hasGrowth && input.u8() === 1,
-    };
   }
 
   beginMessage(message: MessageHead | undefined): void {
@@ -102,7 +86,7 @@ export class Growth {
     if (budgetBytes > 0) this.sessions.backlogged.add(session);
     if (
       session.queueBytes + bytes >
-      budgetPartOf(session, budgetBytes, room.grant.shares, budgetBytes && this.stalledBytes)
+      budgetPartOf(session, budgetBytes, room.grant.shares, budgetBytes && this.settings.stalledBytes)
     ) {
       if (bound !== 'disk' || !room.take(session, this.isCharged ? entry.length : bytes, sizePerRoom))
         return bound;

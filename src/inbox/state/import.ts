@@ -1,16 +1,17 @@
-import type { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { NO_BYTES } from '../../base/bytes.js';
+import { ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
-import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { groupOfEntry } from '../../contract/queue-entry.js';
-import { readSubscriptions, type Subscription, writeSubscriptions } from '../../contract/subscription.js';
-import { behindStep, type ImportProgress, peekSource } from '../../kv/coprocessor/import-progress.js';
+import type { Subscription } from '../../contract/subscription.js';
+import { type ImportProgress, peekSource, peekStepBody } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import { bytesOf, type DeliveredSet, readDeliveredSet } from '../format/delivered-set.js';
+import { bytesOf } from '../format/delivered-set.js';
+import type { QueuedEntry, SessionExport } from '../format/import-commands.js';
+import { readAddDelayed, readQueueExport, readSessionExport } from '../format/import-commands.js';
 import { DATA } from '../format/keys.js';
+import { subscriptionValue } from '../format/values.js';
 import { messageOf } from './bodies.js';
 import type { BodyPins } from './body-pins.js';
 import type { SessionLifecycle } from './lifecycle.js';
@@ -18,118 +19,6 @@ import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-
-/** A queued message in its stored form, with its sequence number. */
-export interface QueuedEntry {
-  readonly seq: number;
-  readonly value: Uint8Array;
-}
-
-/** A session in portable form, read from a backup, another store group or a node's old data directory. */
-export interface SessionExport {
-  readonly tenant: string;
-  readonly clientId: string;
-  readonly expirySeconds: number;
-  readonly detachedAtMs: number;
-  readonly nextSeq: number;
-  readonly sentSeq: number;
-  readonly will: WillExport | undefined;
-  readonly subscriptions: readonly Subscription[];
-  /**
-   * `received` holds the packet ids of the client's unreleased QoS 2 messages, and `owed` the sequence numbers that
-   * need a PUBREL.
-   */
-  readonly received: readonly number[];
-  readonly owed: readonly number[];
-  /** The first queued messages, in order. ADD_QUEUED commands may bring more. */
-  readonly queue: readonly QueuedEntry[];
-  /** The client's QoS 2 messages that only some receivers have, by packet id. It is set only for a tenant's move. */
-  readonly partlyDelivered?: ReadonlyMap<number, DeliveredSet>;
-  /** The session's own limits. Only ranges from version 9 on can read them. */
-  readonly queueLimits?: QueueLimits | undefined;
-}
-
-/** Takes the place of a packet id in `partlyDelivered`, and is followed by the QueueLimits. */
-const LIMITS_TAG = 0;
-
-export interface WillExport {
-  readonly delaySeconds: number;
-  /** The time at which the will fires, or 0 if its delay has not started. */
-  readonly dueMs: number;
-  /** The will in its stored form: client id and Message. */
-  readonly value: Uint8Array;
-}
-
-/** Writes the body of an ADD command, which follows the step header (kv/coprocessor/import-progress.ts). */
-export function writeSessionExport(writer: ByteWriter, session: SessionExport): void {
-  const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, will, received, owed } = session;
-  writer.text(tenant).text(clientId);
-  writer.u32(expirySeconds).u53(detachedAtMs).u53(nextSeq).u53(sentSeq);
-  writer.u8(will === undefined ? 0 : 1);
-  if (will !== undefined) writer.u32(will.delaySeconds).u53(will.dueMs).blob(will.value);
-  writeSubscriptions(writer, session.subscriptions);
-  writer.u32(received.length);
-  for (const packetId of received) writer.u16(packetId);
-  writer.u32(owed.length);
-  for (const seq of owed) writer.u53(seq);
-  writeEntries(writer, session.queue);
-  for (const [packetId, delivered] of session.partlyDelivered ?? [])
-    writer.u16(packetId).blob(bytesOf(delivered));
-  if (session.queueLimits !== undefined) writeQueueLimits(writer.u16(LIMITS_TAG), session.queueLimits);
-}
-
-/** Reads a session that {@link writeSessionExport} wrote. Its byte arrays are views of the input. */
-export function readSessionExport(input: ByteReader): SessionExport {
-  const tenant = input.text();
-  const clientId = input.text();
-  const expiry = { expirySeconds: input.u32(), detachedAtMs: input.u53() };
-  const numbers = { nextSeq: input.u53(), sentSeq: input.u53() };
-  const will =
-    input.u8() === 0 ? undefined : { delaySeconds: input.u32(), dueMs: input.u53(), value: input.blob() };
-  const subscriptions = readSubscriptions(input);
-  const received = Array.from({ length: input.u32() }, () => input.u16());
-  const owed = Array.from({ length: input.u32() }, () => input.u53());
-  const queue = readEntries(input);
-  const partlyDelivered = new Map<number, DeliveredSet>();
-  let queueLimits: QueueLimits | undefined;
-  while (input.remaining > 0) {
-    const packetId = input.u16();
-    if (packetId === LIMITS_TAG) queueLimits = readQueueLimits(input);
-    else partlyDelivered.set(packetId, readDeliveredSet(input.blob()));
-  }
-  return {
-    tenant,
-    clientId,
-    ...expiry,
-    ...numbers,
-    will,
-    subscriptions,
-    received,
-    owed,
-    queue,
-    partlyDelivered,
-    queueLimits,
-  };
-}
-
-/** Writes the body of an ADD_QUEUED command, which holds more queued messages of an imported session. */
-export function writeQueueExport(
-  writer: ByteWriter,
-  { tenant, clientId }: Pick<SessionExport, 'tenant' | 'clientId'>,
-  entries: readonly QueuedEntry[],
-): void {
-  writeEntries(writer.text(tenant).text(clientId), entries);
-}
-
-/** Reads the queued messages that {@link writeQueueExport} wrote after the tenant and the client id. */
-export function readEntries(input: ByteReader): QueuedEntry[] {
-  return Array.from({ length: input.u32() }, () => ({ seq: input.u53(), value: input.blob() }));
-}
-
-function writeEntries(writer: ByteWriter, entries: readonly QueuedEntry[]): void {
-  writer.u32(entries.length);
-  for (const { seq, value } of entries) writer.u53(seq).blob(value);
-}
 
 /**
  * Imports sessions into a range. Each session comes with its queue and its in-flight state, so its client notices
@@ -175,10 +64,8 @@ export class SessionImporter {
 
   add(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    const body = behindStep(input);
-    if (body.remaining === 0) return void this.accept(input, [], writer);
-    const exported = readSessionExport(body);
-    if (!this.accept(input, exported.queue, writer)) return;
+    const exported = peekStepBody(input, readSessionExport);
+    if (!this.accept(input, exported?.queue ?? [], writer) || exported === undefined) return;
     const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, queueLimits } = exported;
     if (!this.meta.placements.admits(tenant, source)) return;
     const known = this.sessions.load(tenant, clientId, writer);
@@ -214,32 +101,32 @@ export class SessionImporter {
   }
 
   private subscribe(session: Session, subscription: Subscription, writer: KvWriter): void {
-    const { filter, options, subscriptionId } = subscription;
     const { keys, value } = this.sessions;
-    const key = keys.filter(session, filter);
+    const key = keys.filter(session, subscription.filter);
     if (writer.get(key) !== undefined) return;
-    writer.put(key, value.reset().u8(options).u32(subscriptionId).view());
+    writer.put(key, subscriptionValue(value, subscription));
     this.sessions.subscribed(session, subscription);
   }
 
   addQueued(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    const body = behindStep(input);
-    if (body.remaining === 0) return void this.accept(input, [], writer);
-    const [tenant, clientId, entries] = [body.text(), body.text(), readEntries(body)];
-    if (!this.accept(input, entries, writer)) return;
-    const session = this.sessions.load(tenant, clientId, writer);
+    const part = peekStepBody(input, readQueueExport);
+    if (!this.accept(input, part?.entries ?? [], writer) || part === undefined) return;
+    const session = this.sessions.load(part.tenant, part.clientId, writer);
     if (session !== undefined && this.meta.placements.admits(session.tenant, source))
-      this.takeQueue(session, source, entries, writer);
+      this.takeQueue(session, source, part.entries, writer);
   }
 
   /** Imports a delayed message. It was accepted before, so the limits do not apply. */
   addDelayed(input: ByteReader, writer: KvWriter): void {
     const source = peekSource(input);
-    if (!this.progress.acceptStep(input, writer) || input.remaining === 0) return;
-    const [tenant] = [input.text(), input.text()];
-    if (this.meta.placements.admits(tenant, source))
-      this.sessions.delayed.add(tenant, input.raw(input.remaining), writer);
+    const body = peekStepBody(input, readAddDelayed);
+    if (
+      this.progress.acceptStep(input, writer) &&
+      body !== undefined &&
+      this.meta.placements.admits(body.tenant, source)
+    )
+      this.sessions.delayed.add(body.tenant, body.delayed, writer);
   }
 
   /**
@@ -266,7 +153,7 @@ export class SessionImporter {
   }
 
   private isWanted(message: Uint8Array, subscriptions: readonly Subscription[]): boolean {
-    const { topic } = readMessage(this.sessions.reader.over(message), this.message);
+    const { topic } = readMessage(new ByteReader(message), this.message);
     const name = Buffer.from(topic).toString('utf8');
     return subscriptions.some(({ filter }) => {
       const parsed = parseFilter(filter, PROTOCOL_TOPIC_LIMITS);

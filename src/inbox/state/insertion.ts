@@ -15,22 +15,29 @@ import {
   NO_RECEIVERS,
   unserved,
 } from '../format/delivered-set.js';
+import type { Chunk } from '../format/message-commands.js';
+import {
+  EVERYBODY,
+  readBegin,
+  readBeginWill,
+  readPartHead,
+  readPartProgress,
+} from '../format/message-commands.js';
 import {
   addMembers,
   deliveredIn,
   NO_PROGRESS,
   type Progress,
   progressBytes,
-  readMembers,
   readProgress,
 } from '../format/progress.js';
 import { EntryBuilder } from './entry-builder.js';
-import { type PublisherDedup, readStamp } from './publisher-dedup.js';
+import type { PublisherDedup } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-import { type Chunk, clientsIn, EVERYBODY, keysOfChunk } from './subscriber-chunks.js';
+import { clientsIn, keysOfChunk } from './subscriber-chunks.js';
 import type { MatchedSession, Subscribers } from './subscribers.js';
 
 /** Puts a message into the queue of every matching session that has not received it before (delivered-set.ts). */
@@ -94,15 +101,15 @@ export class Insertion {
   /** Applies BEGIN, the first step of a QoS 2 message for several ranges (inbox/insert/delivery.ts). */
   begin(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { sessions, meta } = this;
-    const session = sessions.attachedIn(meta, input.u53());
-    const packetId = input.u16();
+    const { attachment, packetId, members } = readBegin(input);
+    const session = sessions.attachedIn(meta, attachment);
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     const stored = sessions.journal.getReceipt(session, packetId, writer);
     if (stored?.length === 0) return;
     const mark = readProgress(stored);
     const number = mark.number || meta.nextNumber();
-    const value = progressBytes({ ...mark, number, members: addMembers(mark.members, readMembers(input)) });
+    const value = progressBytes({ ...mark, number, members: addMembers(mark.members, members) });
     writer.put(sessions.keys.received(session, packetId), value);
     output.raw(value);
   }
@@ -110,12 +117,13 @@ export class Insertion {
   /** Applies BEGIN_WILL, which makes all attempts to publish a will address the same members. */
   beginWill(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { seenIds, placements } = this.meta;
-    const isMovedOut = placements.isMovedOut(input.text());
+    const { tenant, deduplicationId, nowMs, members } = readBeginWill(input);
+    const isMovedOut = placements.isMovedOut(tenant);
     output.u8(isMovedOut ? STATUS.NO_QUORUM : STATUS.OK);
     if (isMovedOut) return;
-    const [deduplicationId, nowMs] = [input.u53(), input.u53()];
+
     const before = readProgress(seenIds.get(deduplicationId, writer));
-    const value = progressBytes({ ...before, members: addMembers(before.members, readMembers(input)) });
+    const value = progressBytes({ ...before, members: addMembers(before.members, members) });
     seenIds.put(deduplicationId, nowMs, value, writer);
     output.raw(value);
   }
@@ -151,9 +159,7 @@ export class Insertion {
    */
   insertPart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { publishers, meta, sessions } = this;
-    const scope = { start: input.blob(), end: input.blob() };
-    const stamp = readStamp(input);
-    const chunk = { from: input.text(), to: input.text() };
+    const { scope, stamp, chunk } = readPartHead(input);
     const { tenant, packetId, isForAll, deduplicationId, addressees } = this.request
       .over(input)
       .readAddressees(!meta.replay?.ignoresDeduplicationIds);
@@ -161,13 +167,9 @@ export class Insertion {
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
     if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
     const isMarked = stamp !== undefined && packetId !== 0;
-    const before = readProgress(
-      isMarked
-        ? input.raw(input.remaining)
-        : deduplicationId === 0
-          ? undefined
-          : meta.seenIds.get(deduplicationId, writer),
-    );
+    const before = isMarked
+      ? readPartProgress(input)
+      : readProgress(deduplicationId === 0 ? undefined : meta.seenIds.get(deduplicationId, writer));
     const { number } = before;
     // A gateway of 0.3.0 that has not learned of the conversion would leave a note that no PUBREL removes.
     if (isMarked && number === 0 && !meta.replay) return outcome.end(STATUS.UNAVAILABLE);

@@ -1,27 +1,39 @@
-import { ByteReader, type ByteWriter } from '../../base/bytes.js';
-import { readUtf8 } from '../../base/short-text.js';
+import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { isNewer } from '../../contract/fence.js';
-import {
-  type AttachRequest,
-  NOT_ATTACHED,
-  readAttach,
-  readDetach,
-  readWillDelay,
-  WILL,
-  writeAttached,
-} from '../../contract/inbox.js';
-import { Message, readMessage, remainingSeconds } from '../../contract/message.js';
-import { PHASE, readPlacement } from '../../contract/placement.js';
+import { type AttachRequest, readAttach, readDetach, readWillDelay, WILL } from '../../contract/inbox.js';
+import { remainingSeconds } from '../../contract/message.js';
+import { PHASE } from '../../contract/placement.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
-import { readDeduplicationId } from '../../contract/will.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
-import { copyOf, prefixEnd, rawText, readOrdered53 } from '../../kv/keys.js';
+import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { FENCE_VERSION } from '../../kv/replicated/records.js';
-import { DATA, type KeyKind, KIND, nameOf, OWED_FROM, type SessionAddress } from '../format/keys.js';
+import {
+  DATA,
+  instanceOf,
+  type KeyKind,
+  KIND,
+  nameOf,
+  OWED_FROM,
+  packetIdOf,
+  type SessionAddress,
+} from '../format/keys.js';
+import type { ClaimId, DueEntries } from '../format/session-commands.js';
+import {
+  ATTACH,
+  readClaim,
+  readDetachStore,
+  readPlace,
+  readWillDone,
+  SEEN_ALL,
+  writeAttachDone,
+  writeNotAttached,
+  writeSuperseded,
+} from '../format/session-commands.js';
+import { deadlineValue, deduplicationIdOfWill, readDeadlineValue, willValue } from '../format/values.js';
 import { Garbage } from './garbage.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { DropSink } from './queue.js';
@@ -33,24 +45,6 @@ import type { Sessions } from './sessions.js';
 const CLEARED_MAX = 16;
 /** An ATTACH looks for expired messages in a queue of at most this length. */
 const SCANNED_MAX = 256; // @tiny 1 8
-
-/** The first byte of the output of an ATTACH command. */
-export const ATTACH = {
-  /** The reply follows, and then the session's u53 instance, lastAttachment and lastQueuedSeq if it was attached. */
-  DONE: 0,
-  /**
-   * An earlier session of the client has an unpublished will. The ATTACH must be repeated once the will is published.
-   */
-  LATER: 1,
-  /**
-   * A newer connection has attached, or any other since this ATTACH was proposed. The range's newest number follows as a
-   * u53, with which the gateway may repeat the command, and then the session's u53 connectedMs if it has one.
-   */
-  SUPERSEDED: 2,
-} as const;
-
-/** An ATTACH that names this as the range's newest number is never superseded. */
-export const SEEN_ALL = Number.MAX_SAFE_INTEGER;
 
 /** A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. */
 export type SessionEnd = 'expired' | 'discarded' | 'disconnected';
@@ -84,25 +78,18 @@ export class SessionLifecycle {
 
   /** Applies an ATTACH. `given` is the gateway's number for the attachment. Without it, the counter gives one. */
   attach(input: ByteReader, writer: KvWriter, output: ByteWriter, given?: number): void {
-    const owner = { store: input.u53(), storeIncarnation: input.u53(), claim: input.u32() };
-    const seen = input.u53();
+    const { id: owner, seen } = readClaim(input);
     const request = readAttach(input);
     const { tenant, clientId, cleanStart, nowMs } = request;
-    if (this.meta.placements.isMovedOut(tenant)) {
-      writeAttached(output.u8(ATTACH.DONE).u8(STATUS.NO_QUORUM), NOT_ATTACHED);
-      return;
-    }
+    if (this.meta.placements.isMovedOut(tenant)) return writeNotAttached(output, STATUS.NO_QUORUM);
     let session = this.sessions.load(tenant, clientId, writer);
     if (session?.isAttached && isSame(session, owner)) {
       // The same ATTACH was proposed again because its first output was lost.
-      this.answer(output.u8(ATTACH.DONE), session, !session.isNew, nowMs, writer);
+      this.answer(output, session, !session.isNew, nowMs, writer);
       return;
     }
-    if (session !== undefined && isSuperseded(session, seen, nowMs)) {
-      output.u8(ATTACH.SUPERSEDED).u53(this.meta.newest);
-      if (session.connectedMs !== 0) output.u53(session.connectedMs);
-      return;
-    }
+    if (session !== undefined && isSuperseded(session, seen, nowMs))
+      return writeSuperseded(output, this.meta.newest, session.connectedMs);
     if (session?.isAttached) this.lose(session, nowMs, writer);
     if (session !== undefined && (cleanStart || session.isExpired(nowMs))) {
       this.listener.sessionEnded(session, session.isExpired(nowMs) ? 'expired' : 'discarded');
@@ -113,11 +100,7 @@ export class SessionLifecycle {
       output.u8(ATTACH.LATER);
       return;
     }
-    output.u8(ATTACH.DONE);
-    if (session === undefined && request.expirySeconds === 0) {
-      writeAttached(output.u8(STATUS.OK), NOT_ATTACHED);
-      return;
-    }
+    if (session === undefined && request.expirySeconds === 0) return writeNotAttached(output, STATUS.OK);
     const isPresent = session !== undefined;
     if (session === undefined) session = this.sessions.create(tenant, clientId, this.meta);
     else this.resume(session, writer);
@@ -143,8 +126,7 @@ export class SessionLifecycle {
     this.sessions.touch(session);
     if (!hasWill) return;
     session.willDelaySeconds = readWillDelay(will);
-    this.sessions.value.reset().text(session.clientId).raw(will.bytes, will.position, will.end);
-    writer.put(this.willKey(KIND.WILL, session), this.sessions.value.view());
+    writer.put(this.willKey(KIND.WILL, session), willValue(this.sessions.value, session.clientId, will));
   }
 
   private answer(
@@ -169,11 +151,7 @@ export class SessionLifecycle {
       owed,
       hasQueueLimits: session.queueLimits !== undefined,
     };
-    writeAttached(output.u8(STATUS.OK), attached);
-    output
-      .u53(session.instance)
-      .u53(session.lastAttachment)
-      .u53(this.lastQueuedSeq(session, nowMs, reader));
+    writeAttachDone(output, attached, session, this.lastQueuedSeq(session, nowMs, reader));
   }
 
   /** Returns the last message that the dispatcher would push, or 0. The end of a long queue is assumed to be one. */
@@ -194,7 +172,7 @@ export class SessionLifecycle {
     const receipts = [...journal.receiptsOf(session)];
     const marks = keys.data(session).u8(DATA.RECEIVED).copy();
     reader.scan(marks, prefixEnd(marks), (key, delivered) => {
-      if (delivered.length === 0) receipts.push((key[key.length - 2]! << 8) | key[key.length - 1]!);
+      if (delivered.length === 0) receipts.push(packetIdOf(key));
       return true;
     });
     const releases = keys.data(session).u8(DATA.OWED).copy();
@@ -235,12 +213,9 @@ export class SessionLifecycle {
    * Detaches the sessions that were attached through a store which has died or has restarted with a new incarnation.
    */
   detachStore(input: ByteReader, writer: KvWriter): void {
-    const store = input.u53();
-    const storeIncarnation = input.u53();
-    const nowMs = input.u53();
-    const isAlone = input.u8() === 1;
+    const { store, incarnation, nowMs, isAlone } = readDetachStore(input);
     const isAffected = (session: Session) =>
-      session.store === store && session.storeIncarnation !== storeIncarnation;
+      session.store === store && session.storeIncarnation !== incarnation;
     this.detachAll(isAffected, nowMs, TIMINGS.reconnectGraceMs, writer);
     if (isAlone) this.deferWillsAgain(nowMs, writer);
   }
@@ -306,11 +281,7 @@ export class SessionLifecycle {
 
   private putDue(session: Session, kind: KeyKind, dueMs: number, writer: KvWriter): void {
     const { keys, value } = this.sessions;
-    this.sessions.putDue(
-      keys.due(session, kind, dueMs),
-      rawText(value.reset(), session.clientId).view(),
-      writer,
-    );
+    this.sessions.putDue(keys.due(session, kind, dueMs), deadlineValue(value, session.clientId), writer);
   }
 
   /** Extends the expiry of a detached session if the expiry interval and detach time in `other` give a later one. */
@@ -381,27 +352,24 @@ export class SessionLifecycle {
   }
 
   /** Applies WILLS_DUE: fires the wills of the listed `v` entries if they are still due, and removes stale entries. */
-  willsDue(input: ByteReader, writer: KvWriter): void {
-    const nowMs = input.u53();
-    for (let left = input.u32(); left > 0; left--) {
-      const tenant = input.text();
-      const key = copyOf(input.blob());
+  willsDue({ nowMs, entries }: DueEntries, writer: KvWriter): void {
+    for (const { tenant, key } of entries) {
       if (!this.meta.has(key) || this.meta.placements.isMovedOut(tenant)) continue;
       const clientId = writer.get(key);
-      const session = clientId && this.sessions.load(tenant, readUtf8(clientId, 0), writer);
-      const instance = readOrdered53(key, key.length - 7);
-      const isDue = session && session.instance === instance && session.willDueMs > 0;
+      const session = clientId && this.sessions.load(tenant, readDeadlineValue(clientId), writer);
+      const isDue = session && session.instance === instanceOf(key) && session.willDueMs > 0;
       if (isDue && session.willDueMs <= nowMs) this.fireWill(session, writer);
       else if (!isDue) this.sessions.removeDue(key, writer);
     }
   }
 
   willDone(input: ByteReader, writer: KvWriter): void {
-    const will = this.sessions.firedWills.get(nameOf(input.text(), input.text()))?.get(input.u53());
+    const { tenant, clientId, instance, deduplicationId } = readWillDone(input);
+    const will = this.sessions.firedWills.get(nameOf(tenant, clientId))?.get(instance);
     if (will === undefined) return;
     const key = this.willKey(KIND.FIRED_WILL, will);
     // A previous leader may report an earlier will of the same session, so compare the deduplication ids.
-    const id = !this.meta.replay?.ignoresDeduplicationIds ? readDeduplicationId(input) : 0;
+    const id = this.meta.replay?.ignoresDeduplicationIds ? 0 : deduplicationId;
     if (id !== 0 && id !== deduplicationIdOfWill(writer.get(key)!)) return;
     writer.remove(key);
     this.sessions.dropFiredWill(will);
@@ -420,15 +388,12 @@ export class SessionLifecycle {
   }
 
   /** Applies EXPIRE: ends the sessions of the listed `x` entries if they are still expired. */
-  expire(input: ByteReader, writer: KvWriter): void {
-    const nowMs = input.u53();
-    for (let left = input.u32(); left > 0; left--) {
-      const tenant = input.text();
-      const key = copyOf(input.blob());
+  expire({ nowMs, entries }: DueEntries, writer: KvWriter): void {
+    for (const { tenant, key } of entries) {
       const clientId = this.meta.has(key) ? writer.get(key) : undefined;
       if (clientId === undefined || this.meta.placements.isMovedOut(tenant)) continue;
-      const session = this.sessions.load(tenant, readUtf8(clientId, 0), writer);
-      const isSameInstance = session?.instance === readOrdered53(key, key.length - 7);
+      const session = this.sessions.load(tenant, readDeadlineValue(clientId), writer);
+      const isSameInstance = session?.instance === instanceOf(key);
       if (!isSameInstance || !session.isExpired(nowMs)) continue;
       this.listener.sessionEnded(session, 'expired');
       this.end(session, writer);
@@ -441,8 +406,7 @@ export class SessionLifecycle {
    * Applies one step of a tenant's move. The GONE step must be repeated until all the tenant's sessions are deleted.
    */
   applyPlacement(input: ByteReader, writer: KvWriter): void {
-    const placement = readPlacement(input);
-    const nowMs = input.u53();
+    const { placement, nowMs } = readPlace(input);
     const { tenant, phase } = placement;
     if (!this.meta.placements.isNext(placement)) return;
     if (phase === PHASE.LEAVING) this.detachTenant(tenant, nowMs, writer);
@@ -475,18 +439,11 @@ export class SessionLifecycle {
   }
 }
 
-/** Returns the deduplication id (contract/will.ts) in the value of a `w` or `l` entry. */
-export function deduplicationIdOfWill(stored: Uint8Array): number {
-  const reader = new ByteReader(stored);
-  reader.text();
-  return readMessage(reader, new Message()).publishedAtMs;
-}
-
 function isSuperseded(session: Session, seen: number, connectedMs: number): boolean {
   return seen !== SEEN_ALL && (session.lastAttachment > seen || isNewer(session.connectedMs, connectedMs));
 }
 
-function isSame(session: Session, owner: Pick<Session, 'store' | 'storeIncarnation' | 'claim'>): boolean {
+function isSame(session: Session, owner: ClaimId): boolean {
   return (
     session.store === owner.store &&
     session.storeIncarnation === owner.storeIncarnation &&

@@ -11,50 +11,22 @@ import {
   overlap,
   type RangeSplit,
 } from '../../kv/kv.js';
-import { INBOX_COMMAND } from '../format/commands.js';
 import { type DeliveredSet, hasNoReceivers, join } from '../format/delivered-set.js';
-import type { Client } from '../format/keys.js';
+import type { Client, SessionInstance } from '../format/keys.js';
+import type { PublisherEntry, Stamp } from '../format/message-commands.js';
+import { readForget, readRelease } from '../format/message-commands.js';
 import { foldNotes, NO_PROGRESS, type Note, progressBytes, readProgress } from '../format/progress.js';
+import {
+  knownSinceMsOf,
+  lastAttachmentOf,
+  publisherValue,
+  readName,
+  writeNoteName,
+  writePublisherName,
+} from '../format/values.js';
 import type { RangeMeta } from './range-meta.js';
 import { Session } from './session.js';
 import type { Sessions } from './sessions.js';
-
-/** Identifies one session of a client, as distinct from the client's earlier and later sessions. */
-export interface SessionInstance extends Client {
-  readonly instance: number;
-}
-
-/**
- * Identifies a publisher's connection to ranges that do not hold its session. It is encoded as u8 1 and the fields, or
- * as u8 0 if there is none.
- */
-export interface Stamp extends SessionInstance {
-  readonly lastAttachment: number;
-  readonly nowMs: number;
-}
-
-export function writeStamp(writer: ByteWriter, stamp: Stamp | undefined): ByteWriter {
-  if (stamp === undefined) return writer.u8(0);
-  const { tenant, clientId, instance, lastAttachment, nowMs } = stamp;
-  return writer.u8(1).text(tenant).text(clientId).u53(instance).u53(lastAttachment).u53(nowMs);
-}
-
-export function readStamp(reader: ByteReader): Stamp | undefined {
-  if (reader.u8() === 0) return undefined;
-  return {
-    tenant: reader.text(),
-    clientId: reader.text(),
-    instance: reader.u53(),
-    lastAttachment: reader.u53(),
-    nowMs: reader.u53(),
-  };
-}
-
-/** Returns a RELEASE_PART for the note of the message `number`. */
-export function releaseCommand(stamp: Stamp, packetId: number, number: number): Uint8Array {
-  const writer = writeStamp(new ByteWriter(96).u8(INBOX_COMMAND.RELEASE_PART), stamp);
-  return writer.u16(packetId).u53(number).view();
-}
 
 const KIND_PUBLISHER = 0x70;
 /**
@@ -63,12 +35,6 @@ const KIND_PUBLISHER = 0x70;
  */
 const KNOWN_MS = 3_600_000;
 const SWEPT_MAX = 512;
-
-/** A publisher entry, as a FORGET command names it. */
-export interface PublisherEntry {
-  readonly name: Uint8Array;
-  readonly value: Uint8Array;
-}
 
 export interface SweptNote extends PublisherEntry, SessionInstance {
   readonly packetId: number;
@@ -80,9 +46,8 @@ export interface SweptNote extends PublisherEntry, SessionInstance {
  * only some ranges have a message, and the client then sends the message again through another node.
  *
  * Entries follow the prefix `L s range 0x70`, and the rest of the key is the entry's name.
- * - text tenant, text client id → u53 lastAttachment, u53 nowMs. Commands from earlier connections are refused.
- * - text tenant, text client id, u53 instance, u16 packet id → the note of a QoS 2 message: its number, and the
- *   clients in this range's keys that have it (progress.ts).
+ * - A publisher's entry has its latest connection (format/values.ts). Commands from earlier connections are refused.
+ * - The note of a QoS 2 message has its number, and the clients in this range's keys that have it (format/progress.ts).
  */
 export class PublisherDedup {
   private readonly sessions: Sessions;
@@ -104,12 +69,12 @@ export class PublisherDedup {
     this.mayHaveAny = !isEmpty(reader, this.span);
   }
 
-  private keyOf({ tenant, clientId }: Client): ByteWriter {
-    return this.key.reset().raw(this.span.start).text(tenant).text(clientId);
+  private keyOf(publisher: Client): Uint8Array {
+    return writePublisherName(this.key.reset().raw(this.span.start), publisher).view();
   }
 
   private noteKey(publisher: SessionInstance, packetId: number): Uint8Array {
-    return this.keyOf(publisher).u53(publisher.instance).u16(packetId).view();
+    return writeNoteName(this.key.reset().raw(this.span.start), publisher, packetId).view();
   }
 
   // -- Commands ------------------------------------------------------------------------------------------------
@@ -118,10 +83,10 @@ export class PublisherDedup {
   admits(stamp: Stamp, writer: KvWriter): boolean {
     const { tenant, clientId, lastAttachment, nowMs } = stamp;
     const session = this.meta.holds(stamp) ? this.sessions.load(tenant, clientId, writer) : undefined;
-    const key = this.keyOf(stamp).view();
-    const known = lastOf(writer.get(key));
+    const key = this.keyOf(stamp);
+    const known = lastAttachmentOf(writer.get(key));
     if (Math.max(known, session?.lastAttachment ?? 0) > lastAttachment) return false;
-    if (known < lastAttachment) writer.put(key, this.value.reset().u53(lastAttachment).u53(nowMs).view());
+    if (known < lastAttachment) writer.put(key, publisherValue(this.value, lastAttachment, nowMs));
     this.mayHaveAny = true;
     return true;
   }
@@ -133,8 +98,7 @@ export class PublisherDedup {
    */
   fence(session: Session, nowMs: number, writer: KvWriter): void {
     if (this.meta.replay) return;
-    const value = this.value.reset().u53(session.lastAttachment + 1);
-    writer.put(this.keyOf(session).view(), value.u53(nowMs).view());
+    writer.put(this.keyOf(session), publisherValue(this.value, session.lastAttachment + 1, nowMs));
     this.mayHaveAny = true;
   }
 
@@ -164,11 +128,9 @@ export class PublisherDedup {
 
   /** Applies RELEASE_PART. With a number it may come at any time, so it leaves the note of a later message alone. */
   releasePart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const stamp = readStamp(input)!;
-    const packetId = input.u16();
+    const { stamp, packetId, number } = readRelease(input);
     const isAdmitted = this.admits(stamp, writer);
-    const isDue =
-      input.remaining > 0 ? this.noteOf(stamp, packetId, writer).number <= input.u53() : isAdmitted;
+    const isDue = number === undefined ? isAdmitted : this.noteOf(stamp, packetId, writer).number <= number;
     if (isDue) this.release(stamp, packetId, writer);
     output.u8(isAdmitted ? STATUS.OK : STATUS.GONE);
   }
@@ -190,15 +152,15 @@ export class PublisherDedup {
       const publisher = readName(key, start.length);
       if (publisher.instance !== 0)
         notes.push({ ...entry, ...publisher, number: readProgress(value).number });
-      else if (new ByteReader(value, 8).u53() + KNOWN_MS < nowMs) expired.push(entry);
+      else if (knownSinceMsOf(value) + KNOWN_MS < nowMs) expired.push(entry);
     }
     return { expired, notes };
   }
 
   forget(input: ByteReader, writer: KvWriter): void {
-    while (input.remaining > 0) {
-      const key = Buffer.concat([this.span.start, input.blob()]);
-      if (compareKeys(input.blob(), writer.get(key) ?? NO_BYTES) === 0) writer.remove(key);
+    for (const { name, value } of readForget(input)) {
+      const key = Buffer.concat([this.span.start, name]);
+      if (compareKeys(value, writer.get(key) ?? NO_BYTES) === 0) writer.remove(key);
     }
   }
 
@@ -260,7 +222,7 @@ export class PublisherDedup {
       const key = Buffer.concat([this.span.start, absorbedKey.subarray(from.start.length)]);
       if (readName(absorbedKey, from.start.length).instance !== 0)
         this.widen(key, readProgress(value), writer);
-      else if (lastOf(value) > lastOf(writer.get(key))) writer.put(key, value);
+      else if (lastAttachmentOf(value) > lastAttachmentOf(writer.get(key))) writer.put(key, value);
     }
   }
 }
@@ -296,16 +258,4 @@ export function readNote([name, value]: NoteEntry) {
 function spanOf(range: number): Boundary {
   const start = localKey(new ByteWriter(32), SERVICE.SESSIONS, range, KIND_PUBLISHER).view();
   return { start, end: prefixEnd(start) };
-}
-
-/** Parses the name of a publisher entry. The instance is 0 unless the entry holds a note. */
-function readName(key: Uint8Array, at: number): SessionInstance & { readonly packetId: number } {
-  const name = new ByteReader(key, at);
-  const client = { tenant: name.text(), clientId: name.text() };
-  if (name.remaining === 0) return { ...client, instance: 0, packetId: 0 };
-  return { ...client, instance: name.u53(), packetId: name.u16() };
-}
-
-function lastOf(value: Uint8Array | undefined): number {
-  return value === undefined ? 0 : new ByteReader(value).u53();
 }

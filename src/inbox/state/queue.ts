@@ -3,17 +3,26 @@ import { DROP, type Drop } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import type { QueuePolicy } from '../../base/queue-policy.js';
 import { STATUS } from '../../contract/contract.js';
-import { INSERT_RESULT, type InsertResult, type QueueLimits } from '../../contract/inbox.js';
-import { type InsertReader, readReleased, readSeq, readSeqCount } from '../../contract/inbox-messages.js';
+import { INSERT_RESULT, type InsertResult, type QueueLimits, readAttachment } from '../../contract/inbox.js';
+import {
+  hasReturnedSeqs,
+  type InsertReader,
+  readReleased,
+  readSeq,
+  readSeqCount,
+  readSeqList,
+} from '../../contract/inbox-messages.js';
 import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { BODIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { type Client, DATA, OWED_FROM } from '../format/keys.js';
+import { readMark } from '../format/message-commands.js';
+import { readReturn } from '../format/queue-commands.js';
 import { SIZE_PER_ROOM } from './backlog-room.js';
 import { returnableTo } from './group-messages.js';
 import { Growth, policyOf } from './growth.js';
-import { type PublisherDedup, readStamp } from './publisher-dedup.js';
+import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
 import { NOT_GROWN, type Session } from './session.js';
 import type { Sessions } from './sessions.js';
@@ -63,14 +72,15 @@ export class Queue {
    * session.
    */
   mark(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const { tenant, clientId, lastAttachment } = readStamp(input)!;
+    const { stamp, packetId, isReceived } = readMark(input);
+    const { tenant, clientId, lastAttachment } = stamp;
     const session = this.sessions.load(tenant, clientId, writer);
     const isCurrent = session?.lastAttachment === lastAttachment && !this.meta.placements.isMovedOut(tenant);
     output.u8(isCurrent ? STATUS.OK : STATUS.GONE);
     if (!isCurrent) return;
-    const packetId = input.u16();
+
     this.sessions.journal.removeReceipt(session, packetId, writer);
-    if (input.u8() === 1) this.sessions.journal.addReceipt(session, packetId, writer);
+    if (isReceived) this.sessions.journal.addReceipt(session, packetId, writer);
   }
 
   /**
@@ -217,7 +227,7 @@ export class Queue {
   }
 
   acked(input: ByteReader, writer: KvWriter): void {
-    const session = this.sessions.attachedIn(this.meta, input.u53());
+    const session = this.sessions.attachedIn(this.meta, readAttachment(input));
     if (session === undefined) return;
     let first = 0;
     let count = 0;
@@ -230,8 +240,8 @@ export class Queue {
     }
     this.finishRun(session, first, count, writer);
     // The connection lists only messages that may move, and knows better than the record which ones it has sent.
-    if (input.remaining > 0 && this.meta.version >= RETURNS_VERSION)
-      this.returnListed(session, 0, input, writer);
+    if (hasReturnedSeqs(input) && this.meta.version >= RETURNS_VERSION)
+      this.returnListed(session, 0, readSeqList(input), writer);
   }
 
   /** Removes the messages, or the receipts, of consecutive sequence numbers. */
@@ -246,14 +256,14 @@ export class Queue {
 
   /** Applies RETURN. */
   returnAway(input: ByteReader, writer: KvWriter): void {
-    const session = this.sessions.load(input.text(), input.text(), writer);
-    if (session?.lastAttachment === input.u53() && !this.meta.placements.isMovedOut(session.tenant))
-      this.returnListed(session, session.sentSeq, input, writer);
+    const { client, lastAttachment, seqs } = readReturn(input);
+    const session = this.sessions.load(client.tenant, client.clientId, writer);
+    if (session?.lastAttachment === lastAttachment && !this.meta.placements.isMovedOut(session.tenant))
+      this.returnListed(session, session.sentSeq, seqs, writer);
   }
 
-  private returnListed(session: Session, sentSeq: number, seqs: ByteReader, writer: KvWriter): void {
-    for (let left = readSeqCount(seqs); left > 0; left--) {
-      const seq = readSeq(seqs);
+  private returnListed(session: Session, sentSeq: number, seqs: readonly number[], writer: KvWriter): void {
+    for (const seq of seqs) {
       const entry = this.sessions.journal.get(session, seq, writer);
       if (entry === undefined || returnableTo(entry, seq, sentSeq) === '') continue;
       this.addReturned(session, copyOf(entry), writer);
@@ -266,7 +276,7 @@ export class Queue {
   }
 
   received(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const session = this.sessions.attachedIn(this.meta, input.u53());
+    const session = this.sessions.attachedIn(this.meta, readAttachment(input));
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     const { journal } = this.sessions;
@@ -279,7 +289,7 @@ export class Queue {
   }
 
   released(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
-    const session = this.sessions.attachedIn(this.meta, input.u53());
+    const session = this.sessions.attachedIn(this.meta, readAttachment(input));
     output.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return;
     const packetId = readReleased(input);

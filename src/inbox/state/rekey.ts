@@ -3,6 +3,7 @@ import { copyOf, kindAt } from '../../kv/keys.js';
 import { entriesIn, overlap } from '../../kv/kv.js';
 import { removeSome } from '../../kv/replicated/spans.js';
 import { KIND } from '../format/keys.js';
+import { deadlineValue } from '../format/values.js';
 import type { RangeMeta } from './range-meta.js';
 import type { Session } from './session.js';
 import type { Sessions } from './sessions.js';
@@ -40,7 +41,7 @@ function move(sessions: Sessions, session: Session, writer: KvWriter): number {
   }
   const moveDue = (key: Uint8Array) => {
     sessions.removeDue(key, writer);
-    sessions.putDue(moved(key), Buffer.from(clientId), writer);
+    sessions.putDue(moved(key), deadlineValue(sessions.value, clientId), writer);
   };
   if (dueMs >= 0) moveDue(keys.due(session, KIND.EXPIRY, dueMs));
   if (willDueMs > 0) moveDue(keys.due(session, KIND.WILL_DUE, willDueMs));

@@ -12,6 +12,7 @@ import {
   wholeService,
 } from '../../kv/kv.js';
 import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
+import { readSubscriptionValue, readWillValue } from '../format/values.js';
 import { clientOf, walkClients } from './client-walk.js';
 import type { Session } from './session.js';
 import type { FiredWill, Sessions } from './sessions.js';
@@ -161,7 +162,7 @@ export class SessionLoader implements StoreCache {
       else if (key[at] === KIND.DELAYED_TOTALS) visitor.delayedTotals(tenant, value);
       else if (key[at] !== KIND.DATA) this.visitOther(tenant, key, at, value, visitor);
       else if (key[dataAt] === DATA.FILTER) {
-        const subscription = sessions.subscriptionOf(key, dataAt + 1, value);
+        const subscription = readSubscriptionValue(readUtf8(key, dataAt + 1), value);
         filters.push({ instance: readOrdered53(key, at + 1), subscription });
       }
       return true;
@@ -196,7 +197,7 @@ export class SessionLoader implements StoreCache {
     const kind = key[at];
     if (kind === KIND.EXPIRY || kind === KIND.WILL_DUE || kind === KIND.GARBAGE) visitor.deadline(key);
     if (kind !== KIND.FIRED_WILL) return;
-    const clientId = this.sessions.reader.over(value).text();
+    const { clientId } = readWillValue(value);
     visitor.firedWill({
       tenant,
       clientId,

@@ -108,6 +108,12 @@ export class Session {
     return dueMs >= 0 && dueMs <= nowMs;
   }
 
+  /**
+   * Layout: u8 flags, u53 instance, u53 attachment, [u53 store, u53 storeIncarnation, u32 claim, if attached], u53
+   * lastAttachment, u32 expirySeconds, u32 willDelaySeconds, u53 detachedAtMs, u53 willDueMs, u53 nextSeq, u53 sentSeq, u32
+   * queueMessages, u53 queueBytes, then as the flags say [u53 source], [QueueLimits], [u53 connectedMs], and last
+   * [u53 grownFromBytes].
+   */
   read(reader: ByteReader): this {
     const flags = reader.u8();
     this.isNew = (flags & IS_NEW) !== 0;

@@ -8,6 +8,7 @@ import { prefixEnd, tenantOf } from '../../kv/keys.js';
 import { type Boundary, entriesIn, intersection, overlap } from '../../kv/kv.js';
 import type { HashKeys } from '../../topic/hash.js';
 import { type Client, DATA, InboxKeys, KIND, nameOf, type SessionAddress } from '../format/keys.js';
+import { readSubscriptionValue } from '../format/values.js';
 import { ClientSample } from './client-sample.js';
 import { recordsByClient } from './client-walk.js';
 import { DelayedMessages } from './delayed-messages.js';
@@ -51,7 +52,7 @@ export class Sessions {
   onSubscription: ((client: Client, filter: string, by: number) => void) | undefined;
   /** A shared scratch buffer for encoding values. Each use overwrites the previous one. */
   readonly value = new ByteWriter(1024);
-  readonly reader = new ByteReader();
+  private readonly reader = new ByteReader();
   /** The total number of sessions, and of their queued messages. */
   count = 0;
   messages = 0;
@@ -269,14 +270,9 @@ export class Sessions {
     reader.scan(
       prefix,
       prefixEnd(prefix),
-      (key, value) => out.push(this.subscriptionOf(key, prefix.length, value)) > 0,
+      (key, value) => out.push(readSubscriptionValue(readUtf8(key, prefix.length), value)) > 0,
     );
     return out;
-  }
-
-  subscriptionOf(key: Uint8Array, filterAt: number, value: Uint8Array): Subscription {
-    const view = this.reader.over(value);
-    return { filter: readUtf8(key, filterAt), options: view.u8(), subscriptionId: view.u32() };
   }
 
   subscribed(session: Session, subscription: Subscription): void {

@@ -3,14 +3,7 @@ import { readUtf8 } from '../../base/short-text.js';
 import { compareKeys, copyOf, kindAt } from '../../kv/keys.js';
 import { type Boundary, contains } from '../../kv/kv.js';
 import { InboxKeys, KIND } from '../format/keys.js';
-
-/** The client ids in [from, to), compared by UTF-16 code units. An empty string leaves that end open. */
-export interface Chunk {
-  readonly from: string;
-  readonly to: string;
-}
-
-export const EVERYBODY: Chunk = { from: '', to: '' };
+import type { Chunk } from '../format/message-commands.js';
 
 /**
  * Matches the tail of a client id from its first code unit above U+D7FF. A chunk bound without this tail separates

@@ -10,9 +10,10 @@ import {
   parseFilter,
 } from '../../topic/topic.js';
 import { TopicTrie } from '../../topic/trie.js';
+import type { Chunk } from '../format/message-commands.js';
 import { RECENT_MATCH_MIN, RecentMatches } from './recent-matches.js';
 import type { Session } from './session.js';
-import { boundOf, type Chunk, SubscriberChunks } from './subscriber-chunks.js';
+import { boundOf, SubscriberChunks } from './subscriber-chunks.js';
 
 /** The members of a shared group that have persistent sessions. */
 interface Group {

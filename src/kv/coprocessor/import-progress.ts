@@ -72,9 +72,13 @@ export class ImportProgress {
   }
 }
 
-/** Returns a reader for the fields behind the step header at the position of `input`. */
-export function behindStep({ bytes, position, end }: ByteReader): ByteReader {
-  return new Reader(bytes, position + STEP_END - 1, end);
+/** Reads the body behind the step header without advancing `input`. Returns undefined if another range has the body. */
+export function peekStepBody<Body>(
+  { bytes, position, end }: ByteReader,
+  read: (body: ByteReader) => Body,
+): Body | undefined {
+  const start = position + STEP_END - 1;
+  return start === end ? undefined : read(new Reader(bytes, start, end));
 }
 
 /** Returns the source id of the step header at the reader's position, without advancing the reader. */

@@ -1,7 +1,7 @@
 import type { ByteWriter } from '../../base/bytes.js';
 import type { Outcome, RequestOf } from '../../clients/questions.js';
 import { OP } from '../../contract/contract.js';
-import { idOfText, writeDelayedId } from '../../contract/delayed.js';
+import { idOfText, writeDelayedDeletion } from '../../contract/delayed.js';
 import type { Shard } from '../shard.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
 
@@ -10,10 +10,12 @@ export async function deleteDelayed(
   shard: Shard,
   { tenant, ids }: RequestOf<'deleteDelayed'>,
 ): Promise<Outcome<number>> {
-  const write = (frame: ByteWriter) => {
-    frame.text(tenant);
-    for (const id of ids) writeDelayedId(frame, idOfText(id)!);
-  };
+  const write = (frame: ByteWriter) =>
+    writeDelayedDeletion(
+      frame,
+      tenant,
+      ids.map(id => idOfText(id)!),
+    );
   const store = shard.router.storeOf(tenant);
   const value = await call(shard, store, OP.INBOX_DELAYED_DELETE, write, body => body.u32());
   return value === undefined ? STORE_UNAVAILABLE : { kind: 'ok', value };

@@ -8,7 +8,7 @@ import {
   type QueueLimits,
   queueFlagsOf,
   writeAttachment,
-  writeQueueLimits,
+  writeQueueReport,
 } from '../../contract/inbox.js';
 import {
   OPTION,
@@ -578,9 +578,7 @@ export function storeQueueLimits(session: Session): void {
   });
   const writer = router.caller.begin(OP.INBOX_SUBSCRIBE, call);
   writeSubscriptions(writeAttachment(writer, inboxConsumer.attachment), []);
-  writeQueueLimits(writer, limits, 0);
-  writer.u8(Number(inboxConsumer.isStalled));
-  if (flags !== 0) writer.u8(flags);
+  writeQueueReport(writer, limits, inboxConsumer.isStalled);
   router.caller.send(inboxConsumer.store);
 }
 

@@ -1,7 +1,7 @@
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { INBOX_COMMAND } from '../../inbox/format/commands.js';
-import { writeQueueExport, writeSessionExport } from '../../inbox/state/import.js';
+import { writeQueueExport, writeSessionExport } from '../../inbox/format/import-commands.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
 import type { StoreRanges } from '../../store/store.js';

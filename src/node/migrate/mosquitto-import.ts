@@ -5,7 +5,7 @@ import type { Config } from '../../config/config.js';
 import { Message, writeMessage } from '../../contract/message.js';
 import { writeTargetPart } from '../../contract/queue-entry.js';
 import { OPTION } from '../../contract/subscription.js';
-import type { QueuedEntry, SessionExport } from '../../inbox/state/import.js';
+import type { QueuedEntry, SessionExport } from '../../inbox/format/import-commands.js';
 import { splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';

@@ -12,12 +12,8 @@ import { writeAttach } from '../../contract/inbox.js';
 import type { Message } from '../../contract/message.js';
 import { writeRetain } from '../../contract/retain.js';
 import { INBOX_COMMAND } from '../../inbox/format/commands.js';
-import {
-  type QueuedEntry,
-  type SessionExport,
-  writeQueueExport,
-  writeSessionExport,
-} from '../../inbox/state/import.js';
+import type { QueuedEntry, SessionExport } from '../../inbox/format/import-commands.js';
+import { writeQueueExport, writeSessionExport } from '../../inbox/format/import-commands.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { DataDir } from '../../kv/io/data-dir.js';
 import { isPresent } from '../../kv/io/disk.js';

@@ -1,7 +1,6 @@
-import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import { Message, readMessage } from '../../contract/message.js';
 import { comparePlacement, PHASE } from '../../contract/placement.js';
 import {
   type Leaving,
@@ -14,14 +13,11 @@ import {
   writeRecord,
 } from '../../contract/state.js';
 import type { Marks } from '../../contract/stores.js';
+import type { QueuedEntry, SessionExport } from '../../inbox/format/import-commands.js';
+import { writeQueueExport, writeSessionExport } from '../../inbox/format/import-commands.js';
 import { InboxKeys } from '../../inbox/format/keys.js';
+import { willWithoutOrigin } from '../../inbox/format/values.js';
 import { entryEncoder, expanded } from '../../inbox/state/bodies.js';
-import {
-  type QueuedEntry,
-  type SessionExport,
-  writeQueueExport,
-  writeSessionExport,
-} from '../../inbox/state/import.js';
 import { Placements } from '../../kv/coprocessor/placements.js';
 import type { EngineSnapshot } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, SERVICE } from '../../kv/keys.js';
@@ -78,13 +74,7 @@ export function* recordsOf(
 function withoutWillOrigin(session: SessionExport): SessionExport {
   const { will } = session;
   if (will === undefined) return session;
-  const reader = new ByteReader(will.value);
-  reader.text();
-  readMessage(reader, new Message());
-  return {
-    ...session,
-    will: { ...will, value: will.value.subarray(0, will.value.length - reader.remaining) },
-  };
+  return { ...session, will: { ...will, value: willWithoutOrigin(will.value) } };
 }
 
 /**

@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ownLimits, type QueueLimits } from '../../base/queue-limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { DELAYED_ADDRESS, readDelayedId } from '../../contract/delayed.js';
+import { readDelayedId } from '../../contract/delayed.js';
 import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
 import {
   bodyId,
@@ -24,16 +24,16 @@ import {
 } from '../../contract/state.js';
 import { readWillOrigin } from '../../contract/will.js';
 import { INBOX_COMMAND } from '../../inbox/format/commands.js';
-import { referenceTo } from '../../inbox/state/bodies.js';
+import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/format/import-commands.js';
 import {
-  type QueuedEntry,
-  readEntries,
+  readQueueExport,
   readSessionExport,
-  type SessionExport,
-  type WillExport,
+  writeAddDelayed,
+  writePin,
   writeQueueExport,
   writeSessionExport,
-} from '../../inbox/state/import.js';
+} from '../../inbox/format/import-commands.js';
+import { referenceTo } from '../../inbox/state/bodies.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
@@ -121,8 +121,7 @@ export class StateImport {
       this.takeDelayed(input.text(), input.raw(input.remaining), step);
     } else {
       assert(kind === RECORD.QUEUE, 'a stream of sessions holds no other records');
-      const session = { tenant: input.text(), clientId: input.text() };
-      const entries = readEntries(input);
+      const { entries, ...session } = readQueueExport(input);
       assert(input.remaining === 0, 'no bytes follow a queue');
       this.takeQueue(session, entries, step);
     }
@@ -199,9 +198,7 @@ export class StateImport {
       'a delayed message has a tenant, and ranges that know it',
     );
     this.check(delayed, checkDelayedId, readWillOrigin);
-    this.submit(INBOX_COMMAND.ADD_DELAYED, step, command =>
-      command.text(tenant).text(DELAYED_ADDRESS).raw(delayed),
-    );
+    this.submit(INBOX_COMMAND.ADD_DELAYED, step, command => writeAddDelayed(command, tenant, delayed));
   }
 
   /** Checks queued messages, and returns them in a form that all replicas can read. */
@@ -229,7 +226,7 @@ export class StateImport {
       isName(tenant) && bodyId(referenceTo(tenant, body)) === bodyId(entry),
       'a body matches its reference',
     );
-    requests.submit(command => command.u8(INBOX_COMMAND.PIN).text(tenant).raw(value));
+    requests.submit(command => writePin(command, tenant, value));
     return entry;
   }
 

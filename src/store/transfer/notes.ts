@@ -1,6 +1,7 @@
+import type { SessionInstance } from '../../inbox/format/keys.js';
 import { nameOf } from '../../inbox/format/keys.js';
 import type { Note } from '../../inbox/format/progress.js';
-import { type NoteEntry, readNote, type SessionInstance } from '../../inbox/state/publisher-dedup.js';
+import { type NoteEntry, readNote } from '../../inbox/state/publisher-dedup.js';
 
 type PacketNote = Note & { readonly packetId: number };
 

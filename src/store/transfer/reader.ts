@@ -4,10 +4,11 @@ import { Message, readMessage } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { Subscription } from '../../contract/subscription.js';
 import type { DeliveredSet } from '../../inbox/format/delivered-set.js';
-import { DATA, InboxKeys, KIND, type SessionAddress } from '../../inbox/format/keys.js';
+import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/format/import-commands.js';
+import { DATA, InboxKeys, KIND, packetIdOf, type SessionAddress } from '../../inbox/format/keys.js';
 import { foldNotes, type Note, readProgress } from '../../inbox/format/progress.js';
+import { readSubscriptionValue } from '../../inbox/format/values.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
-import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/state/import.js';
 import { Session } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
@@ -269,11 +270,9 @@ export class StoredState {
     const at = start.length + 1;
     const visit = (key: Uint8Array, value: Uint8Array): boolean => {
       const kind = key[at - 1];
-      if (kind === DATA.FILTER) {
-        const view = this.reader.over(value);
-        subscriptions.push({ filter: readUtf8(key, at), options: view.u8(), subscriptionId: view.u32() });
-      } else if (kind === DATA.RECEIVED)
-        marks.set((key[at]! << 8) | key[at + 1]!, value.length === 0 ? undefined : readProgress(value));
+      if (kind === DATA.FILTER) subscriptions.push(readSubscriptionValue(readUtf8(key, at), value));
+      else if (kind === DATA.RECEIVED)
+        marks.set(packetIdOf(key), value.length === 0 ? undefined : readProgress(value));
       else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
       else if (kind === DATA.QUEUED) {

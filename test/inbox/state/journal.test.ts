@@ -8,7 +8,7 @@ import { OP } from '../../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../../src/contract/inbox.js';
 import { writeReleased, writeSeqs } from '../../../src/contract/inbox-messages.js';
 import { writePull } from '../../../src/contract/inbox-push.js';
-import { readSessionExport } from '../../../src/inbox/state/import.js';
+import { readSessionExport } from '../../../src/inbox/format/import-commands.js';
 import { applyJournal, type JournalLimits } from '../../../src/inbox/state/journal.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';

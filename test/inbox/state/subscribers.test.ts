@@ -1,7 +1,8 @@
 import { expect, it } from 'vitest';
 import { OPTION } from '../../../src/contract/subscription.js';
 import { InboxKeys } from '../../../src/inbox/format/keys.js';
-import { clientsIn, EVERYBODY } from '../../../src/inbox/state/subscriber-chunks.js';
+import { EVERYBODY } from '../../../src/inbox/format/message-commands.js';
+import { clientsIn } from '../../../src/inbox/state/subscriber-chunks.js';
 import { Subscribers } from '../../../src/inbox/state/subscribers.js';
 import { copyOf } from '../../../src/kv/keys.js';
 import { contains } from '../../../src/kv/kv.js';

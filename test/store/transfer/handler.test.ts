@@ -16,8 +16,8 @@ import {
   type StateRecord,
   writeRecord,
 } from '../../../src/contract/state.js';
+import { readSessionExport } from '../../../src/inbox/format/import-commands.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
-import { readSessionExport } from '../../../src/inbox/state/import.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';

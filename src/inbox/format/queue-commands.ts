@@ -1,0 +1,131 @@
+/** Encodes the commands that bound queues, and those that return messages to their shared groups. */
+import { type ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { QueueSettings } from '../../base/queue-policy.js';
+import { readSeqList, writeSeqList } from '../../contract/inbox-messages.js';
+import { BACKLOG_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
+import { INBOX_COMMAND } from './commands.js';
+import type { Client } from './keys.js';
+
+export interface EntryLimits extends QueueSettings {
+  /** The part of the budget for stalled clients. Releases 0.4.0 and 0.5.0 varied both from one log entry to the next. */
+  readonly stalledBytes: number;
+}
+
+/**
+ * LIMITS gives the proposing node's settings to the commands that follow in its log entry: u53 messages, u53 bytes, u8
+ * drops the oldest, from range version 8 on u53 budget, u53 stalledBytes, and from version 9 on u32
+ * backlogAwaySecondsMax, u8 backlogWhileConnected. The writer adds all fields, and an older range ignores the newer ones.
+ */
+export function limitsCommand(limits: EntryLimits): Buffer {
+  const { connectedQueuesBytesMax = 0, backlogAwaySecondsMax = 0, backlogWhileConnected = false } = limits;
+  return new ByteWriter(64)
+    .u8(INBOX_COMMAND.LIMITS)
+    .u53(limits.queueMessagesMax)
+    .u53(limits.queueBytesMax)
+    .u8(limits.queueDropPolicy === 'newest' ? 0 : 1)
+    .u53(connectedQueuesBytesMax)
+    .u53(limits.stalledBytes)
+    .u32(backlogAwaySecondsMax)
+    .u8(Number(backlogWhileConnected))
+    .copy();
+}
+
+export function readLimits(reader: ByteReader, version: number): EntryLimits {
+  const queueMessagesMax = reader.u53();
+  const queueBytesMax = reader.u53();
+  const queueDropPolicy = reader.u8() === 0 ? 'newest' : 'oldest';
+  const hasBudget = reader.remaining > 0 && version >= BACKLOG_VERSION;
+  const connectedQueuesBytesMax = hasBudget ? reader.u53() : 0;
+  const stalledBytes = hasBudget ? reader.u53() : 0;
+  const hasGrowth = reader.remaining > 0 && version >= ROOM_VERSION;
+  return {
+    queueMessagesMax,
+    queueBytesMax,
+    queueDropPolicy,
+    connectedQueuesBytesMax,
+    stalledBytes,
+    backlogAwaySecondsMax: hasGrowth ? reader.u32() : 0,
+    backlogWhileConnected: hasGrowth && reader.u8() === 1,
+  };
+}
+
+// -- Backlogs, from range version 9 on ---------------------------------------------------------------------------
+
+/** Says how the connected sessions of the leader's node share `limits.connectedQueuesBytesMax`. */
+export interface BudgetShares {
+  /** A session whose client reads may hold the budget divided by this number. */
+  readonly readers: number;
+  /** True if the sessions whose clients have stopped reading get no more of the budget. */
+  readonly stopsStalled: boolean;
+}
+
+export const WHOLE_BUDGET: BudgetShares = { readers: 1, stopsStalled: false };
+
+export interface RoomGrant {
+  /** The range's `chargedBytes` when the leader measured, so that the messages under way count against the grant. */
+  readonly baseBytes: number;
+  /** The unused part of the backlogs' share, on the fullest disk among the range's replicas. */
+  readonly roomBytes: number;
+  /** The part of that room which this range may use before its next grant, because other ranges use it too. */
+  readonly creditBytes: number;
+  /** It is WHOLE_BUDGET below range version 10. That value is not written. */
+  readonly shares: BudgetShares;
+}
+
+/** RoomGrant: u53 baseBytes, u53 roomBytes, u53 creditBytes, and optionally u32 readers, u8 stopsStalled. */
+export function writeGrant(
+  writer: ByteWriter,
+  { baseBytes, roomBytes, creditBytes, shares }: RoomGrant,
+): ByteWriter {
+  writer.u53(baseBytes).u53(roomBytes).u53(creditBytes);
+  return shares.readers > 1 || shares.stopsStalled
+    ? writer.u32(shares.readers).u8(Number(shares.stopsStalled))
+    : writer;
+}
+
+export function readGrant(reader: ByteReader): RoomGrant {
+  return {
+    baseBytes: reader.u53(),
+    roomBytes: reader.u53(),
+    creditBytes: reader.u53(),
+    shares:
+      reader.remaining === 0 ? WHOLE_BUDGET : { readers: reader.u32(), stopsStalled: reader.u8() === 1 },
+  };
+}
+
+/** ROOM grants disk space to a range's backlogs (state/backlog-room.ts): u53 range, RoomGrant. */
+export function grantCommand(range: number, grant: RoomGrant): Uint8Array {
+  return writeGrant(new ByteWriter(64).u8(INBOX_COMMAND.ROOM).u53(range), grant).view();
+}
+
+export function readGrantCommand(reader: ByteReader): { readonly range: number; readonly grant: RoomGrant } {
+  return { range: reader.u53(), grant: readGrant(reader) };
+}
+
+// -- Returned messages (state/group-messages.ts), from range version 8 on ----------------------------------------
+
+/**
+ * RETURN takes messages out of a detached session's queue, unless the session has had another connection: tenant, client
+ * id, u53 lastAttachment, u32 n, n × u53 seq.
+ */
+export function returnCommand(client: Client, lastAttachment: number, seqs: readonly number[]): Uint8Array {
+  const writer = new ByteWriter(256).u8(INBOX_COMMAND.RETURN).text(client.tenant).text(client.clientId);
+  writeSeqList(writer.u53(lastAttachment), seqs);
+  return writer.view();
+}
+
+export function readReturn(reader: ByteReader) {
+  const client = { tenant: reader.text(), clientId: reader.text() };
+  return { client, lastAttachment: reader.u53(), seqs: readSeqList(reader) };
+}
+
+/** RETURN_DONE deletes returned messages that have reached their groups: tenant, client id, u32 n, n × u53 number. */
+export function returnDoneCommand(client: Client, numbers: readonly number[]): Uint8Array {
+  const writer = new ByteWriter(256).u8(INBOX_COMMAND.RETURN_DONE).text(client.tenant).text(client.clientId);
+  writeSeqList(writer, numbers);
+  return writer.view();
+}
+
+export function readReturnDone(reader: ByteReader) {
+  return { client: { tenant: reader.text(), clientId: reader.text() }, numbers: readSeqList(reader) };
+}

@@ -1,0 +1,59 @@
+/** Encodes the commands of a range of retained messages. A writer starts with the kind, and a reader behind it. */
+import { type ByteReader, ByteWriter } from '../base/bytes.js';
+import type { Placement } from '../contract/placement.js';
+import { writePlacement } from '../contract/placement.js';
+import { writeStep } from '../kv/coprocessor/import-progress.js';
+
+export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
+
+export interface RetainLimits {
+  readonly messagesMax: number;
+  readonly bytesMax: number;
+}
+
+/** The offset of the request in a SET. */
+export const SET_HEAD_BYTES = 1 + 8 + 8;
+
+/** Starts a SET, which replaces a topic's message: u53 messagesMax, u53 bytesMax. The body of RETAIN_SET follows [u8 STATUS]. */
+export function beginSet(writer: ByteWriter, { messagesMax, bytesMax }: RetainLimits): ByteWriter {
+  return writer.u8(RETAIN_COMMAND.SET).u53(messagesMax).u53(bytesMax);
+}
+
+export function readSetLimits(reader: ByteReader): { messagesMax: number; bytesMax: number } {
+  return { messagesMax: reader.u53(), bytesMax: reader.u53() };
+}
+
+/**
+ * ADD imports a message, ignoring the limits, unless a newer one exists: step header (kv/coprocessor/import-progress.ts),
+ * then tenant and Message, which `RetainReader` reads [u8 STATUS]. A range that does not hold the topic gets only the header.
+ */
+export function writeAdd(
+  writer: ByteWriter,
+  source: number,
+  step: number,
+  tenant: string,
+  message: Uint8Array,
+): void {
+  writeStep(writer.u8(RETAIN_COMMAND.ADD), source, step).text(tenant).raw(message);
+}
+
+export interface Due {
+  readonly tenant: string;
+  /** The key of the expired message's `x` entry. */
+  readonly key: Uint8Array;
+}
+
+/** EXPIRE deletes expired messages: u32 n, n × (tenant, blob key). */
+export function writeExpire(writer: ByteWriter, due: readonly Due[]): void {
+  writer.u8(RETAIN_COMMAND.EXPIRE).u32(due.length);
+  for (const { tenant, key } of due) writer.text(tenant).blob(key);
+}
+
+export function readExpire(reader: ByteReader): Due[] {
+  return Array.from({ length: reader.u32() }, () => ({ tenant: reader.text(), key: reader.blob() }));
+}
+
+/** PLACE takes one step of a tenant's move (kv/coprocessor/placements.ts): Placement, which `readPlacement` reads. */
+export function placeCommand(placement: Placement): Uint8Array {
+  return writePlacement(new ByteWriter(64).u8(RETAIN_COMMAND.PLACE), placement).view();
+}

@@ -1,4 +1,5 @@
 /** Gossip, the overlay, RPC, the registry of client ids, and the hashes on which nodes must agree. */
+import { expect } from 'vitest';
 import { NO_BYTES } from '../../src/base/bytes.js';
 import { digestOf } from '../../src/base/digest.js';
 import { hashNumber, hashText } from '../../src/base/hash.js';
@@ -38,7 +39,8 @@ import {
   STREAM_PATH,
   UNARY_PATH,
 } from '../../src/rpc/io/grpc-wire.js';
-import { decodeWeights, directiveKey, encodeWeights, TRAFFIC_MAP, UNTAGGED } from '../../src/rpc/traffic.js';
+import { ServiceView } from '../../src/rpc/service-view.js';
+import { decodeWeights, directiveKey, encodeWeights, UNTAGGED } from '../../src/rpc/traffic.js';
 import {
   type Batch,
   decodeBatch,
@@ -219,7 +221,15 @@ golden.format(
 );
 
 golden.format('traffic directive', { write: encodeWeights, read: decodeWeights }, { [UNTAGGED]: 3, gold: 4 });
-golden.value('map and key of a traffic directive', () => [TRAFFIC_MAP, directiveKey(TENANT)]);
+golden.value('map and key of a traffic directive', () => {
+  const names: string[] = [];
+  const map = (name: string) => {
+    names.push(name);
+    throw new Error('the view has named its map');
+  };
+  expect(() => new ServiceView('service', { map } as never, {} as never)).toThrow('named its map');
+  return [...names, directiveKey(TENANT)];
+});
 golden.value('paths of gRPC', () => [UNARY_PATH, STREAM_PATH]);
 golden.value('end of a stream, and a body that begins like it', () => [END_MARK, marked(END_MARK)]);
 

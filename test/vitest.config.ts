@@ -36,17 +36,17 @@ const ISOLATED = [
   'test/tidy.test.ts',
   'test/topic/memory.test.ts',
   'test/{rpc,underlay}/io/hostile.test.ts',
-  'test/mqtt/codec/decoder.fuzz.test.ts',
+  'test/codec/decoder.fuzz.test.ts',
   // These count fake timers while real time passes, so they would also count those that an earlier suite's libraries set.
   'test/underlay/io/resolve.test.ts',
-  'test/mqtt/io/accept-pacer.test.ts',
+  'test/transport/io/accept-pacer.test.ts',
 ];
 
 /** These unit tests replace modules, or test files that are not in dist, so vitest must load the source for them. */
 const WITH_MOCKS = [
   'test/dashboard/values.test.ts',
   'test/kv/replicated/versions.test.ts',
-  'test/mqtt/io/tcp/tcp-choice.test.ts',
+  'test/transport/io/tcp/tcp-choice.test.ts',
   'test/node/process/garbage.test.ts',
 ];
 

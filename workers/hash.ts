@@ -1,6 +1,6 @@
 import { workerData } from 'piscina';
+import { isPasswordOfSync } from '../src/auth/io/password-hash.js';
 import type { HashTask } from '../src/node/threads/helper-threads.js';
-import { isPasswordOfSync } from '../src/plugin/io/password-hash.js';
 import { unpinThread } from '../src/rings/io/pin.js';
 
 // A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.

@@ -1,11 +1,11 @@
 import Benchmark from 'benchmark';
 import { generate, type Packet, parser } from 'mqtt-packet';
-import { Decoder, type PacketSink } from '../../src/mqtt/codec/decoder.js';
-import { encodeAck } from '../../src/mqtt/codec/encoder.js';
-import { PUBACK } from '../../src/mqtt/codec/packet.js';
-import { OutgoingPublish, publishLength, writePublish } from '../../src/mqtt/codec/publish-encoder.js';
-import type { PublishView } from '../../src/mqtt/codec/publish-view.js';
-import { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js';
+import { Decoder, type PacketSink } from '../../src/codec/decoder.js';
+import { encodeAck } from '../../src/codec/encoder.js';
+import { PUBACK } from '../../src/codec/packet.js';
+import { OutgoingPublish, publishLength, writePublish } from '../../src/codec/publish-encoder.js';
+import type { PublishView } from '../../src/codec/publish-view.js';
+import { ReceiveMemory } from '../../src/transport/receive-memory.js';
 
 const CHUNK_BYTES = 65_536;
 const TOPIC = 'site/17/m/temp';

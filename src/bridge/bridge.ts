@@ -47,6 +47,7 @@
 import type { Env } from '../base/env.js';
 import { hashText } from '../base/hash.js';
 import type { Forecast } from '../clients/clients.js';
+import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import {
   BRIDGE_ID_PREFIX,
@@ -55,7 +56,6 @@ import {
   noFlowCounts,
   shownUrl,
 } from '../contract/bridges.js';
-import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../mqtt/codec/packet.js';
 import { Backoff } from './backoff.js';
 import {
   Client,

@@ -10,8 +10,8 @@ import {
   REASON,
   SUBACK,
   UNSUBACK,
-} from '../mqtt/codec/packet.js';
-import { PublishView } from '../mqtt/codec/publish-view.js';
+} from '../codec/packet.js';
+import { PublishView } from '../codec/publish-view.js';
 import { KeepAlive } from './keep-alive.js';
 import { PacketSplitter } from './packet-splitter.js';
 import {

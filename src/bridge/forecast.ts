@@ -1,9 +1,9 @@
 import type { Forecast } from '../clients/clients.js';
 import { later, refused } from '../clients/forecast.js';
 import { quote } from '../clients/words.js';
+import { plainPublishLength } from '../codec/publish-encoder.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import type { BridgeStatus } from '../contract/bridges.js';
-import { plainPublishLength } from '../mqtt/codec/publish-encoder.js';
 import type { Flow } from './flow.js';
 import { type Mapping, OWN_TOPIC } from './topic-map.js';
 

@@ -1,11 +1,11 @@
 /** Encodes the packets that an MQTT client sends, and decodes the server's control packets. */
 import { generate, type QoS } from 'mqtt-packet';
 import { NO_BYTES } from '../base/bytes.js';
+import { variableIntegerBytes, writeVariableInteger } from '../codec/encoder.js';
+import { FieldReader } from '../codec/field-reader.js';
+import { DISCONNECT, PINGREQ, PUBLISH, PUBREL, REASON } from '../codec/packet.js';
+import { PROPERTY } from '../codec/properties.js';
 import { BRIDGE_PROPERTY } from '../contract/bridges.js';
-import { variableIntegerBytes, writeVariableInteger } from '../mqtt/codec/encoder.js';
-import { FieldReader } from '../mqtt/codec/field-reader.js';
-import { DISCONNECT, PINGREQ, PUBLISH, PUBREL, REASON } from '../mqtt/codec/packet.js';
-import { PROPERTY } from '../mqtt/codec/properties.js';
 import { hashBytes, hashKeys } from '../topic/hash.js';
 
 export type Version = 4 | 5;

@@ -1,5 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { Command } from 'commander';
+import { openAuth } from '../auth/io/open-auth.js';
 import { ShoalError } from '../base/errors.js';
 import { packageVersion } from '../base/io/version.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../config/cluster.js';
@@ -18,7 +19,6 @@ import { assertSecure } from '../config/security.js';
 import { yaml } from '../config/sources.js';
 import { createLog } from '../node/process/log.js';
 import { SystemdNotifier } from '../node/process/systemd.js';
-import { openAuth } from '../plugin/io/auth.js';
 import { announce } from './announcement.js';
 import { type ConfigOptions, configOf, print, withConfig } from './asking.js';
 import { addAccessCommands } from './commands/access.js';
@@ -156,7 +156,7 @@ interface PasswdOptions {
 }
 
 async function passwd(file: string, user: string, options: PasswdOptions): Promise<void> {
-  const { deletePassword, setPassword } = await import('../plugin/io/password-edit.js');
+  const { deletePassword, setPassword } = await import('../auth/io/password-edit.js');
   if (options.delete) {
     if (!(await deletePassword(file, user))) {
       throw new ShoalError('SHOAL_AUTH_FILE', `${file} has no user ${JSON.stringify(user)}`, {

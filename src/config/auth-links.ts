@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { RESPONSE_FORMATS } from '../plugin/chain/settings.js';
+import { RESPONSE_FORMATS } from '../auth/chain/settings.js';
 import { HIDDEN, shownKey, shownUrl } from './redaction.js';
 import { text, whole, withFacts } from './values.js';
 

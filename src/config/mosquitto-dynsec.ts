@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { covers, intersects } from '../plugin/acl.js';
-import { filterFault } from '../plugin/acl-file.js';
-import { RULES_MAX } from '../plugin/chain/topic-rules.js';
-import { isWholeHash, storedLoginFault } from '../plugin/credentials.js';
+import { covers, intersects } from '../auth/acl.js';
+import { filterFault } from '../auth/acl-file.js';
+import { RULES_MAX } from '../auth/chain/topic-rules.js';
+import { isWholeHash, storedLoginFault } from '../auth/credentials.js';
 import type { TopicRule } from '../plugin/plugin.js';
 
 /**

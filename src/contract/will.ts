@@ -41,7 +41,7 @@ export interface WillOrigin {
   readonly address: string;
   /** The listener whose users and rules apply. */
   readonly listener: string;
-  /** The rest of the client's identity (plugin/saved-login.ts). */
+  /** The rest of the client's identity (auth/saved-login.ts). */
   readonly login: string;
 }
 

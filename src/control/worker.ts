@@ -1,5 +1,6 @@
 /** A worker thread's side of threads.ts, and the declarations that both sides share. Nothing here may import zod. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import type { Auth } from '../auth/io/open-auth.js';
 import { AssertionError } from '../base/assert.js';
 import type { Env, Log } from '../base/env.js';
 import { type ErrorCode, ShoalError } from '../base/errors.js';
@@ -8,7 +9,6 @@ import type { SinkPool } from '../bridge/io/sink-thread.js';
 import type { Config } from '../config/config.js';
 import type { WillPolicy } from '../mqtt/session/disconnect.js';
 import type { Shard } from '../mqtt/shard.js';
-import type { Auth } from '../plugin/io/auth.js';
 
 /** The name of a message between threads, with the types of its value and, if it is a question, of its answer. */
 export type ThreadMessage<Value, Answer = void> = string & { readonly types: (value: Value) => Answer };

@@ -9,7 +9,7 @@ import {
   parser,
 } from 'mqtt-packet';
 import { Fifo } from '../base/fifo.js';
-import type { Accept, Peer, PeerHandler } from '../mqtt/connection/transport.js';
+import type { Accept, Peer, PeerHandler } from '../transport/transport.js';
 import type { ReceivedMessage, SubscribeOptions } from './broker.js';
 
 const PACKET_IDS = 65_535;

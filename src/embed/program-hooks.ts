@@ -1,11 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import type { EventEmitter } from 'node:events';
+import type { Access } from '../auth/auth.js';
+import type { Auth } from '../auth/io/open-auth.js';
+import type { PermitIssuer } from '../auth/permits.js';
+import type { RestoredIdentity } from '../auth/saved-login.js';
 import type { Shard } from '../mqtt/shard.js';
 import type { Embedder } from '../node/threads/mqtt-worker.js';
-import type { Access } from '../plugin/access.js';
 import { checkedVerdict } from '../plugin/guard.js';
-import type { Auth } from '../plugin/io/auth.js';
-import type { PermitIssuer } from '../plugin/permits.js';
 import {
   type Action,
   type AuthDecision,
@@ -19,7 +20,6 @@ import {
   REFUSE,
   refuse,
 } from '../plugin/plugin.js';
-import type { RestoredIdentity } from '../plugin/saved-login.js';
 import type { BrokerEvents, BrokerOptions, ClientInfo, QoS } from './broker.js';
 import { StoredSenders } from './stored-senders.js';
 

@@ -4,8 +4,8 @@
  *
  * | fast path | slower path |
  * | --- | --- |
- * | connections on Node's handles (mqtt/io/tcp/tcp.ts, mqtt/io/tls/tls.ts) | `node:net` and `node:tls` |
- * | one socket, of which each thread has a descriptor (mqtt/io/shared-port.ts) | a socket for each thread, with SO_REUSEPORT; without that, one thread serves all clients |
+ * | connections on Node's handles (transport/io/tcp/tcp.ts, transport/io/tls/tls.ts) | `node:net` and `node:tls` |
+ * | one socket, of which each thread has a descriptor (transport/io/shared-port.ts) | a socket for each thread, with SO_REUSEPORT; without that, one thread serves all clients |
  *
  * The main thread runs the probes of the handles, once for the process. In each mqtt thread they would leave 22 MiB of
  * freed buffers that malloc never returns.
@@ -14,10 +14,10 @@ import { isMainThread } from 'node:worker_threads';
 import type { Log } from '../base/env.js';
 import { listenError } from '../base/listen-error.js';
 import type { ListenerSettings } from '../config/listeners.js';
-import { isPortInUse, resolveHost } from '../mqtt/io/listening.js';
-import { openSharedPort, openSharedSocket, type SharedPort } from '../mqtt/io/shared-port.js';
-import type { TcpImplementation } from '../mqtt/io/tcp/tcp.js';
-import { checkTlsFiles } from '../mqtt/io/tls/tls-files.js';
+import { isPortInUse, resolveHost } from '../transport/io/listening.js';
+import { openSharedPort, openSharedSocket, type SharedPort } from '../transport/io/shared-port.js';
+import type { TcpImplementation } from '../transport/io/tcp/tcp.js';
+import { checkTlsFiles } from '../transport/io/tls/tls-files.js';
 import { socketFileOf, tlsFiles } from './threads/listeners.js';
 
 export interface ListenerPath {
@@ -75,13 +75,13 @@ export async function choosePath(
 
 async function probe(settings: ListenerSettings): Promise<boolean> {
   if (settings.kind !== 'tls')
-    return (tcpProbe ??= import('../mqtt/io/tcp/tcp-probe.js').then(({ probeTcpHandle }) =>
+    return (tcpProbe ??= import('../transport/io/tcp/tcp-probe.js').then(({ probeTcpHandle }) =>
       probeTcpHandle(),
     ));
   const files = await tlsFiles(settings);
   // A bad certificate must not count as a failed probe.
   await checkTlsFiles(files);
-  return (tlsProbe ??= import('../mqtt/io/tls/tls-probe.js').then(({ probeTlsHandle }) =>
+  return (tlsProbe ??= import('../transport/io/tls/tls-probe.js').then(({ probeTlsHandle }) =>
     probeTlsHandle(files),
   ));
 }

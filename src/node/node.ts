@@ -29,7 +29,7 @@
  * Invariants
  * - The main thread handles control messages and the session directory's frames, never a PUBLISH.
  * - A listener opens only when every thread below it is serving, and every listener closes before any store does.
- * - The main thread owns the TCP and TLS ports (mqtt/io/shared-port.ts), so the death of an mqtt thread closes no port.
+ * - The main thread owns the TCP and TLS ports (transport/io/shared-port.ts), so the death of an mqtt thread closes no port.
  *   Clients wait in the kernel's queue for its successor.
  * - One Scope owns everything that `start` opens, and closes it in reverse order even if `start` fails half-way.
  *
@@ -43,6 +43,7 @@
 import { randomBytes, randomInt } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../api/io/http.js';
+import { openAuth } from '../auth/io/open-auth.js';
 import type { Env, Log } from '../base/env.js';
 import { isStorageFault, type ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
@@ -57,7 +58,6 @@ import { memoryBytesOf, memoryLimitOf, usableMemoryBytesOf } from '../config/mem
 import type { ReloadReport } from '../config/reload.js';
 import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
-import { openAuth } from '../plugin/io/auth.js';
 import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import { admissionTablesMemory } from '../tenants/admissions.js';

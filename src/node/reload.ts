@@ -1,3 +1,4 @@
+import { openAuth } from '../auth/io/open-auth.js';
 import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
 import type { Config } from '../config/config.js';
@@ -5,7 +6,6 @@ import { authSettingsOf } from '../config/listeners.js';
 import { copyKey, planReload, type ReloadReport } from '../config/reload.js';
 import type { Features } from '../control/control.js';
 import type { Threads } from '../control/threads.js';
-import { openAuth } from '../plugin/io/auth.js';
 import type { NodeListeners } from './node-listeners.js';
 import { setLogLevel } from './process/log.js';
 import { checkListenerFiles } from './threads/listeners.js';

@@ -13,7 +13,7 @@
  * The chains `auth.login` and `auth.rights` (`chain/login-chain.ts`, `chain/rights-chain.ts`) are hooks that ask several
  * links in order: these files, tokens, HTTP servers, the cluster's store and plugins. `io/chains.ts` builds them.
  *
- * Hooks run inside the mqtt worker threads, one instance in each, opened by `io/auth.ts`. Plugins import this file
+ * Hooks run inside the mqtt worker threads, one instance in each, opened by `auth/io/open-auth.ts`. Plugins import this file
  * as `shoalmq/plugin`, so its exports are a public interface.
  *
  * - **A wrong answer is a refusal.** `guard.ts` checks everything that a plugin's hook returns or throws. Only a

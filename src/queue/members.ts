@@ -1,4 +1,5 @@
 import type { Env } from '../base/env.js';
+import type { SubscriptionRequest } from '../codec/packet.js';
 import {
   type JobOffer,
   type MemberReport,
@@ -9,7 +10,6 @@ import {
   type QueueName,
 } from '../contract/queues.js';
 import { mayReceive } from '../mqtt/auth/read-acl.js';
-import type { SubscriptionRequest } from '../mqtt/codec/packet.js';
 import { sentLength } from '../mqtt/connection/sender.js';
 import { Publication } from '../mqtt/publish/publication.js';
 import { AWAITING } from '../mqtt/session/inflight-out.js';

@@ -1,9 +1,9 @@
+import type { Subject } from '../auth/chain/stored-rules.js';
+import { readRules } from '../auth/chain/topic-rules.js';
+import { type Credentials, isWholeHash, parseScram, storedLoginFault } from '../auth/credentials.js';
+import { parseForeignHash } from '../auth/foreign-hashes.js';
+import type { StoredAccess } from '../auth/io/sources.js';
 import { mapKeyFault } from '../kv/map/map-codec.js';
-import type { Subject } from '../plugin/chain/stored-rules.js';
-import { readRules } from '../plugin/chain/topic-rules.js';
-import { type Credentials, isWholeHash, parseScram, storedLoginFault } from '../plugin/credentials.js';
-import { parseForeignHash } from '../plugin/foreign-hashes.js';
-import type { StoredAccess } from '../plugin/io/sources.js';
 import { joinLogin } from '../plugin/login-name.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
 import { prefixOf, type RecordChange, type RecordKind, readRecord } from './records.js';

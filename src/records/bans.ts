@@ -1,4 +1,4 @@
-import { formatRange, parseAddress, parseRange, rangeAround } from './address.js';
+import { formatRange, parseAddress, parseRange, rangeAround } from '../base/address.js';
 import { prefixOf, type RecordChange, type RecordKind, readRecord } from './records.js';
 
 export const BAN_KINDS = ['clientId', 'user', 'address'] as const;

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { encodeConnect } from '../../src/bridge/packets.js';
-import { parseControl } from '../../src/mqtt/codec/control.js';
-import { CONNECT } from '../../src/mqtt/codec/packet.js';
+import { parseControl } from '../../src/codec/control.js';
+import { CONNECT } from '../../src/codec/packet.js';
 
 it.each([
   {},

@@ -11,8 +11,8 @@ import { suggestionFor, withoutOptionValue } from '../../src/cli/suggestions.js'
 import { readClusterKeys } from '../../src/config/cluster.js';
 import { type ConfigInput, ignoredValues, loadConfig, withoutSecrets } from '../../src/config/config.js';
 import { checkListenerFiles } from '../../src/node/threads/listeners.js';
+import { fileWith, startRig } from '../auth/chain/rig.js';
 import { makeCertificates, protectKey, removeCertificates } from '../e2e/certificates.js';
-import { fileWith, startRig } from '../plugin/chain/rig.js';
 import { cases } from '../seed.js';
 
 const load = (input: Partial<ConfigInput>) => loadConfig({ set: [], env: {}, ...input });

@@ -18,7 +18,6 @@ import type { CrdtMessage } from '../../src/crdt/message.js';
 import { OrMap } from '../../src/crdt/or-map.js';
 import { kvService, serverIdOf } from '../../src/kv/client/service.js';
 import { crc32c } from '../../src/kv/engine/crc32c.js';
-import { TicketKeys } from '../../src/mqtt/io/tls/tls-tickets.js';
 import { StoredData } from '../../src/node/cluster/stored-data.js';
 import {
   decodeEntry,
@@ -51,6 +50,7 @@ import {
   RESPONSE,
 } from '../../src/session-dict/messages.js';
 import { dictService } from '../../src/session-dict/service.js';
+import { TicketKeys } from '../../src/transport/io/tls/tls-tickets.js';
 import { FrameReader } from '../../src/underlay/io/frame-reader.js';
 import { Seal } from '../../src/underlay/io/seal.js';
 import type { Message, Packet } from '../../src/underlay/message.js';

@@ -3,10 +3,10 @@ import { useBroker } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { TRANSPORTS } from '../e2e/client/wire.js';
 import { eventually } from '../e2e/deadline.js';
-import { hasKeepAliveTimer } from '../mqtt/io/keep-alive-timer.js';
 import { lacksProc } from '../requirements.js';
+import { hasKeepAliveTimer } from '../transport/io/keep-alive-timer.js';
 
-// test/mqtt/io/silence.test.ts has the pings of uWebSockets.js.
+// test/transport/io/silence.test.ts has the pings of uWebSockets.js.
 describe.skipIf(lacksProc())('probeAllClients', () => {
   const broker = useBroker({
     transports: TRANSPORTS,

@@ -1,6 +1,6 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
 import type { Connection } from '../../src/mqtt/connection/connection.js';
-import type { Peer, PeerHandler } from '../../src/mqtt/connection/transport.js';
+import type { Peer, PeerHandler } from '../../src/transport/transport.js';
 
 /** The size of one read from a socket. */
 const READ_BYTES = 64 * 1024;
@@ -10,7 +10,7 @@ export type Version = 3 | 4 | 5;
 export type AnyPacket = any;
 
 /**
- * A socket without a network that obeys the rules of mqtt/connection/transport.ts. The broker's output is parsed at
+ * A socket without a network that obeys the rules of transport/transport.ts. The broker's output is parsed at
  * once. `stall` simulates a client that does not read.
  */
 export class FakePeer implements Peer {

@@ -21,7 +21,6 @@ import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { firstRange } from '../../src/kv/replicated/descriptor.js';
 import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
-import type { ReceiveMemory } from '../../src/mqtt/connection/receive-memory.js';
 import type { Features, Limits } from '../../src/mqtt/mqtt.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
@@ -50,6 +49,7 @@ import { StoredUsage } from '../../src/store/stored-usage.js';
 import { admissionTablesMemory } from '../../src/tenants/admissions.js';
 import { UsageExchange } from '../../src/tenants/exchange.js';
 import { type HashKeys, hashKeys } from '../../src/topic/hash.js';
+import type { ReceiveMemory } from '../../src/transport/receive-memory.js';
 import { InlineMesh } from '../rings/inline-mesh.js';
 import type { FakePeer } from './fake-peer.js';
 

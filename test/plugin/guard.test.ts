@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { closeHooks, guardHooks } from '../../src/plugin/guard.js';
 import type { Hooks } from '../../src/plugin/plugin.js';
-import { requestOf } from './request.js';
+import { requestOf } from '../auth/request.js';
 
 const identity = { tenant: 't', user: 'u', clientId: 'c', attributes: {} };
 const accept = { kind: 'accept', tenant: 't', user: 'u' };

@@ -1,10 +1,10 @@
+import { isIpv4, parseAddress, rangeAround } from '../../base/address.js';
 import type { Env } from '../../base/env.js';
 import type { Config } from '../../config/config.js';
 import { type Refusal, refusal } from '../../control/answer.js';
 import type { ApiRequest, Caller, Reply } from '../../control/route.js';
 import { type ApiKey, type ApiKeys, callerOf } from '../../ops/access/keys.js';
 import { hashOf, isSecret, newSecret } from '../../ops/access/secrets.js';
-import { isIpv4, parseAddress, rangeAround } from '../../records/address.js';
 import { RecordsError } from '../../records/records.js';
 import { ExpiringMap } from '../expiring-map.js';
 

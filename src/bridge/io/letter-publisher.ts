@@ -1,9 +1,9 @@
 import { Fifo } from '../../base/fifo.js';
+import { REASON } from '../../codec/packet.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { REASON_PROPERTY } from '../../contract/dead-letters.js';
 import { Message } from '../../contract/message.js';
 import { decodeOrigin, encodeUserProperty, type Origin } from '../../contract/origin.js';
-import { REASON } from '../../mqtt/codec/packet.js';
 import { BrokerPublisher } from '../../mqtt/publish/broker-publisher.js';
 import { Publication } from '../../mqtt/publish/publication.js';
 import type { Shard } from '../../mqtt/shard.js';

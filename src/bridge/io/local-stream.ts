@@ -1,4 +1,4 @@
-import type { Accept, LocalBridge, Peer } from '../../mqtt/connection/transport.js';
+import type { Accept, LocalBridge, Peer } from '../../transport/transport.js';
 import type { Stream, StreamHandler } from '../client.js';
 import { Batch } from './batch.js';
 

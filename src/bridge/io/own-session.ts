@@ -1,10 +1,10 @@
 import type { Clock } from '../../base/env.js';
+import { PUBACK, SESSION_EXPIRY_NEVER } from '../../codec/packet.js';
 import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
-import { PUBACK, SESSION_EXPIRY_NEVER } from '../../mqtt/codec/packet.js';
-import type { Accept, LocalBridge } from '../../mqtt/connection/transport.js';
 import type { Publication } from '../../mqtt/publish/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { acceptAll, permitAll } from '../../plugin/plugin.js';
+import type { Accept, LocalBridge } from '../../transport/transport.js';
 import { Client, type ClientHandler, NO_ANSWER } from '../client.js';
 import { type ConnectRequest, encodeAck, PACKET_BYTES_MAX, SEND_RETAINED } from '../packets.js';
 import type { RecordId } from '../sink-record.js';

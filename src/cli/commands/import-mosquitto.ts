@@ -1,5 +1,7 @@
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { nonLiteralLines, parseAcl } from '../../auth/acl-file.js';
+import { parsePasswords, passwordLine } from '../../auth/credentials.js';
 import { ShoalError } from '../../base/errors.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { withHome } from '../../base/io/written-file.js';
@@ -12,11 +14,9 @@ import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mos
 import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
 import { assertSecure } from '../../config/security.js';
 import { yaml } from '../../config/sources.js';
-import { authoritiesWithoutList } from '../../mqtt/io/tls/tls-lifetimes.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
 import { createLog } from '../../node/process/log.js';
-import { nonLiteralLines, parseAcl } from '../../plugin/acl-file.js';
-import { parsePasswords, passwordLine } from '../../plugin/credentials.js';
+import { authoritiesWithoutList } from '../../transport/io/tls/tls-lifetimes.js';
 import { print } from '../asking.js';
 import { complain } from '../report.js';
 import { reportProgress } from './backup.js';

@@ -2,8 +2,8 @@
 import { type Command, Option } from 'commander';
 import type { ResultOf } from '../../api/calls.js';
 import { streamAdmin } from '../../api/io/client.js';
+import { DIGEST_BYTES } from '../../auth/foreign-hashes.js';
 import { ShoalError } from '../../base/errors.js';
-import { DIGEST_BYTES } from '../../plugin/foreign-hashes.js';
 import { wholeNumber } from '../arguments.js';
 import { type AskingOptions, asking, portOf, printReport } from '../asking.js';
 import type { ImportOptions } from '../user-files/user-files.js';

@@ -1,7 +1,8 @@
 /** Reads a password file of mosquitto, VerneMQ or ShoalMQ, which has one `NAME:HASH` in each line. */
+
+import { SCRAM_METHOD } from '../../auth/credentials.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { UNREADABLE, UNREADABLE_FAULT } from '../../base/written-text.js';
-import { SCRAM_METHOD } from '../../plugin/credentials.js';
 import type { UserFile, UserRow } from './rows.js';
 
 const LINE = new RegExp(`^(.*?):((?:\\$[a-z\\d]+|${SCRAM_METHOD})\\$\\S*)(?:\\s+#.*)?$`);

@@ -36,7 +36,7 @@ export async function readUsers(path: string, options: ImportOptions): Promise<I
   const leftOut = leftOutOf(file.rows);
   if (rows.length === 0) throw fileError([`${path} has no users`, ...leftOut].join('. '));
   const checked = check(rows, { ...file.scheme, ...options });
-  const { secretOf } = await import('../../plugin/io/password-edit.js');
+  const { secretOf } = await import('../../auth/io/password-edit.js');
   const users = await Promise.all(
     checked.map(async ({ tenant, name, secret: { kind, text } }) => ({
       tenant,

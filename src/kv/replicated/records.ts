@@ -60,7 +60,7 @@ export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;
 export const BODIES_VERSION = 9;
-/** From this version on, a stored user may have a hash of another system (plugin/foreign-hashes.ts). */
+/** From this version on, a stored user may have a hash of another system (auth/foreign-hashes.ts). */
 export const FOREIGN_HASHES_VERSION = 9;
 /** Sessions, and the topics of retained wills, name their newest connections (contract/fence.ts). */
 export const FENCE_VERSION = 9;

@@ -1,9 +1,9 @@
+import type { Access } from '../../auth/auth.js';
 import type { Log } from '../../base/env.js';
-import type { Access } from '../../plugin/access.js';
+import { REASON } from '../../codec/packet.js';
+import type { PublishView } from '../../codec/publish-view.js';
 import { type Action, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
-import { REASON } from '../codec/packet.js';
-import type { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
 import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';

@@ -1,8 +1,9 @@
 /** Authentication before CONNACK, including the AUTH exchange of MQTT 5 (4.12). reauthentication.ts handles later AUTH packets. */
+
+import { type QueuedRequest, WAITER, type Waiter } from '../../auth/semaphore.js';
 import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
+import { type AuthPacket, type ConnectPacket, REASON } from '../../codec/packet.js';
 import { type AuthDecision, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
-import { type QueuedRequest, WAITER, type Waiter } from '../../plugin/semaphore.js';
-import { type AuthPacket, type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { AuthVersions } from './listener-access.js';
 

@@ -1,6 +1,6 @@
+import { REASON } from '../../codec/packet.js';
 import { type Ban, type BanCandidate, BanList } from '../../records/bans.js';
 import type { RecordChange } from '../../records/records.js';
-import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 
 const BANNED_THING = { clientId: 'client id', user: 'user', address: 'address' } as const;

@@ -1,4 +1,4 @@
-import type { Access } from '../../plugin/access.js';
+import type { Access } from '../../auth/auth.js';
 import { type Authenticator, type Authorizer, permitAll } from '../../plugin/plugin.js';
 
 /** The hooks of a listener with the versions of their rules and users. The object is replaced when any of them changes. */

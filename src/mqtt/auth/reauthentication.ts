@@ -1,6 +1,6 @@
-import type { Access } from '../../plugin/access.js';
+import type { Access } from '../../auth/auth.js';
+import { type AuthPacket, REASON } from '../../codec/packet.js';
 import { type AuthDecision, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
-import { type AuthPacket, REASON } from '../codec/packet.js';
 import type { Session } from '../session/session.js';
 import { reidentify } from './recheck.js';
 

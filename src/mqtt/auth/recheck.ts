@@ -1,6 +1,6 @@
-import { identityAfterReload } from '../../plugin/access.js';
+import { identityAfterReload } from '../../auth/auth.js';
+import { REASON } from '../../codec/packet.js';
 import type { Identity } from '../../plugin/plugin.js';
-import { REASON } from '../codec/packet.js';
 import { readsWholeQueue } from '../session/queue-subscriptions.js';
 import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';

@@ -1,10 +1,10 @@
+import type { Access } from '../../auth/auth.js';
+import type { PermitIssuer } from '../../auth/permits.js';
+import { type DueWill, restoreLogin, saveLogin } from '../../auth/saved-login.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { WillOrigin } from '../../contract/will.js';
-import type { Access } from '../../plugin/access.js';
-import type { PermitIssuer } from '../../plugin/permits.js';
 import type { Identity } from '../../plugin/plugin.js';
-import { type DueWill, restoreLogin, saveLogin } from '../../plugin/saved-login.js';
 import type { Connection } from '../connection/connection.js';
 import { finalTopicOf } from '../publish/delayed-publish.js';
 import type { Session } from '../session/session.js';

@@ -17,8 +17,9 @@
  *
  * **Queues.** Each thread also publishes, in KiB, how much of the budget for queues it uses (session/queue-budget.ts).
  */
+
+import { type ConnectionSlots, SLOT, type Slot } from '../../transport/transport.js';
 import type { SharedUsage } from '../session/queue-budget.js';
-import { type ConnectionSlots, SLOT, type Slot } from './transport.js';
 
 /** The most connections of a node that are kept open only to be told that the broker is full. */
 export const REFUSALS_MAX = 64;

@@ -1,7 +1,7 @@
 import { NO_BYTES } from '../../base/bytes.js';
+import type { Peer } from '../../transport/transport.js';
 import { copyRange, Extent, join, Piece } from './extent.js';
 import { type OutputMemory, SHARED_BYTES_MIN } from './output-memory.js';
-import type { Peer } from './transport.js';
 import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /** From this length on, bytes cost less as a part of `writev` than as a copy. */

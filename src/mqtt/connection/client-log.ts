@@ -1,8 +1,8 @@
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import type { Action } from '../../plugin/plugin.js';
+import type { OnRejected } from '../../transport/transport.js';
 import type { Connection } from './connection.js';
-import type { OnRejected } from './transport.js';
 
 /** Each thread has these limits. They are separate, so that a flood of denied packets hides no refused client. */
 const REFUSALS_PER_SECOND_MAX = 50;

@@ -10,11 +10,7 @@ import {
   VIOLATION,
   VIOLATIONS,
 } from '../../base/metrics.js';
-import type { DisconnectReason } from '../../plugin/plugin.js';
-import { continueAuthentication } from '../auth/authentication.js';
-import type { ListenerAccess } from '../auth/listener-access.js';
-import { reauthenticate } from '../auth/reauthentication.js';
-import { Decoder, type PacketSink } from '../codec/decoder.js';
+import { Decoder, type PacketSink } from '../../codec/decoder.js';
 import {
   ACK_BYTES_MAX,
   ACK_BYTES_MIN,
@@ -23,7 +19,7 @@ import {
   encodeAuth,
   encodeDisconnect,
   PINGRESP_BYTES,
-} from '../codec/encoder.js';
+} from '../../codec/encoder.js';
 import {
   AUTH,
   type ControlPacket,
@@ -36,8 +32,14 @@ import {
   pointsElsewhere,
   REASON,
   type Violation,
-} from '../codec/packet.js';
-import type { PublishView } from '../codec/publish-view.js';
+} from '../../codec/packet.js';
+import type { PublishView } from '../../codec/publish-view.js';
+import type { DisconnectReason } from '../../plugin/plugin.js';
+import type { ReceiveMemory } from '../../transport/receive-memory.js';
+import type { CloseCause, Gatherer, Peer, PeerHandler } from '../../transport/transport.js';
+import { continueAuthentication } from '../auth/authentication.js';
+import type { ListenerAccess } from '../auth/listener-access.js';
+import { reauthenticate } from '../auth/reauthentication.js';
 import type { Publication } from '../publish/publication.js';
 import { Connect } from '../session/connect.js';
 import { endSession, onDisconnect, type WillPolicy } from '../session/disconnect.js';
@@ -55,10 +57,8 @@ import type { ClientName } from './client-log.js';
 import { ConnectionStats } from './connection-stats.js';
 import type { Extent } from './extent.js';
 import { ReadAhead } from './read-ahead.js';
-import type { ReceiveMemory } from './receive-memory.js';
 import type { Receiver } from './sender.js';
 import type { Resumed } from './shard-input.js';
-import type { CloseCause, Gatherer, Peer, PeerHandler } from './transport.js';
 
 /** The reasons for which a client's packets are not handled. After a long pause, `ReadAhead` hears the client. */
 const PAUSE = {

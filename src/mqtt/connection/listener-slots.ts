@@ -1,5 +1,5 @@
+import { type ConnectionSlots, SLOT, type Slot } from '../../transport/transport.js';
 import type { Admission } from './admission.js';
-import { type ConnectionSlots, SLOT, type Slot } from './transport.js';
 
 /** The words that each thread has in a listener's memory. They fill a cache line. */
 const WORDS = 8;

@@ -8,10 +8,10 @@
  * otherwise overflow, which slows the thread's input down to the speed of its output.
  */
 import { Fifo } from '../../base/fifo.js';
+import { type Peer, SLICE_BYTES_MIN } from '../../transport/transport.js';
 import { Backlog, PART_BYTES_MIN, WRITE_BYTES_MIN } from './backlog.js';
 import { Extent, join } from './extent.js';
 import { OutputMemory } from './output-memory.js';
-import { type Peer, SLICE_BYTES_MIN } from './transport.js';
 import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
 
 /**

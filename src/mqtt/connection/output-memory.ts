@@ -1,6 +1,6 @@
+import { ReceiveMemory } from '../../transport/receive-memory.js';
 import { type Extent, Piece } from './extent.js';
 import { IdPatches } from './id-patches.js';
-import { ReceiveMemory } from './receive-memory.js';
 import { WriteBuffers } from './write-buffers.js';
 import { WriteParts } from './write-parts.js';
 

@@ -19,13 +19,13 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import { DROP, DROPS } from '../../base/metrics.js';
-import type { Decoder } from '../codec/decoder.js';
-import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../codec/packet.js';
-import { PublishView } from '../codec/publish-view.js';
+import type { Decoder } from '../../codec/decoder.js';
+import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../../codec/packet.js';
+import { PublishView } from '../../codec/publish-view.js';
+import type { CloseCause } from '../../transport/transport.js';
 import { leaveGroups } from '../session/disconnect.js';
 import type { Session } from '../session/session.js';
 import type { Connection } from './connection.js';
-import type { CloseCause } from './transport.js';
 
 /** The bound is this share of `limits.pendingPublishBytesMax`, and never below `BYTES_MIN`. */
 const PENDING_SHARE = 1 / 4;

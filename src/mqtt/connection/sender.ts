@@ -9,7 +9,7 @@ import {
   PACKETS_SENT,
   REDELIVERIES,
 } from '../../base/metrics.js';
-import { type ProtocolVersion, PUBLISH } from '../codec/packet.js';
+import { type ProtocolVersion, PUBLISH } from '../../codec/packet.js';
 import {
   OutgoingPublish,
   packetIdOffset,
@@ -18,7 +18,7 @@ import {
   publishLength,
   writePublish,
   writePublishHead,
-} from '../codec/publish-encoder.js';
+} from '../../codec/publish-encoder.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Publication } from '../publish/publication.js';
 import type { ConnectionStats } from './connection-stats.js';

@@ -13,11 +13,11 @@
 import type { ContainerUsage } from '../../base/cgroup.js';
 import { excessSocketBytesOf, type MemoryGauge, socketRoomOf } from '../../base/memory-pressure.js';
 import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../base/metrics.js';
-import { REASON } from '../codec/packet.js';
+import { REASON } from '../../codec/packet.js';
+import type { SocketTable } from '../../transport/transport.js';
 import type { Shard } from '../shard.js';
 import type { Connection } from './connection.js';
 import type { OutputMeter } from './outbox.js';
-import type { SocketTable } from './transport.js';
 
 /** A shorter queue takes no more than the page that every active socket has. */
 const QUEUE_BYTES_MIN = 4096;

@@ -1,5 +1,6 @@
 import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
 import type { Disconnect } from '../../clients/clients.js';
+import { REASON, type SubscriptionRequest } from '../../codec/packet.js';
 import type { DropReason } from '../../contract/drops.js';
 import {
   type ClientEvent,
@@ -9,7 +10,6 @@ import {
   wantedEvents,
 } from '../../contract/events.js';
 import { Message } from '../../contract/message.js';
-import { REASON, type SubscriptionRequest } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';

@@ -1,10 +1,10 @@
+import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP, REASON } from '../../codec/packet.js';
+import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { wantedEvents } from '../../contract/events.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import { parseFilter } from '../../topic/topic.js';
 import { denialOf } from '../auth/read-acl.js';
-import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP, REASON } from '../codec/packet.js';
-import type { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
 import type { Receiver } from '../connection/sender.js';
 import type { Publication } from '../publish/publication.js';

@@ -1,5 +1,5 @@
+import { type AddressRange, parseRange, rangeContains } from '../../base/address.js';
 import type { ThreadEvent, ThreadTrace } from '../../contract/trace.js';
-import { type AddressRange, parseRange, rangeContains } from '../../records/address.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 
 /** The client that an event concerns. Either name is undefined until the handshake has established it. */

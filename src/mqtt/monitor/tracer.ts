@@ -1,7 +1,7 @@
+import { CONNECT, type ConnectPacket, type ControlPacket } from '../../codec/packet.js';
+import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
-import { CONNECT, type ConnectPacket, type ControlPacket } from '../codec/packet.js';
-import type { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
 import { BurstParts } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';

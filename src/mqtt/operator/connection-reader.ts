@@ -1,3 +1,4 @@
+import { type AddressRange, parseRange, rangeContains } from '../../base/address.js';
 import type {
   ClientFilter,
   Connection as ConnectionView,
@@ -23,13 +24,12 @@ import type {
   SubscriptionScan,
 } from '../../clients/questions.js';
 import { type ClientKey, compareText, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
+import { REASON } from '../../codec/packet.js';
 import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
-import { type AddressRange, parseRange, rangeContains } from '../../records/address.js';
 import { matches, parseFilter } from '../../topic/topic.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { denialOf } from '../auth/read-acl.js';
-import { REASON } from '../codec/packet.js';
 import { AWAITING } from '../session/inflight-out.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';

@@ -1,9 +1,9 @@
 import type { Disconnect } from '../../clients/clients.js';
 import type { ClientKey } from '../../clients/scan.js';
 import type { DisconnectReason, Identity } from '../../plugin/plugin.js';
+import type { CloseCause } from '../../transport/transport.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import type { Connection } from '../connection/connection.js';
-import type { CloseCause } from '../connection/transport.js';
 
 /** A thread remembers at least this many disconnects and refusals, and at most twice as many. */
 const DISCONNECTS_MIN = 4_096;

@@ -3,6 +3,7 @@ import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
 import type { Outcome, RequestOf, SessionChange } from '../../clients/questions.js';
 import type { ClientKey } from '../../clients/scan.js';
+import { REASON } from '../../codec/packet.js';
 import { OP, type Op } from '../../contract/contract.js';
 import {
   type Attached,
@@ -15,7 +16,6 @@ import {
 import { OPTION, type Subscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
-import { REASON } from '../codec/packet.js';
 import { releaseClientId } from '../session/disconnect.js';
 import { explainRefusals } from '../session/reason-string.js';
 import { subscribeFor, Unsubscribing, unsupported } from '../session/subscribe.js';

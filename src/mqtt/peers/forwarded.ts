@@ -3,7 +3,7 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { PACKETS_BYTES_MAX, readPackets, readPublishTenant } from '../../contract/shard.js';
 import { readDeduplicationId } from '../../contract/will.js';
-import type { ReceiveMemory } from '../connection/receive-memory.js';
+import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import { isPlain } from '../publish/burst.js';
 import { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';

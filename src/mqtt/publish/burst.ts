@@ -1,7 +1,7 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { viewOf } from '../../base/word-copy.js';
 import { HostPublish } from '../../contract/remote.js';
-import { sameWords } from '../connection/receive-memory.js';
+import { sameWords } from '../../transport/receive-memory.js';
 import { AWAITING, type InflightOut } from '../session/inflight-out.js';
 import type { Receivers, Subscription } from '../tenant.js';
 import { Publication } from './publication.js';

@@ -1,12 +1,12 @@
 /** Applies `Hooks.intercept` to a PUBLISH or a will, and checks a changed message as a client's own is checked. */
 
 import { DROP, DROPS } from '../../base/metrics.js';
+import type { WillMessage } from '../../codec/packet.js';
+import { OutgoingPublish, publishLength, writePublish } from '../../codec/publish-encoder.js';
+import { PublishView } from '../../codec/publish-view.js';
 import type { DropReason } from '../../contract/drops.js';
 import type { Identity, InterceptedMessage } from '../../plugin/plugin.js';
 import { checkTopicName } from '../../topic/topic.js';
-import type { WillMessage } from '../codec/packet.js';
-import { OutgoingPublish, publishLength, writePublish } from '../codec/publish-encoder.js';
-import { PublishView } from '../codec/publish-view.js';
 import type { Connection } from '../connection/connection.js';
 import { finalTopicOf } from './delayed-publish.js';
 import { isUtf8Payload } from './publish-checks.js';

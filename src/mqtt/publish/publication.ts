@@ -1,9 +1,9 @@
 import type { ByteReader } from '../../base/bytes.js';
+import { REASON } from '../../codec/packet.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';
-import { REASON } from '../codec/packet.js';
-import type { Loans, ReceiveMemory } from '../connection/receive-memory.js';
+import type { Loans, ReceiveMemory } from '../../transport/receive-memory.js';
 import type { FrameReply } from '../peers/frame-reply.js';
 import type { Topic } from '../tenant.js';
 import { MessageContent } from './message-content.js';

@@ -1,4 +1,6 @@
 import { isValidMqttUtf8 } from '../../base/utf8.js';
+import { REASON, type Violation } from '../../codec/packet.js';
+import { canPassThrough, type PublishView } from '../../codec/publish-view.js';
 import {
   isLimitFault,
   TOPIC_FAULT,
@@ -6,8 +8,6 @@ import {
   type TopicLimits,
   topicNameFault,
 } from '../../topic/topic.js';
-import { REASON, type Violation } from '../codec/packet.js';
-import { canPassThrough, type PublishView } from '../codec/publish-view.js';
 
 /** Returns the violation in a topic name, or null if it is valid [MQTT-3.3.2-1], [MQTT-3.3.2-2], [MQTT-4.7.3-1]. */
 export function topicViolation(

@@ -1,7 +1,7 @@
-import { REASON } from '../codec/packet.js';
-import type { PublishView } from '../codec/publish-view.js';
+import { REASON } from '../../codec/packet.js';
+import type { PublishView } from '../../codec/publish-view.js';
+import { type ReceiveMemory, sameWords } from '../../transport/receive-memory.js';
 import type { Connection } from '../connection/connection.js';
-import { type ReceiveMemory, sameWords } from '../connection/receive-memory.js';
 import type { Tenant, Topic } from '../tenant.js';
 import { BY_LIMIT, topicViolation } from './publish-checks.js';
 

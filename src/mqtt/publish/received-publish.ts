@@ -6,8 +6,8 @@ import {
   PUBLISH_BYTES,
   PUBLISHES,
 } from '../../base/metrics.js';
-import { PUBLISH } from '../codec/packet.js';
-import type { PublishView } from '../codec/publish-view.js';
+import { PUBLISH } from '../../codec/packet.js';
+import type { PublishView } from '../../codec/publish-view.js';
 import type { Topic } from '../tenant.js';
 import { extendBurst } from './burst.js';
 import type { Publication } from './publication.js';

@@ -1,5 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
+import { REASON } from '../../codec/packet.js';
 import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { countLimitDrop, DROP_TEXTS, type DropReason } from '../../contract/drops.js';
@@ -9,7 +10,6 @@ import { readExceededQuota } from '../../contract/retain.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import { isReturnedId } from '../../contract/will.js';
 import { AMOUNT } from '../../tenants/tenants.js';
-import { REASON } from '../codec/packet.js';
 import type { Call } from '../peers/caller.js';
 import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';

@@ -1,3 +1,4 @@
+import type { Waiter } from '../../auth/semaphore.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import {
   CONNECT_REFUSAL,
@@ -7,22 +8,21 @@ import {
   SESSIONS,
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
-import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import type { Identity } from '../../plugin/plugin.js';
-import type { Waiter } from '../../plugin/semaphore.js';
-import type { BanCandidate } from '../../records/bans.js';
-import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
-import type { AuthVersions } from '../auth/listener-access.js';
-import { recheck } from '../auth/recheck.js';
-import type { GatedHandshake } from '../auth/records-gate.js';
-import { encodeConnack, encodeUnsupportedVersion } from '../codec/encoder.js';
+import { encodeConnack, encodeUnsupportedVersion } from '../../codec/encoder.js';
 import {
   CONNACK,
   type ConnectPacket,
   pointsElsewhere,
   REASON,
   type UnsupportedVersionPacket,
-} from '../codec/packet.js';
+} from '../../codec/packet.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import type { Identity } from '../../plugin/plugin.js';
+import type { BanCandidate } from '../../records/bans.js';
+import { type Accepted, type AuthHandshake, authenticate } from '../auth/authentication.js';
+import type { AuthVersions } from '../auth/listener-access.js';
+import { recheck } from '../auth/recheck.js';
+import type { GatedHandshake } from '../auth/records-gate.js';
 import type { ClientName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
 import { STORE_LOSS } from '../peers/store-loss.js';

@@ -1,4 +1,5 @@
 import { Fifo } from '../../base/fifo.js';
+import { PUBREL } from '../../codec/packet.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
 import { writeReleased, writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
@@ -7,7 +8,6 @@ import type { EntryHead } from '../../contract/queue-entry.js';
 import { writeSubscriptions } from '../../contract/subscription.js';
 import { matches } from '../../topic/topic.js';
 import { countDenied, subscriptionsTo } from '../auth/read-acl.js';
-import { PUBREL } from '../codec/packet.js';
 import { callback } from '../peers/caller.js';
 import { REPLY_TIMEOUT_MS } from '../peers/egress.js';
 import { lossOf, type StoreLoss } from '../peers/store-loss.js';

@@ -1,9 +1,9 @@
 /** Compares the requests in a CONNECT with the broker's limits and features, and builds the CONNACK that states the result. */
 import { isValidMqttUtf8 } from '../../base/utf8.js';
+import type { Connack } from '../../codec/encoder.js';
+import { type ConnectPacket, REASON } from '../../codec/packet.js';
 import { checkTopicName } from '../../topic/topic.js';
 import type { Accepted } from '../auth/authentication.js';
-import type { Connack } from '../codec/encoder.js';
-import { type ConnectPacket, REASON } from '../codec/packet.js';
 import type { Limits } from '../mqtt.js';
 import { type Policy, servesVersion } from '../tenants/policy.js';
 import type { Session } from './session.js';

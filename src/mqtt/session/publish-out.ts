@@ -5,9 +5,9 @@
 
 import { DROP, DROPS } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
+import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../../codec/packet.js';
 import { countLimitDrop } from '../../contract/drops.js';
 import { countDenied } from '../auth/read-acl.js';
-import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../codec/packet.js';
 import { BURST_BYTES_MAX, renumber } from '../publish/burst.js';
 import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';

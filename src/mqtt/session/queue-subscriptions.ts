@@ -2,9 +2,9 @@
  * The part of queues (queue/queue.ts) that a session needs. A member of a queue is a member of the shared group of its
  * name, and `$queue/NAME` is short for `$share/NAME/FILTER`, so it is stored, listed and checked like any other.
  */
-import { covers } from '../../plugin/acl.js';
+import { covers } from '../../auth/acl.js';
+import type { SubscriptionRequest } from '../../codec/packet.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import type { SubscriptionRequest } from '../codec/packet.js';
 import type { Subscription } from '../tenant.js';
 import type { Session } from './session.js';
 

@@ -1,5 +1,6 @@
 import type { ByteWriter } from '../../base/bytes.js';
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
+import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/packet.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type ConnectionStamp, writeConnectionStamp } from '../../contract/fence.js';
 import {
@@ -22,7 +23,6 @@ import { type Decision, decide, decideFilters, whenDecided } from '../auth/async
 import { ReadAcl } from '../auth/read-acl.js';
 import { restrict } from '../auth/recheck.js';
 import { originOf } from '../auth/will-rights.js';
-import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import { callback } from '../peers/caller.js';
 import { STORE_LOSS } from '../peers/store-loss.js';

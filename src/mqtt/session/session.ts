@@ -1,12 +1,12 @@
 import { assert } from '../../base/assert.js';
 import { DROP, DROPS } from '../../base/metrics.js';
+import { REASON } from '../../codec/packet.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { AuthVersions } from '../auth/listener-access.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { ReadAcl } from '../auth/read-acl.js';
 import { recheckRights } from '../auth/recheck.js';
-import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import type { Publication } from '../publish/publication.js';

@@ -1,8 +1,8 @@
+import { encodeSuback } from '../../codec/encoder.js';
+import { SUBACK, type SubscribePacket, type SubscriptionRequest } from '../../codec/packet.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
 import { pruneDecisions } from '../auth/async-acl.js';
-import { encodeSuback } from '../codec/encoder.js';
-import { SUBACK, type SubscribePacket, type SubscriptionRequest } from '../codec/packet.js';
 import { isForQueue } from './queue-subscriptions.js';
 import type { Session } from './session.js';
 import { answer, attach, detach, flagsOf, mayFindRetained, unsupported } from './subscribe.js';

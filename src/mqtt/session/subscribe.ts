@@ -2,6 +2,15 @@ import type { ByteReader } from '../../base/bytes.js';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import type { NewSubscription } from '../../clients/clients.js';
+import { encodeSuback, encodeUnsuback } from '../../codec/encoder.js';
+import {
+  REASON,
+  SUBACK,
+  type SubscribePacket,
+  type SubscriptionRequest,
+  UNSUBACK,
+  type UnsubscribePacket,
+} from '../../codec/packet.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import {
   hasStoredFlags,
@@ -20,15 +29,6 @@ import { AMOUNT } from '../../tenants/tenants.js';
 import { groupKey, type ParsedFilter, parseFilter } from '../../topic/topic.js';
 import { type Decision, decideFilters, pruneDecisions, whenDecided } from '../auth/async-acl.js';
 import { ReadAcl } from '../auth/read-acl.js';
-import { encodeSuback, encodeUnsuback } from '../codec/encoder.js';
-import {
-  REASON,
-  SUBACK,
-  type SubscribePacket,
-  type SubscriptionRequest,
-  UNSUBACK,
-  type UnsubscribePacket,
-} from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { Features } from '../mqtt.js';
 import { type Call, callback } from '../peers/caller.js';

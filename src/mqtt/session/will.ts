@@ -1,11 +1,11 @@
 import type { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import { WaitGroup } from '../../base/wait-group.js';
+import type { WillMessage } from '../../codec/packet.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { SET_BY } from '../../contract/retain.js';
 import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../contract/will.js';
-import type { WillMessage } from '../codec/packet.js';
 import { Publication } from '../publish/publication.js';
 import type { Publisher } from '../publish/publisher.js';
 import { Step } from '../publish/step.js';

@@ -1,4 +1,5 @@
 import { LimitedLog } from '../../base/limited-log.js';
+import { REASON } from '../../codec/packet.js';
 import type { Hooks, Identity, Redirection } from '../../plugin/plugin.js';
 import { prefixOf, type RecordChange, readRecord } from '../../records/records.js';
 import { TENANT, type TenantRecord } from '../../records/tenants.js';
@@ -15,7 +16,6 @@ import {
   type UsageRow,
 } from '../../tenants/tenants.js';
 import type { HashKeys } from '../../topic/hash.js';
-import { REASON } from '../codec/packet.js';
 import type { Connection } from '../connection/connection.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';

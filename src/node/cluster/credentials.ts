@@ -1,8 +1,8 @@
 import type { Log } from '../../base/env.js';
+import { WatchedFile } from '../../base/io/watched-file.js';
 import type { Scope } from '../../base/scope.js';
 import { readClusterKeys, readTls } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
-import { WatchedFile } from '../../plugin/io/watched-file.js';
 import type { RpcHost } from '../../rpc/io/rpc-host.js';
 import type { UnderlayDriver } from '../../underlay/io/driver.js';
 

@@ -1,9 +1,9 @@
+import type { Subject } from '../../auth/chain/stored-rules.js';
 import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { Scope } from '../../base/scope.js';
 import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
 import { DataDir } from '../../kv/io/data-dir.js';
-import type { Subject } from '../../plugin/chain/stored-rules.js';
 import { DEFAULT_TENANT, type TopicRule } from '../../plugin/plugin.js';
 import { RULE_LIST, ruleListId, USER, userId } from '../../records/access.js';
 import { FileJournal } from '../../records/io/journal.js';

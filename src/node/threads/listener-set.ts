@@ -1,3 +1,4 @@
+import type { Auth } from '../../auth/io/open-auth.js';
 import type { Log } from '../../base/env.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
@@ -5,11 +6,10 @@ import { isTls, type ListenerSettings, listenersOf } from '../../config/listener
 import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
 import type { Admission } from '../../mqtt/connection/admission.js';
 import { ListenerSlots } from '../../mqtt/connection/listener-slots.js';
-import type { Listener } from '../../mqtt/connection/transport.js';
-import type { TicketSecrets } from '../../mqtt/io/tls/tls-tickets.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import type { Shard } from '../../mqtt/shard.js';
-import type { Auth } from '../../plugin/io/auth.js';
+import type { TicketSecrets } from '../../transport/io/tls/tls-tickets.js';
+import type { Listener } from '../../transport/transport.js';
 import { handshakeTimeoutMsFor, openListener, type SharedListener, tlsFiles } from './listeners.js';
 import { TlsRenewal } from './tls-renewal.js';
 

@@ -1,7 +1,7 @@
 import type { Log } from '../../base/env.js';
 import { type CounterBlock, LISTENER_EVENTS, TRANSPORT_INDEX } from '../../base/metrics.js';
 import type { Admission } from '../../mqtt/connection/admission.js';
-import type { Listener } from '../../mqtt/connection/transport.js';
+import type { Listener } from '../../transport/transport.js';
 import { DESCRIPTORS_REMEDY } from '../process/file-limit.js';
 import type { AdmissionInput } from './mqtt-worker.js';
 

@@ -1,3 +1,4 @@
+import { parseRange } from '../../base/address.js';
 import { ShoalError } from '../../base/errors.js';
 import { readSecret } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
@@ -11,22 +12,21 @@ import {
   type TlsListenerSettings,
 } from '../../config/listeners.js';
 import { memoryBytesOf } from '../../config/memory.js';
-import type { Accept, Listener } from '../../mqtt/connection/transport.js';
-import type { SocketFile } from '../../mqtt/io/socket-file.js';
-import { listenTcp, type TcpImplementation, type TcpListenOptions } from '../../mqtt/io/tcp/tcp.js';
-import { listenTls } from '../../mqtt/io/tls/tls.js';
-import type { TlsOptions } from '../../mqtt/io/tls/tls-context.js';
-import { checkTlsFiles, type TlsFiles } from '../../mqtt/io/tls/tls-files.js';
-import { protocolOptions } from '../../mqtt/io/tls/tls-protocol.js';
-import { readPskFile } from '../../mqtt/io/tls/tls-psk.js';
-import { RECORD_BYTES_MAX } from '../../mqtt/io/tls/tls-slices.js';
+import type { SocketFile } from '../../transport/io/socket-file.js';
+import { listenTcp, type TcpImplementation, type TcpListenOptions } from '../../transport/io/tcp/tcp.js';
+import { listenTls } from '../../transport/io/tls/tls.js';
+import type { TlsOptions } from '../../transport/io/tls/tls-context.js';
+import { checkTlsFiles, type TlsFiles } from '../../transport/io/tls/tls-files.js';
+import { protocolOptions } from '../../transport/io/tls/tls-protocol.js';
+import { readPskFile } from '../../transport/io/tls/tls-psk.js';
+import { RECORD_BYTES_MAX } from '../../transport/io/tls/tls-slices.js';
 import {
   chooseWebSockets,
   listenWs,
   type WebSocketChoice,
   type WebSocketLibrary,
-} from '../../mqtt/io/ws/ws.js';
-import { parseRange } from '../../records/address.js';
+} from '../../transport/io/ws/ws.js';
+import type { Accept, Listener } from '../../transport/transport.js';
 
 /** Opens the socket of one configured listener in an mqtt thread. */
 

@@ -1,12 +1,14 @@
 import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
+import { type Auth, openAuth } from '../../auth/io/open-auth.js';
 import { lowestLimitOf } from '../../base/cgroup.js';
 import type { Env } from '../../base/env.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { monotonicMs, SteadyClock, type TimeOrigin } from '../../base/io/steady-clock.js';
 import { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
+import { REASON } from '../../codec/packet.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
 import {
@@ -17,21 +19,19 @@ import {
   type ThreadHooks,
 } from '../../control/worker.js';
 import type { LinkPort } from '../../links/io/link-port.js';
-import { REASON } from '../../mqtt/codec/packet.js';
 import { Admission } from '../../mqtt/connection/admission.js';
-import { readSocketTable } from '../../mqtt/io/socket-table.js';
 import type { ReadScope } from '../../mqtt/mqtt.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { WillPolicy } from '../../mqtt/session/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
 import { THREAD_FEATURES } from '../../ops/thread-features.js';
-import { type Auth, openAuth } from '../../plugin/io/auth.js';
 import { AsyncBell } from '../../rings/io/async-bell.js';
 import { TurnLoop } from '../../rings/io/loop.js';
 import { pinThread } from '../../rings/io/pin.js';
 import { Mesh } from '../../rings/mesh.js';
 import type { LinkMemory, MeshPart } from '../../rings/rings.js';
 import { hashKeys } from '../../topic/hash.js';
+import { readSocketTable } from '../../transport/io/socket-table.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { createLog, setLogLevel } from '../process/log.js';

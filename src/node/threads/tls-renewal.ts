@@ -1,8 +1,8 @@
 import { stat } from 'node:fs/promises';
 import type { Log } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
-import type { Listener } from '../../mqtt/connection/transport.js';
-import type { TlsFiles } from '../../mqtt/io/tls/tls-files.js';
+import type { TlsFiles } from '../../transport/io/tls/tls-files.js';
+import type { Listener } from '../../transport/transport.js';
 
 const CHECK_MS = 1000;
 

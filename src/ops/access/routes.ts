@@ -1,4 +1,7 @@
 import { z } from 'zod';
+import { DELAYED_RULE_NOTE } from '../../auth/acl-file.js';
+import { SUBJECT_KINDS, type Subject } from '../../auth/chain/stored-rules.js';
+import { RULES_MAX, readRules } from '../../auth/chain/topic-rules.js';
 import type { Data } from '../../base/data.js';
 import { model, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
@@ -6,9 +9,6 @@ import { ok, type Refusal, refusal } from '../../control/answer.js';
 import type { Finding } from '../../control/finding.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
 import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
-import { DELAYED_RULE_NOTE } from '../../plugin/acl-file.js';
-import { SUBJECT_KINDS, type Subject } from '../../plugin/chain/stored-rules.js';
-import { RULES_MAX, readRules } from '../../plugin/chain/topic-rules.js';
 import { joinLogin, splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import {
@@ -121,7 +121,7 @@ export function userRoutes(sources: AccessSources) {
         const id = userId({ tenant, name });
         const refused = invalid(userFault(tenant, name)) ?? overLimit(sources.records, USER, id, request);
         if (refused !== undefined) return refused;
-        const { secretOf } = await import('../../plugin/io/password-edit.js');
+        const { secretOf } = await import('../../auth/io/password-edit.js');
         const hash = await secretOf(body.password, 'argon2');
         const scram = body.scram ? await secretOf(body.password, 'scram') : undefined;
         const stored = { tenant, name, hash, scram, changedAtMs: Math.round(sources.env.clock.wallMs()) };

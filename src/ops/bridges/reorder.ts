@@ -6,8 +6,8 @@
 import { crc32 } from 'node:zlib';
 import { recordIdOf } from '../../bridge/sink-record.js';
 import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
+import { SESSION_EXPIRY_NEVER } from '../../codec/packet.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { SESSION_EXPIRY_NEVER } from '../../mqtt/codec/packet.js';
 import { readEntries, removeEntries, type SeqSpan } from '../clients/own-queues.js';
 import type { RequestContext } from '../clients/request-context.js';
 

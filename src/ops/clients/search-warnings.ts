@@ -1,7 +1,7 @@
+import { parseRange } from '../../base/address.js';
 import type { ClientFilter, SubscriptionFilter } from '../../clients/clients.js';
 import { quote } from '../../clients/words.js';
 import { list } from '../../control/finding.js';
-import { parseRange } from '../../records/address.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { RequestContext } from './request-context.js';
 

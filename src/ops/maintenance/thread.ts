@@ -1,5 +1,5 @@
+import { REASON } from '../../codec/packet.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
-import { REASON } from '../../mqtt/codec/packet.js';
 
 /** New clients are sent to other nodes while `isClosed`. `isForGood` marks every move as permanent. */
 export const REDIRECT = threadMessage<{ readonly isClosed: boolean; readonly isForGood: boolean }>(

@@ -7,7 +7,7 @@ import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
 import { presentMemoryBytesOf } from '../../config/memory.js';
 import { spaceOf } from '../../kv/io/disk.js';
-import { type Lifetime, latestOfEach, lifetimesIn } from '../../mqtt/io/tls/tls-lifetimes.js';
+import { type Lifetime, latestOfEach, lifetimesIn } from '../../transport/io/tls/tls-lifetimes.js';
 import type { DiskReading, MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 

@@ -1,9 +1,9 @@
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
 import type { ClientKey } from '../../clients/scan.js';
+import { REASON } from '../../codec/packet.js';
 import type { ThreadContext } from '../../control/worker.js';
 import { InboxKeys } from '../../inbox/format/keys.js';
 import { latin1 } from '../../kv/keys.js';
-import { REASON } from '../../mqtt/codec/packet.js';
 import type { Session } from '../../mqtt/session/session.js';
 import type { KeySpan } from './unreached.js';
 

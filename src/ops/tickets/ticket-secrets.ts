@@ -1,4 +1,4 @@
-import { TICKET_SECONDS } from '../../mqtt/io/tls/tls-tickets.js';
+import { TICKET_SECONDS } from '../../transport/io/tls/tls-tickets.js';
 
 /** A secret from which listeners derive the keys of their TLS session tickets. */
 export interface TicketSecret {

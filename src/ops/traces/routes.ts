@@ -1,10 +1,10 @@
 import { z } from 'zod';
+import { parseRange } from '../../base/address.js';
 import { TRACE_SECONDS_DEFAULT, TRACE_SECONDS_MAX, type Traces } from '../../contract/trace.js';
 import { traceEventSchema } from '../../contract/trace-event.js';
 import { refusal } from '../../control/answer.js';
 import { checkedText } from '../../control/invoke.js';
 import { route } from '../../control/route.js';
-import { parseRange } from '../../records/address.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 
 function filterFault(text: string): string | undefined {

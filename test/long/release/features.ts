@@ -11,6 +11,7 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { $ } from '../../auth/chain/rig.js';
 import { ApiClient } from '../../e2e/api-client.js';
 import { Broker, type Settings, useBroker } from '../../e2e/broker.js';
 import {
@@ -24,7 +25,6 @@ import { ClusterHost, expectWhole, startAll } from '../../e2e/cluster-host.js';
 import { eventually } from '../../e2e/deadline.js';
 import { HttpServer, type SinkTarget } from '../../e2e/http-target.js';
 import { readWhenThere } from '../../e2e/sink-suite.js';
-import { $ } from '../../plugin/chain/rig.js';
 import { Kafka, lacksKafka } from '../sinks/kafka.js';
 import { lacksPostgres, Postgres } from '../sinks/postgres.js';
 

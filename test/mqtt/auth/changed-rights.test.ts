@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../src/base/metrics.js';
 import { type Authorizer, permitAll, type TopicRule } from '../../../src/plugin/plugin.js';
-import { fileWith, SOON_MS, startRulesRig } from '../../plugin/chain/rig.js';
+import { fileWith, SOON_MS, startRulesRig } from '../../auth/chain/rig.js';
 import { Broker } from '../harness.js';
 
 const STORED = { clientId: 'kept', clean: false, expiry: 600 };

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { AclAuthorizer } from '../../../src/plugin/acl.js';
-import { parseAcl } from '../../../src/plugin/acl-file.js';
+import { AclAuthorizer } from '../../../src/auth/acl.js';
+import { parseAcl } from '../../../src/auth/acl-file.js';
 import { type Authenticator, acceptAll } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 

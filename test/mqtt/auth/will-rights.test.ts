@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
+import { secretOf } from '../../../src/auth/io/password-edit.js';
+import { restoreLogin, saveLogin } from '../../../src/auth/saved-login.js';
 import { DROP, DROPS } from '../../../src/base/metrics.js';
-import { secretOf } from '../../../src/plugin/io/password-edit.js';
 import type { Grant, Identity } from '../../../src/plugin/plugin.js';
-import { restoreLogin, saveLogin } from '../../../src/plugin/saved-login.js';
 import { BAN, type BanTarget, banId } from '../../../src/records/bans.js';
 import { prefixOf } from '../../../src/records/records.js';
 import { TENANT } from '../../../src/records/tenants.js';
-import { $, serve, startRig, startRulesRig } from '../../plugin/chain/rig.js';
+import { $, serve, startRig, startRulesRig } from '../../auth/chain/rig.js';
 
 type Rig = Awaited<ReturnType<typeof startRulesRig>>;
 

@@ -2,7 +2,7 @@ import { Worker } from 'node:worker_threads';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { Admission, admissionMemory, releaseThreadSlots } from '../../../src/mqtt/connection/admission.js';
-import { SLOT, type Slot } from '../../../src/mqtt/connection/transport.js';
+import { SLOT, type Slot } from '../../../src/transport/transport.js';
 
 const BUILT = new URL('../../../dist/src/mqtt/connection/admission.js', import.meta.url).href;
 

@@ -2,7 +2,7 @@ import type { Backlog } from '../../../src/mqtt/connection/backlog.js';
 import { ConnectionStats } from '../../../src/mqtt/connection/connection-stats.js';
 import type { Extent } from '../../../src/mqtt/connection/extent.js';
 import type { Outbox, Writer } from '../../../src/mqtt/connection/outbox.js';
-import type { Peer } from '../../../src/mqtt/connection/transport.js';
+import type { Peer } from '../../../src/transport/transport.js';
 
 /** A writer with its socket. Like the kernel, it reads the bytes of an unfinished write only when it drains. */
 export class Sink extends ConnectionStats implements Writer {

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, it } from 'vitest';
+import { REASON } from '../../../src/codec/packet.js';
 import { recipientOf } from '../../../src/contract/inbox-push.js';
-import { REASON } from '../../../src/mqtt/codec/packet.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;

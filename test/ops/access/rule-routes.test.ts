@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from 'vitest';
+import { StoredRules } from '../../../src/auth/chain/stored-rules.js';
 import { ruleRoutes, userRoutes } from '../../../src/ops/access/routes.js';
-import { StoredRules } from '../../../src/plugin/chain/stored-rules.js';
 import { applyAccess } from '../../../src/records/access.js';
 import { Records } from '../../../src/records/records.js';
 import { TENANT } from '../../../src/records/tenants.js';

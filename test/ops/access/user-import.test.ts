@@ -1,13 +1,13 @@
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
+import { isPasswordOfSync } from '../../../src/auth/io/password-hash.js';
 import { type ImportOptions, readUsers } from '../../../src/cli/user-files/user-files.js';
 import { importRoute } from '../../../src/ops/access/import-route.js';
-import { isPasswordOfSync } from '../../../src/plugin/io/password-hash.js';
 import { RECORDS_MAX } from '../../../src/records/budgets.js';
 import { Records } from '../../../src/records/records.js';
 import { call, SILENT } from '../../api/calls.js';
-import { fileWith } from '../../plugin/chain/rig.js';
+import { fileWith } from '../../auth/chain/rig.js';
 
 /** The digests of "abc" in FIPS 180 and RFC 1321. */
 const SHA256 = 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad';

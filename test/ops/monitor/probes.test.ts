@@ -3,8 +3,8 @@ import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { defaultConfig } from '../../../src/config/config.js';
-import { authoritiesWithoutList } from '../../../src/mqtt/io/tls/tls-lifetimes.js';
 import { probeCertificates, probeDisk, probeMemory } from '../../../src/ops/monitor/probes.js';
+import { authoritiesWithoutList } from '../../../src/transport/io/tls/tls-lifetimes.js';
 import {
   IS_AUTHORITY,
   IS_CLIENT,

@@ -1,11 +1,11 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
+import { REASON } from '../../../src/codec/packet.js';
 import { configSchema } from '../../../src/config/schema.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../../src/contract/retain.js';
-import { REASON } from '../../../src/mqtt/codec/packet.js';
 import { Shard } from '../../../src/mqtt/shard.js';
 import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';

@@ -1,0 +1,217 @@
+import { type Authenticator, type Authorizer, type Hooks, pass, permitAll } from '../../plugin/plugin.js';
+import type { Access, LoginSources } from '../auth.js';
+import { type CertificateLogin, withCertificateLogin, withoutPasswords } from '../certificate-login.js';
+import {
+  anonymously,
+  byCertificate,
+  inOneStep,
+  type LinkAuthenticator,
+  LoginChain,
+  type LoginLink,
+  showsNothing,
+} from '../chain/login-chain.js';
+import { RightsChain, type RightsLink, type RightsSource } from '../chain/rights-chain.js';
+import { aclFileRights, loginRights, pluginRights } from '../chain/rights-sources.js';
+import type { LoginSettings, RightsSettings } from '../chain/settings.js';
+import { StoredRules } from '../chain/stored-rules.js';
+import { pluginFault, type Sources } from './sources.js';
+
+/** These keys of a link do not change whom it admits. */
+const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale)/;
+
+/** The keys of `auth`, or those that apply to one listener (`authOf` in config/listeners.ts). */
+export interface AccessSettings {
+  readonly anonymous?: boolean | undefined;
+  readonly passwordFile?: string | undefined;
+  readonly certificateLogin?: CertificateLogin;
+  readonly aclFile?: string | undefined;
+  readonly widerSubscriptions?: 'refuse' | 'filter';
+  readonly plugin?: string | undefined;
+  readonly login?: readonly LoginSettings[];
+  readonly rights?: readonly RightsSettings[];
+  readonly tenant?: string | undefined;
+  readonly requiresCertificates?: boolean;
+  /** The sections that name the sources. The hooks of `plugin` apply only where the section is `auth`. */
+  readonly loginSection?: string;
+  readonly rightsSection?: string;
+}
+
+/** Returns whether a section of access settings is the one that serves all listeners. */
+export function isShared(section = 'auth'): boolean {
+  return section === 'auth';
+}
+
+/**
+ * Translates the access settings of a listener into its chains. The code of a kind of link is loaded only if a chain
+ * has it. Equal settings give the same object, so that a reload leaves the clients of an unchanged listener alone.
+ */
+export async function openAccess(
+  auth: AccessSettings,
+  plugin: Pick<Hooks, 'authenticator' | 'authorizer'>,
+  sources: Sources,
+): Promise<Access> {
+  const own = (section: string | undefined) => (isShared(section) ? plugin : {});
+  const { links, logins } = await loginLinks(auth, own(auth.loginSection).authenticator, sources);
+  const authorizer = await rightsChain(auth, own(auth.rightsSection).authorizer, sources);
+  // A link that decides alone needs no chain around it, unless a tenant or a chain of rights depends on its grants.
+  const isAlone = links[0]!.isFinal && auth.tenant === undefined && !(authorizer instanceof RightsChain);
+  const authenticator = isAlone
+    ? links[0]!.authenticator
+    : new LoginChain(links.map(link => ({ ...link, tenant: auth.tenant })));
+  return sources.shared(['access', auth], () => ({ authenticator, authorizer, logins }));
+}
+
+/** The sources that `passwordFile`, `plugin` and `certificateLogin` name are the first links. */
+async function loginLinks(
+  auth: AccessSettings,
+  plugin: Authenticator | undefined,
+  sources: Sources,
+): Promise<{ links: LoginLink[]; logins: LoginSources }> {
+  const { login = [], certificateLogin = 'fallback', loginSection: section = 'auth' } = auth;
+  const { passwordFile, anonymous, tenant } = auth;
+  const passwords =
+    passwordFile === undefined ? undefined : await sources.passwordFile(passwordFile, anonymous);
+  const builtIn = passwords ?? withoutPasswords(auth, sources.env.log);
+  const authenticator = plugin ?? withCertificateLogin(builtIn, certificateLogin);
+  const key = plugin ? 'plugin' : passwords ? 'passwordFile' : 'anonymous';
+  const value = { plugin: auth.plugin, passwordFile, anonymous: anonymous !== false }[key];
+  const source = JSON.stringify([tenant, key, value, plugin ? '' : certificateLogin]);
+  const ofAnonymous = plugin ? source : JSON.stringify([tenant, 'anonymous']);
+  // The sources in `auth` serve all listeners, so their default tenant is a tenant like any other.
+  const namesTenants = isShared(section);
+  const first = {
+    name: `${section}.${key}`,
+    source,
+    authenticator,
+    namesTenants: namesTenants && key !== 'anonymous',
+  };
+  const chainOf = (links: LoginLink[], ...more: string[]) => {
+    const all = new Set([...links.map(link => link.source), ...more]);
+    return { links, logins: { all, first: { link: first.name, source }, anonymous: ofAnonymous } };
+  };
+  if (login.length === 0)
+    return chainOf([{ ...first, isFinal: true }], (anonymous ?? key === 'anonymous') ? ofAnonymous : source);
+  const links: LoginLink[] = [];
+  if (plugin) links.push(first);
+  else if (certificateLogin === 'always' || (certificateLogin === 'fallback' && passwords))
+    links.push({
+      name: `${section}.certificateLogin`,
+      source: passwords ? source : JSON.stringify([tenant, 'certificateLogin']),
+      authenticator: forCertificates(authenticator, certificateLogin),
+      namesTenants,
+    });
+  if (passwords) links.push({ ...first, authenticator: passwords });
+  for (const [at, settings] of login.entries()) {
+    const name = `${section}.login[${at}] (${settings.kind})`;
+    links.push({
+      name,
+      source: JSON.stringify([tenant, Object.entries(settings).filter(([key]) => !TUNING_KEYS.test(key))]),
+      authenticator: await loginLink(name, settings, sources),
+      verifiesTokens: settings.kind === 'jwt',
+      namesTenants:
+        namesTenants || settings.kind === 'users' || 'tenantClaim' in settings || 'tenantField' in settings,
+    });
+  }
+  if (anonymous === true)
+    links.push({ name: `${section}.anonymous`, source: ofAnonymous, authenticator: anonymously });
+  return chainOf(links);
+}
+
+/** The rights that come with a login are the first link, and those of `aclFile` or `plugin` the second. */
+async function rightsChain(
+  auth: AccessSettings,
+  hook: Authorizer | undefined,
+  sources: Sources,
+): Promise<Authorizer> {
+  const { login = [], rights = [], aclFile, plugin, rightsSection: section = 'auth' } = auth;
+  const isFiltered = auth.widerSubscriptions === 'filter';
+  const acl = aclFile === undefined ? undefined : await sources.aclFile(aclFile, isFiltered);
+  const bringsRights = login.some(({ kind }) => kind === 'jwt' || kind === 'http');
+  if (rights.length === 0 && !bringsRights) return acl ?? hook ?? permitAll;
+  const links: RightsLink[] = [];
+  if (acl) links.push({ name: `${section}.aclFile`, source: aclFileRights(acl) });
+  else if (hook) {
+    if (rights.length > 0)
+      throw pluginFault(plugin!, 'has an authorizer, so auth.rights would not be used', AS_LINK);
+    links.push({ name: 'auth.plugin', source: pluginRights(hook, 'deny') });
+  }
+  for (const [at, settings] of rights.entries()) {
+    const name = `${section}.rights[${at}] (${settings.kind})`;
+    links.push({ name, source: await rightsLink(name, settings, sources) });
+  }
+  if (bringsRights) links.unshift({ name: "the client's login", source: loginRights(links.length === 0) });
+  const takesWider = isFiltered || (acl ?? hook)?.takesWider === true;
+  // A chain remembers the filters that a server has allowed, so a reload keeps it if its settings are the same.
+  const settings = ['rights', section, rights, aclFile, plugin, bringsRights, takesWider];
+  return sources.shared(settings, () => new RightsChain(links, takesWider));
+}
+
+async function loginLink(
+  name: string,
+  settings: LoginSettings,
+  sources: Sources,
+): Promise<LinkAuthenticator> {
+  const { env, stored } = sources;
+  switch (settings.kind) {
+    case 'certificate':
+      return byCertificate;
+    case 'passwordFile':
+      return sources.passwordFile(settings.file);
+    case 'users': {
+      const { StoredUsers } = await import('./stored-users.js');
+      return (stored.users ??= new StoredUsers(sources.passwordOptions(), env.clock));
+    }
+    case 'jwt': {
+      const { openJwt } = await import('./jwt.js');
+      return sources.shared(['login', settings], resources => openJwt(name, settings, env, resources));
+    }
+    case 'http': {
+      const { openHttpLogin } = await import('./http-links.js');
+      return sources.shared(['login', settings], ({ scope }) =>
+        openHttpLogin(name, settings, env.clock, scope),
+      );
+    }
+    case 'plugin':
+      return (
+        (await sources.plugin(settings.module)).authenticator ?? lacks(settings.module, 'authenticator', name)
+      );
+  }
+}
+
+async function rightsLink(name: string, settings: RightsSettings, sources: Sources): Promise<RightsSource> {
+  switch (settings.kind) {
+    case 'aclFile':
+      return aclFileRights(await sources.aclFile(settings.file));
+    case 'rules':
+      return (sources.stored.rules ??= new StoredRules());
+    case 'http': {
+      const { openHttpRights } = await import('./http-links.js');
+      return sources.shared(['rights', settings], ({ scope }) =>
+        openHttpRights(name, settings, sources.env.clock, scope),
+      );
+    }
+    case 'plugin': {
+      const { authorizer = lacks(settings.module, 'authorizer', name) } = await sources.plugin(
+        settings.module,
+      );
+      return pluginRights(authorizer, settings.otherwise === 'next' ? 'pass' : 'deny');
+    }
+  }
+}
+
+const AS_LINK = 'Name the module in a link of auth.rights instead: { kind: plugin, module: FILE }.';
+
+function lacks(module: string, hook: string, link: string): never {
+  throw pluginFault(module, `has no ${hook}, which ${link} needs`);
+}
+
+/** Passes every client except those that `auth.certificateLogin` admits by their certificate. */
+function forCertificates(inner: Authenticator, mode: CertificateLogin): Authenticator {
+  const link = inOneStep(request => {
+    const { certificate } = request;
+    const applies = mode === 'always' ? certificate : certificate?.commonName && showsNothing(request);
+    return applies ? inner.authenticate(request) : pass('no certificate logs the client in');
+  });
+  // The password file has the same source, so this link also answers for its users.
+  return { ...link, isKnown: identity => inner.isKnown?.(identity) ?? true };
+}

@@ -1,0 +1,101 @@
+import { isObject } from '../../base/json.js';
+import { UnavailableError } from '../../plugin/plugin.js';
+import type { Claims } from '../chain/claims.js';
+import type { Verdict } from '../chain/rights-chain.js';
+import type { ResponseFormat } from '../chain/settings.js';
+import type { HttpResponse } from './http-client.js';
+import { FORM } from './http-template.js';
+
+/**
+ * Reads the responses of servers that were written for EMQX, mosquitto-go-auth or RabbitMQ. The format is a setting and
+ * is never guessed, because an empty 200 admits a client in one format and is a failure in the others. No text of a
+ * response reaches the log, because a server may echo the password.
+ */
+
+export interface Answer {
+  readonly verdict: Verdict;
+  readonly why: string;
+  /** The statements about the client, which only EMQX's format has. */
+  readonly fields: Claims;
+}
+
+const EMQX_VERDICTS: ReadonlyMap<unknown, Verdict> = new Map([
+  ['allow', 'allow'],
+  ['deny', 'deny'],
+  ['ignore', 'pass'],
+]);
+
+const READERS: Readonly<Record<ResponseFormat, (response: HttpResponse) => Answer>> = {
+  emqx: emqxAnswer,
+  'go-auth-status': response => goAuthAnswer(response, () => true),
+  'go-auth-text': response => goAuthAnswer(response, text => text.trim() === 'ok'),
+  'go-auth-json': response => goAuthAnswer(response, hasOkField),
+  rabbitmq: rabbitAnswer,
+};
+
+/**
+ * A failure of the server is no answer. EMQX ignores it, but a later link could then allow what this one denies.
+ *
+ * @throws UnavailableError.
+ */
+export function answerOf(response: HttpResponse, format: ResponseFormat): Answer {
+  return READERS[format](response);
+}
+
+function emqxAnswer({ status, contentType, text }: HttpResponse): Answer {
+  if (status === 204) return { verdict: 'allow', why: statusText(status), fields: {} };
+  if (status !== 200) return rejection(status);
+  const fields = contentType.startsWith(FORM)
+    ? Object.fromEntries(new URLSearchParams(text))
+    : objectOf(text);
+  const verdict = EMQX_VERDICTS.get(fields.result);
+  if (verdict === undefined) throw otherFormat('has no result allow, deny or ignore');
+  return { verdict, why: `the server answers ${fields.result}`, fields };
+}
+
+/** mosquitto-go-auth asks its next backend unless the answer is yes, so this format has no `deny`. */
+function goAuthAnswer({ status, text }: HttpResponse, isOk: (text: string) => boolean): Answer {
+  if (status < 200 || status >= 300) return rejection(status);
+  return isOk(text)
+    ? { verdict: 'allow', why: 'the server answers ok', fields: {} }
+    : { verdict: 'pass', why: 'the server does not answer ok', fields: {} };
+}
+
+/** Go matches the names of fields in any letter case, and many servers write `Ok`. */
+function hasOkField(text: string): boolean {
+  const fields = Object.entries(objectOf(text)).filter(([name]) => name.toLowerCase() === 'ok');
+  if (fields.length === 0) throw otherFormat('has no field ok');
+  return fields.every(([, value]) => value === true);
+}
+
+/** Tags such as `administrator` may follow `allow`. They concern RabbitMQ's management, and grant nothing here. */
+function rabbitAnswer({ status, text }: HttpResponse): Answer {
+  if (status !== 200 && status !== 201) throw new UnavailableError(statusText(status));
+  const verdict = /^\s*(\S*)/.exec(text)![1]!.toLowerCase();
+  if (verdict !== 'allow' && verdict !== 'deny') throw otherFormat('begins with neither allow nor deny');
+  return { verdict, why: `the server answers ${verdict}`, fields: {} };
+}
+
+/** A status that blames the request leaves the client to the next link. Any other is a failure of the server. */
+function rejection(status: number): Answer {
+  if (status < 400 || status >= 500 || status === 408 || status === 429)
+    throw new UnavailableError(statusText(status));
+  return { verdict: 'pass', why: statusText(status), fields: {} };
+}
+
+function statusText(status: number): string {
+  return `the server answers with status ${status}`;
+}
+
+function otherFormat(fault: string): UnavailableError {
+  return new UnavailableError(`the answer ${fault}; check the link's responseFormat`);
+}
+
+function objectOf(text: string): Claims {
+  try {
+    const json: unknown = JSON.parse(text);
+    return isObject(json) ? json : {};
+  } catch {
+    return {};
+  }
+}

@@ -1,0 +1,223 @@
+import { createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import type { Clock } from '../../base/env.js';
+import { acceptLogin, joinLogin } from '../../plugin/login-name.js';
+import {
+  type AuthDecision,
+  type Authenticator,
+  type AuthRequest,
+  DEFAULT_TENANT,
+  type Identity,
+  REFUSE,
+  refuse,
+  unknownMethod,
+} from '../../plugin/plugin.js';
+import { type Credentials, SCRAM_METHOD, type ScramKeys } from '../credentials.js';
+import { type QueuedRequest, Semaphore, WAITER, type Waiter } from '../semaphore.js';
+import { isPasswordOfSync, type PasswordCheck } from './password-hash.js';
+import { prepared } from './prepared.js';
+import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
+
+/**
+ * Authenticates users against a password file. A node gives it a `check` that hashes on other threads.
+ *
+ * - An unknown user takes the same time as a wrong password, and gets the same refusal. SCRAM gives it a salt derived
+ *   from its name, which is the same in every thread.
+ * - At most `verificationsMax` verifications run and `queueMax` wait. Further clients are refused as busy. A client
+ *   that leaves gives up its place, and a client that needs no hash never waits.
+ * - A correct password is cached briefly as an HMAC under a key that never leaves this thread, so a reconnect costs
+ *   microseconds. An entry is bound to the hash that it was verified against, so it never admits a changed or deleted
+ *   user.
+ * - A client without user name and password is identified by its verified certificate, if it has one. Otherwise it is
+ *   anonymous, and is accepted only if `anonymous` is true.
+ */
+export interface PasswordOptions {
+  readonly anonymous: boolean;
+  readonly verificationsMax: number;
+  readonly queueMax: number;
+  readonly cacheEntriesMax: number;
+  readonly cacheSeconds: number;
+  /** Without it, passwords are hashed on the calling thread. */
+  readonly check?: PasswordCheck | undefined;
+}
+
+interface VerifiedPassword {
+  readonly mac: Buffer;
+  readonly hash: string;
+  readonly untilMs: number;
+}
+
+const WRONG = refuse(REFUSE.BAD_USER_NAME_OR_PASSWORD, 'bad user name or password');
+const NOT_PROVED = refuse(REFUSE.NOT_AUTHORIZED, 'the exchange does not prove the password');
+const BUSY = refuse(REFUSE.SERVER_BUSY, 'too many clients are being authenticated');
+
+export class PasswordAuthenticator implements Authenticator {
+  version = 0;
+  private readonly options: PasswordOptions;
+  private readonly clock: Clock;
+  private readonly semaphore: Semaphore;
+  private readonly secret = randomBytes(32);
+  private readonly proved = new Map<string, VerifiedPassword>();
+  private users = new Map<string, Credentials>();
+  /** The logins that have SCRAM keys, by their SASLprep form. */
+  private scramLogins = new Map<string, string>();
+  /**
+   * The hash that unknown users are verified against, so that they take as long as known ones. Undefined if no user has
+   * a hash.
+   */
+  private decoyHash: string | undefined;
+  private decoyKeys: ScramKeys | undefined;
+
+  constructor(users: ReadonlyMap<string, Credentials>, options: PasswordOptions, clock: Clock) {
+    this.options = options;
+    this.clock = clock;
+    this.semaphore = new Semaphore(options.verificationsMax, options.queueMax);
+    this.replace(users);
+  }
+
+  /** Takes the users of a changed file. Exchanges in progress finish with the keys that they began with. */
+  replace(users: ReadonlyMap<string, Credentials>): void {
+    this.users = new Map();
+    this.version += 1;
+    this.decoyHash = undefined;
+    this.decoyKeys = undefined;
+    this.scramLogins = new Map();
+    for (const [login, credentials] of users) this.set(login, credentials);
+  }
+
+  /** Replaces the credentials of one login, or deletes them if `credentials` is undefined. */
+  set(login: string, credentials: Credentials | undefined): void {
+    if (this.users.get(login)?.scram && this.scramLogins.get(prepared(login)) === login)
+      this.scramLogins.delete(prepared(login));
+    if (credentials === undefined) return void this.users.delete(login);
+    this.users.set(login, credentials);
+    this.decoyHash ??= credentials.hash;
+    this.decoyKeys ??= credentials.scram;
+    if (credentials.scram) this.scramLogins.set(prepared(login), login);
+  }
+
+  /** Returns whether the request names one of these users, for a password or for SCRAM. */
+  hasUser({ authMethod, authData, userName }: AuthRequest): boolean {
+    if (authMethod === undefined) return userName !== undefined && this.users.has(userName);
+    const first = authMethod === SCRAM_METHOD ? parseClientFirst(authData) : undefined;
+    return first !== undefined && this.users.has(this.scramLoginOf(first.login));
+  }
+
+  authenticate(request: QueuedRequest): AuthDecision | Promise<AuthDecision> {
+    const { authMethod, userName, password, certificate } = request;
+    if (authMethod !== undefined) {
+      return authMethod === SCRAM_METHOD ? this.beginScram(request.authData) : unknownMethod(authMethod);
+    }
+    if (userName === undefined && password === undefined) {
+      if (certificate?.commonName)
+        return { ...acceptLogin(certificate.commonName), attributes: BY_CERTIFICATE };
+      if (this.options.anonymous) return { kind: 'accept', tenant: DEFAULT_TENANT, user: '' };
+      return refuse(REFUSE.NOT_AUTHORIZED, 'anonymous clients are not let in');
+    }
+    if (!userName || password === undefined) return WRONG;
+    return this.checkPassword(userName, password, request[WAITER]);
+  }
+
+  isKnown({ tenant, user, attributes }: Identity): boolean {
+    const needsNoPassword = user === '' || attributes.proof === BY_CERTIFICATE.proof;
+    return needsNoPassword || this.users.has(joinLogin(tenant, user));
+  }
+
+  continue(exchange: object, data: Uint8Array | undefined): AuthDecision {
+    if (!(exchange instanceof ScramExchange)) return NOT_PROVED;
+    const final = exchange.finish(data);
+    const { login } = exchange;
+    if (!final || !this.users.get(login)?.scram) return NOT_PROVED;
+    return { ...acceptLogin(login), data: final };
+  }
+
+  private checkPassword(
+    login: string,
+    password: Uint8Array,
+    waiter: Waiter | undefined,
+  ): AuthDecision | Promise<AuthDecision> {
+    const hash = this.users.get(login)?.hash;
+    const mac = this.options.cacheEntriesMax > 0 ? this.macOf(login, password) : undefined;
+    if (hash !== undefined && mac && this.isProved(login, hash, mac)) return acceptLogin(login);
+    const against = hash ?? this.decoyHash;
+    if (against === undefined) return WRONG;
+    const turn = this.semaphore.enter(waiter);
+    if (!turn) return BUSY;
+    return this.verify(turn, login, hash, against, Buffer.from(password), mac);
+  }
+
+  private async verify(
+    turn: Promise<boolean>,
+    login: string,
+    hash: string | undefined,
+    against: string,
+    password: Buffer,
+    mac: Buffer | undefined,
+  ): Promise<AuthDecision> {
+    if (!(await turn)) return BUSY;
+    try {
+      const isRight = await (this.options.check ?? isPasswordOfSync)(against, password);
+      if (!isRight || hash === undefined || this.users.get(login)?.hash !== hash) return WRONG;
+      if (mac) this.remember(login, hash, mac);
+      return acceptLogin(login);
+    } finally {
+      this.semaphore.leave();
+    }
+  }
+
+  private macOf(login: string, password: Uint8Array): Buffer {
+    return createHmac('sha256', this.secret).update(`${login}\0`).update(password).digest();
+  }
+
+  private isProved(login: string, hash: string, mac: Buffer): boolean {
+    const entry = this.proved.get(login);
+    if (!entry) return false;
+    if (entry.hash === hash && this.clock.monotonicMs() < entry.untilMs)
+      return timingSafeEqual(entry.mac, mac);
+    this.proved.delete(login);
+    return false;
+  }
+
+  private remember(login: string, hash: string, mac: Buffer): void {
+    const { cacheEntriesMax, cacheSeconds } = this.options;
+    this.proved.delete(login);
+    if (this.proved.size >= cacheEntriesMax) {
+      const oldest = this.proved.keys().next();
+      if (!oldest.done) this.proved.delete(oldest.value);
+    }
+    this.proved.set(login, { mac, hash, untilMs: this.clock.monotonicMs() + cacheSeconds * 1000 });
+  }
+
+  private beginScram(data: Uint8Array | undefined): AuthDecision {
+    const first = parseClientFirst(data);
+    if (!first) return refuse(REFUSE.NOT_AUTHORIZED, 'the first SCRAM message is malformed');
+    // The name is resolved only once, because it may stand for another user by the time of the proof.
+    const login = this.scramLoginOf(first.login);
+    const keys = this.users.get(login)?.scram ?? this.madeUpKeys(first.login);
+    const exchange = new ScramExchange({ ...first, login }, keys);
+    return { kind: 'continue', data: exchange.serverFirst, exchange };
+  }
+
+  /** Returns the login in the file that equals `login`, either exactly or after SASLprep (RFC 5802, 5.1). */
+  private scramLoginOf(login: string): string {
+    return this.users.get(login)?.scram ? login : (this.scramLogins.get(prepared(login)) ?? login);
+  }
+
+  /**
+   * Returns keys for an unknown user, which no password matches. The salt is stable as long as the file's first SCRAM
+   * entry is.
+   */
+  private madeUpKeys(login: string): ScramKeys {
+    const seed = this.decoyKeys?.serverKey ?? this.secret;
+    const salt = createHmac('sha256', seed).update(login).digest();
+    const unknowable = createHash('sha256').update(randomBytes(32)).digest();
+    return {
+      iterations: this.decoyKeys?.iterations ?? SCRAM_ITERATIONS,
+      salt: salt.subarray(0, this.decoyKeys?.salt.length ?? 16),
+      storedKey: unknowable,
+      serverKey: unknowable,
+    };
+  }
+}
+
+/** Marks clients that a certificate authenticated, because they need not be in the password file. */
+const BY_CERTIFICATE = { proof: 'certificate' };

@@ -1,0 +1,109 @@
+import { stat } from 'node:fs/promises';
+import type { Log } from '../env.js';
+import { ShoalError } from '../errors.js';
+import type { Closable } from '../scope.js';
+import { UNREAD_REMEDY } from '../written-text.js';
+import { readWritten } from './written-file.js';
+
+const FILE_BYTES_MAX = 256 * 1024 * 1024;
+
+/** Reads a file, and passes its text to `apply` now and after each change. */
+export type Watch = (path: string, apply: (text: string) => void) => Promise<void>;
+
+/**
+ * A file that may be changed while it is in use. It is looked at every `pollMs`; its new content replaces the
+ * old only when it parses, so a half-edited file never locks anybody out. Polling works on every file system
+ * and with every way of replacing a file, which change notifications do not.
+ */
+export class WatchedFile implements Closable {
+  /** If this is set, a deleted file does not stay in force, and this is called instead. */
+  onDeleted: (() => void) | undefined;
+  private readonly path: string;
+  private readonly apply: (text: string) => void;
+  private readonly log: Log;
+  private timer: NodeJS.Timeout | undefined;
+  private seen: string;
+  private polling: Promise<void> | undefined;
+
+  private constructor(path: string, seen: string, apply: (text: string) => void, log: Log) {
+    this.path = path;
+    this.seen = seen;
+    this.apply = apply;
+    this.log = log;
+  }
+
+  /**
+   * Reads the file and hands its text to `apply`, again after each change.
+   *
+   * @throws ShoalError SHOAL_AUTH_FILE when it cannot be read, and whatever `apply` throws.
+   */
+  static async open(
+    path: string,
+    apply: (text: string) => void,
+    log: Log,
+    pollMs = 2000,
+  ): Promise<WatchedFile> {
+    let text: string;
+    let seen: string;
+    try {
+      seen = await fingerprint(path);
+      text = await readWritten(path, FILE_BYTES_MAX);
+    } catch (cause) {
+      const reason = cause instanceof Error ? cause.message : String(cause);
+      throw new ShoalError('SHOAL_AUTH_FILE', `cannot read ${path}: ${reason}`, {
+        cause,
+        remedy: UNREAD_REMEDY,
+      });
+    }
+    apply(text);
+    const file = new WatchedFile(path, seen, apply, log);
+    file.timer = setInterval(() => void file.poll(), pollMs);
+    file.timer.unref();
+    return file;
+  }
+
+  /** Checks the file for changes now, without waiting for the next poll. */
+  poll(): Promise<void> {
+    this.polling ??= this.reread().finally(() => {
+      this.polling = undefined;
+    });
+    return this.polling;
+  }
+
+  private async reread(): Promise<void> {
+    try {
+      const now = await fingerprint(this.path);
+      if (now === this.seen) return;
+      this.seen = now;
+      this.apply(await readWritten(this.path, FILE_BYTES_MAX));
+      this.log.info({ file: this.path }, 'reread a changed file');
+    } catch (error) {
+      if (this.onDeleted !== undefined && (error as NodeJS.ErrnoException).code === 'ENOENT') {
+        if (this.seen !== DELETED) this.onDeleted();
+        this.seen = DELETED;
+        return;
+      }
+      if (this.seen === UNREADABLE && !(error instanceof ShoalError)) return;
+      if (!(error instanceof ShoalError)) this.seen = UNREADABLE;
+      const reason = error instanceof Error ? error.message : String(error);
+      this.log.error(
+        { file: this.path, reason },
+        'a changed file cannot be used; what it said before stays in force',
+      );
+    }
+  }
+
+  async close(): Promise<void> {
+    clearInterval(this.timer);
+    await this.polling;
+  }
+}
+
+/** Stands for "the last attempt failed", so that the failure is logged once and the next success is noticed. */
+const UNREADABLE = '';
+const DELETED = 'deleted';
+
+async function fingerprint(path: string): Promise<string> {
+  const { mtimeNs, size, ino } = await stat(path, { bigint: true });
+  return `${mtimeNs}:${size}:${ino}`;
+}

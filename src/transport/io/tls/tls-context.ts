@@ -1,0 +1,150 @@
+/** The certificates, ticket keys and rules for client certificates of one TLS or WSS listener. */
+import { constants, createHash, createPrivateKey, randomBytes } from 'node:crypto';
+import {
+  createServer,
+  type PeerCertificate as NodeCertificate,
+  type SecureContextOptions,
+  type Server,
+} from 'node:tls';
+import { tlsGroups } from '../../../base/io/tls-groups.js';
+import type { PeerCertificate } from '../../transport.js';
+import { checkTlsFiles, type TlsFiles } from './tls-files.js';
+import { protocolOptions, type TlsProtocol } from './tls-protocol.js';
+import { PreSharedKeys, readPskFile } from './tls-psk.js';
+import { type NativeContext, TICKET_SECONDS, TicketKeys, type TicketSecrets } from './tls-tickets.js';
+
+export interface Resumption {
+  readonly secrets: TicketSecrets;
+  /** Sessions resume only on listeners of this name. */
+  readonly listener: string;
+  /** True if strangers could learn the secrets. The keys then also depend on the listener's private key. */
+  readonly areSecretsExposed: boolean;
+}
+
+export interface TlsOptions {
+  readonly tls: TlsFiles;
+  readonly protocol?: TlsProtocol | undefined;
+  /** Tells clients of TLS 1.2 which of their pre-shared keys to use. */
+  readonly pskHint?: string | undefined;
+  /** The most bytes of MQTT in one record. Without it, the connection's traffic decides (`tls-slices.ts`). */
+  readonly recordBytes?: number | undefined;
+  /**
+   * `off` requests no certificate. `optional` accepts a client without one, but refuses an invalid one. `required`
+   * refuses both.
+   */
+  readonly requestClientCertificate: 'off' | 'optional' | 'required';
+  /** Without it, sessions resume only on this listener in this thread. */
+  readonly resumption?: Resumption | undefined;
+}
+
+export class TlsContext {
+  /** The server never listens. It holds OpenSSL's context, and makes the handshakes of `tls-gate.ts`. */
+  readonly server: Server;
+  readonly asksCertificate: boolean;
+  readonly requiresCertificate: boolean;
+  readonly preSharedKeys: PreSharedKeys | undefined;
+  readonly #mode: string;
+  readonly #protocol: SecureContextOptions;
+  readonly #resumption: Resumption;
+  /** Set only if this Node.js takes a single ticket key. */
+  #singleKey: TicketKeys | undefined;
+
+  private constructor({
+    tls,
+    protocol = {},
+    pskHint,
+    requestClientCertificate: mode,
+    resumption,
+  }: TlsOptions) {
+    this.preSharedKeys = tls.pskFile === undefined ? undefined : new PreSharedKeys();
+    this.#protocol = protocolOptions(protocol, this.preSharedKeys !== undefined);
+    this.#mode = mode;
+    this.asksCertificate = mode !== 'off';
+    this.requiresCertificate = mode === 'required';
+    this.#resumption = resumption ?? {
+      secrets: { all: [randomBytes(32)] },
+      listener: '',
+      areSecretsExposed: false,
+    };
+    this.server = createServer({
+      requestCert: this.asksCertificate,
+      // Node.js 24 would also refuse a client with a pre-shared key. `identify` refuses the others in any case.
+      rejectUnauthorized: this.requiresCertificate && this.preSharedKeys === undefined,
+      // The gate has its own timer, which a reload can change.
+      handshakeTimeout: 2 ** 31 - 1,
+      ...(this.preSharedKeys && { pskCallback: this.preSharedKeys.find, pskIdentityHint: pskHint }),
+    });
+  }
+
+  /** Throws SHOAL_TLS_CERTIFICATE. */
+  static async open(options: TlsOptions): Promise<TlsContext> {
+    const context = new TlsContext(options);
+    await context.renew(options.tls);
+    return context;
+  }
+
+  /** OpenSSL's present context, or undefined if this Node.js keeps it elsewhere. */
+  get native(): NativeContext | undefined {
+    return (this.server as { _sharedCreds?: { context?: NativeContext } })._sharedCreds?.context;
+  }
+
+  /** Implements `Listener.renewTls`. */
+  async renew(files: TlsFiles): Promise<void> {
+    const identity = await checkTlsFiles(files);
+    const { preSharedKeys } = this;
+    if (preSharedKeys !== undefined) preSharedKeys.keys = await readPskFile(files.pskFile!);
+    this.server.setSecureContext({
+      ...identity,
+      ...this.#protocol,
+      ecdhCurve: tlsGroups(),
+      // A renegotiation costs as much as a handshake, is not paced, and could change the client's certificate.
+      secureOptions: constants.SSL_OP_NO_RENEGOTIATION | (preSharedKeys ? constants.SSL_OP_NO_TICKET : 0),
+      // The default depends on the command line, which differs between nodes.
+      sessionIdContext: 'shoalmq',
+      sessionTimeout: TICKET_SECONDS,
+    });
+    if (preSharedKeys !== undefined) return;
+    const keys = new TicketKeys(this.#resumption.secrets, this.#scopeOf(identity), this.asksCertificate);
+    this.#singleKey = keys.install(this.native) ? undefined : keys;
+  }
+
+  /** Must be called before each handshake. */
+  prepare(): void {
+    if (this.#singleKey !== undefined) this.server.setTicketKeys(this.#singleKey.sealingKey());
+  }
+
+  /** Returns a digest of everything that a session must not outlive. The server's certificate is not part of it. */
+  #scopeOf({ ca, crl, key, passphrase }: SecureContextOptions): Buffer {
+    const { listener, areSecretsExposed } = this.#resumption;
+    const scope = createHash('sha256').update(JSON.stringify([listener, this.#mode, ca?.toString(), crl]));
+    if (!areSecretsExposed) return scope.digest();
+    const privateKey = createPrivateKey({
+      key: key as Buffer,
+      ...(passphrase === undefined ? {} : { passphrase }),
+    });
+    return scope.update(privateKey.export({ type: 'pkcs8', format: 'der' })).digest();
+  }
+
+  /**
+   * Returns a client's certificate, undefined if it may do without one, or the reason why the client is refused.
+   * `verifyError` is OpenSSL's verdict, which for a resumed session dates from the first handshake.
+   */
+  identify(
+    certificate: Partial<NodeCertificate> | null | undefined,
+    verifyError: string | undefined,
+  ): PeerCertificate | undefined | string {
+    // Node gives null for a closed socket, and an empty object if the client sent no certificate.
+    if (certificate?.fingerprint256 === undefined)
+      return this.requiresCertificate ? 'the client has no certificate' : undefined;
+    const { fingerprint256, serialNumber = '', subject, valid_to: validTo = '' } = certificate;
+    const fault = verifyError ?? (Date.parse(validTo) < Date.now() ? 'CERT_HAS_EXPIRED' : undefined);
+    if (fault !== undefined) return certificateRefusal(fault);
+    const name: string | string[] | undefined = subject?.CN;
+    return { commonName: (Array.isArray(name) ? name[0] : name) ?? '', fingerprint256, serialNumber };
+  }
+}
+
+/** Returns the reason for the log, given OpenSSL's code for the fault of a client's certificate. */
+export function certificateRefusal(code: string): string {
+  return `the client's certificate is not accepted (${code})`;
+}

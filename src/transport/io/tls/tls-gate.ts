@@ -1,0 +1,162 @@
+/**
+ * TLS by `node:tls` for connections that a `NetListener` has accepted: each gives its PROXY header, if it has one, before
+ * the handshake, then passes into a `tls.Server` that never listens itself.
+ */
+import type { Socket } from 'node:net';
+import type { TLSSocket } from 'node:tls';
+import { certificateNaming } from '../../transport.js';
+import type { NetListener, Origin, TakeSocket } from '../net-listener.js';
+import type { TcpListenOptions } from '../tcp/tcp.js';
+import { certificateRefusal, TlsContext, type TlsOptions } from './tls-context.js';
+import type { TlsFiles } from './tls-files.js';
+import { type Step, TlsPacer, TOO_MANY_WAITING, WAITING_BYTES_MAX } from './tls-pacer.js';
+
+/** Takes a connection after the handshake. Its origin then has the client's certificate. */
+export type TakeSecured = (socket: TLSSocket, origin: Origin, listener: NetListener) => void;
+
+interface Handshake {
+  readonly origin: Origin;
+  /** The pacer's number of the handshake. */
+  readonly number: number;
+  readonly timer: NodeJS.Timeout;
+  hasTimedOut: boolean;
+}
+
+const HAS_LEFT = 'the client has closed the connection';
+const TIMED_OUT = 'it has timed out';
+
+export class TlsGate {
+  readonly #context: TlsContext;
+  readonly #timeoutMs: () => number;
+  readonly #pacer = new TlsPacer();
+  /** The handshakes in progress by their addresses, which a TLSSocket shares with its raw socket. */
+  readonly #handshakes = new Map<string, Handshake>();
+  /** The same by their raw sockets, for the log, because a closed TLSSocket has no address. */
+  readonly #byRawSocket = new WeakMap<Socket, Handshake>();
+
+  private constructor(context: TlsContext, timeoutMs: () => number) {
+    this.#context = context;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Throws SHOAL_TLS_CERTIFICATE. */
+  static async open(options: TlsOptions & Pick<TcpListenOptions, 'handshakeTimeoutMs'>): Promise<TlsGate> {
+    return new TlsGate(await TlsContext.open(options), options.handshakeTimeoutMs);
+  }
+
+  /** Implements `Listener.renewTls`. */
+  renew(files: TlsFiles): Promise<void> {
+    return this.#context.renew(files);
+  }
+
+  /** Returns the function to which one `NetListener` passes its sockets for the TLS handshake. */
+  socketHandler(take: TakeSecured): TakeSocket {
+    const { server, preSharedKeys } = this.#context;
+    let listener: NetListener | undefined;
+    const failed = (socket: Socket, why: string, origin: Pick<Origin, 'raw' | 'source'> | undefined): void =>
+      listener!.reject(
+        socket,
+        `the TLS handshake failed: ${why}`,
+        origin ?? { raw: socket, source: undefined },
+      );
+    // This event also fires if the client leaves, or the time-out passes, during the handshake.
+    server.on('tlsClientError', (error, socket: TLSSocket & { _parent?: Socket }) => {
+      const handshake = this.#byRawSocket.get(socket._parent ?? socket);
+      const reason = handshake?.hasTimedOut ? TIMED_OUT : reasonOf(error, socket);
+      failed(socket, preSharedKeys?.explain(socket, reason) ?? reason, handshake?.origin);
+    });
+    server.on('secureConnection', socket => {
+      socket.on('error', closeOnError);
+      const key = socketKey(socket);
+      const handshake = this.#handshakes.get(key);
+      if (handshake === undefined) return failed(socket, HAS_LEFT, undefined);
+      clearTimeout(handshake.timer);
+      this.#handshakes.delete(key);
+      this.#byRawSocket.delete(handshake.origin.raw);
+      this.#pacer.succeeded(handshake.number);
+      const identity = this.#identify(socket);
+      if (typeof identity === 'string') return failed(socket, identity, handshake.origin);
+      const { origin } = handshake;
+      take(socket, origin.proxied ? origin : { ...origin, certificate: identity }, listener!);
+    });
+    return (socket, origin, owner) => {
+      listener = owner;
+      this.#awaitHandshake(socket, origin, why => failed(socket, why, origin));
+    };
+  }
+
+  /** Holds a connection's input until the pacer starts its handshake. */
+  #awaitHandshake(socket: Socket, origin: Origin, failed: (why: string) => void): void {
+    const key = socketKey(socket);
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    const stop = (): void => {
+      clearTimeout(timer);
+      this.#pacer.cancel(start);
+      socket.off('data', received).off('close', closed).pause();
+    };
+    const fail = (why: string): void => {
+      stop();
+      failed(why);
+    };
+    const closed = (): void => fail(HAS_LEFT);
+    const timer = setTimeout(fail, this.#timeoutMs(), TIMED_OUT);
+    const start: Step = number => {
+      // The client has left, and 'close' follows.
+      if (socket.destroyed || socket.readableEnded) return this.#pacer.failed(number);
+      stop();
+      socket.unshift(Buffer.concat(chunks));
+      this.#startHandshake(socket, key, origin, number);
+    };
+    const received = (chunk: Buffer): void => {
+      bytes += chunk.length;
+      if (bytes >= WAITING_BYTES_MAX) socket.pause();
+      if (chunks.push(chunk) > 1) return;
+      clearTimeout(timer);
+      if (!this.#pacer.enqueue(start)) fail(TOO_MANY_WAITING);
+    };
+    this.#pacer.accepted();
+    socket.on('data', received).on('close', closed).resume();
+  }
+
+  #startHandshake(socket: Socket, key: string, origin: Origin, number: number): void {
+    const timer = setTimeout(() => {
+      handshake.hasTimedOut = true;
+      socket.destroy();
+    }, this.#timeoutMs());
+    const handshake: Handshake = { origin, number, timer, hasTimedOut: false };
+    this.#handshakes.set(key, handshake);
+    this.#byRawSocket.set(socket, handshake);
+    socket.once('close', () => {
+      clearTimeout(timer);
+      if (this.#handshakes.get(key) !== handshake) return;
+      this.#handshakes.delete(key);
+      this.#pacer.failed(handshake.number);
+    });
+    this.#context.prepare();
+    this.#context.server.emit('connection', socket);
+  }
+
+  #identify(socket: TLSSocket): ReturnType<TlsContext['identify']> {
+    const identity = this.#context.preSharedKeys?.provedBy(socket);
+    if (identity !== undefined) return certificateNaming(identity);
+    if (!this.#context.asksCertificate) return undefined;
+    const verifyError = socket.authorized ? undefined : String(socket.authorizationError);
+    return this.#context.identify(socket.getPeerCertificate(), verifyError);
+  }
+}
+
+/** Node closes the socket of a client whose certificate is not accepted, and reports that as the client's leaving. */
+function reasonOf(error: NodeJS.ErrnoException & { reason?: string }, socket: TLSSocket): string {
+  if (socket.authorizationError) return certificateRefusal(String(socket.authorizationError));
+  return error.code === 'ECONNRESET' ? HAS_LEFT : (error.reason ?? error.message);
+}
+
+function socketKey(socket: Socket): string {
+  return `${socket.remoteAddress} ${socket.remotePort} ${socket.localAddress}`;
+}
+
+/** Node reports a broken record as an error, but leaves the socket open. */
+function closeOnError(this: Socket): void {
+  this.destroy();
+}

@@ -1,0 +1,146 @@
+/** TLS on Node's own handles, without `tls.TLSSocket`; see `tls.ts` for why. */
+import type { Accept, Listener, Slot, TransportName } from '../../transport.js';
+import type { ProxiedTls } from '../proxy-protocol.js';
+import type { TcpListenOptions } from '../tcp/tcp.js';
+import type { TcpHandle } from '../tcp/tcp-binding.js';
+import { HandleListener, listenOnHandle } from '../tcp/tcp-handle.js';
+import { HandlePeer } from '../tcp/tcp-peer.js';
+import type { TlsHandle } from './tls-binding.js';
+import { TlsContext, type TlsOptions } from './tls-context.js';
+import type { TlsFiles } from './tls-files.js';
+import { type Step, TlsPacer, TOO_MANY_WAITING } from './tls-pacer.js';
+import { TlsStream, type TlsStreamOwner } from './tls-stream.js';
+
+class TlsPeer extends HandlePeer implements TlsStreamOwner {
+  declare readonly handle: TlsStream;
+  declare readonly listener: TlsHandleListener;
+  #failure: string | undefined = undefined;
+  /** The step that waits in the pacer. */
+  #step: Step | undefined = undefined;
+  /** The pacer's number of the handshake, or 0 unless it is in progress. */
+  #number = 0;
+  #isProxied = false;
+
+  get sliceBytes(): number | undefined {
+    return this.handle.sliceBytes;
+  }
+
+  get arrivedBytes(): number {
+    return this.handle.arrivedBytes;
+  }
+
+  override get rejection(): string {
+    if (this.proxyHeader !== undefined) return super.rejection;
+    return `the TLS handshake failed: ${this.#failure ?? 'the listener has closed'}`;
+  }
+
+  override setProxied(proxied: ProxiedTls): void {
+    super.setProxied(proxied);
+    this.#isProxied = true;
+  }
+
+  awaitHandshake(rest: Buffer): void {
+    void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
+    this.listener.pacer.accepted();
+    this.setTimer(this.listener.handshakeTimeoutMs());
+    this.handle.awaitHandshake(rest);
+  }
+
+  onClientHello(): void {
+    const { context, pacer, handshakeTimeoutMs } = this.listener;
+    this.clearTimer();
+    this.#step = number => {
+      this.#step = undefined;
+      this.#number = number;
+      this.setTimer(handshakeTimeoutMs());
+      this.handle.startHandshake(context);
+    };
+    if (!pacer.enqueue(this.#step)) this.onTlsFailure(TOO_MANY_WAITING);
+  }
+
+  checkCertificate(tls: TlsHandle): void {
+    const { context } = this.listener;
+    if (!context.asksCertificate) return;
+    const error = tls.verifyError();
+    const identity = context.identify(tls.getPeerCertificate(false), error ? String(error.code) : undefined);
+    if (typeof identity === 'string') this.onTlsFailure(identity);
+    else if (!this.#isProxied) this.certificate = identity;
+  }
+
+  onSecured(): void {
+    this.clearTimer();
+    this.listener.pacer.succeeded(this.#number);
+    this.#number = 0;
+    this.start(this.listener.accept);
+    this.handle.open();
+  }
+
+  onTlsFailure(reason: string): void {
+    this.#failure ??= reason;
+    this.breakProtocol(`TLS has failed: ${reason}`);
+  }
+
+  override timedOut(): void {
+    this.#failure ??= 'it has timed out';
+    super.timedOut();
+  }
+
+  override destroy(): void {
+    if (this.#step !== undefined) this.listener.pacer.cancel(this.#step);
+    this.listener.pacer.failed(this.#number);
+    this.#number = 0;
+    super.destroy();
+  }
+}
+
+class TlsHandleListener extends HandleListener {
+  readonly context: TlsContext;
+  readonly pacer = new TlsPacer();
+  readonly accept: Accept;
+  readonly handshakeTimeoutMs: () => number;
+  readonly #recordBytes: number | undefined;
+
+  constructor(
+    handle: TcpHandle,
+    port: number,
+    options: TcpListenOptions & TlsOptions,
+    accept: Accept,
+    context: TlsContext,
+  ) {
+    super(handle, port, options, accept);
+    this.context = context;
+    this.accept = accept;
+    this.handshakeTimeoutMs = options.handshakeTimeoutMs;
+    this.#recordBytes = options.recordBytes;
+  }
+
+  override get transport(): TransportName {
+    return 'tls';
+  }
+
+  renewTls(files: TlsFiles): Promise<void> {
+    return this.context.renew(files);
+  }
+
+  protected override newPeer(client: TcpHandle, slot: Slot): HandlePeer {
+    return new TlsPeer(new TlsStream(client, this.#recordBytes), this, slot);
+  }
+
+  protected override begin(peer: HandlePeer, rest: Buffer): void {
+    (peer as TlsPeer).awaitHandshake(rest);
+  }
+}
+
+/** Listens with Node's own handles. Throws SHOAL_TLS_CERTIFICATE, SHOAL_LISTEN_IN_USE or SHOAL_LISTEN_FAILED. */
+export async function listenTlsHandle(
+  options: TcpListenOptions & TlsOptions,
+  accept: Accept,
+): Promise<Listener> {
+  const context = await TlsContext.open(options);
+  if (context.native === undefined) throw new Error("this Node.js does not show OpenSSL's context");
+  return listenOnHandle(
+    'tls',
+    options,
+    (handle, port) => new TlsHandleListener(handle, port, options, accept, context),
+  );
+}

@@ -1,0 +1,439 @@
+/** WebSockets on uWebSockets.js; `ws.ts` says what is special about it. */
+
+import uWS, {
+  type HttpRequest,
+  type HttpResponse,
+  type TemplatedApp,
+  type us_listen_socket,
+  type us_socket_context_t,
+  type WebSocket,
+} from 'uWebSockets.js';
+import { ShoalError } from '../../../base/errors.js';
+import { plainAddress } from '../../../base/ip.js';
+import { listenError } from '../../../base/listen-error.js';
+import {
+  type Accept,
+  type Listener,
+  type ListenerCounters,
+  SLOT,
+  type Slot,
+  type SocketQueues,
+  type SocketTable,
+} from '../../transport.js';
+import { freePort, isPortInUse, listenFailure, newCounters, resolveHost } from '../listening.js';
+import { ipv6Text } from '../proxy-protocol.js';
+import { checkTlsFiles, type TlsFiles } from '../tls/tls-files.js';
+import { TlsSlices } from '../tls/tls-slices.js';
+import type { WsListenOptions } from './ws.js';
+import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
+import {
+  answerHandshake,
+  forwardedAddress,
+  type HttpRefusal,
+  REFUSALS,
+  recordBytesFor,
+  upgradeFailure,
+  wrongPath,
+} from './ws-handshake.js';
+import { WsPeer, type WsPeerOwner } from './ws-peer.js';
+
+const SEND_DONE = 1;
+/** The code that uWS reports if no close frame arrived. If uWS itself closed the socket, its message says why. */
+const CLOSED_WITHOUT_FRAME = 1006;
+const TOO_BIG = 'Received too big message';
+
+/** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
+interface UserData {
+  readonly peer: NativePeer;
+}
+
+/**
+ * Without TLS, uWS copies only what the kernel does not take of a slice, but keeps that buffer until the socket closes.
+ * When this many peers have such a buffer, the others get narrow slices.
+ */
+const BUFFERING_MAX = 64;
+const WIDE_SLICE_BYTES = 256 * 1024;
+const NARROW_SLICE_BYTES = 16_000;
+/** With its frame's header, a small slice fits the 1,024 bytes that a device with 2 kB asks for in vain (RFC 6066, 4). */
+const SMALL_SLICE_BYTES = 1020;
+const buffering = new Set<WsPeer>();
+
+class NativePeer extends WsPeer {
+  /** Must not be touched after uWS's close handler has run. */
+  #ws: WebSocket<UserData> | undefined = undefined;
+  #pingedSecond: number | undefined = undefined;
+  /** The state of the last ping that `queuesIn` has sent. */
+  #ping: 'none' | 'sent' | 'answered' = 'none';
+
+  open(ws: WebSocket<UserData>, accept: Accept): void {
+    this.#ws = ws;
+    this.start(accept);
+    void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
+  }
+
+  get sliceBytes(): number {
+    if (this.slices !== undefined) return this.slices.bytes;
+    return buffering.size < BUFFERING_MAX || buffering.has(this) ? WIDE_SLICE_BYTES : NARROW_SLICE_BYTES;
+  }
+
+  /** uWS has no TCP keep-alive. The kernel gives up a ping that nobody acknowledges, so the client need not answer. */
+  probe(seconds: number): void {
+    const second = Math.floor(performance.now() / 1000);
+    if (!this.acceptsInput || second - (this.#pingedSecond ?? -seconds) < seconds) return;
+    this.#pingedSecond = second;
+    this.#ws!.ping();
+  }
+
+  /**
+   * uWS does not tell the client's port, so the table gives only the longest queue to its address. That is not this
+   * client's if it has answered the previous call's ping, which it finds behind all earlier output.
+   */
+  queuesIn(sockets: SocketTable): SocketQueues | undefined {
+    if (!this.acceptsInput) return undefined;
+    const longest = sockets.find(this.owner.port, this.readAddress(), 0);
+    const ping = this.#ping;
+    if (longest === undefined || ping === 'sent') return longest;
+    this.#ping = 'sent';
+    this.#ws!.ping();
+    return ping === 'answered' ? undefined : longest;
+  }
+
+  ponged(): void {
+    if (this.#ping !== 'sent') return;
+    this.#ping = 'answered';
+    this.caughtUp();
+  }
+
+  protected bufferedBytes(): number {
+    return this.#ws!.getBufferedAmount();
+  }
+
+  protected sendMessage(bytes: Buffer): number {
+    const pending = this.#ws!.send(bytes, true, false) === SEND_DONE ? 0 : this.#ws!.getBufferedAmount();
+    if (pending > 0 && this.slices === undefined && bytes.length > NARROW_SLICE_BYTES) buffering.add(this);
+    return pending;
+  }
+
+  protected endFrame(code: number, reason: string): void {
+    this.#ws!.end(code, reason);
+  }
+
+  protected abort(): void {
+    this.#ws!.close();
+  }
+
+  protected readAddress(): string {
+    return addressOf(this.#ws!);
+  }
+
+  protected read(): void {}
+
+  received(message: ArrayBuffer, isBinary: boolean): void {
+    const length = message.byteLength;
+    if (!this.acceptsInput || (isBinary && length === 0)) return;
+    if (!isBinary) this.refuseText();
+    else if (length <= GATHERED_MESSAGE_BYTES_MAX) this.owner.gathering.add(this, new Uint8Array(message));
+    else {
+      this.owner.gathering.end();
+      // The message is uWS's own memory, for as long as this call lasts.
+      const own = Buffer.allocUnsafeSlow(length);
+      own.set(new Uint8Array(message));
+      this.deliver(own, 0, length);
+    }
+  }
+
+  /** If a large send blocks within uWS's drain handler, uWS stops polling the socket, and no further drain follows. */
+  hasDrained(): void {
+    if (this.pendingBytes === 0) setImmediate(() => this.drained());
+  }
+
+  hasClosed(code: number, message: string): void {
+    this.#ws = undefined;
+    if (code === CLOSED_WITHOUT_FRAME && message === TOO_BIG) this.reportOversize();
+    buffering.delete(this);
+    if (code === CLOSED_WITHOUT_FRAME && !this.closingHere) this.cause ??= causeOf(message);
+    this.closed();
+  }
+}
+
+/** A uWS app, which has a fixed TLS certificate, and its listening socket. */
+class NativeApp {
+  readonly routes: TemplatedApp;
+  /** The number of open sockets, upgraded or not. */
+  sockets = 0;
+  #listening: us_listen_socket | undefined = undefined;
+
+  constructor(tls: TlsFiles | undefined) {
+    if (tls === undefined) this.routes = uWS.App();
+    else {
+      this.routes = uWS.SSLApp({
+        key_file_name: tls.keyFile!,
+        cert_file_name: tls.certificateFile!,
+        ...(tls.passphrase === undefined ? {} : { passphrase: tls.passphrase }),
+      });
+    }
+  }
+
+  listen(address: string, port: number): boolean {
+    this.routes.listen(address, port, socket => {
+      if (socket !== false) this.#listening = socket;
+    });
+    return this.#listening !== undefined;
+  }
+
+  stopListening(): void {
+    if (this.#listening !== undefined) uWS.us_listen_socket_close(this.#listening);
+    this.#listening = undefined;
+  }
+
+  /** Closes the app and all of its sockets. */
+  close(): void {
+    this.#listening = undefined;
+    this.routes.close();
+  }
+}
+
+class NativeListener implements Listener, WsPeerOwner {
+  readonly transport: 'ws' | 'wss';
+  readonly host: string;
+  readonly counters: ListenerCounters = newCounters();
+  readonly endTimeoutMs: number;
+  readonly gathering = new Gathering();
+  connections = 0;
+  heldBytes = 0;
+  readonly closeHeld = new Set<WsPeer>();
+  destroying = false;
+  readonly options: WsListenOptions;
+  readonly #accept: Accept;
+  /** The app that accepts new connections. */
+  #app: NativeApp;
+  /** The apps with an older certificate, which are kept while they have open sockets. */
+  readonly #retired = new Set<NativeApp>();
+  /**
+   * Count the sockets that are not upgraded yet, by kind of slot. `#shed` counts those being closed because they got
+   * none.
+   */
+  #admittedSockets = 0;
+  #refusedSockets = 0;
+  #shed = 0;
+  #address = '';
+  #port = 0;
+  #isClosed = false;
+  #destroyed: Promise<void> | undefined = undefined;
+  #whenEmpty: (() => void) | undefined = undefined;
+  readonly #onThreadExit = (): void => this.#closeApp();
+
+  constructor(options: WsListenOptions, accept: Accept) {
+    this.options = options;
+    this.#accept = accept;
+    this.transport = options.tls === undefined ? 'ws' : 'wss';
+    this.host = options.host;
+    this.endTimeoutMs = options.endTimeoutMs;
+    this.#app = this.#newApp(options.tls);
+  }
+
+  get port(): number {
+    return this.#port;
+  }
+
+  async listen(): Promise<void> {
+    const { host, port, exclusive } = this.options;
+    const address = await resolveHost(this.transport, host, port);
+    if (exclusive && port !== 0 && (await isPortInUse(address, port))) {
+      throw listenError(this.transport, host, port, 'EADDRINUSE');
+    }
+    // Asked for port 0, uWS leaves out SO_REUSEADDR and SO_REUSEPORT, so nobody could join the port or reopen it.
+    const chosen = port === 0 ? await freePort(this.transport, host, address) : port;
+    if (!this.#app.listen(address, chosen)) {
+      this.#app.close();
+      throw listenError(this.transport, host, port, await listenFailure(address, port));
+    }
+    this.#address = address;
+    this.#port = chosen;
+    process.once('exit', this.#onThreadExit);
+  }
+
+  /** Starts a second app on the same port, because uWS cannot change an app's certificate. */
+  async renewTls(files: TlsFiles): Promise<void> {
+    await checkTlsFiles(files);
+    if (this.#isClosed) return;
+    const next = this.#newApp(files);
+    if (!next.listen(this.#address, this.#port)) {
+      next.close();
+      throw new ShoalError('SHOAL_TLS_CERTIFICATE', `${this.transport}: a second listener cannot be opened`);
+    }
+    const last = this.#app;
+    this.#app = next;
+    this.#retired.add(last);
+    last.stopListening();
+    this.#closeEmpty(last);
+  }
+
+  /** Closes a retired app once its last socket has closed. */
+  #closeEmpty(app: NativeApp): void {
+    if (app.sockets === 0 && this.#retired.delete(app)) setImmediate(() => app.close());
+  }
+
+  mayHold(peerBytes: number, bytes: number): boolean {
+    return (
+      peerBytes + bytes <= this.options.heldBytesMax &&
+      this.heldBytes + bytes <= this.options.heldTotalBytesMax
+    );
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#app.stopListening();
+  }
+
+  destroy(): Promise<void> {
+    this.#destroyed ??= this.#destroyAll();
+    return this.#destroyed;
+  }
+
+  forget(peer: WsPeer): void {
+    this.connections--;
+    this.options.slots.release(peer.slot);
+  }
+
+  settle(): void {
+    if (this.connections === 0) this.#whenEmpty?.();
+  }
+
+  async #destroyAll(): Promise<void> {
+    await this.close();
+    process.off('exit', this.#onThreadExit);
+    this.#closeApp();
+    if (this.connections > 0) {
+      await new Promise<void>(resolve => {
+        this.#whenEmpty = resolve;
+      });
+    }
+    // uWS frees closed sockets at the end of a loop iteration; a thread must not end before.
+    await new Promise(resolve => setImmediate(() => setImmediate(resolve)));
+  }
+
+  #closeApp(): void {
+    this.destroying = true;
+    for (const peer of this.closeHeld) peer.destroy();
+    for (const app of [...this.#retired, this.#app]) app.close();
+  }
+
+  /** Handles uWS's notice of a newly accepted socket (`change` is 1), or of one that closed without an upgrade (-1). */
+  #onSocket(app: NativeApp, response: HttpResponse, change: number): void {
+    app.sockets += change;
+    if (change < 0 && this.#shed > 0) this.#shed--;
+    else if (change < 0) this.options.slots.release(this.#takeSocketSlot(true));
+    else {
+      const slot = this.destroying ? SLOT.NONE : this.options.slots.take();
+      if (slot === SLOT.ADMITTED) this.#admittedSockets++;
+      else if (slot === SLOT.REFUSAL) this.#refusedSockets++;
+      else {
+        this.counters.refusedAtLimit++;
+        this.#shed++;
+        response.close();
+      }
+    }
+    if (change < 0) this.#closeEmpty(app);
+  }
+
+  /** Takes a slot out of the pool for a socket that is upgraded or closes. */
+  #takeSocketSlot(closes: boolean): Slot {
+    const isAdmitted = this.#admittedSockets > 0 && !(closes && this.#refusedSockets > 0);
+    if (isAdmitted) this.#admittedSockets--;
+    else this.#refusedSockets--;
+    return isAdmitted ? SLOT.ADMITTED : SLOT.REFUSAL;
+  }
+
+  #newApp(tls: TlsFiles | undefined): NativeApp {
+    const options = this.options;
+    const app = new NativeApp(tls);
+    const { routes } = app;
+    routes.filter((response, change) => this.#onSocket(app, response, Number(change)));
+    const paths = new Set([options.path, '/']);
+    for (const path of paths) {
+      routes.ws<UserData>(path, {
+        compression: uWS.DISABLED,
+        maxPayloadLength: options.messageBytesMax,
+        // With 0, uWS never drops output. `Connection` enforces the limit instead.
+        maxBackpressure: 0,
+        // MQTT's keep-alive decides about silence. uWS still limits the wait for the end of a closed socket.
+        idleTimeout: 0,
+        sendPingsAutomatically: false,
+        upgrade: (response, request, context) => this.#upgrade(response, request, context),
+        open: ws => ws.getUserData().peer.open(ws, this.#accept),
+        message: (ws, message, isBinary) => ws.getUserData().peer.received(message, isBinary),
+        pong: ws => ws.getUserData().peer.ponged(),
+        drain: ws => ws.getUserData().peer.hasDrained(),
+        close: (ws, code, message) => {
+          app.sockets--;
+          ws.getUserData().peer.hasClosed(code, Buffer.from(message).toString());
+          this.#closeEmpty(app);
+        },
+      });
+    }
+    routes.any('/*', (response, request) => {
+      refuse(response, paths.has(request.getUrl()) ? REFUSALS.plain : wrongPath(options.path));
+    });
+    return app;
+  }
+
+  #slicesFor(request: HttpRequest): TlsSlices | undefined {
+    if (this.transport === 'ws') return undefined;
+    const recordBytes = recordBytesFor(this.options.recordBytes, request.getHeader('user-agent'));
+    return new TlsSlices(undefined, recordBytes, SMALL_SLICE_BYTES);
+  }
+
+  #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
+    const { addressHeader } = this.options;
+    const offer = headerList(request, 'sec-websocket-protocol');
+    const answer = answerHandshake(this.options, offer, request.getHeader('origin'));
+    if (typeof answer !== 'string') {
+      this.counters.handshakeFailed++;
+      this.options.onRejected?.(addressOf(response), undefined, upgradeFailure(answer.text));
+      refuse(response, answer);
+      return;
+    }
+    this.counters.accepted++;
+    this.connections++;
+    const address =
+      addressHeader === undefined ? undefined : forwardedAddress(headerList(request, addressHeader));
+    const peer = new NativePeer(this, this.#takeSocketSlot(false), address, this.#slicesFor(request));
+    response.upgrade({ peer }, request.getHeader('sec-websocket-key'), answer, '', context);
+  }
+}
+
+function addressOf(socket: Pick<HttpResponse, 'getRemoteAddress'>): string {
+  const bytes = new Uint8Array(socket.getRemoteAddress());
+  if (bytes.length === 4) return bytes.join('.');
+  return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
+}
+
+/** Joins all lines of a header into one list, because `getHeader` returns only the first. */
+function headerList(request: HttpRequest, name: string): string {
+  const lines: string[] = [];
+  request.forEach((key, value) => {
+    if (key === name) lines.push(value);
+  });
+  return lines.join(',');
+}
+
+function refuse(response: HttpResponse, refusal: HttpRefusal): void {
+  response.writeStatus(refusal.status).writeHeader('content-type', 'text/plain');
+  if (refusal === REFUSALS.plain) response.writeHeader('upgrade', 'websocket');
+  response.end(refusal.text, true);
+}
+
+/** Converts uWS's close message into a cause. The message is empty alike for a FIN, a reset and a malformed frame. */
+function causeOf(message: string) {
+  if (message === '') return { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' } as const;
+  return { kind: 'protocol', reason: message } as const;
+}
+
+/** Listens by uWebSockets.js. Throws SHOAL_LISTEN_IN_USE, SHOAL_LISTEN_FAILED or SHOAL_TLS_CERTIFICATE. */
+export async function listenWsNative(options: WsListenOptions, accept: Accept): Promise<Listener> {
+  if (options.tls !== undefined) await checkTlsFiles(options.tls);
+  const listener = new NativeListener(options, accept);
+  await listener.listen();
+  return listener;
+}

@@ -1,0 +1,410 @@
+/** WebSockets on the package `ws`, over the listener that TCP and TLS use as well. */
+
+import {
+  createServer,
+  type IncomingHttpHeaders,
+  type IncomingMessage,
+  type Server,
+  type ServerResponse,
+} from 'node:http';
+import type { Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import { TLSSocket } from 'node:tls';
+import { type RawData, type WebSocket, WebSocketServer } from 'ws';
+import { plainAddress } from '../../../base/ip.js';
+import {
+  type Accept,
+  type CloseCause,
+  type Listener,
+  type ListenerCounters,
+  type PeerCertificate,
+  SLOT,
+  type SocketQueues,
+  type SocketTable,
+} from '../../transport.js';
+import { NetListener, type Origin, type TakeSocket } from '../net-listener.js';
+import { probeSocket, queuesOfSocket, resetSocket } from '../net-peer.js';
+import { PacketBoundaries } from '../packet-boundaries.js';
+import type { TlsFiles } from '../tls/tls-files.js';
+import { TlsGate } from '../tls/tls-gate.js';
+import { TlsSlices } from '../tls/tls-slices.js';
+import type { WsListenOptions } from './ws.js';
+import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
+import {
+  answerHandshake,
+  forwardedAddress,
+  HEADER_BYTES_MAX,
+  type HttpRefusal,
+  REFUSALS,
+  recordBytesFor,
+  upgradeFailure,
+  wrongPath,
+} from './ws-handshake.js';
+import { WsPeer, type WsPeerOwner } from './ws-peer.js';
+
+const MESSAGE_OPTIONS = { binary: true, compress: false } as const;
+const FRAGMENT_OPTIONS = { ...MESSAGE_OPTIONS, fin: false } as const;
+const CLOSED_WITHOUT_FRAME = 1006;
+
+const PEER = Symbol('peer');
+const PENDING_UPGRADE = Symbol('visit');
+type PeerWebSocket = WebSocket & { [PEER]?: NodePeer };
+type UpgradeSocket = Socket & { [PEER]?: NodePeer; [PENDING_UPGRADE]?: PendingUpgrade };
+
+/** The state of a connection between its acceptance and its upgrade. */
+interface PendingUpgrade {
+  readonly origin: Origin;
+  /** The handshake time-out, which is cleared at the upgrade. */
+  readonly timer: NodeJS.Timeout;
+}
+
+/** A client that leaves this many pongs unread gets no further ones. */
+const UNWRITTEN_PONGS_MAX = 256;
+
+class NodePeer extends WsPeer {
+  readonly #ws: PeerWebSocket;
+  readonly #socket: UpgradeSocket;
+  readonly #raw: Socket;
+  readonly #certificate: PeerCertificate | undefined;
+  /** Set if each packet gets a message of its own. */
+  readonly #packets: PacketBoundaries | undefined;
+  #unwrittenPongs = 0;
+  /** The last value of `arrivedBytes`, and the bytes of the socket that it leaves out. */
+  #reportedBytes = 0;
+  #ignoredBytes = 0;
+  readonly #onWritten = (): void => {
+    if (!this.#socket.destroyed && this.#socket.errored === null) this.drained();
+  };
+
+  constructor(
+    owner: WsPeerOwner,
+    ws: WebSocket,
+    socket: UpgradeSocket,
+    { origin }: PendingUpgrade,
+    address: string | undefined,
+    slices: TlsSlices | undefined,
+  ) {
+    super(owner, origin.admitted ? SLOT.ADMITTED : SLOT.REFUSAL, address ?? origin.source?.address, slices);
+    this.#ws = ws;
+    this.#socket = socket;
+    this.#raw = origin.raw;
+    this.#certificate = origin.certificate;
+    this.#packets = owner.options.onePacketPerMessage ? new PacketBoundaries() : undefined;
+    this.#ws[PEER] = this;
+    this.#socket[PEER] = this;
+  }
+
+  override get certificate(): PeerCertificate | undefined {
+    return this.#certificate;
+  }
+
+  /** `ws` itself does not copy output. */
+  get sliceBytes(): number | undefined {
+    return this.#socket.destroyed ? undefined : this.slices?.bytes;
+  }
+
+  get arrivedBytes(): number {
+    this.#reportedBytes = this.#raw.bytesRead - this.#ignoredBytes;
+    return this.#reportedBytes;
+  }
+
+  /** Keeps a ping or pong out of `arrivedBytes`, because a proxy or library may send it for a client that is dead. */
+  ignoreControlFrame(): void {
+    this.#ignoredBytes = this.#raw.bytesRead - this.#reportedBytes;
+  }
+
+  probe(seconds: number): void {
+    probeSocket(this.#raw, seconds);
+  }
+
+  reset(): void {
+    if (this.acceptsInput && this.#socket.writable) resetSocket(this.#raw);
+    this.destroy();
+  }
+
+  queuesIn(sockets: SocketTable): SocketQueues | undefined {
+    return queuesOfSocket(this.#raw, sockets);
+  }
+
+  protected bufferedBytes(): number {
+    return this.#socket.destroyed ? 0 : this.#socket.writableLength;
+  }
+
+  protected sendMessage(bytes: Buffer): number {
+    if (this.#packets === undefined) this.#ws.send(bytes, MESSAGE_OPTIONS, this.#onWritten);
+    else this.#sendPackets(bytes, this.#packets);
+    return this.#socket.writableLength;
+  }
+
+  /** Sends a message for each packet. A packet that takes several writes becomes several frames of one message. */
+  #sendPackets(bytes: Buffer, packets: PacketBoundaries): void {
+    this.#socket.cork();
+    for (let start = 0, end = 0; start < bytes.length; start = end) {
+      end = packets.advance(bytes, start, bytes.length);
+      const options = packets.isAtBoundary ? MESSAGE_OPTIONS : FRAGMENT_OPTIONS;
+      this.#ws.send(bytes.subarray(start, end), options, end === bytes.length ? this.#onWritten : undefined);
+    }
+    this.#socket.uncork();
+  }
+
+  protected endFrame(code: number, reason: string): void {
+    // The close needs a time limit, because the client may never answer the close frame.
+    this.limitEnd();
+    this.#ws.close(code, reason);
+  }
+
+  protected abort(): void {
+    this.#ws.terminate();
+  }
+
+  protected readAddress(): string {
+    return plainAddress(this.#socket.remoteAddress ?? '');
+  }
+
+  protected read(wanted: boolean): void {
+    if (wanted) this.#ws.resume();
+    else this.#ws.pause();
+  }
+
+  received(message: Buffer, isBinary: boolean): void {
+    const { length } = message;
+    if (!this.acceptsInput || (isBinary && length === 0)) return;
+    if (!isBinary) this.refuseText();
+    else if (length <= GATHERED_MESSAGE_BYTES_MAX) this.owner.gathering.add(this, message);
+    else {
+      this.owner.gathering.end();
+      this.deliver(message, 0, length);
+    }
+  }
+
+  /** Answers a ping. The pong may be the socket's last write, so its end must report the drain too. */
+  pinged(data: Buffer): void {
+    this.ignoreControlFrame();
+    if (this.#unwrittenPongs === UNWRITTEN_PONGS_MAX) return;
+    this.#unwrittenPongs++;
+    this.#ws.pong(Buffer.from(data), false, () => {
+      this.#unwrittenPongs--;
+      this.#onWritten();
+    });
+  }
+
+  failed(cause: CloseCause): void {
+    if (!this.closingHere) this.cause ??= cause;
+  }
+
+  hasClosed(code: number): void {
+    if (code === CLOSED_WITHOUT_FRAME && !this.closingHere)
+      this.cause ??= { kind: 'error', code: 'WS_CLOSED_ABNORMALLY' };
+    this.closed();
+  }
+}
+
+class NodeListener implements Listener, WsPeerOwner {
+  readonly transport: 'ws' | 'wss';
+  readonly endTimeoutMs: number;
+  readonly gathering = new Gathering();
+  heldBytes = 0;
+  readonly closeHeld = new Set<WsPeer>();
+  destroying = false;
+  readonly options: WsListenOptions;
+  readonly #accept: Accept;
+  readonly #gate: TlsGate | undefined;
+  readonly #net: NetListener;
+  readonly #http: Server;
+  readonly #upgrades: WebSocketServer;
+  #peers = 0;
+  #destroyed: Promise<void> | undefined = undefined;
+  #whenEmpty: (() => void) | undefined = undefined;
+
+  constructor(options: WsListenOptions, accept: Accept, gate: TlsGate | undefined) {
+    this.transport = options.tls === undefined ? 'ws' : 'wss';
+    this.endTimeoutMs = options.endTimeoutMs;
+    this.options = options;
+    this.#accept = accept;
+    this.#gate = gate;
+    this.#upgrades = new WebSocketServer({
+      noServer: true,
+      autoPong: false,
+      clientTracking: false,
+      perMessageDeflate: false,
+      maxPayload: options.messageBytesMax,
+    });
+    this.#upgrades.on('wsClientError', (error, socket) => {
+      this.#refuse(socket, { status: '400 Bad Request', text: `${error.message}.` });
+    });
+    this.#http = createServer({ maxHeaderSize: HEADER_BYTES_MAX });
+    this.#http.on('request', (request, response) => this.#request(request, response));
+    this.#http.on('upgrade', (request, socket, head) =>
+      this.#upgrade(request, socket as UpgradeSocket, head),
+    );
+    this.#http.on('clientError', (_error, socket) => this.#refuse(socket, REFUSALS.noHttp));
+    const take = gate?.socketHandler(this.#beginHandshake) ?? this.#beginHandshake;
+    this.#net = new NetListener(this.transport, options, take);
+  }
+
+  get host(): string {
+    return this.#net.host;
+  }
+
+  get port(): number {
+    return this.#net.port;
+  }
+
+  get connections(): number {
+    return this.#net.connections;
+  }
+
+  get counters(): ListenerCounters {
+    return this.#net.counters;
+  }
+
+  async renewTls(files: TlsFiles): Promise<void> {
+    await this.#gate?.renew(files);
+  }
+
+  listen(): Promise<void> {
+    return this.#net.listen();
+  }
+
+  close(): Promise<void> {
+    return this.#net.close();
+  }
+
+  destroy(): Promise<void> {
+    this.#destroyed ??= this.#destroyAll();
+    return this.#destroyed;
+  }
+
+  mayHold(peerBytes: number, bytes: number): boolean {
+    return (
+      peerBytes + bytes <= this.options.heldBytesMax &&
+      this.heldBytes + bytes <= this.options.heldTotalBytesMax
+    );
+  }
+
+  forget(): void {
+    this.#peers--;
+  }
+
+  settle(): void {
+    if (this.#peers === 0) this.#whenEmpty?.();
+  }
+
+  async #destroyAll(): Promise<void> {
+    this.destroying = true;
+    for (const peer of this.closeHeld) peer.destroy();
+    await this.#net.destroy();
+    if (this.#peers === 0) return;
+    await new Promise<void>(resolve => {
+      this.#whenEmpty = resolve;
+    });
+  }
+
+  /** Passes a new connection to the HTTP server, and starts its handshake time-out. */
+  readonly #beginHandshake: TakeSocket = (socket, origin) => {
+    const timer = setTimeout(
+      () => this.#net.reject(socket, upgradeFailure('It has timed out.'), origin),
+      this.options.handshakeTimeoutMs(),
+    );
+    socket.on('close', () => clearTimeout(timer));
+    (socket as UpgradeSocket)[PENDING_UPGRADE] = { origin, timer };
+    this.#http.emit('connection', socket);
+    socket.resume();
+  };
+
+  #request(request: IncomingMessage, response: ServerResponse): void {
+    const { status, text } = this.#serves(request) ? REFUSALS.plain : wrongPath(this.options.path);
+    const headers = { 'content-type': 'text/plain', connection: 'close' };
+    response.writeHead(
+      Number.parseInt(status, 10),
+      status === REFUSALS.plain.status ? { ...headers, upgrade: 'websocket' } : headers,
+    );
+    response.end(text);
+  }
+
+  #serves({ url = '' }: IncomingMessage): boolean {
+    const path = url.split('?', 1)[0];
+    return path === '/' || path === this.options.path;
+  }
+
+  #upgrade(request: IncomingMessage, socket: UpgradeSocket, head: Buffer): void {
+    const { headers } = request;
+    if (!this.#serves(request)) {
+      this.#refuse(socket, wrongPath(this.options.path));
+      return;
+    }
+    const offer = headers['sec-websocket-protocol'] ?? '';
+    const answer = answerHandshake(this.options, offer, headers.origin ?? '');
+    if (typeof answer !== 'string') {
+      this.#net.report(upgradeFailure(answer.text), socket[PENDING_UPGRADE]!.origin);
+      this.#refuse(socket, answer);
+      return;
+    }
+    // `ws` gets only the chosen protocol, because it refuses a list with duplicates and echoes the first entry.
+    headers['sec-websocket-protocol'] = answer;
+    this.#upgrades.handleUpgrade(request, socket, head, ws => this.#onUpgraded(ws, socket, headers));
+  }
+
+  #onUpgraded(ws: PeerWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
+    const pending = socket[PENDING_UPGRADE]!;
+    clearTimeout(pending.timer);
+    const { addressHeader } = this.options;
+    const named = addressHeader === undefined ? undefined : headers[addressHeader];
+    const address = named === undefined ? undefined : forwardedAddress(String(named));
+    const recordBytes = recordBytesFor(this.options.recordBytes, headers['user-agent'] ?? '');
+    const slices = socket instanceof TLSSocket ? new TlsSlices(socket, recordBytes) : undefined;
+    const peer = new NodePeer(this, ws, socket, pending, address, slices);
+    this.counters.accepted++;
+    this.#peers++;
+    ws.on('message', onMessage);
+    ws.on('ping', onPing);
+    ws.on('pong', onPong);
+    ws.on('error', onError);
+    ws.on('close', onClose);
+    socket.on('error', onSocketError);
+    peer.start(this.#accept);
+  }
+
+  #refuse(socket: Duplex, { status, text }: HttpRefusal): void {
+    if (!socket.writable) {
+      socket.destroy();
+      return;
+    }
+    const lines = [`HTTP/1.1 ${status}`, 'Content-Type: text/plain', `Content-Length: ${text.length}`];
+    socket.end(`${lines.join('\r\n')}\r\nConnection: close\r\n\r\n${text}`);
+  }
+}
+
+function onMessage(this: PeerWebSocket, message: RawData, isBinary: boolean): void {
+  this[PEER]!.received(message as Buffer, isBinary);
+}
+
+function onPing(this: PeerWebSocket, data: Buffer): void {
+  this[PEER]!.pinged(data);
+}
+
+function onPong(this: PeerWebSocket): void {
+  this[PEER]!.ignoreControlFrame();
+}
+
+function onError(this: PeerWebSocket, error: NodeJS.ErrnoException): void {
+  if (error.code === 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH') this[PEER]!.reportOversize();
+  this[PEER]!.failed({ kind: 'protocol', reason: error.message });
+}
+
+function onClose(this: PeerWebSocket, code: number): void {
+  this[PEER]!.hasClosed(code);
+}
+
+function onSocketError(this: UpgradeSocket, error: NodeJS.ErrnoException): void {
+  this[PEER]!.failed({ kind: 'error', code: error.code ?? 'EUNKNOWN' });
+}
+
+/** Listens by `node:http` and `ws`. Throws SHOAL_LISTEN_IN_USE, SHOAL_LISTEN_FAILED or SHOAL_TLS_CERTIFICATE. */
+export async function listenWsNode(options: WsListenOptions, accept: Accept): Promise<Listener> {
+  const { tls } = options;
+  const gate = tls === undefined ? undefined : await TlsGate.open({ ...options, tls });
+  const listener = new NodeListener(options, accept, gate);
+  await listener.listen();
+  return listener;
+}

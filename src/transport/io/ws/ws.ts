@@ -1,0 +1,178 @@
+/**
+ * WebSocket transports (WS and WSS). A listener uses uWebSockets.js (`ws-native.ts`) if its binary loads and it
+ * supports the listener's settings. Otherwise it uses the package `ws` (`ws-node.ts`), which runs wherever Node.js
+ * does. One contract suite holds both to the same behaviour, and they share `ws-peer.ts` and `ws-gathering.ts`.
+ *
+ * Both libraries:
+ * - Handshake: the path must be the configured one or `/`, or the answer is 404. The client must offer the sub-protocol
+ *   `mqtt` or `mqttv3.1` ([MQTT-6.0.0-3]), or the answer is 400; the first of these that it offers is echoed
+ *   ([MQTT-6.0.0-4]). If origins are configured, a browser's Origin must be among them, or the answer is 403.
+ * - Frames: a client may split and join MQTT packets across frames as it likes, so messages are passed up as bytes. A
+ *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). The library closes it for a message above
+ *   `messageBytesMax`, answers pings and handles fragmentation. Compression is off, because it costs memory per
+ *   connection and gains nothing on small binary packets.
+ * - Gathering: clients send each packet in its own frame, and many frames are read at a time. Consecutive frames of one
+ *   client are delivered in one piece, at the latest when the turn ends and before its output is written. A separate
+ *   setImmediate would run after that write and delay input by a turn: fan-out then wrote 34 messages at a time,
+ *   against 48 now and 51 over TCP, and a delivery took 0.20 µs of CPU instead of 0.14 (`load fan-out -S 1000 --ws`,
+ *   2-core AMD EPYC, Node.js 20.20). With a frame per packet, 200 pairs still take 0.8 µs per message where TCP takes
+ *   0.25: 53 % in Node, libc and uWS for an ArrayBuffer and a call into JavaScript per frame, 24 % in the kernel, and
+ *   19 % in JavaScript.
+ * - If the client closes while its peer is paused, `onClose` waits for `resume` as it would on TCP, but at most for
+ *   `endTimeoutMs`. The client's last packets, such as the DISCONNECT that discards the will, may still be unhandled.
+ *
+ * uWebSockets.js only:
+ * - Reading cannot be stopped, because this build of uWS pauses only HTTP bodies. Input for a paused peer is buffered
+ *   here and delivered by `resume`, up to `heldBytesMax` per peer and `heldTotalBytesMax` per listener. Beyond that the
+ *   client is closed with 1013 (try again later). A publisher that obeys its Receive Maximum never reaches the limit;
+ *   one that floods a busy broker with QoS 0 does.
+ * - uWS copies output that the kernel does not take into its own buffer, whose size is `pendingBytes`. That buffer has
+ *   no limit (`maxBackpressure: 0`), because uWS would otherwise drop messages silently.
+ * - Several threads may listen on one port, because uWS sets SO_REUSEPORT. The kernel would then also admit a second
+ *   broker of the same user, so a node's first listener sets `exclusive`, which checks that nothing listens there yet.
+ * - On WSS, the last bytes may be lost if a client ends its socket (not the WebSocket) right after sending them. An end
+ *   without a close frame looks the same for a FIN and a reset.
+ * - Out of file descriptors, uWS spins at full speed while a connection waits to be accepted (libuv does not). To
+ *   prevent that, there are fewer connection slots than descriptors, and every accepted socket takes a slot, even if it
+ *   never becomes a WebSocket (uWS closes those after ten seconds). Before the upgrade uWS does not identify sockets,
+ *   so their slots are pooled: the next upgraded socket is admitted if the pool has an ADMITTED slot.
+ * - The native `WebSocket` must not be touched after its close handler has run. Each peer drops it there.
+ * - A thread that ends while uWS has open sockets crashes the whole process. `destroy` therefore resolves only when the
+ *   app and all its sockets are closed, and an exit hook closes them after `process.exit` or an uncaught error.
+ *   `Worker.terminate` and running out of heap run no hook, so the thread must destroy the listener before `terminate`.
+ * - uWS makes its own TLS handshakes and has no call for ticket keys. Its handshakes are therefore not paced, and its
+ *   sessions resume only on the thread that began them.
+ *   A handshake must end within about ten seconds, and its failure is not reported. BoringSSL ignores a client's request
+ *   for short records, so the small slices of `tls-slices.ts` are shorter here.
+ * - uWS cannot reset a socket, so the kernel keeps the output of a closed one until the client sends, or for minutes.
+ * - The bytes of an unfinished message are not reported, so only whole messages count as activity.
+ * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
+ *
+ * With `ws`, a pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
+ * certificates, PROXY headers, `onePacketPerMessage` and the further settings of TLS, so a listener that needs them uses
+ * it on every platform.
+ *
+ * The table in `tcp.ts` gives the costs.
+ */
+import { readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import type { Accept, Listener } from '../../transport.js';
+import type { TcpListenOptions } from '../tcp/tcp.js';
+import type { TlsOptions } from '../tls/tls-context.js';
+import type { TlsFiles } from '../tls/tls-files.js';
+import { HEADER_BYTES_MAX } from './ws-handshake.js';
+
+export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls'> {
+  /** The URL's path, such as `/mqtt`; literal, without uWS's pattern signs. */
+  readonly path: string;
+  /** Largest WebSocket message; at least the largest MQTT packet, as most clients send one packet a message. */
+  readonly messageBytesMax: number;
+  /** Bytes held for one paused peer. */
+  readonly heldBytesMax: number;
+  /** Bytes held for all paused peers of this listener together. */
+  readonly heldTotalBytesMax: number;
+  /**
+   * The allowed origins, compared exactly. An empty list allows all. A request without Origin is not a browser's, and
+   * passes.
+   */
+  readonly origins: readonly string[];
+  /** A header (lower case) by which a trusted proxy names the client, such as `x-forwarded-for`; its last entry counts. */
+  readonly addressHeader: string | undefined;
+  /** Sends each packet as a message of its own, for clients that wrongly expect that [MQTT-6.0.0-2]. */
+  readonly onePacketPerMessage?: boolean;
+  /** Refuses a port that is already in use. Only the first of several listeners on one port sets this. */
+  readonly exclusive: boolean;
+  /** The certificate files for WSS, or undefined for plain WS. */
+  readonly tls: TlsFiles | undefined;
+}
+
+export type WebSocketLibrary = 'uWebSockets.js' | 'ws';
+
+export interface WebSocketChoice {
+  readonly library: WebSocketLibrary;
+  /** The reason why uWebSockets.js, the faster library, is not used. */
+  readonly reason: string | undefined;
+}
+
+export interface WebSocketWants extends Pick<WsListenOptions, 'proxyProtocol' | 'requestClientCertificate'> {
+  /** Key and certificate of WSS. */
+  readonly pemFiles: readonly string[];
+  /** The name of a further setting that only `ws` can follow. */
+  readonly unsupported?: string | undefined;
+}
+
+/** Chooses the library for a listener with these settings on this machine. */
+export function chooseWebSockets(wants: WebSocketWants): WebSocketChoice {
+  const reason = whyNotNative(wants);
+  return { library: reason === undefined ? 'uWebSockets.js' : 'ws', reason };
+}
+
+function whyNotNative({
+  proxyProtocol,
+  requestClientCertificate,
+  pemFiles,
+  unsupported,
+}: WebSocketWants): string | undefined {
+  if (proxyProtocol) return 'uWebSockets.js does not support PROXY headers';
+  if (requestClientCertificate !== 'off') return 'uWebSockets.js does not support client certificates';
+  if (unsupported !== undefined) return `uWebSockets.js is not used with ${unsupported}`;
+  const odd = pemFiles.find(path => !isPlainPem(path));
+  return odd === undefined ? loadFailure() : `uWebSockets.js cannot read ${odd} as it was saved`;
+}
+
+/**
+ * Returns whether uWebSockets.js can read a PEM file. It lets OpenSSL read the file, which rejects unusual encodings
+ * and line ends.
+ */
+function isPlainPem(path: string): boolean {
+  try {
+    const text = readFileSync(path, 'latin1');
+    const lines = text.split('\n').filter(line => /^-----BEGIN [^\r]+-----\r?$/.test(line));
+    return lines.length > 0 && lines.length === text.split('-----BEGIN').length - 1;
+  } catch {
+    // Opening the listener reports the unreadable file.
+    return true;
+  }
+}
+
+let failure: string | undefined | null = null;
+
+/**
+ * Returns why uWebSockets.js cannot be loaded, if so. It has binaries only for some versions of Node.js, systems and
+ * glibc.
+ */
+function loadFailure(): string | undefined {
+  if (failure !== null) return failure;
+  failure = undefined;
+  process.env.UWS_HTTP_MAX_HEADERS_SIZE ??= String(HEADER_BYTES_MAX);
+  try {
+    // `require` is used because a CommonJS package that throws during `import` also raises an uncaught error in a
+    // worker thread.
+    createRequire(import.meta.url)('uWebSockets.js');
+  } catch (error) {
+    const lines = (error instanceof Error ? error.message : String(error)).trim().split('\n');
+    const line = lines.find(text => /GLIBC|Cannot find module/.test(text)) ?? lines.at(-1);
+    failure = `uWebSockets.js does not load here: ${line}`;
+  }
+  return failure;
+}
+
+/**
+ * Accepts WebSocket connections in this thread. Throws SHOAL_LISTEN_IN_USE, SHOAL_LISTEN_FAILED or
+ * SHOAL_TLS_CERTIFICATE.
+ */
+export async function listenWs(
+  options: WsListenOptions,
+  accept: Accept,
+  library: WebSocketLibrary = chooseWebSockets({
+    ...options,
+    pemFiles: [options.tls?.keyFile, options.tls?.certificateFile].filter(path => path !== undefined),
+  }).library,
+): Promise<Listener> {
+  if (library === 'ws') {
+    const { listenWsNode } = await import('./ws-node.js');
+    return listenWsNode(options, accept);
+  }
+  const { listenWsNative } = await import('./ws-native.js');
+  return listenWsNative(options, accept);
+}

@@ -1,0 +1,255 @@
+/**
+ * The interface between a connection and its socket: bytes in and bytes out. TCP, TLS, WS and WSS implement it under
+ * `io/`, and one contract suite (`test/transport/transport.contract.ts`) tests them all against these rules.
+ *
+ * Everything on the data path is a plain synchronous call, without events, promises or closures per packet. An accepted
+ * socket is one `Peer`, the acceptor returns one `PeerHandler` for it, and each calls the other's methods.
+ *
+ * - **Ownership of bytes.** Bytes given to `onData` belong to the receiver: the transport has copied them into the
+ *   receiver's memory, or will never write into that buffer again. The buffer may hold other bytes as well. Bytes given
+ *   to `write` must not change until they are written; one buffer may be shared between any number of peers.
+ * - **Re-entrancy.** `write`, `pause`, `resume`, `end`, `destroy` and `reset` may be called from within any of the handler's
+ *   methods. `onData`, `onDrain` and `onClose` are never called from within those six or from within the acceptor:
+ *   they come in a later microtask or event of the loop. Only `end(true)` may call `onClose` at once.
+ * - **Closing.** `onClose` is called exactly once for each accepted peer, whichever side closed and for whatever
+ *   reason. Afterwards nothing more is called, and every method of the peer does nothing.
+ * - **Half-close.** A client that shuts down its sending side is treated as gone: pending output is still flushed
+ *   (within the time limit of `end`), and then the socket is closed. MQTT has no half-open state.
+ * - **Bounds.** A peer never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
+ *   limit. An ended or half-closed peer is closed after `endTimeoutMs`, even if output is pending.
+ */
+import type { Forecast } from '../clients/clients.js';
+import type { QueueLimits } from '../contract/inbox.js';
+import type { DirectReceiver } from '../mqtt/session/direct-session.js';
+import type { TlsFiles } from './io/tls/tls-files.js';
+import type { ReceiveMemory } from './receive-memory.js';
+
+/** The transport of a connection. It is also the `transport` label of metrics. */
+export type TransportName = 'tcp' | 'tls' | 'ws' | 'wss';
+
+/** The fields of a client's TLS certificate, which was verified against the listener's authorities. */
+export interface PeerCertificate {
+  /** Subject common name; empty when the certificate has none. */
+  readonly commonName: string;
+  /** SHA-256 over the DER form, as upper-case hex pairs with colons. */
+  readonly fingerprint256: string;
+  /** Serial number in hex, as issued. */
+  readonly serialNumber: string;
+}
+
+/** Returns the stand-in for a certificate whose name a pre-shared key has proved, or a trusted proxy has verified. */
+export function certificateNaming(commonName: string): PeerCertificate {
+  return { commonName, fingerprint256: '', serialNumber: '' };
+}
+
+export const SLICE_BYTES_MIN = 1000;
+
+/** The bytes that the kernel keeps for a socket: output that the client has not acknowledged, and unread input. */
+export interface SocketQueues {
+  readonly sendBytes: number;
+  readonly receiveBytes: number;
+}
+
+/** The queues of the kernel's TCP sockets at one moment. */
+export interface SocketTable {
+  /** Returns undefined if both queues are empty. The port 0 finds the longest send queue to the address. */
+  find(localPort: number, address: string, port: number): SocketQueues | undefined;
+}
+
+/** The socket of one accepted connection. */
+export interface Peer {
+  readonly transport: TransportName;
+  /** The client's address, from the PROXY header if there is one. An IPv4-mapped IPv6 address is shown as IPv4. */
+  readonly remoteAddress: string;
+  /** The client's port, or 0 where the transport does not tell (WS and WSS). */
+  readonly remotePort: number;
+  /** Present if the listener asked for a client certificate and a valid one came, or as {@link certificateNaming} says. */
+  readonly certificate: PeerCertificate | undefined;
+  /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
+  readonly admitted: boolean;
+  /** Set only for the local end of one of this broker's bridges. */
+  readonly bridge?: LocalBridge;
+  /** True for a client of the program that embeds the broker. */
+  readonly isProgram?: boolean;
+  /**
+   * A number that grows when bytes arrive. It is set if the transport holds input back until a TLS record or WebSocket
+   * message is complete. uWebSockets.js holds input back too, but does not tell.
+   */
+  readonly arrivedBytes?: number | undefined;
+  /**
+   * Makes the transport check, after each `seconds` of silence, that the client is still there, and close if it is not.
+   * It is called every second while a client that is to be probed has been silent for that long.
+   */
+  probe?(seconds: number): void;
+  /** Bytes accepted by `write` that the kernel has not taken yet. */
+  readonly pendingBytes: number;
+  /**
+   * Writes bytes in order, and returns `pendingBytes` afterwards. A result of 0 means that the kernel has everything
+   * and the memory may be reused. `node:tls` completes a write in the loop's next turn, so it never returns 0, and
+   * `onDrain` follows.
+   */
+  write(bytes: Buffer): number;
+  /** Writes several buffers like one, without copying them. It is used only without `sliceBytes`. */
+  writev?(parts: Buffer[]): number;
+  /**
+   * Set if the transport copies what it is given. The caller should then write at most this many bytes at a time, which
+   * is at least {@link SLICE_BYTES_MIN}, and nothing while bytes are pending. The value may change between writes.
+   */
+  readonly sliceBytes?: number | undefined;
+  /**
+   * Stops delivering input until `resume`. TCP and TLS leave further input in the kernel, which slows the client down.
+   * With uWebSockets.js that is impossible: input is buffered up to a limit, beyond which the client is disconnected
+   * (`io/ws/ws.ts`).
+   */
+  pause(): void;
+  resume(): void;
+  /** True if the input that a paused peer has buffered fills half of its limit. */
+  readonly isNearlyFull?: boolean;
+  /** True if the client has closed, and the buffered input is lost unless it is read within `endTimeoutMs`. */
+  readonly holdsClose?: boolean;
+  /**
+   * Flushes pending output and closes, or destroys the socket after the listener's `endTimeoutMs`. With `hasLeft`, the
+   * client will send nothing more, so its FIN is not awaited.
+   */
+  end(hasLeft?: boolean): void;
+  /** Closes at once; pending bytes are dropped. */
+  destroy(): void;
+  /**
+   * Destroys the socket together with the output that the kernel has taken, which it would otherwise keep for minutes.
+   * uWebSockets.js cannot do that.
+   */
+  reset?(): void;
+  /** Returns the queues of this peer's socket, or undefined if they are empty. */
+  queuesIn?(sockets: SocketTable): SocketQueues | undefined;
+}
+
+/** Why a peer is gone, for logs and counters; `undefined` in `onClose` means an orderly close by either side. */
+export type CloseCause =
+  /** The socket failed: ECONNRESET, EPIPE, ETIMEDOUT … in `code`. */
+  | { readonly kind: 'error'; readonly code: string }
+  /** The client broke the framing below MQTT (a WebSocket text frame, an oversized frame); the reason in words. */
+  | { readonly kind: 'protocol'; readonly reason: string }
+  /** The client kept sending far beyond `pause`, or `end` could not flush in time. */
+  | { readonly kind: 'limit'; readonly reason: string };
+
+/** A transport that gathers the input of a turn and hands it over when the turn ends. */
+export interface Gatherer {
+  deliverGathered(): void;
+}
+
+/** Receives the events of one peer. The acceptor returns one for each peer. */
+export interface PeerHandler {
+  /** The memory into which the transport copies input if it cannot give its own buffer away. */
+  readonly memory: ReceiveMemory;
+  /**
+   * Receives the non-empty range [start, end) of `bytes`, in the order sent. The bytes now belong to the handler.
+   * `mayEndTurn` says that the event loop has called the transport for these bytes, so that no other work of the shard
+   * is in progress, and that the transport has no further use for the handler's memory.
+   */
+  onData(bytes: Buffer, start: number, end: number, mayEndTurn?: boolean): void;
+  /** Announces gathered input. The handler must call `gatherer.deliverGathered` once before the turn ends. */
+  onGathering(gatherer: Gatherer): void;
+  /** Called once each time `pendingBytes` falls to 0 after a `write` had returned more. */
+  onDrain(): void;
+  /** Called by a transport whose `queuesIn` can only guess, when the client has read the output before that call. */
+  onCaughtUp?(): void;
+  /** Called exactly once, as the last call, when the peer is closed. */
+  onClose(cause: CloseCause | undefined): void;
+}
+
+/** Called for each connection that is ready for MQTT bytes (after TLS and WebSocket handshakes). */
+export type Accept = (peer: Peer) => PeerHandler;
+
+/** Accepts connections in the thread that opened it. */
+export interface Listener {
+  readonly transport: TransportName;
+  readonly host: string;
+  /** The port really bound, also when 0 was asked for. */
+  readonly port: number;
+  /** Connections open now, handshakes in progress included. */
+  readonly connections: number;
+  readonly counters: ListenerCounters;
+  /**
+   * Uses these certificate files for new TLS and WSS connections; open connections are unaffected. If it throws
+   * SHOAL_TLS_CERTIFICATE, the listener keeps its previous certificate.
+   */
+  renewTls?(files: TlsFiles): Promise<void>;
+  /** Stops accepting; connections already accepted live on. Idempotent. */
+  close(): Promise<void>;
+  /** `close`, then destroys every connection; resolves when all their `onClose` were called. Idempotent. */
+  destroy(): Promise<void>;
+}
+
+/** Running totals since the listener opened; read by metrics, never reset. */
+export interface ListenerCounters {
+  accepted: number;
+  /** Connections that were closed on acceptance, without being read, because no slot was free. */
+  refusedAtLimit: number;
+  /** Connections that failed in the TLS or WebSocket handshake or the PROXY header, or timed out there. */
+  handshakeFailed: number;
+  /**
+   * Failures of accept() that the underlying library reports; accepting continues without a pause. "Too many open
+   * files" is not reported: libuv then silently accepts and closes the waiting connections, and uWebSockets.js spins
+   * until a descriptor is free. The connection slots must therefore run out before the descriptors do.
+   */
+  acceptErrors: number;
+}
+
+/** The kinds of slot that a new connection can get from {@link ConnectionSlots}. */
+export const SLOT = {
+  /** No slot is free, so the connection is closed at once. */
+  NONE: 0,
+  ADMITTED: 1,
+  /** The connection is above the limit. Its CONNECT is read and refused. */
+  REFUSAL: 2,
+} as const;
+
+export type Slot = (typeof SLOT)[keyof typeof SLOT];
+
+/**
+ * Limits the number of connections. Every transport takes a slot for an accepted socket before it allocates anything
+ * for it.
+ */
+export interface ConnectionSlots {
+  /** True if this thread has clearly more of the listener's connections than the average thread. */
+  readonly isAboveShare?: boolean;
+  /**
+   * Returns whether the other threads can accept the listener's connections without this one. `utilization` is the
+   * fraction of the `elapsedMs` since the last call in which this thread was busy.
+   */
+  isSpare?(utilization: number, elapsedMs: number): boolean;
+  take(): Slot;
+  /** Releases the slot of a closed socket. It is called once for each `take` that did not return NONE. */
+  release(slot: Slot): void;
+}
+
+/** Settings that every listener has. */
+export interface ListenerOptions {
+  readonly host: string;
+  /** 0 asks the kernel for a free one. */
+  readonly port: number;
+  readonly slots: ConnectionSlots;
+  /** Longest queue of connections waiting in the kernel for accept(); the kernel caps it at somaxconn. */
+  readonly backlog: number;
+  /** How long `end` may take to flush. */
+  readonly endTimeoutMs: number;
+  /** Called with the reason for each connection that is rejected before it becomes a peer. */
+  readonly onRejected?: OnRejected | undefined;
+}
+
+export type OnRejected = (
+  remoteAddress: string | undefined,
+  remotePort: number | undefined,
+  why: string,
+) => void;
+
+/** A bridge joins its tenant without a login, and its queue has limits of its own. */
+export interface LocalBridge extends QueueLimits {
+  readonly tenant: string;
+  /** Says what the bridge would do with a message that it got now. */
+  forecast(topic: string, qos: number, payloadBytes: number): Forecast;
+  /** While this returns true, stored messages wait (session/bridge-session.ts). */
+  isFull?(): boolean;
+  /** Takes the session's messages in place of the connection (session/direct-session.ts). */
+  readonly receiver?: DirectReceiver;
+}

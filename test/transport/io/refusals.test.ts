@@ -1,0 +1,44 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { IS_CLIENT, issue, revoke } from '../../e2e/certificates.js';
+import { until } from '../transport.contract.js';
+import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
+
+const { certificates, files, open } = useListeners();
+const revoked = issue('revoked', IS_CLIENT, certificates.authority).identity;
+const revocationFile = join(certificates.directory, 'lists.pem');
+writeFileSync(revocationFile, revoke(certificates.authority, revoked));
+const tls = { ...files, authorityFile: certificates.caFile, revocationFile };
+
+describe.each(IMPLEMENTATIONS.filter(isSecure).filter(isOnNode))('a refused handshake of %s', name => {
+  it.each(['optional', 'required'] as const)('is logged with its reason and address (%s)', async mode => {
+    const { refusal } = await open(name, { tls, requestClientCertificate: mode });
+    for (const maxVersion of ['TLSv1.2', 'TLSv1.3'])
+      expect(await refusal({ tls: { ...revoked, maxVersion } })).toBe(
+        "127.0.0.1: the TLS handshake failed: the client's certificate is not accepted (CERT_REVOKED)",
+      );
+  });
+
+  it("is logged with the client's address behind a proxy", async () => {
+    const { refusal } = await open(name, { tls, requestClientCertificate: 'required', proxyProtocol: true });
+    const prologue = Buffer.from('PROXY TCP4 192.0.2.7 127.0.0.1 4711 8883\r\n');
+    expect(await refusal({ prologue })).toMatch(/^192.0.2.7: the TLS handshake failed: .*certificate/);
+  });
+});
+
+describe.each(IMPLEMENTATIONS.filter(isWeb))('the log of %s', name => {
+  it('has the reason of a refused upgrade', async () => {
+    const { refusal } = await open(name, { origins: ['https://a.example'] });
+    expect(await refusal({ headers: { origin: 'https://b.example' } })).toBe(
+      '127.0.0.1: the WebSocket handshake failed: This origin is not allowed.',
+    );
+  });
+
+  it('has the setting that an oversized message exceeds', async () => {
+    const { pair, rejected } = await open(name, { messageBytesMax: 1000 });
+    (await pair()).client.send(Buffer.alloc(1001));
+    await until(() => rejected.length > 0, 'the line');
+    expect(rejected).toEqual([expect.stringMatching(/^127.0.0.1: .* 1000 bytes, .* limits.packetBytesMax$/)]);
+  });
+});

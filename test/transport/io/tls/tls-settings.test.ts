@@ -1,0 +1,123 @@
+import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { TLSSocket } from 'node:tls';
+import { describe, expect, it } from 'vitest';
+import { readPskFile } from '../../../../src/transport/io/tls/tls-psk.js';
+import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from '../listener-rig.js';
+
+const { certificates, files, open } = useListeners();
+const ON_OPENSSL = IMPLEMENTATIONS.filter(isSecure).filter(isOnNode);
+
+function write(name: string, text: string): string {
+  writeFileSync(join(certificates.directory, name), text);
+  return join(certificates.directory, name);
+}
+
+describe.each(ON_OPENSSL)('the versions and ciphers of %s', name => {
+  const OLD = { minVersion: 'TLSv1', maxVersion: 'TLSv1.1', ciphers: 'DEFAULT:@SECLEVEL=0' };
+  const CHACHA = 'ECDHE-ECDSA-CHACHA20-POLY1305';
+
+  it.each([
+    [{ versionMin: 'TLSv1.3' }, { maxVersion: 'TLSv1.2' }, 'unsupported protocol'],
+    [{ versionMax: 'TLSv1.2' }, {}, 'TLSv1.2 '],
+    [{ versionMin: 'TLSv1.1', ciphers: OLD.ciphers }, OLD, 'TLSv1.1 '],
+    [{ ciphers: OLD.ciphers }, OLD, 'unsupported protocol'],
+    [{ ciphers: CHACHA }, { maxVersion: 'TLSv1.2' }, `TLSv1.2 ${CHACHA}`],
+    [{ ciphers: CHACHA }, { maxVersion: 'TLSv1.2', ciphers: 'AESGCM' }, 'no shared cipher'],
+    [{ ciphers: CHACHA }, {}, 'TLSv1.3 '],
+    [{ ciphers: 'TLS_AES_128_GCM_SHA256' }, {}, 'TLSv1.3 TLS_AES_128_GCM_SHA256'],
+    [{ ciphers: 'TLS_AES_128_GCM_SHA256' }, { maxVersion: 'TLSv1.2' }, 'TLSv1.2 '],
+  ] as const)('%j gives the client %j %j', async (protocol, tls, outcome) => {
+    const { pair, refusal } = await open(name, { protocol });
+    if (!outcome.startsWith('TLS')) return expect(await refusal({ tls })).toContain(outcome);
+    const socket = (await pair({ tls })).client.socket as TLSSocket;
+    expect(`${socket.getProtocol()} ${socket.getCipher().name}`).toContain(outcome);
+  });
+
+  it('must be known to OpenSSL', async () => {
+    await expect(open(name, { protocol: { ciphers: 'NONE' } })).rejects.toThrow(
+      'the ciphers "NONE" cannot be used',
+    );
+  });
+});
+
+describe('a file of pre-shared keys', () => {
+  it("has mosquitto's format, and may have colons in identities", async () => {
+    const keys = await readPskFile(write('good', '# devices\r\n\r\nlamp:00FF\r\n aa:bb:cc : abc \n'));
+    expect([...keys]).toEqual([
+      ['lamp', '00FF'],
+      ['aa:bb:cc', '0abc'],
+    ]);
+  });
+
+  it.each([
+    ['secret', 'has no identity before a colon'],
+    ['b:secret', 'has a key that is not hexadecimal'],
+    ['b:', 'has a key that is not hexadecimal'],
+    ['a:00', 'repeats an identity'],
+    [`${'b'.repeat(257)}:00`, 'has an identity of more than 256 bytes'],
+    [`b:${'00'.repeat(513)}`, 'has a key of more than 512 bytes'],
+  ])('is refused with a faulty line (%#)', async (line, fault) => {
+    const file = write('bad', `a:01\n${line}\n`);
+    await expect(readPskFile(file)).rejects.toMatchObject({ message: `tls: ${file} line 2 ${fault}` });
+  });
+});
+
+const KEY = '00112233445566778899aabbccddeeff';
+const OTHER_KEY = 'ff'.repeat(16);
+
+describe.each([
+  ['tls handle', 'TLSv1.2'],
+  ['tls handle', 'TLSv1.3'],
+  ['wss ws', 'TLSv1.2'],
+  ['wss ws', 'TLSv1.3'],
+])('pre-shared keys on %s with %s', (name, maxVersion) => {
+  const pskFile = write('keys', `lamp:${KEY}\nlock:${OTHER_KEY}\n`);
+  const as = (identity: string, key: string, more = {}) => ({
+    tls: {
+      maxVersion,
+      ciphers: 'TLS_AES_256_GCM_SHA384:TLS_AES_128_GCM_SHA256:PSK-AES128-GCM-SHA256',
+      pskCallback: () => ({ identity, psk: Buffer.from(key, 'hex') }),
+      checkServerIdentity: () => undefined,
+      ...more,
+    },
+  });
+
+  it('name the client, and admit nobody else', async () => {
+    const { pair, refusal } = await open(name, { tls: { pskFile } });
+    expect((await pair(as('lamp', KEY))).server.peer.certificate?.commonName).toBe('lamp');
+    expect(await refusal(as('lock', KEY))).toMatch(/^127.0.0.1: .* a wrong key for the identity "lock"$/);
+    expect(await refusal(as('fan', KEY))).toMatch(/^127.0.0.1: .* does not have the identity "fan"$/);
+    expect(await refusal({ tls: { maxVersion } })).toMatch(/the TLS handshake failed/);
+  });
+
+  it('stand in for a required certificate', async () => {
+    const tls = { ...files, authorityFile: certificates.caFile, pskFile };
+    const { pair, refusal } = await open(name, { tls, requestClientCertificate: 'required' });
+    expect((await pair(as('lamp', KEY))).server.peer.certificate?.commonName).toBe('lamp');
+    const { server } = await pair({ tls: { maxVersion, ...certificates.client } });
+    expect(server.peer.certificate?.commonName).toBe('device-7');
+    expect(await refusal({ tls: { maxVersion } })).toMatch(/certificate/);
+  });
+
+  it('give no name to a client whose handshake goes on with the certificate', async () => {
+    const { pair } = await open(name, { tls: { ...files, pskFile } });
+    const ciphers = 'TLS_AES_256_GCM_SHA384:ECDHE-ECDSA-AES128-GCM-SHA256';
+    expect((await pair(as('lock', KEY, { ciphers }))).server.peer.certificate).toBeUndefined();
+  });
+
+  it('are checked at each connection, against the renewed file', async () => {
+    const { listener, pair, refusal } = await open(name, { tls: { pskFile } });
+    const { client, server } = await pair(as('lamp', KEY));
+    const answered = once(client.socket, 'data');
+    server.peer.write(Buffer.of(0xd0, 0));
+    await answered;
+    const session = (client.socket as TLSSocket).getSession();
+    await expect(listener.renewTls!({ pskFile: write('renewed', 'lock') })).rejects.toThrow('line 1');
+    await pair(as('lamp', KEY));
+    await listener.renewTls!({ pskFile: write('renewed', `lock:${OTHER_KEY}`) });
+    expect(await refusal(as('lamp', KEY, { session }))).toMatch(/does not have the identity "lamp"/);
+    await pair(as('lock', OTHER_KEY));
+  });
+});
